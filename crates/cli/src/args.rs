@@ -4,6 +4,7 @@
 //! `\xNN` means the same in every key, and values only through [`Global::value`], which keeps them as they
 //! were typed.
 
+mod alignment;
 mod backup;
 mod bench;
 mod bound;

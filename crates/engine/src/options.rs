@@ -5,7 +5,7 @@
 mod size_bound;
 
 use std::io::Write as _;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 pub use self::size_bound::SizeBound;
@@ -118,7 +118,7 @@ pub struct Options {
     /// In an open store: whether it is shared only for this reason.
     pub(crate) admit_shared: bool,
     pub(crate) is_interrupted: fn() -> bool,
-    pub(crate) warn: fn(&str),
+    pub(crate) on_warning: Option<fn(&str)>,
     pub(crate) follow: bool,
     pub(crate) auto_compact: bool,
     pub(crate) auto_sort: bool,
@@ -133,12 +133,11 @@ pub struct Options {
     pub(crate) environment: Environment,
 }
 
-fn print_first_warning(text: &str) {
-    static IS_PRINTED: AtomicBool = AtomicBool::new(false);
-    if !IS_PRINTED.swap(true, Ordering::AcqRel) {
-        // A closed standard error must not fail an open.
-        drop(writeln!(std::io::stderr(), "pentad: warning: {text}"));
-    }
+/// The kinds of warnings that an open can give.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Warning {
+    SharedFolder,
+    Alignment,
 }
 
 impl Default for Options {
@@ -170,7 +169,7 @@ impl Options {
             join_shared: false,
             admit_shared: false,
             is_interrupted: || false,
-            warn: print_first_warning,
+            on_warning: None,
             follow: false,
             auto_compact: true,
             auto_sort: true,
@@ -186,7 +185,8 @@ impl Options {
         }
     }
 
-    /// The alignment of values. Used only when the store is created; an existing store keeps its alignment.
+    /// The alignment of values in a new store. An existing store keeps its own, and the open
+    /// [warns](Options::on_warning) if that is smaller. `pentad copy --alignment 64 OLD NEW` makes an aligned copy.
     pub fn alignment(mut self, alignment: Alignment) -> Self {
         self.alignment = alignment;
         self
@@ -305,11 +305,25 @@ impl Options {
         self
     }
 
-    /// Gets the warning of an open for writing in a shared folder. By default, the first warning of a process goes
-    /// to its standard error.
+    /// Gets the warnings of an open: for a writer in a shared folder, and for an [alignment](Options::alignment)
+    /// that the store lacks. By default, a process prints the first warning of each kind to its standard error.
     pub fn on_warning(mut self, warn: fn(&str)) -> Self {
-        self.warn = warn;
+        self.on_warning = Some(warn);
         self
+    }
+
+    /// Reports a warning; see [`Options::on_warning`].
+    pub(crate) fn warn(&self, kind: Warning, text: &str) {
+        static PRINTED_KINDS: AtomicU8 = AtomicU8::new(0);
+        if let Some(warn) = self.on_warning {
+            return warn(text);
+        }
+        let bit = 1 << kind as u8;
+        let printed = PRINTED_KINDS.fetch_or(bit, Ordering::AcqRel);
+        if printed & bit == 0 {
+            // A closed standard error must not fail an open.
+            drop(writeln!(std::io::stderr(), "pentad: warning: {text}"));
+        }
     }
 
     /// A thread that waits for a lock or a paused leader calls this function, and gives up if it returns `true`.

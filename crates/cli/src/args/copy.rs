@@ -6,6 +6,7 @@ use clap::Args;
 use pentad_client::Security;
 use pentad_keyspace::Address;
 
+use super::alignment::AlignmentArgs;
 use super::{Global, KeyFile, Selection, unused_key};
 use crate::error::{Failure, Result};
 use crate::session::Session;
@@ -48,6 +49,8 @@ pub(crate) struct CopyArgs {
     /// Copy only the main keyspace
     #[arg(long)]
     pub(crate) no_namespaces: bool,
+    #[command(flatten)]
+    pub(crate) alignment: AlignmentArgs,
     #[command(flatten)]
     pub(crate) selection: Selection,
     /// Like --certs, for the source only

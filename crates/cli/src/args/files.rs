@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
+use super::alignment::AlignmentArgs;
 use super::{Reading, TableArgs};
 use crate::decode;
 use crate::formats::Format;
@@ -55,6 +56,8 @@ pub(crate) struct ImportArgs {
     /// The largest number of rows in one commit
     #[arg(long, value_name = "ROWS", default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     pub(crate) batch: u64,
+    #[command(flatten)]
+    pub(crate) alignment: AlignmentArgs,
     #[command(flatten)]
     pub(crate) table: TableArgs,
 }

@@ -38,7 +38,7 @@ use crate::log::writer::{LogContext, LogWriter, PAGE_BYTES};
 use crate::maintenance::checkpoint::Checkpoints;
 use crate::maintenance::tasks::Maintenance;
 use crate::numbers::{SegmentId, Sequence};
-use crate::options::{Options, Retention};
+use crate::options::{Options, Retention, Warning};
 use crate::state::background_errors::BackgroundErrors;
 use crate::state::batch_log::BatchLog;
 use crate::state::counters::Counters;
@@ -149,7 +149,7 @@ pub(super) fn load(
     if !read_only {
         ownership::take(&environment, &dir, &fence)?;
         if fence.is_armed() {
-            (options.warn)(&ownership::warning(&dir));
+            options.warn(Warning::SharedFolder, &ownership::warning(&dir));
         }
     }
     environment.disk = Arc::new(PoisoningDisk::new(environment.disk, Arc::clone(&fence)));

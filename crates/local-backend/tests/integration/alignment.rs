@@ -1,5 +1,7 @@
 //! Every read has the alignment of its store.
 
+use std::cell::Cell;
+
 use pentad_engine::Compression;
 use pentad_keyspace::{Bytes, Expiry, KeyRange, Scan, Transaction, wait};
 use pentad_local_backend::{Alignment, LocalBackend, Options, Store};
@@ -67,5 +69,24 @@ fn a_transaction_copies_a_long_value_only_once() {
         transaction.put(&key, value.clone());
         let first = transaction.get(&key).unwrap().unwrap();
         assert_eq!(transaction.get(&key).unwrap().unwrap().as_ptr(), first.as_ptr());
+    }
+}
+
+/// An open ignored the option in silence.
+#[test]
+fn an_open_warns_if_it_asks_for_more_than_the_store_has() {
+    use Alignment::{CacheLine, Compact};
+    thread_local!(static WARNINGS: Cell<usize> = const { Cell::new(0) });
+    let count = |text: &str| WARNINGS.set(WARNINGS.get() + text.matches("--alignment 64").count());
+    for (created, asked, warnings) in
+        [(Compact, CacheLine, 1), (CacheLine, CacheLine, 0), (CacheLine, Compact, 0)]
+    {
+        let directory = tempfile::tempdir().unwrap();
+        Options::new().alignment(created).open(&directory).unwrap().close().unwrap();
+        let options = Options::new().alignment(asked).on_warning(count);
+        for open in [Options::open, Options::open_read_only, Options::open_damaged] {
+            assert_eq!(open(&options, directory.path()).unwrap().alignment(), created);
+            assert_eq!(WARNINGS.take(), warnings);
+        }
     }
 }

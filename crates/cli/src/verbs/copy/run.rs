@@ -7,6 +7,7 @@ use std::collections::HashSet;
 use std::time::Instant;
 
 use pentad_client::security::TOKENS;
+use pentad_engine::Store;
 use pentad_etcd::{LEASES, leased_keys};
 use pentad_keyspace::{Address, At, Bytes, Namespaces, Scan, View, escape_key, wait};
 use serde_json::json;
@@ -49,6 +50,7 @@ pub(crate) fn run(global: &Global, arguments: &CopyArgs) -> Result<()> {
     let (copied, sequence, has_changed) = source.read(Reading::default(), as_of, |from| {
         let sequence = from.held()?.sequence();
         let from = &from.limited_to(range);
+        let target = arguments.alignment.apply(target, from.store.as_ref().map(Store::alignment))?;
         let copied = copy_store(from, &target, is_whole, arguments.force)?;
         // The copy is complete, also if the source no longer answers.
         Ok((copied, sequence, as_of.at.is_none() && from.extent().is_ok_and(|now| now.sequence > sequence)))
@@ -227,7 +229,6 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
-    use pentad_engine::Store;
     use pentad_keyspace::{Batch, KeyRange};
     use pentad_local_backend::Directory;
 

@@ -6,6 +6,7 @@
 
 use std::time::{Duration, Instant};
 
+use pentad_engine::Alignment;
 use pentad_keyspace::{Address, Namespaces, wait};
 
 use crate::args::{Global, ImportArgs, TableArgs};
@@ -57,7 +58,10 @@ pub(crate) fn run(global: &Global, arguments: &ImportArgs) -> Result<()> {
         _ => None,
     };
     let mut examples = Examples::default();
-    let imported = target(global)?.open(arguments.table.access(), |place| {
+    // Programs of simd-r-drive cast values to typed slices, and rely on its 64 bytes.
+    let alignment = matches!(source, Source::Container(_)).then_some(Alignment::CacheLine);
+    let target = arguments.alignment.apply(target(global)?, alignment)?;
+    let imported = target.open(arguments.table.access(), |place| {
         if let Some(directory) = place.directory() {
             source.check_outside(&real_path(directory)?)?;
         }
@@ -97,7 +101,7 @@ fn from_store(global: &Global, arguments: &ImportArgs, address: Address) -> Resu
     let ((loaded, _), named) = source.open(Access::Read, |from| {
         from.held()?;
         warn_of_namespaces(from);
-        target(global)?.open(Access::Create, |into| {
+        arguments.alignment.apply(target(global)?, None)?.open(Access::Create, |into| {
             copy_key_types(from, into, &[])?;
             let mut loader = Loader::new(into, arguments.batch, global.json.then(Output::new));
             let progress = Progress::new("copying", None);

@@ -98,6 +98,10 @@ fn of_store(store: &Store) -> Result<(Vec<String>, Value)> {
         lines.push(line(("compression", "LZ4".to_owned())));
         object["compression"] = "lz4".into();
     }
+    if store.alignment() == pentad_engine::Alignment::CacheLine {
+        lines.push(line(("alignment", "64 bytes".to_owned())));
+        object["alignment"] = 64.into();
+    }
     if let Some(bound) = store.size_bound() {
         let size = store.size_bytes()?;
         lines.push(line(("size", bound::describe(Some(bound), size))));

@@ -10,7 +10,7 @@ use crate::both::Both;
 use crate::run::Ran;
 
 /// Runs a line in which `NODE` stands for the URL of the node.
-fn ends(both: &Both, line: &str, code: i32, message: &str) -> Ran {
+pub(super) fn ends(both: &Both, line: &str, code: i32, message: &str) -> Ran {
     let mut command = Command::new(env!("CARGO_BIN_EXE_pentad"));
     let line = line.replace("NODE", &format!("pentad://{}", both.address));
     let ran = Ran::from(command.current_dir(both.sandbox.path("")).args(line.split(' ')).output().unwrap());
@@ -134,6 +134,9 @@ fn the_url_of_a_cluster_works_wherever_endpoints_do() {
 #[test]
 fn a_cluster_takes_the_prehashed_entries_of_a_container() {
     let both = Both::new();
+    // An import into a directory with a smaller alignment would add a warning.
+    std::fs::rename(both.sandbox.path("store"), both.sandbox.path("compact")).unwrap();
+    ends(&both, "copy compact store --alignment 64", 0, "");
     let mut container = crate::container::Container::new(64);
     container.put("a", "1").put("b", "2");
     both.sandbox.write("old.bin", container.bytes);

@@ -1,5 +1,6 @@
 //! Tests `import`, `export` and `copy`, which move entries into and out of a store.
 
+mod alignment;
 mod columns;
 pub(crate) mod copy;
 mod exports;
