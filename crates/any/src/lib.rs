@@ -95,8 +95,8 @@ pub use pentad_engine::{self as engine, Retention, SizeBound};
 pub use pentad_engine::{Codec, KeyType, TableDefinition, TableKey, table_key};
 pub use pentad_keyspace::{
     self as keyspace, Address, Backup, Batch, Bytes, Capabilities, Change, Commit, Content, Durability,
-    Error, ErrorKind, Estimate, Event, Expect, Expiry, Info, KeyRange, Outcome, Page, Result, Row, Scan,
-    Staged, ValueReader, Values, WatchFilter, WatchRequest, key_hash,
+    EntryHandleExt, Error, ErrorKind, Estimate, Event, Expect, Expiry, Info, KeyRange, Outcome, Page, Result,
+    Row, Scan, Staged, ValueReader, Values, WatchFilter, WatchRequest, key_hash,
 };
 #[cfg(feature = "directory")]
 pub use pentad_local_backend::LocalOptions;

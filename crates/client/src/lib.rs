@@ -67,6 +67,7 @@ pub use pentad_protocol::{
 pub use tokens::Tokens;
 
 pub use bytes::Bytes;
+pub use pentad_keyspace::EntryHandleExt;
 #[doc(hidden)]
 pub use pentad_keyspace::forward;
 pub use pentad_traits::{

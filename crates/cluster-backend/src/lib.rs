@@ -54,6 +54,7 @@ mod state;
 pub use error::{Error, ErrorKind, Result};
 pub use node::{Node, NodeBuilder, Survivor};
 pub use pentad_engine::{Backups, Compression, Retention, SizeBound};
+pub use pentad_keyspace::EntryHandleExt;
 pub use pentad_protocol::Security;
 pub use pentad_server::{BucketRole, Connection, Gateway, Guest, Protocol, Relay};
 pub use pentad_traits::{

@@ -15,13 +15,15 @@ use crate::env::StoreMap;
 #[derive(Clone)]
 pub struct Value {
     bytes: Bytes,
+    /// Every public read sets it. Inside the engine it may still be 0.
+    key_hash: u64,
 }
 
 impl Value {
     /// The bytes `[start, start + length)` of `map`, which must be published.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn new(map: &StoreMap, start: u64, length: u64) -> Self {
-        Self { bytes: map.share(start, length) }
+        Self { bytes: map.share(start, length), key_hash: 0 }
     }
 
     /// A value with memory of its own. Copies the bytes if they lack the alignment, which is a power of two.
@@ -29,13 +31,36 @@ impl Value {
     pub(crate) fn owning(bytes: Vec<u8>, alignment: usize) -> Self {
         let padding_for = |memory: &[u8]| memory.as_ptr().addr().wrapping_neg() & (alignment - 1);
         if padding_for(&bytes) == 0 {
-            return Self { bytes: bytes.into() };
+            return Self { bytes: bytes.into(), key_hash: 0 };
         }
         let mut memory = Vec::with_capacity(bytes.len() + alignment);
         let start = padding_for(&memory);
         memory.resize(start, 0);
         memory.extend_from_slice(&bytes);
-        Self { bytes: Bytes::from(memory).slice(start..) }
+        Self { bytes: Bytes::from(memory).slice(start..), key_hash: 0 }
+    }
+
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn with_key_hash(self, key_hash: u64) -> Self {
+        Self { key_hash, ..self }
+    }
+
+    /// The bytes of the value, without a copy.
+    #[inline]
+    pub fn as_slice(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    /// The [hash](crate::key_hash) of the value's key, or the hash under which it was stored without a key.
+    #[inline]
+    pub fn key_hash(&self) -> u64 {
+        self.key_hash
+    }
+
+    /// The CRC-32 of the value. Each call computes it; [`Store::entry_info`](crate::Store::entry_info) returns the
+    /// stored checksum.
+    pub fn checksum(&self) -> u32 {
+        crc32fast::hash(self)
     }
 
     /// The value as a slice of `T`, without a copy. Returns `None` if the length is not a multiple of the

@@ -47,6 +47,7 @@ mod copies;
 pub mod direct;
 #[doc(hidden)]
 pub mod effects;
+mod entry_handle;
 mod error;
 #[doc(hidden)]
 pub mod expiries;
@@ -72,6 +73,7 @@ pub use bucket::SharedBucket;
 #[doc(hidden)]
 pub use budget::yield_periodically;
 pub use copies::{carry, copy, transfer};
+pub use entry_handle::EntryHandleExt;
 pub use error::{Error, ErrorKind, Result, escape_key};
 pub use extended::{ExtendedScan, ExtendedStatus, ExtendedStep};
 pub use handoff::{Caller, on_thread};

@@ -60,6 +60,7 @@ pub use pentad_engine::{
     Alignment, Durability, Error, ErrorKind, Options, Retention, SizeBound, Store, Value, VerifyReads,
     key_hash,
 };
+pub use pentad_keyspace::EntryHandleExt;
 pub use pentad_traits::{
     AsyncDataStoreReader, AsyncDataStoreWriter, BatchOp, ClientApi, ClientApiError, EntryMetadata, ErrorCode,
     KvBackend, KvError, NodeMeta, ReadConsistencyPolicy, ScanResult, StoreEngine,

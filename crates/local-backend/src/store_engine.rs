@@ -4,7 +4,7 @@
 //! from the store's memory map.
 
 use bytes::Bytes;
-use pentad_engine::{Batch, Error, Sequence, Value};
+use pentad_engine::{Batch, Sequence};
 use pentad_traits::{StoreEngine, scan_bounds};
 
 use crate::backend::{LocalBackend, put_pairs};
@@ -20,11 +20,6 @@ impl LocalBackend {
         })?;
         Ok(sequence.0)
     }
-}
-
-#[inline]
-fn row(row: Result<(Bytes, Value), Error>) -> Result<(Bytes, Bytes), String> {
-    row.map(|(key, value)| (key, value.into())).map_err(text)
 }
 
 impl StoreEngine for LocalBackend {
@@ -46,8 +41,9 @@ impl StoreEngine for LocalBackend {
         forward: bool,
     ) -> Result<Vec<(Bytes, Bytes)>, String> {
         let Some(bounds) = scan_bounds(start, end, limit) else { return Ok(Vec::new()) };
-        let rows = self.store.range::<&[u8]>(bounds);
-        if forward { rows.take(limit).map(row).collect() } else { rows.rev().take(limit).map(row).collect() }
+        let mut range = self.store.range::<&[u8]>(bounds);
+        let rows = std::iter::from_fn(|| range.next_bytes(!forward));
+        rows.take(limit).map(|row| row.map_err(text)).collect()
     }
 
     fn delete_batch(&self, keys: &[&[u8]]) -> Result<u64, String> {

@@ -76,6 +76,7 @@ pub use store::{
 
 /// The crate with the object stores that [`ObjectOptions::open_on`] takes.
 pub use object_store;
+pub use pentad_keyspace::EntryHandleExt;
 pub use pentad_traits::{
     AsyncDataStoreReader, AsyncDataStoreWriter, ClientApi, ClientApiError, EntryMetadata, ErrorCode,
     KvBackend, KvError, NodeMeta, ReadConsistencyPolicy, StoreEngine,

@@ -133,8 +133,7 @@ impl Source {
 #[cfg(feature = "directory")]
 #[inline(always)]
 pub(super) fn of_engine(rows: &mut pentad_engine::Range, reverse: bool) -> Option<Item> {
-    let row = if reverse { rows.next_back() } else { rows.next() };
-    Some(row?.map(|(key, value)| (key, value.into())).map_err(keyspace_error))
+    Some(rows.next_bytes(reverse)?.map_err(keyspace_error))
 }
 
 /// With both directions in one function, the compiler inlines less of the engine's path.

@@ -48,6 +48,7 @@ pub(crate) struct PayloadRef {
     pub(crate) sequence: Option<Sequence>,
     /// The key or the hash of the entry, for messages.
     pub(crate) name: Vec<u8>,
+    pub(crate) key_hash: u64,
     /// Set when the table, or a long value without one, has matched the checksum of the whole value.
     pub(crate) table_verified: OnceLock<()>,
     pub(crate) form: Encoding,
@@ -185,7 +186,7 @@ impl PayloadRef {
     /// The whole value, verified.
     pub(crate) fn value(self) -> Result<Value> {
         if let Encoding::Expanded(value) = self.form {
-            return Ok(value);
+            return Ok(value.with_key_hash(self.key_hash));
         }
         let bytes = self.bytes(self.start, self.length)?;
         // Longer values may not fit into memory, and their readers may want only a part.
@@ -200,7 +201,7 @@ impl PayloadRef {
         } else {
             self.verify_whole()?;
         }
-        Ok(Value::new(&self.map, self.start, self.length))
+        Ok(Value::new(&self.map, self.start, self.length).with_key_hash(self.key_hash))
     }
 
     /// The verified bytes from `position` to the end of its piece. Empty at the end of the value.

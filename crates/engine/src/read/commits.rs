@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::deleted_keys::DeletedKeyLists;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::frame;
-use crate::format::keyspace::Keyspace;
+use crate::format::keyspace::{Keyspace, key_hash};
 use crate::log::commit_search::CommitLocation;
 use crate::log::frame_reader::FrameReader;
 use crate::log::segment::Segment;
@@ -137,7 +137,8 @@ impl StoreState {
             let value = entry.value?;
             value.verified(self.options.verify_reads)?;
             let key = value.map.share(plain.key, plain.key_length);
-            changes.push((key, Some(Value::new(value.map, value.start, value.length))));
+            let value = Value::new(value.map, value.start, value.length).with_key_hash(key_hash(&key));
+            changes.push((key, Some(value)));
             at = plain.end();
         }
         Some(changes)

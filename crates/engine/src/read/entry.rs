@@ -8,7 +8,7 @@ use crate::env::StoreMap;
 use crate::env::lock::OnceLock;
 use crate::error::{Error, Result, escape_key};
 use crate::format::entry::{EntryHead, Layout, LinkedPlace, Place, Subject};
-use crate::format::keyspace::Keyspace;
+use crate::format::keyspace::{Keyspace, key_hash};
 use crate::format::segment_header::SegmentKind;
 use crate::format::{CHUNKED_ABOVE, segment_header};
 use crate::index::Version;
@@ -49,6 +49,14 @@ fn name_of(subject: &OwnedSubject) -> Vec<u8> {
         OwnedSubject::Named(full) => full.get(Keyspace::BYTES..).unwrap_or_default().to_vec(),
         OwnedSubject::Hash(hash) | OwnedSubject::NamedHash(_, hash) => format!("#{hash:016x}").into_bytes(),
         OwnedSubject::System(key) => [b"system entry ", &key[..]].concat(),
+    }
+}
+
+fn hash_of(subject: &OwnedSubject) -> u64 {
+    match subject {
+        OwnedSubject::Key(key) | OwnedSubject::System(key) => key_hash(key),
+        OwnedSubject::Named(full) => key_hash(full.get(Keyspace::BYTES..).unwrap_or_default()),
+        OwnedSubject::Hash(hash) | OwnedSubject::NamedHash(_, hash) => *hash,
     }
 }
 
@@ -111,6 +119,7 @@ impl StoreState {
             alignment: self.log.identity.alignment.bytes(),
             sequence: None,
             name: name_of(subject),
+            key_hash: hash_of(subject),
             table_verified: OnceLock::new(),
             segment: Arc::clone(segment),
             linked: None,
@@ -176,6 +185,7 @@ impl StoreState {
             alignment: self.log.identity.alignment.bytes(),
             sequence,
             name: name_of(subject),
+            key_hash: hash_of(subject),
             table_verified: OnceLock::new(),
             segment,
             linked: None,

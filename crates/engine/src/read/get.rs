@@ -50,8 +50,13 @@ enum Need {
 /// A verified value.
 #[derive(Debug)]
 enum Found<'a> {
-    /// With its map, and its offset there.
-    Borrowed(&'a [u8], &'a StoreMap, u64),
+    /// The bytes are at the offset `start` of `map`.
+    Borrowed {
+        bytes: &'a [u8],
+        map: &'a StoreMap,
+        start: u64,
+        key_hash: u64,
+    },
     Owned(Value),
 }
 
@@ -59,7 +64,7 @@ impl Found<'_> {
     #[inline]
     fn bytes(&self) -> &[u8] {
         match self {
-            Self::Borrowed(bytes, ..) => bytes,
+            Self::Borrowed { bytes, .. } => bytes,
             Self::Owned(value) => value,
         }
     }
@@ -67,7 +72,9 @@ impl Found<'_> {
     #[cfg_attr(optimized, inline(always))]
     fn into_value(self) -> Value {
         match self {
-            Self::Borrowed(bytes, map, start) => Value::new(map, start, bytes.len() as u64),
+            Self::Borrowed { bytes, map, start, key_hash } => {
+                Value::new(map, start, bytes.len() as u64).with_key_hash(key_hash)
+            }
             Self::Owned(value) => value,
         }
     }
@@ -109,7 +116,7 @@ impl<'a> PointReader<'a> {
 
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn contains(self, target: Target<'_>) -> Result<bool> {
-        let Some(found) = self.fast_path(target, Need::Existence, |_| Some(())) else {
+        let Some(found) = self.fast_path(target, target.hash(), Need::Existence, |_| Some(())) else {
             let Self { state, keyspace, view } = self;
             return target.cold_call(move |target| Self { state, keyspace, view }.contains_any(target));
         };
@@ -127,7 +134,7 @@ impl<'a> PointReader<'a> {
     /// The length of the value of `key`, or 0. The value is not read.
     pub(crate) fn length_hint(self, key: &[u8]) -> Result<u64> {
         let target = Target::Key(key);
-        match self.fast_path(target, Need::Head, |entry| entry.value?.length_hint()) {
+        match self.fast_path(target, target.hash(), Need::Head, |entry| entry.value?.length_hint()) {
             Some(length) => Ok(length.unwrap_or(0)),
             None => Ok(self.info(target)?.map_or(0, |info| info.length)),
         }
@@ -170,7 +177,9 @@ impl<'a> PointReader<'a> {
     /// The deadline of a live key. Unlike [`Self::info`], this searches no frame.
     pub(crate) fn deadline(self, key: &[u8]) -> Result<Option<Timestamp>> {
         let target = Target::Key(key);
-        if let Some(deadline) = self.fast_path(target, Need::Head, |entry| Some(entry.kind.deadline())) {
+        if let Some(deadline) =
+            self.fast_path(target, target.hash(), Need::Head, |entry| Some(entry.kind.deadline()))
+        {
             return self.state.lifecycle.check_open().map(|()| deadline.flatten());
         }
         let deadline_of = |hit: &Hit| {
@@ -206,12 +215,14 @@ impl<'a> PointReader<'a> {
     fn read_one<R>(self, target: Target<'_>, read: impl FnOnce(Found<'_>) -> R) -> Result<Option<R>> {
         self.state.lifecycle.check_open()?;
         let mut read = Some(read);
+        let key_hash = target.hash();
         let answer = self.fast_path(
             target,
+            key_hash,
             Need::Value,
             #[inline(always)]
             |entry| {
-                let found = likely_some!(self.verified(entry));
+                let found = likely_some!(self.verified(entry, key_hash));
                 Some(read.take()?(found))
             },
         );
@@ -232,12 +243,13 @@ impl<'a> PointReader<'a> {
     fn fast_path<T>(
         self,
         target: Target<'_>,
+        key_hash: u64,
         need: Need,
         see: impl FnOnce(&Entry<'_>) -> Option<T>,
     ) -> Option<Option<T>> {
         let StoreState { index, log, .. } = self.state;
         let before = self.sequence_for(target);
-        let hash = self.hash_of(target);
+        let hash = self.keyspace.mixed(key_hash);
         let range_deletes = index.range_tombstones();
         let address = match index.first_candidate(hash) {
             Probe::At(address) => address,
@@ -372,15 +384,17 @@ impl<'a> PointReader<'a> {
         let index = &reader.state.index;
         let (range_deletes, mut log) = (index.range_tombstones(), index.reader());
         let mut lookups = [PendingLookup::default(); TOGETHER];
+        let mut key_hashes = [0; TOGETHER];
         for items in items.chunks(TOGETHER) {
             if !log.is_current() {
                 log.renew();
             }
-            for (lookup, item) in lookups.iter_mut().zip(items) {
-                *lookup = index.begin(reader.hash_of(target_of(item)));
+            for ((item, lookup), key_hash) in items.iter().zip(&mut lookups).zip(&mut key_hashes) {
+                *key_hash = target_of(item).hash();
+                *lookup = index.begin(reader.keyspace.mixed(*key_hash));
             }
             lookups.iter_mut().take(items.len()).for_each(|lookup| index.prefetch_entry(lookup, &mut log));
-            for (target, lookup) in items.iter().map(&target_of).zip(&lookups) {
+            for ((target, lookup), key_hash) in items.iter().map(&target_of).zip(&lookups).zip(&key_hashes) {
                 let newest = match reader.key_of(target) {
                     _ if reader.may_be_shadowed(target) => Newest::Unsure,
                     Some(key) => index.finish(lookup, key, &log),
@@ -389,7 +403,7 @@ impl<'a> PointReader<'a> {
                 match newest {
                     Newest::Plain(_, entry)
                         if reader.exists(target, &entry, &range_deletes) == Some(true)
-                            && let Some(found) = reader.verified(&entry) =>
+                            && let Some(found) = reader.verified(&entry, *key_hash) =>
                     {
                         each(Some(found))
                     }
@@ -458,18 +472,16 @@ impl<'a> PointReader<'a> {
 
     /// The value of an entry, if it lies in one piece and passes its checksum.
     #[cfg_attr(optimized, inline(always))]
-    fn verified<'e>(self, entry: &Entry<'e>) -> Option<Found<'e>> {
+    fn verified<'e>(self, entry: &Entry<'e>, key_hash: u64) -> Option<Found<'e>> {
         let place = likely_some!(entry.value);
         if place.is_compressed {
             std::hint::cold_path();
             let alignment = self.state.log.identity.alignment.bytes();
-            return place.to_value(self.state.options.verify_reads, alignment).map(Found::Owned);
+            let value = place.to_value(self.state.options.verify_reads, alignment)?;
+            return Some(Found::Owned(value.with_key_hash(key_hash)));
         }
-        Some(Found::Borrowed(
-            likely_some!(place.verified(self.state.options.verify_reads)),
-            place.map,
-            place.start,
-        ))
+        let bytes = likely_some!(place.verified(self.state.options.verify_reads));
+        Some(Found::Borrowed { bytes, map: place.map, start: place.start, key_hash })
     }
 }
 

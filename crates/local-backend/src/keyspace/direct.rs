@@ -34,11 +34,8 @@ struct EngineRows(Range);
 
 impl DirectRows for EngineRows {
     fn next_from(&mut self, end: End) -> Option<Result<Row>> {
-        let row = if end == End::Front { self.0.next() } else { self.0.next_back() }?;
-        Some(
-            row.map(|(key, value)| Row { key, value: Some(value.into()), deadline: None })
-                .map_err(keyspace_error),
-        )
+        let row = self.0.next_bytes(end == End::Back)?;
+        Some(row.map(|(key, value)| Row { key, value: Some(value), deadline: None }).map_err(keyspace_error))
     }
 
     fn seek_past(&mut self, gap: &Span, end: End) {

@@ -6,6 +6,7 @@ mod cancellation;
 mod conformance;
 mod cross_interface;
 mod errors;
+mod handles;
 mod moving;
 mod non_blocking;
 mod requests;
