@@ -162,6 +162,25 @@ impl<'a> Loader<'a> {
         })
     }
 
+    /// An empty batch in the current namespace, for [`Loader::rewrite`].
+    pub(crate) fn new_batch(&self) -> Batch {
+        let mut batch = Batch::new();
+        batch.durability = Durability::Deferred;
+        if let Some(name) = &self.namespace {
+            batch.in_namespace(name);
+        }
+        batch
+    }
+
+    /// Commits entries that were added before, so that they become the newest. They do not count again.
+    pub(crate) fn rewrite(&mut self, batch: Batch) -> Result<()> {
+        self.commit()?;
+        let outcome = self.into.commit_blocking(batch)?;
+        self.committed.last = outcome.sequence.or(self.committed.last);
+        self.unsynced_batches += 1;
+        Ok(())
+    }
+
     fn add_with(
         &mut self,
         key: &[u8],

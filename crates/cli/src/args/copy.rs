@@ -26,8 +26,8 @@ was dropped since comes back only if --namespace names it.
 After a failure or Ctrl-C the target is incomplete. Repeat the command with --force. That deletes nothing, so begin with
 an empty target if keys were deleted from the source since.
 
-If two buckets need different credentials, copy through a directory. Allow 24 bytes of memory for each entry of a source
-directory. Long values are streamed, except remote entries without a key that a newer key hides.
+If two buckets need different credentials, copy through a directory. Allow 8 bytes of memory for each entry, or 32 if the
+source is a directory. Long values are streamed, except remote entries without a key that a newer key hides.
 
 --certs and the token apply to both clusters. A cluster with --from-certs or --to-certs gets only its own token.
 --encryption-key-file applies to each side that is a bucket. This encrypts a plain bucket:

@@ -2,6 +2,7 @@
 //!
 //! Invariants: the entries come from one view, with their deadlines. Long values pass piece by piece. A prehashed
 //! entry stays older, or newer, than the keyed entry with its hash, because a lookup by hash finds the newest.
+//! `collisions.rs` keeps the order among several keys with one hash.
 
 use std::collections::HashSet;
 
@@ -10,6 +11,7 @@ use pentad_keyspace::{
     Aged, Blocking, Bytes, Content, KeyRange, Lookup, Row, Scan, ValueReader, Values, View, wait,
 };
 
+use super::collisions::Collisions;
 use crate::error::{Failure, Result};
 use crate::interrupt;
 use crate::loader::{Loader, Position};
@@ -67,16 +69,20 @@ pub(crate) fn copy_entries(
             add_hashed(loader, hash, value)?;
         }
     }
+    let mut collisions = Collisions::default();
     for row in from.rows(Scan { values: Values::Short, deadlines: true, ..Scan::new(from.range.clone()) })? {
         let row = row?;
         if !select(&row) {
+            collisions.add_skipped(&row.key);
             interrupt::check()?;
             continue;
         }
+        collisions.add_copied(&row.key);
         let value = content(from.held()?, Lookup::Key(&row.key), row.value, loader.target(), progress)?;
         loader.add(&row.key, value, row.deadline.into(), Position::Key(row.key.clone()))?;
     }
     newer.into_iter().try_for_each(|hash| add_hashed(loader, hash, None))?;
+    collisions.restore_order(from, loader, progress)?;
     Ok(prehashed.len() as u64)
 }
 

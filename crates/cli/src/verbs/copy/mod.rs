@@ -3,6 +3,7 @@
 //! `run.rs` checks the target before and after the copy. `entries.rs` passes the entries of one keyspace to the
 //! loader, and `key_types.rs` the key types of its tables. `import URL` and `export URL` use them too.
 
+mod collisions;
 mod entries;
 mod key_types;
 mod run;

@@ -49,8 +49,18 @@ pub(crate) fn assert_equal(source: &Path, copy: &Path) {
                 let deadline =
                     entry.key.as_ref().and_then(|key| part.entry_info(key).unwrap().unwrap().deadline);
                 let newest = key_hash(&part.get_hashed(entry.key_hash).unwrap().unwrap());
+                let by_key =
+                    entry.key.as_ref().map(|key| key_hash(&part.get_with_hashed(key).unwrap().unwrap()));
                 let value = key_hash(&entry.value);
-                entries.push((part.namespace_name(), entry.key_hash, entry.key, value, deadline, newest));
+                entries.push((
+                    part.namespace_name(),
+                    entry.key_hash,
+                    entry.key,
+                    value,
+                    deadline,
+                    newest,
+                    by_key,
+                ));
             }
         }
         entries.sort();
@@ -84,6 +94,36 @@ fn a_store_comes_back_whole_from_a_cluster() {
     assert_eq!(ends(&both, "--store part namespaces", 0, "").text(), "orders\n");
     assert_eq!(ends(&both, "--store part scan --count", 0, "").text(), "0\n");
     ends(&both, "copy store part", 2, "it has 3 entries already");
+}
+
+/// A copy wrote keys with one hash in key order, so a read by that hash found another entry afterwards.
+#[test]
+fn a_copy_keeps_the_order_of_entries_with_one_hash() {
+    // XXH3 multiplies the second word by zero if the first word equals the start of its secret.
+    let key = |letter| [&b"\xb8\xfe\x6c\x39\x23\xa4\x4b\xbe"[..], &[letter; 8], b"the same sixteen"].concat();
+    let hash = key_hash(&key(b'a'));
+    assert_eq!(key_hash(&key(b'b')), hash);
+    let both = Both::new();
+    let store = Store::open(both.sandbox.path("source")).unwrap();
+    // Each name lists the writes of its namespace. `h` is the entry without a key.
+    for order in ["ab", "ba", "hba", "bha", "ahb", "bah", "chab"] {
+        let mut batch = Batch::new();
+        for letter in order.bytes() {
+            match letter {
+                b'h' => batch.put_hashed(hash, "hashed"),
+                _ => batch.put_expiring(key(letter), vec![letter; 9], Duration::from_secs(86_400)),
+            };
+        }
+        store.namespace(order).unwrap().commit(batch).unwrap();
+    }
+    store.close().unwrap();
+    ends(&both, "--store NODE del first", 0, "");
+    for line in ["copy source NODE", "copy NODE back", "copy source compressed --compress"] {
+        assert!(ends(&both, line, 0, "").text().starts_with("copied 20 entries"));
+    }
+    for copy in ["back", "compressed"] {
+        assert_equal(&both.sandbox.path("source"), &both.sandbox.path(copy));
+    }
 }
 
 #[test]
