@@ -195,6 +195,14 @@ const LAYERS: &[Layer] = &[
         only: None,
         never: &[],
     },
+    // The first command of the README must build quickly.
+    Layer {
+        package: "pentad-tour",
+        uses: &["pentad-local-backend"],
+        tests_use: &[],
+        only: None,
+        never: ABOVE,
+    },
     Layer { package: "pentad-testkit", uses: &[], tests_use: &[], only: Some(&["tokio"]), never: &[] },
     Layer {
         package: "pentad-testkit-nodes",

@@ -87,10 +87,12 @@ fn a_served_store_has_tokens_and_backups_and_keeps_its_tokens_as_a_node() {
 }
 
 /// The lines get free ports. Their `sleep` lasts until the servers are ready, however busy the machine is.
+/// Their `cargo run` starts the command that is already built.
 #[test]
 fn the_lines_of_the_readme_lead_from_a_store_to_three_nodes() {
     const PRELUDE: &str = r#"set -e
         trap 'kill -9 $(jobs -p) || true' EXIT
+        cargo() { until [ "$1" = -- ]; do shift; done; target/quick/pentad "${@:2}"; }
         ready() {
             if [ -z "$first" ]; then redis-cli -p 6379 ping; else
                 [ "$(pentad --endpoints 127.0.0.1:7420 cluster members | grep -c active)" = 3 ]; fi
@@ -114,7 +116,7 @@ fn the_lines_of_the_readme_lead_from_a_store_to_three_nodes() {
     }
     let sandbox = Sandbox::new();
     sandbox.write("README.md", &readme);
-    done(&sandbox, "demo.pentad", "import .");
+    sandbox.write(".gitignore", "/target\n");
     std::fs::create_dir(sandbox.path("target")).unwrap();
     std::os::unix::fs::symlink(
         Path::new(env!("CARGO_BIN_EXE_pentad")).parent().unwrap(),
