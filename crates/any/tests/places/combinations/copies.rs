@@ -12,6 +12,7 @@ use super::data::{KEYSPACES, PREFIX, TABLE, rows};
 use super::promises::{NAMESPACES, engine_of, open_reader};
 use super::run::Run;
 use crate::setup::ENCRYPTION;
+use crate::site::Place;
 
 impl Run {
     /// A copy of the files of the closed store.
@@ -162,7 +163,12 @@ impl Run {
         let copy = self.new_path();
         self.store().sync().unwrap();
         self.command(&["copy", &self.site.address(), &copy]);
-        self.check_contents(&open_reader(&copy));
+        let store = open_reader(&copy);
+        self.check_contents(&store);
+        // A server does not report its alignment.
+        if self.plan.place == Place::Directory {
+            self.check_alignment(&engine_of(&store));
+        }
     }
 
     pub(super) fn export(&mut self) {

@@ -55,9 +55,22 @@ impl Run {
     }
 
     pub(super) fn check_settings(&self, engine: &pentad_engine::Store) {
+        self.check_alignment(engine);
         assert_eq!(engine.size_bound(), self.plan.setup.size_bound(), "the size bound is lost");
         if let Some(retention) = self.plan.setup.retention() {
             assert_eq!(engine.retention(), retention, "the retention is lost");
+        }
+    }
+
+    pub(super) fn check_alignment(&self, engine: &pentad_engine::Store) {
+        if self.plan.has_directory() && self.plan.setup.has("alignment") {
+            assert_eq!(engine.alignment().bytes(), 64, "the alignment is lost");
+            for (key, value) in engine.iter().map(Result::unwrap) {
+                assert!(
+                    value.is_empty() || value.as_ptr().addr().is_multiple_of(64),
+                    "{key:?} is misaligned"
+                );
+            }
         }
     }
 
