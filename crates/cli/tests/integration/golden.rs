@@ -7,7 +7,7 @@ use pentad_testkit::{Process, free_address, until};
 use crate::run::Ran;
 use crate::support::Sandbox;
 
-const RELEASES: [&str; 3] = ["2ee27d15", "c8317cd5", "cfeec004"];
+const RELEASES: [&str; 4] = ["2ee27d15", "c8317cd5", "cfeec004", "e80ee0e2"];
 
 fn unpack(release: &str) -> Sandbox {
     let sandbox = Sandbox::new();
@@ -64,13 +64,36 @@ fn released_stores_and_backups_open_whole() {
 
 #[test]
 fn a_released_dictionary_opens_whole() {
-    let sandbox = unpack("cfeec004");
-    done(&sandbox, "restored", &["restore", "records-backups"]);
-    for store in ["records", "restored"] {
-        check(&sandbox, store, "records.jsonl");
-        done(&sandbox, store, &["compact"]);
-        check(&sandbox, store, "records.jsonl");
+    for sandbox in ["cfeec004", "e80ee0e2"].map(unpack) {
+        done(&sandbox, "restored", &["restore", "records-backups"]);
+        for store in ["records", "restored"] {
+            check(&sandbox, store, "records.jsonl");
+            done(&sandbox, store, &["compact"]);
+            check(&sandbox, store, "records.jsonl");
+        }
     }
+}
+
+#[cfg(all(unix, feature = "object"))]
+#[test]
+fn a_released_encrypted_backup_and_bucket_open_whole() {
+    let sandbox = unpack("e80ee0e2");
+    let key = "--encryption-key-file=golden.key";
+    done(&sandbox, "restored", &["restore", "encrypted-backups", key]);
+    check(&sandbox, "restored", "records.jsonl");
+
+    let bucket = format!("file://{}", sandbox.path("encrypted-bucket").display());
+    let export = done(&sandbox, &bucket, &["export", "--format", "jsonl", "-", key]);
+    assert!(export.as_bytes() == sandbox.read("records.jsonl"));
+    assert_eq!(done(&sandbox, &bucket, &["incr", "counter", key]), "1\n");
+    done(&sandbox, &bucket, &["verify", key]);
+}
+
+#[test]
+fn a_released_range_delete_can_be_undone() {
+    let sandbox = unpack("e80ee0e2");
+    done(&sandbox, "deleted", &["undo", "2"]);
+    check(&sandbox, "deleted", "records.jsonl");
 }
 
 #[test]
