@@ -39,8 +39,8 @@ pub enum Durability {
 /// close the store, the next opens compact. Each such run leaves a file, so the default retention keeps only
 /// the last 64 that wrote less than 1 MiB.
 ///
-/// **Streamed values** count against the retention once they are replaced, deleted or expired. If you delete a
-/// stream that is longer than a retention in bytes, the store drops the commit that wrote it and all earlier
+/// **A stream with [a file of its own](crate::StreamWriter)** counts against the retention once it is replaced, deleted or
+/// expired. If you delete such a stream that is longer than a retention in bytes, the store drops the commit that wrote it and all earlier
 /// ones. So retain by commits or by age if your watches may lag. The file is freed within seconds, or in 10 to
 /// 70 s if the writer has a watch. A stream stays while it shares a log segment with a retained commit.
 ///
@@ -130,8 +130,13 @@ pub struct Options {
     pub(crate) queue_bytes_max: u64,
     pub(crate) lock_timeout: Duration,
     pub(crate) range_tombstone_keys: usize,
+    pub(crate) stream_files_above: u64,
     pub(crate) environment: Environment,
 }
+
+/// The greatest values of [`Options::short_stream_bytes`] and [`Options::copied_stream_bytes`].
+pub(crate) const SHORT_STREAM_BYTES_MAX: u64 = 1 << 20;
+pub(crate) const COPIED_STREAM_BYTES_MAX: u64 = 32 << 20;
 
 /// The kinds of warnings that an open can give.
 #[derive(Clone, Copy, Debug)]
@@ -161,6 +166,7 @@ impl Options {
             checks_size: true,
             count_overhead: false,
             snapshots_max: 65_536,
+            stream_files_above: COPIED_STREAM_BYTES_MAX,
             durability: Durability::default(),
             verify_reads: VerifyReads::default(),
             compression: None,
@@ -452,6 +458,23 @@ impl Options {
     pub fn range_tombstone_keys(mut self, keys: usize) -> Self {
         self.range_tombstone_keys = keys.clamp(1, BATCH_OPERATIONS_MAX);
         self
+    }
+
+    /// For tests: lowers the length above which a stream keeps its file. With 0, the store has the files of version 0.1.2.
+    #[doc(hidden)]
+    pub fn stream_files_above(mut self, bytes: u64) -> Self {
+        self.stream_files_above = bytes.min(COPIED_STREAM_BYTES_MAX);
+        self
+    }
+
+    /// A commit copies a stream of up to this length into the log.
+    pub(crate) fn copied_stream_bytes(&self) -> u64 {
+        self.stream_files_above.min(self.segment_bytes / 2)
+    }
+
+    /// A stream of up to this length stays in memory until its commit. If it has a file, compaction packs it.
+    pub(crate) fn short_stream_bytes(&self) -> u64 {
+        SHORT_STREAM_BYTES_MAX.min(self.copied_stream_bytes() / 2)
     }
 
     /// Replaces the disk, the clock and the randomness of the operating system, for tests.

@@ -336,7 +336,7 @@ impl<'a> Copier<'a> {
         self.report.entries += 1;
         self.report.bytes += bytes;
         self.report.streams += u64::from(is_stream);
-        self.batch_bytes += if is_stream { entry.key.len() as u64 } else { bytes };
+        self.batch_bytes += bytes;
         if self.batch.contents.entries() >= BATCH_ENTRIES { self.commit() } else { Ok(()) }
     }
 
@@ -378,6 +378,9 @@ impl<'a> Copier<'a> {
 
     /// A value in a stream segment, copied piece by piece.
     fn stream(&mut self, payload: PayloadRef) -> Result<Copied> {
+        if self.batch_bytes + payload.length() > BATCH_BYTES {
+            self.commit()?;
+        }
         let mut writer = self.target.stream()?;
         let mut at = 0;
         while at < payload.length() {

@@ -1,12 +1,17 @@
-//! F25: an open store whose process runs out of file descriptors, and later has some again.
+//! F25: stores in a process that has few file descriptors, or none.
 //!
-//! The limit applies to the whole process, so this is the only test in its binary.
+//! The limit applies to the whole process, so these tests have their own binary, and take turns.
 #![cfg(unix)]
 
-use pentad_engine::{Batch, Durability, ErrorKind, Options, Store};
+use std::io::Write as _;
+use std::sync::Mutex;
+
+use pentad_engine::{Backups, Batch, Durability, ErrorKind, Options, Store};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 const VALUE_BYTES: usize = 20_000;
+
+static LIMIT: Mutex<()> = Mutex::new(());
 
 fn limit_descriptors(to: Option<u64>) {
     let old = getrlimit(Resource::Nofile);
@@ -23,6 +28,7 @@ fn put(store: &Store, number: usize) -> pentad_engine::Result<()> {
 /// refused, and everything else works. When there are descriptors again, no error may remain.
 #[test]
 fn f25_a_store_without_descriptors_refuses_and_goes_on_when_there_are_some() {
+    let _alone = LIMIT.lock().unwrap();
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("store");
     let options = Options::new().segment_bytes(256 << 10).auto_compact(false);
@@ -39,7 +45,8 @@ fn f25_a_store_without_descriptors_refuses_and_goes_on_when_there_are_some() {
             }
             assert!(count < 10_000, "no put needed a new file");
         };
-        let stream = store.stream().unwrap_err();
+        let stream = store.stream().unwrap().write_all(&vec![0; 1 << 20]).unwrap_err();
+        let stream = stream.downcast().unwrap();
         let compaction = store.prune(store.sequence().next()).and_then(|_| store.compact()).unwrap_err();
         for error in [&refused, &stream, &compaction] {
             assert_eq!(error.kind(), ErrorKind::Io, "round {round}: {error}");
@@ -61,4 +68,32 @@ fn f25_a_store_without_descriptors_refuses_and_goes_on_when_there_are_some() {
         let value = store.get(format!("key{number:04}")).unwrap();
         assert!(value.is_some_and(|value| *value == vec![b'v'; VALUE_BYTES][..]), "key {number}");
     }
+}
+
+#[test]
+fn f25_a_store_has_more_stream_files_than_its_process_has_descriptors() {
+    let _alone = LIMIT.lock().unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let [path, backups, restored] = ["store", "backups", "restored"].map(|name| dir.path().join(name));
+    let usual = getrlimit(Resource::Nofile).current;
+    limit_descriptors(Some(64));
+    let with_files = Options::new().stream_files_above(0);
+    let store = with_files.open(&path).unwrap();
+    let mut batch = Batch::new();
+    for number in 0..200 {
+        let mut stream = store.stream().unwrap();
+        stream.write_all(&[number]).unwrap();
+        batch.put([number], stream.finish().unwrap());
+    }
+    store.commit(batch).unwrap();
+    store.backup(&backups, &mut |_| ()).unwrap();
+    Backups::open(&backups).unwrap().restore(None, &restored, &mut |_| ()).unwrap();
+    for (options, files) in [(with_files, 200), (Options::new(), 0)] {
+        let store = options.open(&restored).unwrap();
+        store.prune(store.sequence().next()).unwrap();
+        store.compact().unwrap();
+        assert_eq!(store.stats().stream_segments, files);
+        assert_eq!(store.iter().map(Result::unwrap).filter(|(key, value)| value == key).count(), 200);
+    }
+    limit_descriptors(usual);
 }

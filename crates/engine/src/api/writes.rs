@@ -181,7 +181,7 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// When the file cannot be created.
+    /// When the store is read-only, closed or poisoned.
     pub fn stream(&self) -> Result<StreamWriter> {
         self.writable()?.stream()
     }

@@ -205,6 +205,12 @@ impl Reserve {
             && self.usage(0).has_space_for(2 * SEGMENTS_LEFT * self.segment_bytes)
     }
 
+    /// Whether `bytes` of streams fit into one segment, and the disk has plenty of space for their copy.
+    pub(crate) fn affords_copy(&self, bytes: u64) -> bool {
+        let usage = self.usage(self.bytes());
+        bytes <= usage.new_segment_bytes() && usage.has_space_for(2 * bytes)
+    }
+
     /// The number of keys from which a range is deleted with one range tombstone. A tombstone for each key takes far
     /// more space, so a nearly full disk lowers the `usual` number.
     pub(crate) fn range_tombstone_keys(&self, usual: usize) -> usize {

@@ -280,6 +280,7 @@ pub(super) fn load(
         namespaces: Namespaces::default(),
         published: Published::new(log_state.last_sequence, tail),
         pins: Pins::new(begin),
+        staged_bytes: Arc::default(),
         receipts: Default::default(),
         batches,
         log_holds: Default::default(),

@@ -326,9 +326,10 @@ impl Handle {
     pub(crate) fn stream(&self) -> Result<StreamWriter> {
         match self.route(&[])? {
             Route::Forwarded(member) => {
-                member.check_writable().and_then(|()| StreamWriter::spool(&self.any().state))
+                member.check_writable()?;
+                Ok(StreamWriter::new(&self.any().state, None, Permit::default()))
             }
-            Route::Local(store, permit) => Ok(store.committer.stream()?.with_permit(permit)),
+            Route::Local(store, permit) => store.committer.stream(permit),
         }
     }
 

@@ -200,7 +200,7 @@ mod tests {
     #[test]
     fn f12_a_commit_that_is_pruned_while_it_is_read_is_not_damage() {
         let dir = tempfile::tempdir().unwrap();
-        let options = Options::new().retention(Retention::All).auto_compact(false);
+        let options = Options::new().retention(Retention::All).auto_compact(false).stream_files_above(0);
         let store = options.open(dir.path().join("store")).unwrap();
         let mut stream = store.stream().unwrap();
         stream.write_all(b"streamed").unwrap();

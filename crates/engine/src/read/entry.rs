@@ -230,10 +230,20 @@ impl StoreState {
         })
     }
 
-    /// The value of a version, ready to be written under another key. A stream is shared; any other value is
-    /// read from the map, and verified again because the copy gets a new checksum.
+    /// Whether compaction may copy the value of this stream segment, and remove its file.
+    pub(crate) fn is_short_stream(&self, segment: &Segment) -> bool {
+        segment.kind == SegmentKind::Stream && segment.payload_length <= self.options.short_stream_bytes()
+    }
+
+    /// The value of a version, ready to be written under another key. A stream segment is shared, unless a running
+    /// compaction may remove it. Any other value is read from the map, and verified again because the copy gets a new
+    /// checksum.
     pub(crate) fn owned_value_at(&self, version: &Version, subject: &OwnedSubject) -> Result<OwnedValue> {
         let payload = PayloadRef { policy: VerifyReads::Always, ..self.payload_at(version, subject)? };
+        if self.is_short_stream(&payload.segment) {
+            // A commit may move more of these than a process can have maps.
+            return Ok(OwnedValue::Inline(PayloadBytes::Owned(payload.value()?.to_vec().into())));
+        }
         if payload.segment.kind == SegmentKind::Stream {
             return Ok(OwnedValue::External {
                 segment: payload.segment.id,

@@ -9,13 +9,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::lookup::Hit;
 use super::snapshot::{PinnedView, Snapshot};
 use crate::error::{Error, Result};
 use crate::format::address::Address;
 use crate::format::entry::Subject;
 use crate::format::keyspace::key_hash;
 use crate::format::segment_header;
-use crate::index::{Direction, Rank};
+use crate::index::{Direction, IndexKey, KeyBuffer, Rank};
 use crate::log::frame_reader::FrameReader;
 use crate::log::frame_writer::OwnedSubject;
 use crate::log::segment::Segment;
@@ -165,8 +166,25 @@ impl Entries {
         };
         let key = key.map(Bytes::copy_from_slice);
         let subject = OwnedSubject::from(subject);
-        let value = state.payload_in(segment, address.offset(), &subject)?.value()?;
+        let value = match state.payload_in(segment, address.offset(), &subject) {
+            Err(error) if state.log.segments.get(segment.id).is_none() => {
+                self.moved_value(&subject)?.ok_or(error)?
+            }
+            payload => payload?.value()?,
+        };
         Ok(Entry { sequence: rank.0, key, key_hash, value })
+    }
+
+    /// Reads a value at its new address. Holding a segment does not keep the files of its short streams.
+    fn moved_value(&self, subject: &OwnedSubject) -> Result<Option<Value>> {
+        let state = &self.pinned.state;
+        let mut buffer = KeyBuffer::default();
+        let IndexKey { space, key, hash } = IndexKey::of(subject.as_subject(), &mut buffer);
+        let look_up = || {
+            let version = state.index.find(space, key, hash, self.pinned.view);
+            Ok(version.map(|version| Hit { version, subject: subject.clone(), hash }))
+        };
+        state.read_with_retry(look_up, |hit| state.value_of(hit))
     }
 }
 

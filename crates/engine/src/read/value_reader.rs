@@ -6,7 +6,7 @@ use std::io;
 
 use crate::log::payload::PayloadRef;
 
-/// Reads a value from its start and verifies each piece at its first read. Memory use is bounded, whatever
+/// Reads a value from any position, and verifies each piece at its first read. Memory use is bounded, whatever
 /// the length.
 #[derive(Debug)]
 pub struct ValueReader {
@@ -35,5 +35,23 @@ impl io::Read for ValueReader {
         buffer[..length].copy_from_slice(&piece[..length]);
         self.position += length as u64;
         Ok(length)
+    }
+}
+
+impl io::Seek for ValueReader {
+    /// Reads nothing. As in a file, a position after the end is allowed, and a read there returns no bytes.
+    ///
+    /// # Errors
+    ///
+    /// `InvalidInput` for a position before the start.
+    fn seek(&mut self, target: io::SeekFrom) -> io::Result<u64> {
+        let position = match target {
+            io::SeekFrom::Start(position) => Some(position),
+            io::SeekFrom::End(distance) => self.length().checked_add_signed(distance),
+            io::SeekFrom::Current(distance) => self.position.checked_add_signed(distance),
+        };
+        let text = "cannot seek to a negative or overflowing position";
+        self.position = position.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, text))?;
+        Ok(self.position)
     }
 }

@@ -18,6 +18,7 @@ use super::stream::StreamWriter;
 use crate::env::lock::{Mutex, MutexGuard};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::keyspace::Keyspace;
+use crate::log::leadership::Permit;
 use crate::log::writer::{LogContext, LogWriter, WriteFailure, WritePurpose};
 use crate::state::namespaces::name_entry;
 use crate::state::store_state::StoreState;
@@ -59,9 +60,10 @@ impl Executor for Committer {
 }
 
 impl Committer {
-    pub(crate) fn stream(&self) -> Result<StreamWriter> {
+    pub(crate) fn stream(&self, permit: Permit) -> Result<StreamWriter> {
         self.check_writable()?;
-        StreamWriter::create(self.context.as_ref().ok_or_else(|| self.closed_error())?)
+        let context = self.context.as_ref().ok_or_else(|| self.closed_error())?;
+        Ok(StreamWriter::new(&self.state, Some(Arc::clone(&context.next_segment)), permit))
     }
 
     /// Prefetches the slot of a job's first key. The cache miss then overlaps with the queue and the evaluation.

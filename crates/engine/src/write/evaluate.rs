@@ -3,7 +3,7 @@
 //! A batch sees the published state and the earlier commits of its group, at the store time of its commit.
 //! That is the time of the group, unless the commit brings its own. [`current_state`] reads this state.
 //! [`keyspaces`], [`ranges`] and [`system`] evaluate namespaces, range operations and system entries.
-//! [`hashes`] has the operations by hash.
+//! [`hashes`] has the operations by hash, and [`streams`] places the values of streams.
 //!
 //! Invariant: later batches see nothing of a batch that fails or is not applied.
 
@@ -12,16 +12,18 @@ mod hashes;
 mod keyspaces;
 mod plan;
 mod ranges;
+mod streams;
 mod system;
 
 use std::cell::Cell;
 use std::ops::Bound;
+use std::sync::Arc;
 
 use super::batch::{Batch, Content, Contents, Expiry, Held, Operation, Span, StoreKeyspace};
 use super::committer::size_bound::Shortfall;
 use super::item::{Item, ItemKey, ItemValue};
 use super::overlay::Overlay;
-use super::stream::StagedStream;
+use super::stream::StreamFile;
 use crate::env::reserve_large;
 use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::format::keyspace::{Keyspace, key_hash};
@@ -29,6 +31,7 @@ use crate::format::range::KeySpan;
 use crate::index::{IndexKey, View};
 use crate::likely::likely_ok;
 use crate::log::frame_writer::PayloadBytes;
+use crate::log::writer::LogContext;
 use crate::numbers::{Sequence, Timestamp};
 use crate::state::store_state::StoreState;
 
@@ -54,7 +57,9 @@ pub(crate) struct Evaluation<'g> {
     added: Vec<(Keyspace, i64)>,
     /// The last assigned sequence.
     last_sequence: Sequence,
-    streams: Vec<StagedStream>,
+    streams: Vec<Arc<StreamFile>>,
+    /// Lets the evaluation create the file of a stream.
+    pub(super) context: Option<&'g LogContext>,
     /// The keyspace of the current operation.
     keyspace: Keyspace,
     /// Whether the store or the group may have a hash-only entry.
@@ -116,6 +121,7 @@ impl<'g> Evaluation<'g> {
             added: Vec::new(),
             last_sequence,
             streams: Vec::new(),
+            context: None,
             keyspace: Keyspace::OWN,
             has_hash_only,
             merges_hashes: false,
@@ -142,7 +148,7 @@ impl<'g> Evaluation<'g> {
     }
 
     /// The staged streams to which the commits of the group refer.
-    pub(crate) fn streams(&self) -> &[StagedStream] {
+    pub(crate) fn streams(&self) -> &[Arc<StreamFile>] {
         &self.streams
     }
 
@@ -316,13 +322,14 @@ impl<'g> Evaluation<'g> {
         let key = |span: Span| contents.bytes(span);
         match operation {
             Operation::Put { key: span, value, expiry } => {
-                let (key, value) = (key(*span), self.value(contents, value)?);
+                let key = key(*span);
+                let value = self.value(plan, contents, value)?;
                 let deadline = self.deadline(*expiry);
                 self.add(plan, self.item(key, value, deadline));
                 self.remove_merged(plan, key);
             }
             Operation::PutHash { hash, value } => {
-                let value = self.value(contents, value)?;
+                let value = self.value(plan, contents, value)?;
                 self.put_hashed(plan, *hash, value);
             }
             Operation::Delete { key: span } if !self.merges_hashes => {
@@ -364,6 +371,7 @@ impl<'g> Evaluation<'g> {
             return Err(Error::new(ErrorKind::KeyNotFound, text));
         };
         let value = self.value_to_move(from, &found.at)?;
+        let value = self.moved_value(plan, value)?;
         let deadline = found.deadline;
         self.add(plan, self.item(to, value, deadline));
         if !self.merges_hashes || self.find_key(from).is_some() {
@@ -377,6 +385,7 @@ impl<'g> Evaluation<'g> {
     fn set_expiry(&mut self, plan: &mut Plan<'g>, key: &'g [u8], expiry: Expiry) -> Result<()> {
         let Some(found) = self.find_key(key) else { return Ok(()) };
         let value = self.value_to_move(key, &found.at)?;
+        let value = self.moved_value(plan, value)?;
         let deadline = self.deadline(expiry);
         self.add(plan, self.item(key, value, deadline));
         plan.renewed += 1;
@@ -435,7 +444,12 @@ impl<'g> Evaluation<'g> {
         self.overlay.iter_mut().for_each(|overlay| overlay.record(item, sequence));
     }
 
-    fn value(&mut self, contents: &'g Contents, value: &'g Content) -> Result<ItemValue<'g>> {
+    fn value(
+        &mut self,
+        plan: &mut Plan<'g>,
+        contents: &'g Contents,
+        value: &'g Content,
+    ) -> Result<ItemValue<'g>> {
         let held = match value {
             Content::Copied(span) => return Ok(ItemValue::Borrowed(contents.bytes(*span))),
             Content::Bytes(bytes) => return Ok(ItemValue::Borrowed(bytes)),
@@ -444,22 +458,7 @@ impl<'g> Evaluation<'g> {
         match &**held {
             Held::Value(value) => Ok(ItemValue::Borrowed(value)),
             Held::Shared(value) => Ok(ItemValue::Shared(value)),
-            Held::Stream(stream) => {
-                if !stream.belongs_to(&self.state.log.catalog) {
-                    return Err(Error::new(
-                        ErrorKind::InvalidInput,
-                        "a staged stream can be put only into the store that it was written to, until that is closed"
-                            .to_owned(),
-                    ));
-                }
-                self.streams.push(stream.clone());
-                let record = stream.record();
-                Ok(ItemValue::External {
-                    segment: record.id,
-                    length: record.payload_length,
-                    checksum: record.payload_checksum,
-                })
-            }
+            Held::Stream(stream) => self.stream_value(plan, stream),
         }
     }
 

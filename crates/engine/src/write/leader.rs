@@ -23,7 +23,7 @@ use super::job::{Job, JobResult};
 use super::planted;
 use super::queue::Leader;
 use super::step::Step;
-use super::stream::StagedStream;
+use super::stream::StreamFile;
 use crate::error::{Error, ErrorKind, Result};
 use crate::likely::likely_ok;
 use crate::log::feature_flags::Feature;
@@ -76,7 +76,7 @@ impl Leader<Job, JobResult> for Committer {
         let Job::Commit(batch) = job else { return false };
         let summary = &batch.contents.summary;
         let scans = summary.has_ranges || batch.reads.iter().any(|reads| !reads.ranges.is_empty());
-        let adds_files = summary.has_stream || summary.has_shared;
+        let adds_files = summary.has_stream_file || summary.has_shared;
         // A declined job is evaluated again, and the caller's function must not run twice for that.
         !self.waits_for_disk(job)
             && self.state.checkpoint_verified.get().is_some()
@@ -122,8 +122,8 @@ impl Committer {
             if self.may_delete_large_range(batch, &jobs[..at]) {
                 return at.max(1);
             }
-            // A commit with a stream ends its group, so that later commits find the stream in the catalog.
-            if batch.contents.summary.has_stream {
+            // The queue does not know how many bytes such a commit copies, so it ends its group.
+            if batch.contents.summary.has_stream_file {
                 return at + 1;
             }
         }
@@ -187,6 +187,7 @@ impl Committer {
         let batches = jobs.iter().filter_map(Job::batch);
         let mut evaluation = Evaluation::new(state, time, writer.state.last_sequence, batches);
         std::mem::swap(&mut evaluation.spare_items, &mut buffers.items);
+        evaluation.context = self.context.as_ref();
         evaluation.may_defer = attempt != Attempt::Last;
         if must_be_quick {
             evaluation.limit_reads(QUICK_BYTES_MAX);
@@ -429,12 +430,12 @@ impl Committer {
     fn add_streams_to_catalog(
         &self,
         writer: &mut LogWriter,
-        streams: &[StagedStream],
+        streams: &[Arc<StreamFile>],
     ) -> Result<(), WriteFailure> {
         let state = &*self.state;
-        let new: Vec<&StagedStream> = {
+        let new: Vec<&Arc<StreamFile>> = {
             let mut seen = BTreeSet::new();
-            streams.iter().filter(|stream| !stream.is_listed() && seen.insert(stream.record().id)).collect()
+            streams.iter().filter(|stream| !stream.is_listed() && seen.insert(stream.record.id)).collect()
         };
         if new.is_empty() {
             return Ok(());
@@ -444,18 +445,18 @@ impl Committer {
         writer.sync()?;
         let listed = state.log.catalog.update(|catalog| {
             writer.record_state(catalog);
-            new.iter().for_each(|stream| catalog.add(stream.record().clone()));
+            new.iter().for_each(|stream| catalog.add(stream.record.clone()));
         });
         if !matches!(listed, Err(WriteFailure::Refused(_))) {
             // Refer to the streams before the index does, so that compaction never considers them unused.
-            new.iter().for_each(|stream| writer.active.segment.refer(stream.record().id));
+            new.iter().for_each(|stream| writer.active.segment.refer(stream.record.id));
             // Also after a partial failure, because one copy of the catalog may list the file.
             new.iter().for_each(|stream| stream.set_listed());
         }
         listed?;
         let segments = new.iter().map(|stream| {
             let disk = Arc::clone(&state.environment.disk);
-            Arc::new(Segment::stream(&state.dir, stream.record(), disk, stream.lease()))
+            Arc::new(Segment::stream(&state.dir, &stream.record, disk, stream.lease()))
         });
         state.log.segments.change(segments, &[]);
         Ok(())

@@ -404,7 +404,7 @@ fn f37_a_stream_that_is_committed_while_the_catalog_is_read_is_in_the_backup() {
     for overtaken_read in 0.. {
         let dir = tempfile::tempdir().unwrap();
         let (path, backups) = (dir.path().join("store"), dir.path().join("backups"));
-        let options = Options::new().durability(pentad_engine::Durability::Os);
+        let options = Options::new().durability(pentad_engine::Durability::Os).stream_files_above(0);
         let store = options.open(&path).unwrap();
         let (writer, reads) = (store.clone(), AtomicUsize::new(0));
         let mut source = hooked_source(&path, move |op, file| {

@@ -184,7 +184,7 @@ fn a_list_of_keys_does_not_load_their_long_values() {
 #[test]
 fn a_long_stream_may_end_anywhere_around_a_step_of_its_file() {
     let dir = tempfile::tempdir().unwrap();
-    let store = Store::open(dir.path()).unwrap();
+    let store = Options::new().stream_files_above(0).open(dir.path()).unwrap();
     let (value, step_end) = (bytes(9 << 20), (6 << 20) - 128);
     for length in [(4 << 20) + 1, step_end, step_end + 1, value.len()] {
         let mut stream = store.stream().unwrap();

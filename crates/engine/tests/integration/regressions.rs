@@ -24,7 +24,11 @@ fn simulated(disk: &SimDisk, clock: &SimClock) -> Options {
         random: Arc::new(SimRandom::new(seed)),
         background: false,
     };
-    Options::new().environment(environment).segment_bytes(4096).default_retention(Retention::Commits(1))
+    Options::new()
+        .environment(environment)
+        .segment_bytes(4096)
+        .stream_files_above(0)
+        .default_retention(Retention::Commits(1))
 }
 
 fn staged(store: &Store, value: &[u8]) -> StagedStream {

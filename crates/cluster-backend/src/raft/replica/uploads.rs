@@ -1,14 +1,11 @@
 //! Uploads: long values and long writes, which arrive in many entries and are committed by one.
 //!
-//! The pieces are system entries, so restarts and snapshots keep them. A replica also appends each piece of a
-//! value to a stream of its store, the *draft*. The final commit then copies nothing.
-//!
 //! - The pieces are system entries of the store. An upload therefore survives a new leader, a restart and a
 //!   snapshot. Reads, watches and the batch log do not see it.
-//! - Each replica also appends the pieces to a stream segment, for up to 16 uploads at a time. The last entry
-//!   then copies nothing. A replica that has restarted or installed a snapshot since the first piece copies
-//!   the value at that entry, and applies nothing else meanwhile.
-//! - A value is written three times: to the Raft log, as pieces, and as a stream. Compaction frees the pieces
+//! - Each replica also appends the pieces to a stream of its store, the *draft*, for up to 16 uploads at a time. The
+//!   last entry then puts that stream. A replica that has restarted or installed a snapshot since the first piece
+//!   writes the stream at that entry, and applies nothing else meanwhile.
+//! - A value reaches the disk three times: in the Raft log, as pieces, and as a value. Compaction frees the pieces
 //!   after the commit.
 //! - A client discards a dropped upload, and renews an idle one every minute. The leader discards an upload
 //!   after five minutes without a step.

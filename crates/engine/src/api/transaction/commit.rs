@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use pentad_draft::{Dependency, Reads, Writes};
+use pentad_draft::{Dependency, HeldValue, Reads, Writes};
 use pentad_turns::{Claim, Cut, FENCE, KeySet, Span};
 
 use super::Transaction;
@@ -129,17 +129,19 @@ impl Store {
 
     /// Adds the draft of one keyspace; that of this handle must come first. The keys keep the order of their first
     /// writes. An expiry of a key that was read is a conflict, unless the batch is exclusive.
-    pub fn add_draft<E: Copy>(
+    pub fn add_draft<V: HeldValue, E: Copy>(
         &self,
         batch: &mut Batch,
         snapshot: &Snapshot,
         reads: &Reads,
-        mut writes: Writes<Bytes, E>,
+        mut writes: Writes<V, E>,
         expiry_of: impl Fn(E) -> Expiry,
     ) -> Result<()> {
         begin_keyspace(batch, snapshot, writes.deleted_ranges());
         writes.last_writes();
-        batch.contents.append_log(writes.into_log(), expiry_of);
+        let payload_of =
+            |value: V| value.to_bytes().expect("a draft with a stream commits as a batch").into();
+        batch.contents.append_log(writes.into_log(), payload_of, expiry_of);
         if batch.admission.is_exclusive {
             // Only an expiry or an eviction changes the keys of an intact lock.
             if !reads.is_empty() || self.handle.is_shared() {

@@ -425,7 +425,8 @@ fn replay_rewritten(writer: &LogWriter, replay: &mut dyn Replay) -> Result<()> {
 /// Removes temporary files and segment files that the catalog does not list.
 fn remove_orphans(context: &LogContext) -> Result<()> {
     let disk = &context.environment.disk;
-    let known: Vec<u64> = context.catalog.current().segments.iter().map(|segment| segment.id.0).collect();
+    let known: BTreeSet<u64> =
+        context.catalog.current().segments.iter().map(|segment| segment.id.0).collect();
     let orphans = segment_files(context)?
         .into_iter()
         .filter(|(id, _)| !known.contains(id))

@@ -32,6 +32,7 @@ mod rewrite;
 mod sample;
 mod savings;
 mod scan;
+mod short_streams;
 mod sort;
 mod sorted_run;
 mod source;

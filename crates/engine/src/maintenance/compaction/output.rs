@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use super::copy::EntryCopy;
 use super::dictionaries::{Dictionaries, SEGMENT_BYTES_MIN, compress};
+use super::short_streams;
 use crate::compression::{Compression, DICTIONARY_LENGTHS, Encoder};
 use crate::env::SpillVec;
 use crate::error::{Error, ErrorKind, Result};
@@ -101,6 +102,8 @@ pub(super) struct Output<'a> {
     stays_in_memory: bool,
     /// Whether entries are packed.
     packs: bool,
+    /// Whether the values of [short streams](super::short_streams) are copied.
+    pub(super) packs_streams: bool,
     /// Whether plain values are compressed.
     compresses: bool,
     /// The runs of a sort have none. They keep each value as it is stored in its input.
@@ -174,6 +177,7 @@ impl<'a> Output<'a> {
             base,
             stays_in_memory: state.log.segments.now().fits_in_memory(),
             packs,
+            packs_streams: false,
             compresses,
             dictionaries: None,
             may_use_reserve: bytes <= context.reserve.compaction_budget_bytes(),
@@ -226,6 +230,12 @@ impl<'a> Output<'a> {
             EntryCopy::Short(head, value) => (*head, *value),
             EntryCopy::Owned(owned) => (owned.entry().head(), owned.entry().inline_value()),
         };
+        let stream =
+            if self.packs_streams { short_streams::packed(&self.committer.state, &head) } else { None };
+        if let Some((place, bytes)) = &stream {
+            head.place = *place;
+            value = bytes;
+        }
         let is_of_a_commit = !matches!(head.subject, Subject::System(_));
         if let Some(moved) = &mut head.moved {
             moved.time = if self.packs { None } else { Some(moved.time.unwrap_or_default()) };

@@ -291,6 +291,7 @@ impl Maintenance {
         inputs.iter().any(|segment| segment.kind == SegmentKind::Log)
             || inputs.iter().any(|segment| garbage_bytes(segment) + segment.hiding_bytes() > 0)
             || inputs.iter().any(|segment| segment.has_fragile_dictionary())
+            || self.packable_bytes(inputs) > 0
     }
 
     /// Seals the active segment if it has no retained commit, so that it can be compacted.

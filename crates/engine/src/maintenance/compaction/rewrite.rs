@@ -308,7 +308,10 @@ impl Maintenance {
         fill: impl FnOnce(&mut Output<'_>, &mut BTreeSet<SegmentId>) -> Result<()>,
     ) -> Result<CompactReport> {
         let base = inputs.iter().map(|segment| segment.base).min().unwrap_or_default();
-        let mut output = Output::new(&self.committer, base, self.sizes(inputs).1)?;
+        let (_, live_bytes) = self.sizes(inputs);
+        let stream_bytes = self.packable_bytes(inputs);
+        let mut output = Output::new(&self.committer, base, live_bytes + stream_bytes)?;
+        output.packs_streams = stream_bytes > 0;
         if let Some(dictionaries) = Dictionaries::new(&self.state, inputs, scan, limiter)? {
             output.use_dictionaries(dictionaries, inputs);
         }

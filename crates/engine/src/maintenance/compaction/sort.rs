@@ -3,7 +3,8 @@
 //! Entries lie in commit order, so after a load in random order a range scan reads one page per row. A sort
 //! compacts each segment into a sorted run, and merges all runs into the output. Both steps read the disk
 //! sequentially, and need the page cache for only one segment. An idle store also sorts the segments that
-//! [a dictionary would shrink](super::savings), and those with a fragile one.
+//! [a dictionary would shrink](super::savings), those with a fragile one, and those with
+//! [short streams](super::short_streams).
 //!
 //! Other compactions and checkpoints wait meanwhile. Afterwards, ranges read ahead in each sorted sequence,
 //! in both directions. The hash index may leave little memory to the page cache, so the merge keeps the
@@ -134,6 +135,9 @@ impl Maintenance {
         let mut inputs = self.compressible_segments(&cold, &mut sorts.savings, limiter)?;
         if inputs.is_empty() {
             inputs.extend(sealed.iter().filter(|segment| segment.has_fragile_dictionary()).cloned());
+        }
+        if inputs.is_empty() {
+            inputs = self.choose_for_packing(&sealed);
         }
         if !inputs.is_empty() {
             inputs.truncate(fitting(&inputs));

@@ -51,7 +51,8 @@ impl Maintenance {
         let unused = self.unused_streams(&input_ids, &output);
         let retention_watermark = state.batches.oldest_or_next();
         let removed: Vec<Arc<Segment>> = inputs.iter().cloned().chain(unused).collect();
-        let removed_ids: Vec<SegmentId> = removed.iter().map(|segment| segment.id).collect();
+        let mut removed_ids: Vec<SegmentId> = removed.iter().map(|segment| segment.id).collect();
+        removed_ids.sort_unstable();
         output.moved.verify();
         let verified = state.index.verify_garbage();
         // The entries that hide the omitted versions may be at level `Os`. They must be durable before those
@@ -66,7 +67,7 @@ impl Maintenance {
         state.replayed.forget_before(history);
         let swapped = |catalog: &mut Catalog| {
             catalog.time = catalog.time.max(time);
-            catalog.segments.retain(|record| !removed_ids.contains(&record.id));
+            catalog.segments.retain(|record| removed_ids.binary_search(&record.id).is_err());
             output.segments.iter().for_each(|(record, _)| catalog.add(record.clone()));
             catalog.retention_watermark = catalog.retention_watermark.max(retention_watermark);
             catalog.history = catalog.history.max(history);

@@ -10,6 +10,7 @@ use std::time::Duration;
 use super::{Batch, Content, Contents, Expect, Expiry, Held, Operation, Payload, StoreKeyspace, SystemValue};
 use crate::error::{Error, Result};
 use crate::format::keyspace::Keyspace;
+use crate::log::leadership::Permit;
 use crate::numbers::{Sequence, Timestamp};
 use crate::options::Durability;
 use crate::write::committer::Committer;
@@ -204,7 +205,7 @@ impl Values<'_> {
         if !input.flag()? {
             return Ok(input.blob()?.into());
         }
-        let mut stream = self.committer.stream();
+        let mut stream = self.committer.stream(Permit::default());
         while let piece = input.blob()?
             && !piece.is_empty()
         {

@@ -18,7 +18,7 @@ use crate::format::keyspace::Keyspace;
 use crate::numbers::Sequence;
 use crate::record_log::share::SharedValue;
 use crate::value::Value;
-use crate::write::stream::StagedStream;
+use crate::write::stream::{Staged, StagedStream};
 
 /// Longer borrowed values get their own allocation, so that the buffer does not have to move for them.
 const COPIED_BORROWED_MAX: usize = 32 << 10;
@@ -189,7 +189,7 @@ pub(crate) struct Summary {
     /// Whether a system entry has a reserved key.
     pub(crate) is_reserved: bool,
     /// Whether a value is a stream.
-    pub(crate) has_stream: bool,
+    pub(crate) has_stream_file: bool,
     /// Whether a stream is spooled.
     pub(super) has_spool: bool,
     /// Whether an operation or a condition covers a range of keys or a whole namespace.
@@ -474,8 +474,14 @@ impl Contents {
                 (value.bytes.len(), Content::Held(Box::new(Held::Shared(*value))))
             }
             PayloadSource::Stream(stream) => {
-                self.summary.has_stream = true;
-                self.summary.has_spool |= stream.is_spooled();
+                match stream.place() {
+                    // The limit on the length of a value does not apply to a stream.
+                    Staged::Short(_) => self.summary.bytes += stream.length(),
+                    Staged::File(file) => {
+                        self.summary.has_stream_file = true;
+                        self.summary.has_spool |= file.is_spooled();
+                    }
+                }
                 (0, Content::Held(Box::new(Held::Stream(stream))))
             }
         };

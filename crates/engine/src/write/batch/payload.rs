@@ -136,8 +136,7 @@ impl From<Value> for Payload<'_> {
 }
 
 impl From<StagedStream> for Payload<'_> {
-    /// Refers to the stream's own segment. The stream must belong to the store to which the batch is
-    /// committed.
+    /// The stream must belong to the store to which the batch is committed.
     fn from(stream: StagedStream) -> Self {
         Self(PayloadSource::Stream(stream))
     }

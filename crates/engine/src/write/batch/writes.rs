@@ -11,9 +11,10 @@ const PREFETCH_WRITES: usize = 16;
 
 impl Contents {
     /// Appends the writes in their order. An empty batch takes the buffer of the log over.
-    pub(crate) fn append_log<V: HeldValue + Into<Payload<'static>>, E: Copy>(
+    pub(crate) fn append_log<V: HeldValue, E: Copy>(
         &mut self,
         log: Log<V, E>,
+        payload_of: impl Fn(V) -> Payload<'static>,
         expiry_of: impl Fn(E) -> Expiry,
     ) {
         self.reserve(log.entries.len(), 0);
@@ -25,7 +26,7 @@ impl Contents {
                     let value = Span { start: key.start + key.length, length: length.into() };
                     self.put_buffered(key, value, expiry_of(expiry));
                 }
-                Change::Held(value, expiry) => self.put_any(key, (*value).into(), expiry_of(expiry)),
+                Change::Held(value, expiry) => self.put_any(key, payload_of(*value), expiry_of(expiry)),
                 Change::SetExpiry(expiry) => self.set_expiry_buffered(key, expiry_of(expiry)),
                 Change::Delete => self.delete_buffered(key),
                 Change::Cancelled => {}
@@ -40,7 +41,7 @@ impl Contents {
         expiry_of: impl Fn(E) -> Expiry,
     ) {
         if log.is_ascending {
-            return self.append_log(log, expiry_of);
+            return self.append_log(log, Into::into, expiry_of);
         }
         let mut order = sort_positions(0..log.entries.len(), |at| log.key(at));
         order.dedup_by(|older, newer| older.0 == newer.0 && log.key(older.1) == log.key(newer.1));

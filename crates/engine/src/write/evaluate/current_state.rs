@@ -246,16 +246,16 @@ impl<'g> Evaluation<'g> {
         })
     }
 
-    /// The value of a stream that an earlier commit of the group has moved. A stream that the same batch puts
-    /// is not in the catalog yet.
+    /// The value of a stream that the group has put or moved.
     fn external(&self, segment: SegmentId, length: u64, checksum: u32, key: &[u8]) -> Result<Value> {
-        let subject = self.keyspace.keys().owned_subject(&self.keyspace.full(key));
-        let payload =
-            self.state.external_payload(segment, length, checksum, None, &subject)?.ok_or_else(|| {
-                let text = "a batch cannot look at the value of a stream that it puts itself";
-                Error::new(ErrorKind::InvalidInput, text)
-            })?;
         self.count_read(length)?;
-        payload.value()
+        if let Some(file) = self.streams.iter().find(|file| file.record.id == segment) {
+            return file.value();
+        }
+        let subject = self.keyspace.keys().owned_subject(&self.keyspace.full(key));
+        let payload = self.state.external_payload(segment, length, checksum, None, &subject)?;
+        let is_gone =
+            || Error::damaged(&self.state.dir, 0, format!("the stream of {} is gone", escape_key(key)));
+        payload.ok_or_else(is_gone)?.value()
     }
 }

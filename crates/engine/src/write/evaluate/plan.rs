@@ -28,6 +28,8 @@ pub(crate) struct Plan<'g> {
     pub(crate) has_distinct_keys: bool,
     /// Bytes of the keys and values in the frame.
     pub(crate) bytes: u64,
+    /// The part of them that are copies of streams. The limit of a batch leaves these out.
+    pub(crate) stream_bytes: u64,
     /// The most bytes that the items can take in the frame.
     pub(crate) bytes_max: u64,
     /// Whether a value is compressed.
@@ -123,7 +125,7 @@ pub(super) fn check_entries(plan: &Plan<'_>, batch: &Batch, entries_max: usize) 
         return limit_error("the number of entries that the batch writes", entries, limit);
     }
     // A single value of the greatest length is allowed, whatever the length of its key.
-    let bytes = plan.bytes + range_bytes;
+    let bytes = plan.bytes.saturating_sub(plan.stream_bytes) + range_bytes;
     if batch.contents.entries() > 1 && bytes > BATCH_BYTES_MAX {
         return limit_error("the length in bytes of what the batch writes", bytes, BATCH_BYTES_MAX);
     }

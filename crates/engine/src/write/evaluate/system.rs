@@ -46,7 +46,7 @@ impl<'g> Evaluation<'g> {
         for operation in operations {
             let value = match &operation.value {
                 SystemValue::Delete => ItemValue::Tombstone,
-                SystemValue::Given(content) => self.value(&batch.contents, content)?,
+                SystemValue::Given(content) => self.value(plan, &batch.contents, content)?,
                 SystemValue::Computed(made) => {
                     let value = made.of(&outcome);
                     self.check_length(value.len() as u64)?;

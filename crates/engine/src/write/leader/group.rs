@@ -1,14 +1,16 @@
 //! [`Group`]: the evaluated jobs that one write of the log takes, and the space and the features that they need.
 
+use std::sync::Arc;
+
 use crate::log::feature_flags::Feature;
 use crate::log::writer::WritePurpose;
 use crate::numbers::Timestamp;
 use crate::write::step::Step;
-use crate::write::stream::StagedStream;
+use crate::write::stream::StreamFile;
 
 pub(super) struct Group<'s> {
     pub(super) steps: &'s [Step<'s>],
-    pub(super) streams: &'s [StagedStream],
+    pub(super) streams: &'s [Arc<StreamFile>],
     pub(super) time: Timestamp,
     pub(super) needs_sync: bool,
     pub(super) purpose: WritePurpose,
@@ -23,7 +25,7 @@ impl<'s> Group<'s> {
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn new(
         steps: &'s [Step<'s>],
-        streams: &'s [StagedStream],
+        streams: &'s [Arc<StreamFile>],
         time: Timestamp,
         needs_sync: bool,
         purpose: WritePurpose,

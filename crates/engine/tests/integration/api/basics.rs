@@ -158,7 +158,7 @@ fn f16_ranges_go_both_ways_and_keep_their_view() {
 fn a_stream_of_any_length_comes_back_whole() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("store");
-    let store = Store::open(&path).unwrap();
+    let store = Options::new().segment_bytes(16 << 20).open(&path).unwrap();
     let bytes: Vec<u8> = (0..3_000_000u32).flat_map(|i| (i ^ 0x5bd1).to_le_bytes()).collect();
     let mut writer = store.stream().unwrap();
     writer.write_all(&bytes).unwrap();

@@ -20,6 +20,7 @@ mod ranges;
 mod replayed_history;
 mod settings;
 mod size_bound;
+mod streams;
 mod system_entries;
 mod tables;
 mod transaction_reads;

@@ -66,7 +66,7 @@ fn f37_every_kind_of_handle_replays_namespaces_ranges_and_deadlines() {
 #[test]
 fn f37_a_replayed_view_outlives_a_compaction_and_ends_with_its_store() {
     let dir = tempfile::tempdir().unwrap();
-    let store = options().open(dir.path()).unwrap();
+    let store = options().stream_files_above(0).open(dir.path()).unwrap();
     let mut stream = store.stream().unwrap();
     stream.write_all(b"a stream").unwrap();
     let saved = store.put("long", stream.finish().unwrap()).unwrap().sequence.unwrap();

@@ -234,16 +234,16 @@ fn a_deadline_is_set_extended_and_taken_away_and_the_value_stays() {
     let sequence = store.sequence();
     assert!(!store.set_expiry("k", Expiry::Never).unwrap(), "what has expired does not come back");
     assert_eq!(store.sequence(), sequence, "and that takes no sequence");
-    // A stream's value is shared, not copied.
+    // The file of a long stream is shared, not copied.
     let mut stream = store.stream().unwrap();
-    std::io::Write::write_all(&mut stream, &vec![7; 2 << 20]).unwrap();
+    std::io::Write::write_all(&mut stream, &vec![7; 33 << 20]).unwrap();
     let mut batch = Batch::new();
     batch.put("s", stream.finish().unwrap());
     store.commit(batch).unwrap();
     let disk = store.disk_bytes();
     assert!(store.set_expiry("s", Expiry::After(Duration::from_secs(60))).unwrap());
     assert!(store.disk_bytes() < disk + 4096);
-    assert_eq!(store.get("s").unwrap().unwrap().len(), 2 << 20);
+    assert_eq!(store.get("s").unwrap().unwrap().len(), 33 << 20);
 }
 
 #[test]

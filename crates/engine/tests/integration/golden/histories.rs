@@ -89,7 +89,7 @@ fn killed() -> BTreeMap<PathBuf, Vec<u8>> {
 /// Several segments, pruned and compacted, with a stream, hash-only entries, deadlines, tombstones and a
 /// retained part of the batch log.
 fn compacted() -> BTreeMap<PathBuf, Vec<u8>> {
-    let (store, disk, clock) = create(Options::new().default_retention(Retention::All));
+    let (store, disk, clock) = create(Options::new().default_retention(Retention::All).stream_files_above(0));
     let mut stream = store.stream().unwrap();
     stream.write_all(&(0..1500u32).map(|i| u8::try_from(i % 251).unwrap()).collect::<Vec<_>>()).unwrap();
     let mut batch = Batch::new();

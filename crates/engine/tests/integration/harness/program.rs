@@ -160,7 +160,9 @@ fn step_with(world: &mut World, mix: Mix, rng: &mut Rng) -> Result<(), Stop> {
     } else if is(mix.streams) {
         let mut author = BatchGenerator { rng, keys: keys() };
         let durability = author.durability(mix);
-        let mut value = vec![b's'; 1 + author.rng.index(20_000)];
+        let length = author.rng.index(20_000);
+        // Half of them are short enough for the log.
+        let mut value = vec![b's'; 1 + if length.is_multiple_of(2) { length } else { length / 10 }];
         author.rng.fill(&mut value[1..]);
         let mut changes = vec![Change::PutStreamed { key: author.key(), value: value.into() }];
         if author.rng.chance(300) {

@@ -15,7 +15,7 @@ use super::world::World;
 pub(crate) type Program = fn(&mut World) -> Result<(), Stop>;
 
 /// All programs, by name.
-pub(crate) const PROGRAMS: [(&str, Program); 9] = [
+pub(crate) const PROGRAMS: [(&str, Program); 10] = [
     ("appends", appends),
     ("batches", batches),
     ("streams", streams),
@@ -25,6 +25,7 @@ pub(crate) const PROGRAMS: [(&str, Program); 9] = [
     ("compaction", compaction),
     ("compaction of parts", compaction_of_parts),
     ("reopening", reopening),
+    ("streams in the log", streams_in_the_log),
 ];
 
 fn put(key: &str, value: &[u8]) -> Change {
@@ -77,6 +78,19 @@ fn streams(world: &mut World) -> Result<(), Stop> {
     world.commit(&Request::of(Disk, vec![stream("t", &[b't'; 700]), put("beside", b"v")]))?;
     world.commit(&Request::of(Disk, vec![stream("s", &[b'S'; 600])]))?;
     world.commit(&Request::delete(Os, "t"))?;
+    world.close()
+}
+
+/// A short stream with a file, which a compaction packs. One commit has more streams than it may copy.
+fn streams_in_the_log(world: &mut World) -> Result<(), Stop> {
+    world.open()?;
+    world.commit(&Request::of(Os, vec![stream("packed", &[b'p'; 600])]))?;
+    world.close()?;
+    world.open()?;
+    world.commit(&Request::of(Os, vec![stream("short", &[b's'; 100])]))?;
+    world.commit(&Request::of(Disk, ["a", "b", "c"].map(|key| stream(key, &[b'c'; 1400])).into()))?;
+    world.prune(4)?;
+    world.compact()?;
     world.close()
 }
 

@@ -162,6 +162,8 @@ impl World {
             } else {
                 Compression::None
             })
+            // Every third open gives each stream a file, which later compactions pack.
+            .stream_files_above(if self.opens % 3 == 1 { 0 } else { u64::MAX })
             .create(!self.created)
             .environment(self.environment_on(disk))
     }

@@ -52,11 +52,14 @@ fn pause_when_idle(leader: &Running, store: &Path) {
     });
 }
 
+/// Long enough for a file of its own.
+static STREAMED: [u8; 20_000] = [7; 20_000];
+
 #[test]
 #[ignore = "the child process of the test below"]
 fn idle_leader() {
     let store = small().shared(true).open(in_child("store")).unwrap();
-    store.put("stream", stream(&store, b"streamed")).unwrap();
+    store.put("stream", stream(&store, &STREAMED)).unwrap();
     let (snapshot, watch) =
         (store.snapshot().unwrap(), store.watch(WatchFilter::key("count"), None).unwrap());
     let watcher = std::thread::spawn(move || {
@@ -71,7 +74,7 @@ fn idle_leader() {
     // No call of this process makes it notice its successor.
     watcher.join().unwrap();
     assert!(store.get("stream").unwrap().is_none());
-    assert_eq!(snapshot.get("stream").unwrap().unwrap(), "streamed");
+    assert_eq!(snapshot.get("stream").unwrap().unwrap(), STREAMED);
     assert_eq!(store.increment("count", 1).unwrap(), 5);
     store.close().unwrap();
     std::fs::remove_file(in_child("history")).unwrap();
@@ -114,7 +117,7 @@ fn f33_members_depose_a_leader_that_was_idle_when_it_was_paused() {
 fn f33_deposed_leaders_lose_no_commit_and_keep_their_snapshots() {
     let dir = tempfile::tempdir().unwrap();
     let members = [(); 3].map(|()| small().shared(true).open(dir.path()).unwrap());
-    members[0].put("stream", stream(&members[0], b"streamed")).unwrap();
+    members[0].put("stream", stream(&members[0], &STREAMED)).unwrap();
     let snapshot = members[0].snapshot().unwrap();
     members[0].delete("stream").unwrap();
     for round in 1..=8 {
@@ -137,7 +140,7 @@ fn f33_deposed_leaders_lose_no_commit_and_keep_their_snapshots() {
         assert_eq!(members.each_ref().map(|member| member.increment("count", 0).unwrap()), [30 * round; 3]);
     }
     members[0].compact().unwrap();
-    assert_eq!(snapshot.get("stream").unwrap().unwrap(), "streamed");
+    assert_eq!(snapshot.get("stream").unwrap().unwrap(), STREAMED);
     assert_eq!(members[0].verify(&mut |_| ()).unwrap().damage, []);
 }
 

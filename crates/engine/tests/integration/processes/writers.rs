@@ -134,7 +134,9 @@ fn f29_a_takeover_keeps_the_indexes_and_all_work_in_progress() {
         std::fs::rename(&path, dir.path().join("moved")).unwrap();
     }
     let first = member.put("key", "1").unwrap().sequence.unwrap();
-    let (staged, mut transaction) = (stream(&member, b"film"), member.transaction().unwrap());
+    // Long enough for a spool.
+    let film = vec![7; 2 << 20];
+    let (staged, mut transaction) = (stream(&member, &film), member.transaction().unwrap());
     let mut watch = member.watch(WatchFilter::All, None).unwrap();
     transaction.get("key").unwrap();
     transaction.put("key", "2").put("film", staged);
@@ -143,7 +145,7 @@ fn f29_a_takeover_keeps_the_indexes_and_all_work_in_progress() {
     assert_eq!(member.stats().replayed_bytes, 0, "no second open");
     assert_eq!(member.at(first).unwrap().get("key").unwrap().unwrap()[..], *b"1");
     let Some(Ok(WatchEvent::Commit(commit))) = watch.next() else { panic!("the watch goes on") };
-    assert_eq!(commit.changes[0].value.as_deref(), Some(&b"film"[..]));
+    assert_eq!(commit.changes[0].value.as_deref(), Some(&film[..]));
 }
 
 #[test]

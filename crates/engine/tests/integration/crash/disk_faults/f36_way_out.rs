@@ -249,7 +249,8 @@ impl Machine {
                 is_done(self.store.namespace(NAMESPACE).and_then(|extra| {
                     extra.put_expiring("expiring", vec![1; 5_000], Duration::from_secs(60))?;
                     let mut stream = extra.stream()?;
-                    std::io::Write::write_all(&mut stream, &[2; 9_000]).expect("it is buffered");
+                    std::io::Write::write_all(&mut stream, &[2; 9_000])
+                        .map_err(|error| error.downcast::<pentad_engine::Error>().unwrap())?;
                     extra.put("stream", stream.finish()?)
                 }));
                 "replace a namespace"

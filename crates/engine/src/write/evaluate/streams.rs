@@ -1,0 +1,87 @@
+//! Decides whether a commit copies a stream into its frame, or refers to the file of the stream.
+//!
+//! Invariant: that choice never decides whether a commit is within its limits, because replicas may choose differently.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::{Evaluation, Plan};
+use crate::error::{Error, ErrorKind, Result};
+use crate::log::frame_writer::PayloadBytes;
+use crate::log::leadership::Permit;
+use crate::options::{COPIED_STREAM_BYTES_MAX, SHORT_STREAM_BYTES_MAX};
+use crate::write::item::ItemValue;
+use crate::write::stream::{FileWriter, Staged, StagedStream, StreamFile};
+
+/// A commit copies this much of the long values that it moves. The others get files.
+const MOVED_BYTES_MAX: u64 = 256 << 20;
+
+impl<'g> Evaluation<'g> {
+    /// The value for the put of a stream.
+    pub(super) fn stream_value(
+        &mut self,
+        plan: &mut Plan<'g>,
+        stream: &'g StagedStream,
+    ) -> Result<ItemValue<'g>> {
+        if !stream.belongs_to(self.state) {
+            let text =
+                "a staged stream can be put only into the store that it was written to, until that is closed";
+            return Err(Error::new(ErrorKind::InvalidInput, text));
+        }
+        let file = match stream.place() {
+            Staged::Short(short) => return Ok(ItemValue::Borrowed(&short.bytes)),
+            Staged::File(file) => file,
+        };
+        let copied_bytes = plan.stream_bytes + file.length();
+        let fits = copied_bytes <= 2 * self.state.options.copied_stream_bytes()
+            && self.state.log.reserve.affords_copy(copied_bytes);
+        if file.is_durable() || !fits {
+            return self.refer_to(Arc::clone(file));
+        }
+        plan.stream_bytes = copied_bytes;
+        let value = file.value()?;
+        Ok(ItemValue::Owned(if file.length() <= SHORT_STREAM_BYTES_MAX {
+            // A commit may have more short values than a process can have maps.
+            PayloadBytes::Owned(Bytes::copy_from_slice(&value))
+        } else {
+            PayloadBytes::Mapped(value)
+        }))
+    }
+
+    /// The value for a rename or a new deadline. A commit can move any number of long streams. The log does not
+    /// record which of its values were streams, so this applies to all values of such a length.
+    pub(super) fn moved_value(&mut self, plan: &mut Plan<'g>, value: ItemValue<'g>) -> Result<ItemValue<'g>> {
+        let bytes: &[u8] = match &value {
+            ItemValue::Borrowed(bytes) => bytes,
+            ItemValue::Owned(bytes) => bytes,
+            ItemValue::Shared(shared) => &shared.bytes,
+            ItemValue::Tombstone | ItemValue::Compressed(_) | ItemValue::External { .. } => return Ok(value),
+        };
+        let length = bytes.len() as u64;
+        if length <= SHORT_STREAM_BYTES_MAX || length > COPIED_STREAM_BYTES_MAX {
+            return Ok(value);
+        }
+        if plan.stream_bytes + length <= MOVED_BYTES_MAX {
+            plan.stream_bytes += length;
+            return Ok(value);
+        }
+        let context = self.context.ok_or_else(|| self.state.lifecycle.closed_error())?;
+        // The commit has a permit of its own.
+        let mut file = FileWriter::create(self.state, &context.next_segment, Permit::default())?;
+        file.append(bytes)?;
+        self.refer_to(Arc::new(file.finish()?))
+    }
+
+    /// Makes the file a segment of the store, if the commit is written.
+    fn refer_to(&mut self, file: Arc<StreamFile>) -> Result<ItemValue<'g>> {
+        file.make_durable()?;
+        let value = ItemValue::External {
+            segment: file.record.id,
+            length: file.length(),
+            checksum: file.record.payload_checksum,
+        };
+        self.streams.push(file);
+        Ok(value)
+    }
+}

@@ -1,0 +1,318 @@
+//! The file of a stream, in the format of a stream segment.
+//!
+//! Invariants:
+//! - The file and its name are durable before the catalog lists it.
+//! - A drop removes a file that the catalog does not list. A crash leaves an orphan that the next open removes.
+//! - The bytes of an unsynced file are verified before their use, because the system may have failed to write them.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+
+use crate::env::{Access, Disk, File, uninterrupted};
+use crate::error::{Error, Result};
+use crate::format::catalog::{Sealed, SegmentRecord};
+use crate::format::checksum::{self, Nonce};
+use crate::format::names;
+use crate::format::segment_header::{self, SegmentHeader, SegmentKind, stream_file_length};
+use crate::format::{CHUNK_BYTES, CHUNK_SIZE, UNIT, align_up};
+use crate::log::aligned_writer::AlignedWriter;
+use crate::log::catalog_file::CatalogFile;
+use crate::log::create::{discard, new_nonce};
+use crate::log::leadership::Permit;
+use crate::log::reserve::Reserve;
+use crate::numbers::{FrameNumber, LogOffset, SegmentId};
+use crate::planted::{Bug, planted};
+use crate::state::store_state::StoreState;
+use crate::value::Value;
+
+/// Writes the file of a stream. It must be dropped after an error.
+pub(crate) struct FileWriter {
+    file: Box<dyn File>,
+    name: TemporaryName,
+    id: SegmentId,
+    nonce: Nonce,
+    /// `None` for a spool.
+    owner: Option<Owner>,
+    /// The piece that is not written yet.
+    chunk: Vec<u8>,
+    written: u64,
+    steps: AlignedWriter,
+    table: Vec<u8>,
+    whole: crc32fast::Hasher,
+}
+
+/// The open store that can list the file.
+#[derive(Debug)]
+struct Owner {
+    catalog: Arc<CatalogFile>,
+    reserve: Arc<Reserve>,
+    copied_bytes_max: u64,
+    /// The next leader would take the file for an orphan.
+    _permit: Permit,
+}
+
+impl Owner {
+    /// Whether a commit should copy a stream of this length into the log. A small disk has shorter segments, and a
+    /// nearly full one has no space for a second copy.
+    fn prefers_copy(&self, length: u64) -> bool {
+        length <= self.copied_bytes_max && self.reserve.affords_copy(length)
+    }
+}
+
+/// Dropping this removes the file, unless the catalog lists it.
+#[derive(Debug)]
+struct TemporaryName {
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    path: PathBuf,
+    is_listed: AtomicBool,
+}
+
+impl TemporaryName {
+    /// Makes the file with this name durable.
+    fn sync(&self, file: &dyn File) -> Result<()> {
+        if !planted(Bug::StreamNotSynced) {
+            file.sync_whole().map_err(|e| Error::io("sync", &self.path, &e))?;
+        }
+        if !planted(Bug::NoDirectorySync) {
+            uninterrupted(|| self.disk.sync_dir(&self.dir))
+                .map_err(|e| Error::io("sync the directory", &self.dir, &e))?;
+        }
+        Ok(())
+    }
+}
+
+impl Drop for TemporaryName {
+    fn drop(&mut self) {
+        if !self.is_listed.load(Ordering::Acquire) {
+            discard(&self.disk, &self.path);
+        }
+    }
+}
+
+impl FileWriter {
+    /// Creates a file that can become a segment of the store.
+    pub(crate) fn create(state: &StoreState, next_segment: &AtomicU64, permit: Permit) -> Result<Self> {
+        state.lifecycle.check_writable()?;
+        state.log.reserve.check_space()?;
+        let id = SegmentId(next_segment.fetch_add(1, Ordering::Relaxed));
+        let path = state.dir.join(names::segment(id, SegmentKind::Stream));
+        let nonce = new_nonce(&state.environment, &path)?;
+        let header = SegmentHeader {
+            kind: SegmentKind::Stream,
+            id,
+            nonce,
+            store_id: state.log.identity.store_id,
+            base: LogOffset(0),
+            first_frame: FrameNumber(0),
+        };
+        let mut writer = Self::new(state, path, id, nonce)?;
+        writer.owner = Some(Owner {
+            catalog: Arc::clone(&state.log.catalog),
+            reserve: Arc::clone(&state.log.reserve),
+            copied_bytes_max: state.options.copied_stream_bytes(),
+            _permit: permit,
+        });
+        writer.file.write_all_at(&header.encode(), 0).map_err(|e| writer.write_error(&e))?;
+        Ok(writer)
+    }
+
+    /// A *spool*: an unnamed file for a process without the lock. The leader copies it at the commit.
+    pub(super) fn spool(state: &StoreState) -> Result<Self> {
+        let nonce = new_nonce(&state.environment, &state.dir)?;
+        let path = state.dir.join(format!("{}{:032x}", names::SPOOL, u128::from_le_bytes(nonce)));
+        let writer = Self::new(state, path, SegmentId(0), nonce)?;
+        discard(&writer.name.disk, &writer.name.path);
+        Ok(writer)
+    }
+
+    fn new(state: &StoreState, path: PathBuf, id: SegmentId, nonce: Nonce) -> Result<Self> {
+        let disk = Arc::clone(&state.environment.disk);
+        Ok(Self {
+            file: disk.open(&path, Access::CreateNew).map_err(|e| Error::io("create", &path, &e))?,
+            name: TemporaryName { disk, dir: state.dir.clone(), path, is_listed: AtomicBool::new(false) },
+            id,
+            nonce,
+            owner: None,
+            chunk: Vec::with_capacity(CHUNK_SIZE),
+            written: 0,
+            steps: AlignedWriter::new(segment_header::LENGTH),
+            table: Vec::new(),
+            whole: crc32fast::Hasher::new(),
+        })
+    }
+
+    fn write_error(&self, cause: &io::Error) -> Error {
+        Error::io("write to", &self.name.path, cause)
+    }
+
+    pub(crate) fn append(&mut self, mut bytes: &[u8]) -> Result<()> {
+        while !bytes.is_empty() {
+            if self.chunk.len() == CHUNK_SIZE {
+                self.write_chunk().map_err(|e| self.write_error(&e))?;
+            }
+            let (taken, rest) = bytes.split_at(bytes.len().min(CHUNK_SIZE - self.chunk.len()));
+            self.chunk.extend_from_slice(taken);
+            bytes = rest;
+        }
+        Ok(())
+    }
+
+    fn write_chunk(&mut self) -> io::Result<()> {
+        self.steps.append(&*self.file, &self.chunk)?;
+        let sum = checksum::plain(&self.chunk);
+        self.table.extend_from_slice(&sum.to_le_bytes());
+        self.whole.combine(&crc32fast::Hasher::new_with_initial_len(sum, self.chunk.len() as u64));
+        self.written += self.chunk.len() as u64;
+        self.chunk.clear();
+        Ok(())
+    }
+
+    /// Writes the rest of the value, and the table of checksums.
+    fn write_end(&mut self) -> io::Result<()> {
+        if !self.chunk.is_empty() {
+            self.write_chunk()?;
+        }
+        self.steps.flush(&*self.file)?;
+        let end = segment_header::LENGTH + self.written;
+        let mut rest = vec![0; usize::try_from(align_up(end, UNIT) - end).expect("padding is short")];
+        rest.extend_from_slice(&self.table);
+        self.file.write_all_at(&rest, end)
+    }
+
+    /// Completes the file. Syncs it unless a commit will copy it, so that other writers need not wait for that sync.
+    pub(crate) fn finish(mut self) -> Result<StreamFile> {
+        self.write_end().map_err(|e| self.write_error(&e))?;
+        let mut is_durable = false;
+        if let Some(owner) = &self.owner {
+            // The stream may have taken blocks that the reserve needs.
+            owner.reserve.admit(0, 0)?;
+            if !owner.prefers_copy(self.written) {
+                self.name.sync(&*self.file)?;
+                is_durable = true;
+            }
+        }
+        let record = SegmentRecord {
+            id: self.id,
+            kind: SegmentKind::Stream,
+            nonce: self.nonce,
+            base: LogOffset(0),
+            first_frame: FrameNumber(0),
+            sealed: Some(Sealed { length: stream_file_length(self.written), ..Sealed::default() }),
+            payload_checksum: self.whole.finalize(),
+            payload_length: self.written,
+        };
+        Ok(StreamFile {
+            record,
+            spool: self.owner.is_none().then_some(self.file),
+            name: self.name,
+            owner: self.owner,
+            is_durable: AtomicBool::new(is_durable),
+            lease: Arc::new(()),
+        })
+    }
+}
+
+/// The complete file of a stream. Only a spool keeps a descriptor.
+#[derive(Debug)]
+pub(crate) struct StreamFile {
+    pub(crate) record: SegmentRecord,
+    spool: Option<Box<dyn File>>,
+    name: TemporaryName,
+    /// It follows the name, so that the file is removed before the permit ends.
+    owner: Option<Owner>,
+    is_durable: AtomicBool,
+    /// Keeps compaction from removing the segment while another commit may still put it.
+    lease: Arc<()>,
+}
+
+impl StreamFile {
+    /// The length of the value.
+    pub(crate) fn length(&self) -> u64 {
+        self.record.payload_length
+    }
+
+    /// Whether it was written to the open store with this catalog. A later open of that store has removed the file.
+    pub(super) fn belongs_to(&self, catalog: &Arc<CatalogFile>) -> bool {
+        self.owner.as_ref().is_some_and(|owner| Arc::ptr_eq(&owner.catalog, catalog))
+    }
+
+    pub(crate) fn is_spooled(&self) -> bool {
+        self.spool.is_some()
+    }
+
+    pub(crate) fn is_durable(&self) -> bool {
+        self.is_durable.load(Ordering::Acquire)
+    }
+
+    /// Syncs a file that was meant to be copied.
+    pub(crate) fn make_durable(&self) -> Result<()> {
+        if self.is_durable() {
+            return Ok(());
+        }
+        let TemporaryName { disk, path, .. } = &self.name;
+        let file = disk.open(path, Access::Write).map_err(|e| Error::io("open", path, &e))?;
+        self.name.sync(&*file)?;
+        // A new descriptor may not learn of an earlier failure to write the file.
+        self.read_back(|_| Ok(())).map_err(|e| Error::io("read", path, &e))?;
+        self.is_durable.store(true, Ordering::Release);
+        Ok(())
+    }
+
+    /// The verified value, in a map of the file.
+    pub(crate) fn value(&self) -> Result<Value> {
+        let map = || {
+            let file = self.name.disk.open(&self.name.path, Access::Read)?;
+            let end = segment_header::LENGTH + self.length();
+            if file.length()? < end {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            let value = Value::new(&file.map_for_store(end)?, segment_header::LENGTH, self.length());
+            self.check_sum(checksum::plain(&value))?;
+            Ok(value)
+        };
+        map().map_err(|e: io::Error| Error::io("read", &self.name.path, &e))
+    }
+
+    /// Passes the value to `visit` in pieces. Fails at the end if they have the wrong checksum.
+    pub(super) fn read_back(&self, mut visit: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
+        let file = match &self.spool {
+            Some(file) => file,
+            None => &self.name.disk.open(&self.name.path, Access::Read)?,
+        };
+        let mut buffer = vec![0; CHUNK_SIZE];
+        let mut whole = crc32fast::Hasher::new();
+        for at in (0..self.length()).step_by(CHUNK_SIZE) {
+            let piece = &mut buffer[..usize::try_from(CHUNK_BYTES.min(self.length() - at)).expect("a chunk")];
+            file.read_full_at(piece, segment_header::LENGTH + at)?;
+            whole.update(piece);
+            visit(piece)?;
+        }
+        self.check_sum(whole.finalize())
+    }
+
+    fn check_sum(&self, found: u32) -> io::Result<()> {
+        if found == self.record.payload_checksum {
+            Ok(())
+        } else {
+            Err(io::Error::other("a staged stream fails its checksum"))
+        }
+    }
+
+    /// Upgrades as long as a commit may still refer to the value.
+    pub(crate) fn lease(&self) -> Weak<()> {
+        Arc::downgrade(&self.lease)
+    }
+
+    /// Whether a commit has added the segment to the catalog.
+    pub(crate) fn is_listed(&self) -> bool {
+        self.name.is_listed.load(Ordering::Acquire)
+    }
+
+    /// Records that the catalog lists the segment, so that the file stays.
+    pub(crate) fn set_listed(&self) {
+        self.name.is_listed.store(true, Ordering::Release);
+    }
+}
