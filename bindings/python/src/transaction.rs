@@ -192,6 +192,16 @@ impl Transaction {
         Ok(())
     }
 
+    /// Stores the rest of a binary file, like `Store.put_file`. Its value can be read only after the commit.
+    /// `Store.transact` may run again, so open or rewind the file in each run.
+    #[pyo3(signature = (key, file, /, *, ttl=None))]
+    fn put_file(&mut self, key: Key, file: &Bound<'_, PyAny>, ttl: Option<TimeToLive>) -> PyResult<()> {
+        self.running()?;
+        let staged = self.handle.explain(crate::stream::upload(&self.handle, file))?;
+        self.running()?.put_content(key, staged, expiry_of(ttl));
+        Ok(())
+    }
+
     /// Makes a key expire `ttl` seconds after the commit, or never with None, if the key exists.
     fn expire(&mut self, key: Key, ttl: Option<TimeToLive>) -> PyResult<()> {
         self.running()?.set_expiry(key, expiry_of(ttl));

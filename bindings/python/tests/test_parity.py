@@ -50,6 +50,7 @@ SPELLINGS = {
     "*.set_expiry": ".expire",
     "*.reader": ".get_file",
     "Store.stream StreamWriter.finish": "Store.put_file",
+    "Transaction.put_content": ".put_file",
     "Batch.new": "Store.batch",
     "Batch.in_namespace": ".within",
     "Store.len Store.is_empty Batch.len Batch.is_empty": ".__len__",

@@ -62,3 +62,20 @@ def test_a_file_that_fails_stores_nothing(db: pentad.Store) -> None:
     with pytest.raises(IndexError):
         db.put_file("film", Broken())
     assert "film" not in db
+
+
+@pytest.mark.parametrize("length", [0, 500, 3 << 20])
+def test_a_file_commits_with_its_transaction(db: pentad.Store, length: int) -> None:
+    content = random.Random(1).randbytes(length)
+    with db.transaction() as transaction:
+        transaction.put_file("film", io.BytesIO(content))
+        transaction["title"] = b"film"
+        assert "film" in transaction
+        assert "film" not in db
+    assert dict(db) == {b"film": content, b"title": b"film"}
+
+
+def test_short_files_make_no_files(tmp_path: Path) -> None:
+    with pentad.open(tmp_path / "store") as db:
+        db.put_file("note", io.BytesIO(b"tea"))
+        assert list(tmp_path.rglob("*.stream")) == []

@@ -57,9 +57,8 @@ pub(crate) fn lookups<K: AsRef<[u8]>>(keys: &[K]) -> Vec<Lookup<'_>> {
     keys.iter().map(|key| Lookup::Key(key.as_ref())).collect()
 }
 
-pub(crate) async fn reader(view: &dyn View, key: &[u8]) -> Result<Option<AsyncValueReader>> {
-    let pieces = view.pieces(Lookup::Key(key)).await?;
-    Ok(pieces.map(|pieces| AsyncValueReader(ValueReader::new(pieces), Default::default())))
+pub(crate) async fn reader(view: Arc<dyn View>, key: &[u8]) -> Result<Option<AsyncValueReader>> {
+    Ok(ValueReader::open(view, key).await?.map(AsyncValueReader::new))
 }
 
 with_blocking!(
@@ -128,7 +127,7 @@ impl AsyncSnapshot {
 
     /// A reader of the value of `key`, in bounded memory. Dropping the future has no effect.
     pub async fn reader(&self, key: impl AsRef<[u8]>) -> Result<Option<AsyncValueReader>> {
-        reader(&*self.view, key.as_ref()).await
+        reader(Arc::clone(&self.view), key.as_ref()).await
     }
 
     /// The rows with keys in `bounds`.
@@ -171,7 +170,7 @@ impl Snapshot {
 
     /// A reader of the value of `key`, in bounded memory.
     pub fn reader(&self, key: impl AsRef<[u8]>) -> Result<Option<ValueReader>> {
-        Ok(wait(self.0.reader(key))?.map(|reader| reader.0))
+        Ok(wait(self.0.reader(key))?.map(AsyncValueReader::into_blocking))
     }
 
     /// The rows with keys in `bounds`, from both ends.

@@ -8,7 +8,7 @@ use std::{fmt, io, mem};
 use futures_util::future::{BoxFuture, MaybeDone};
 use pentad_keyspace::budget::Budget;
 use pentad_keyspace::{Result, Staged, Upload, ValueReader};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncSeek, AsyncWrite, ReadBuf};
 
 use crate::blocking::unblock;
 
@@ -19,9 +19,14 @@ const PIECE_BYTES: usize = 1 << 20;
 pub struct StreamWriter(pub(crate) Result<Box<dyn Upload>>);
 
 impl StreamWriter {
-    /// Ends the value. It becomes visible when a batch puts it with [`Batch::put_content`](crate::Batch).
+    /// Ends the value. It becomes visible when a [batch](crate::Batch::put_content) or a
+    /// [transaction](crate::Transaction::put_content) puts it.
     pub fn finish(self) -> Result<Staged> {
         self.0?.finish()
+    }
+
+    fn stays_in_memory(&self, more_bytes: usize) -> bool {
+        self.0.as_ref().is_ok_and(|upload| upload.stays_in_memory(more_bytes))
     }
 
     fn append(&mut self, piece: &[u8]) -> Result<()> {
@@ -66,12 +71,17 @@ impl AsyncStreamWriter {
         Self { writer: MaybeDone::Done(Ok(StreamWriter(Ok(upload)))), piece: Vec::new() }
     }
 
-    /// Ends the value. It becomes visible when a batch puts it with [`Batch::put_content`](crate::Batch).
+    /// Ends the value. It becomes visible when a [batch](crate::Batch::put_content) or a
+    /// [transaction](crate::Transaction::put_content) puts it.
     ///
     /// Dropping the future discards the value.
     pub async fn finish(mut self) -> Result<Staged> {
         poll_fn(|context| self.poll_idle(context)).await?;
-        let (mut writer, piece) = (self.take_writer()?, self.piece);
+        let mut writer = self.take_writer()?;
+        let piece = self.piece;
+        if piece.is_empty() && writer.stays_in_memory(0) {
+            return writer.finish();
+        }
         unblock(move || writer.append(&piece).and_then(|()| writer.finish())).await
     }
 
@@ -106,6 +116,13 @@ impl AsyncWrite for AsyncStreamWriter {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        // A short value needs no other thread.
+        if self.piece.is_empty()
+            && let MaybeDone::Done(Ok(writer)) = &mut self.writer
+            && writer.stays_in_memory(bytes.len())
+        {
+            return Poll::Ready(io::Write::write(writer, bytes));
+        }
         if self.piece.len() == PIECE_BYTES {
             ready!(self.poll_send(context))?;
         }
@@ -132,10 +149,25 @@ impl fmt::Debug for AsyncStreamWriter {
     }
 }
 
-/// [`ValueReader`] as Tokio's [`AsyncRead`]. Dropping the future of a `read` loses no byte. Dropping the reader
-/// releases its view.
+/// [`ValueReader`] as Tokio's [`AsyncRead`] and [`AsyncSeek`]. Dropping the future of a `read` loses no byte. If you
+/// drop that of a `seek`, the next call completes the seek. Dropping the reader releases its view.
 #[derive(Debug)]
-pub struct AsyncValueReader(pub(crate) ValueReader, pub(crate) Budget);
+pub struct AsyncValueReader {
+    reader: ValueReader,
+    budget: Budget,
+    /// The target of a seek that has begun.
+    seek: Option<io::SeekFrom>,
+}
+
+impl AsyncValueReader {
+    pub(crate) fn new(reader: ValueReader) -> Self {
+        Self { reader, budget: Budget::default(), seek: None }
+    }
+
+    pub(crate) fn into_blocking(self) -> ValueReader {
+        self.reader
+    }
+}
 
 impl AsyncRead for AsyncValueReader {
     fn poll_read(
@@ -143,10 +175,28 @@ impl AsyncRead for AsyncValueReader {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        ready!(self.1.spend(context));
-        self.0.poll_bytes(context, buffer.remaining()).map_ok(|bytes| {
-            self.1.spend_bytes(bytes.len());
-            buffer.put_slice(&bytes);
-        })
+        ready!(self.as_mut().poll_complete(context))?;
+        ready!(self.budget.spend(context));
+        let bytes = ready!(self.reader.poll_bytes(context, buffer.remaining()))?;
+        self.budget.spend_bytes(bytes.len());
+        buffer.put_slice(&bytes);
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncSeek for AsyncValueReader {
+    fn start_seek(mut self: Pin<&mut Self>, target: io::SeekFrom) -> io::Result<()> {
+        if self.seek.is_some() {
+            return Err(io::Error::other("another seek has begun; call `poll_complete` first"));
+        }
+        self.seek = Some(target);
+        Ok(())
+    }
+
+    fn poll_complete(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<u64>> {
+        let target = self.seek.unwrap_or(io::SeekFrom::Current(0));
+        let position = ready!(self.reader.poll_seek(context, target));
+        self.seek = None;
+        Poll::Ready(position)
     }
 }

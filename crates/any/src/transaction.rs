@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use pentad_keyspace::turns::{Watchdog, holding};
 use pentad_keyspace::{
-    At, Bytes, Durability, Error, ErrorKind, Expiry, KeyRange, Outcome, Result, Row, Scan, View, wait,
-    yield_periodically,
+    At, Bytes, Content, Durability, Error, ErrorKind, Expiry, KeyRange, Outcome, Result, Row, Scan, View,
+    wait, yield_periodically,
 };
 
 pub use self::holders::{Holders, Holding};
@@ -457,6 +457,36 @@ macro_rules! buffered {
                 expiry: impl Into<Expiry>,
             ) -> &mut Self {
                 self$(.$inner())?.core.put_copy(key.as_ref(), value.as_ref(), expiry.into());
+                self
+            }
+
+            /// Stores a finished [stream](Store::stream) under `key` at the commit. Write the stream before the
+            /// transaction, and put a clone in each run.
+            ///
+            /// ```
+            /// # let store = pentad_any::Store::in_memory()?;
+            /// let mut writer = store.stream()?;
+            /// std::io::copy(&mut &b"a scanned invoice"[..], &mut writer)?;
+            /// let attachment = writer.finish()?;
+            /// store.transact(|transaction| {
+            ///     let key = format!("attachment:{}", transaction.increment("attachments", 1)?);
+            ///     transaction.put_content(&key, attachment.clone(), pentad_any::Expiry::Never);
+            ///     transaction.put("name:invoice.pdf", &key);
+            ///     Ok(())
+            /// })?;
+            /// assert_eq!(store.get("attachment:1")?.unwrap(), "a scanned invoice");
+            /// # Ok::<(), Box<dyn std::error::Error>>(())
+            /// ```
+            ///
+            /// The transaction sees and counts the key, but cannot read the stream. A get or a range that reaches it
+            /// fails with [`ErrorKind::InvalidInput`], and so does the commit after that.
+            pub fn put_content(
+                &mut self,
+                key: impl AsRef<[u8]>,
+                value: impl Into<Content>,
+                expiry: impl Into<Expiry>,
+            ) -> &mut Self {
+                self$(.$inner())?.core.put_content(key, value, expiry.into());
                 self
             }
 

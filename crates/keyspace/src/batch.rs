@@ -120,6 +120,16 @@ impl Content {
     }
 }
 
+#[doc(hidden)]
+impl pentad_draft::HeldValue for Content {
+    fn to_bytes(&self) -> Option<Bytes> {
+        match self {
+            Self::Bytes(bytes) => Some(bytes.clone()),
+            Self::Staged(_) => None,
+        }
+    }
+}
+
 impl From<Bytes> for Content {
     fn from(bytes: Bytes) -> Self {
         Self::Bytes(bytes)

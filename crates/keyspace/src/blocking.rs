@@ -1,18 +1,13 @@
 //! Blocking calls for threads that have no runtime, or that may block it.
 
 use std::cell::Cell;
-use std::io::{self, Read};
 use std::pin::pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Wake, Waker, ready};
+use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _};
-
-use crate::error::Error;
-use crate::view::Items;
 
 struct Unpark(Thread);
 
@@ -95,41 +90,5 @@ impl<S: Stream + Unpin> Iterator for Blocking<S> {
     #[inline]
     fn next(&mut self) -> Option<S::Item> {
         wait(self.0.next())
-    }
-}
-
-/// The [pieces](crate::View::pieces) of a value as a reader that blocks. After an error, every read fails.
-pub struct ValueReader {
-    piece: Bytes,
-    rest: Result<Items<Bytes>, Error>,
-}
-
-impl ValueReader {
-    /// A reader of `pieces`.
-    pub fn new(pieces: Items<Bytes>) -> Self {
-        Self { piece: Bytes::new(), rest: Ok(pieces.fuse().boxed()) }
-    }
-
-    /// The next bytes, at most `length` of them, without blocking. They are empty at the end of the value.
-    pub fn poll_bytes(&mut self, context: &mut Context<'_>, length: usize) -> Poll<io::Result<Bytes>> {
-        while self.piece.is_empty() {
-            let rest = self.rest.as_mut().map_err(|error| error.clone())?;
-            let Some(piece) = ready!(rest.poll_next_unpin(context)) else { break };
-            // Without its kind, because `read_to_end` would repeat an interrupted read forever.
-            self.piece = piece.inspect_err(|error| self.rest = Err(error.clone().with_io_kind(None)))?;
-        }
-        Poll::Ready(Ok(self.piece.split_to(length.min(self.piece.len()))))
-    }
-}
-
-impl std::fmt::Debug for ValueReader {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ValueReader").finish_non_exhaustive()
-    }
-}
-
-impl Read for ValueReader {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        wait(std::future::poll_fn(|context| self.poll_bytes(context, buffer.len())))?.as_ref().read(buffer)
     }
 }

@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use pentad_draft::{End, Memory, Reads, Writes};
 use pentad_turns::Span;
 
-use crate::batch::{Durability, Expiry, Outcome, Step};
+use crate::batch::{Content, Durability, Expiry, Outcome, Step};
 use crate::error::Result;
 use crate::view::{Row, View};
 
@@ -74,5 +74,6 @@ pub struct NamespaceDraft<'t> {
     /// A view that the keyspace can validate.
     pub view: &'t dyn View,
     pub reads: &'t Reads,
-    pub writes: Writes<Bytes, Expiry>,
+    /// They have no uploads.
+    pub writes: Writes<Content, Expiry>,
 }

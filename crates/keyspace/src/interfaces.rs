@@ -11,6 +11,7 @@ mod store_engine;
 use std::sync::Arc;
 
 pub use self::adapter::{Adapter, Primitives};
+pub use self::data_store_writer::read_stream;
 use crate::keyspace::Keyspace;
 
 /// A keyspace behind all five traits. [`forward!`](crate::forward) gives them to a type of your own.

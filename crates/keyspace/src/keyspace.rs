@@ -181,6 +181,12 @@ pub trait Upload: Send {
     /// As [`Upload::write`].
     fn finish(self: Box<Self>) -> Result<Staged>;
 
+    /// Whether the upload can take `more_bytes` and finish without blocking. An asynchronous caller then needs no
+    /// other thread.
+    fn stays_in_memory(&self, _more_bytes: usize) -> bool {
+        false
+    }
+
     /// Keeps the drop of this upload, or of its value, from waiting for the network. Call it before the first write.
     /// If the process ends right after such a drop, the pieces stay until they expire.
     fn discard_in_background(&mut self) {}

@@ -63,12 +63,13 @@ mod range;
 #[doc(hidden)]
 pub mod tables;
 mod transaction;
+mod value_reader;
 mod view;
 mod watch;
 
 pub use address::Address;
 pub use batch::{Batch, Content, Durability, Expect, Expiry, Outcome, Staged, Step};
-pub use blocking::{Blocking, ValueReader, wait, wait_for};
+pub use blocking::{Blocking, wait, wait_for};
 pub use bucket::SharedBucket;
 #[doc(hidden)]
 pub use budget::yield_periodically;
@@ -80,13 +81,16 @@ pub use handoff::{Caller, on_thread};
 pub use hash::key_hash;
 pub use interfaces::Interfaces;
 #[doc(hidden)]
-pub use interfaces::{Adapter, Primitives};
+pub use interfaces::{Adapter, Primitives, read_stream};
 pub use keyspace::{
     At, Backup, Capabilities, Consistency, Keyspace, Members, Namespaces, Status, Turn, Upload,
 };
 pub use page::{Page, PageToken, page};
 pub use range::KeyRange;
 pub use transaction::{Pending, Rows, Transaction};
+pub use value_reader::ValueReader;
+#[doc(hidden)]
+pub use value_reader::{seek_position, skip_bytes};
 pub use view::{Aged, Estimate, Info, Items, Lookup, Row, SHORT_BYTES_MAX, Scan, Values, View};
 pub use watch::{Change, Commit, Event, Watch, WatchFilter, WatchRequest};
 

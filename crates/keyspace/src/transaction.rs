@@ -15,7 +15,7 @@ use std::future::poll_fn;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use pentad_draft::{Dependency, End, Write, prefix_span};
+use pentad_draft::{Dependency, End, Value, Write, prefix_span};
 use pentad_turns::{KeySet, Retries, Span};
 
 use self::part::{Part, own_value};
@@ -228,7 +228,7 @@ impl Transaction {
         self.parts.iter().any(|part| !part.lock().writes.is_empty())
     }
 
-    /// The bytes of the values that the commit will write.
+    /// The bytes of the values that the commit will write, without streams.
     pub fn written_bytes(&self) -> u64 {
         self.parts.iter().map(|part| part.lock().writes.value_bytes() as u64).sum()
     }
@@ -274,7 +274,7 @@ impl Transaction {
         {
             let mut draft = part.lock();
             if let Some(value) = own_value(&mut draft, key) {
-                return Ok(value);
+                return self.checked(value);
             }
             if let Some(view) = part.view.direct() {
                 draft.reads.add_key(key);
@@ -315,7 +315,8 @@ impl Transaction {
         let others = Vec::from_iter(others);
         let stored = self.part().read_values(others).await;
         let mut stored = self.checked(stored)?.into_iter();
-        Ok(written.into_iter().map(|own| own.unwrap_or_else(|| stored.next().flatten())).collect())
+        let values = written.into_iter().map(|own| own.unwrap_or_else(|| Ok(stored.next().flatten())));
+        self.checked(values.collect())
     }
 
     /// Like [`Transaction::get`], but the commit does not depend on the value.
@@ -327,7 +328,7 @@ impl Transaction {
         let _call = self.begin_call().await?;
         let own = own_value(&mut self.part().lock(), key.as_ref());
         match own {
-            Some(value) => Ok(value),
+            Some(value) => self.checked(value),
             None => self.checked(self.view().get(Lookup::Key(key.as_ref())).await),
         }
     }
@@ -349,7 +350,11 @@ impl Transaction {
         let expiry = match self.part().lock().writes.get(key) {
             Some(Write::Delete) => return Ok(None),
             Some(Write::Put(value, expiry)) => {
-                return Ok(Some(Pending { stored: None, length: value.length() as u64, expiry }));
+                let length = match value {
+                    Value::Borrowed(bytes) => bytes.len() as u64,
+                    Value::Held(content) => content.length(),
+                };
+                return Ok(Some(Pending { stored: None, length, expiry }));
             }
             Some(Write::SetExpiry(expiry)) => Some(expiry),
             None => None,

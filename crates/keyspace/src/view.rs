@@ -189,6 +189,12 @@ pub trait View: Debug + Send + Sync + 'static {
         Ok(self.get(lookup).await?.map(|value| stream::iter([Ok(value)]).boxed()))
     }
 
+    /// [`View::pieces`] from the byte `start` on, which may lie after the end. By default, this reads the earlier
+    /// pieces too.
+    async fn pieces_from(&self, lookup: Lookup<'_>, start: u64) -> Result<Option<Items<Bytes>>> {
+        Ok(self.pieces(lookup).await?.map(|pieces| crate::skip_bytes(pieces, start)))
+    }
+
     /// Rows in the order of their keys. The backend reads them lazily.
     fn scan(&self, scan: Scan) -> Items<Row>;
 

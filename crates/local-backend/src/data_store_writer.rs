@@ -85,7 +85,7 @@ impl AsyncDataStoreWriter for LocalBackend {
         'life1: 'async_trait,
         'life2: 'async_trait,
     {
-        let attempted = format!("cannot write a stream to {}", escape_key(key));
+        let attempted = fmt::from_fn(move |f| write!(f, "cannot write a stream to {}", escape_key(key)));
         let drained = streams::drain(&self.store, reader, &attempted);
         Box::pin(async move {
             let staged = streams::finish(drained?, &attempted).await?;
@@ -107,7 +107,7 @@ impl AsyncDataStoreWriter for LocalBackend {
         'life0: 'async_trait,
         'life1: 'async_trait,
     {
-        let attempted = format!("cannot write a stream to {}", hash_text(key_hash));
+        let attempted = fmt::from_fn(move |f| write!(f, "cannot write a stream to {}", hash_text(key_hash)));
         let drained = streams::drain(&self.store, reader, &attempted);
         Box::pin(async move {
             let staged = streams::finish(drained?, &attempted).await?;

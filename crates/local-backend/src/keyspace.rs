@@ -295,6 +295,10 @@ impl Keyspace for Directory {
 struct Stream(StreamWriter);
 
 impl Upload for Stream {
+    fn stays_in_memory(&self, more_bytes: usize) -> bool {
+        self.0.stays_in_memory(more_bytes)
+    }
+
     fn write(&mut self, piece: &[u8]) -> Result<()> {
         self.0.write_all(piece).map_err(crate::errors::of_stream)
     }

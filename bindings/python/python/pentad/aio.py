@@ -265,6 +265,7 @@ class Transaction(_Lookups[pentad.Transaction]):
     """Reads and writes that take effect together; see ``Store.transaction``."""
 
     put = _awaitable(pentad.Transaction.put)
+    put_file = _awaitable(pentad.Transaction.put_file)
     increment = _awaitable(pentad.Transaction.increment)
     delete = _awaitable(pentad.Transaction.delete)
     expire = _awaitable(pentad.Transaction.expire)

@@ -135,7 +135,7 @@ impl AsyncStore {
 
     /// A reader of the value of `key`, in bounded memory.
     pub async fn reader(&self, key: impl AsRef<[u8]>) -> Result<Option<AsyncValueReader>> {
-        crate::snapshot::reader(&*self.keyspace().view(At::NOW).await?, key.as_ref()).await
+        crate::snapshot::reader(self.keyspace().view(At::NOW).await?, key.as_ref()).await
     }
 
     /// The rows with keys in `bounds`, as the store is at the first poll.
@@ -231,9 +231,20 @@ impl Store {
         wait(self.keyspace().get(Lookup::Key(key.as_ref()), Linearizable))
     }
 
-    /// A reader of the value of `key`, in bounded memory.
+    /// A reader of the value of `key`, in bounded memory. It can seek, and holds a [`Snapshot`] until you drop it.
+    ///
+    /// ```
+    /// use std::io::{Seek, SeekFrom};
+    ///
+    /// let store = pentad_any::Store::in_memory()?;
+    /// store.put("video:1", "a long film")?;
+    /// let mut reader = store.reader("video:1")?.unwrap();
+    /// reader.seek(SeekFrom::End(-4))?;
+    /// assert_eq!(std::io::read_to_string(reader)?, "film");
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn reader(&self, key: impl AsRef<[u8]>) -> Result<Option<ValueReader>> {
-        Ok(wait(self.0.reader(key))?.map(|reader| reader.0))
+        Ok(wait(self.0.reader(key))?.map(AsyncValueReader::into_blocking))
     }
 
     /// The rows with keys in `bounds`, from both ends, as the store is now.

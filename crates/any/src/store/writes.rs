@@ -1,11 +1,10 @@
 //! The writes of a store.
 
 use std::ops::RangeBounds;
-use std::sync::Arc;
 
 use pentad_keyspace::{Batch, Bytes, Error, ErrorKind, Expiry, KeyRange, Outcome, Result};
 
-use crate::blocking::{unblock, with_blocking};
+use crate::blocking::with_blocking;
 use crate::{AsyncStore, AsyncStreamWriter, Store, StreamWriter};
 
 fn batch_of(fill: impl FnOnce(&mut Batch) -> &mut Batch) -> Batch {
@@ -273,13 +272,14 @@ impl AsyncStore {
     /// A writer for a value of any length. [`Batch::put_content`] then puts the finished value. Dropping the future
     /// has no effect.
     pub async fn stream(&self) -> Result<AsyncStreamWriter> {
-        let keyspace = Arc::clone(self.keyspace());
-        unblock(move || keyspace.upload().map(AsyncStreamWriter::new)).await
+        self.keyspace().upload().map(AsyncStreamWriter::new)
     }
 }
 
 impl Store {
-    /// A writer for a value of any length. [`Batch::put_content`] then puts the finished value.
+    /// A writer for a value of any length. [`Batch::put_content`] or
+    /// [`Transaction::put_content`](crate::Transaction::put_content) then puts the finished value. Up to 1 MiB, this
+    /// costs about as much as a [`Store::put`].
     ///
     /// ```
     /// # let directory = tempfile::tempdir()?;

@@ -11,7 +11,7 @@ use pentad_any::{
     WatchFilter,
 };
 use pentad_testkit::PATIENCE;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncReadExt as _, AsyncSeekExt as _, AsyncWriteExt as _};
 
 use crate::site::{Place, Site};
 use crate::state::{DEADLINE, long_value};
@@ -75,8 +75,26 @@ async fn long_values(store: AsyncStore) -> Result<()> {
     batch.put_content("long", writer.finish().await?, Expiry::Never);
     store.commit(batch).await?;
     let mut read = Vec::new();
-    store.reader("long").await?.unwrap().read_to_end(&mut read).await?;
+    let mut reader = store.reader("long").await?.unwrap();
+    reader.read_to_end(&mut read).await?;
     assert!(read.strip_suffix(b"end") == Some(&value));
+    reader.seek(std::io::SeekFrom::Start(5)).await?;
+    assert_eq!(reader.read_u8().await?, value[5]);
+    assert_eq!(reader.seek(std::io::SeekFrom::End(-3)).await?, value.len() as u64);
+    assert_eq!(reader.read_u8().await?, b'e');
+
+    // A short stream waits for no other thread.
+    let mut short = store.stream().now_or_never().unwrap()?;
+    short.write_all(b"short").now_or_never().unwrap()?;
+    assert_eq!(short.finish().now_or_never().unwrap()?.length(), 5);
+
+    // A lock does not hold up the upload of its own transaction.
+    let mut transaction = store.begin_write().await?;
+    let mut writer = store.stream().await?;
+    writer.write_all(&vec![7; 3 << 20]).await?;
+    transaction.put_content("locked", writer.finish().await?, Expiry::Never);
+    transaction.commit().await?;
+    assert_eq!(store.entry_info("locked").await?.unwrap().length, 3 << 20);
     Ok(())
 }
 

@@ -6,6 +6,7 @@ mod commits;
 mod cursors;
 mod drops;
 mod reads;
+mod streams;
 mod tables;
 mod transactions;
 mod views;
@@ -38,7 +39,9 @@ pub(crate) const ALL: &[(&str, Rule)] = rules![
     commits::a_refused_batch_writes_nothing,
     commits::a_batch_of_client_api_is_one_commit,
     commits::one_batch_spans_namespaces,
-    commits::an_aborted_stream_leaves_nothing,
+    streams::an_aborted_stream_leaves_nothing,
+    streams::a_stream_commits_with_its_transaction,
+    streams::a_reader_seeks_in_one_version,
     cursors::random_moves_agree_with_a_sorted_list,
     cursors::a_commit_depends_on_the_rows_after_a_seek,
     views::a_snapshot_outlives_writes_and_prunes,

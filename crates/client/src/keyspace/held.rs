@@ -8,8 +8,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pentad_keyspace::{
-    Aged, At, Consistency, ErrorKind, Estimate, Info, Items, KeyRange, Lookup, Result, Row, Scan, Values,
-    View, async_trait,
+    Aged, At, Consistency, ErrorKind, Estimate, Info, Items, KeyRange, Lookup, Result, Row, SHORT_BYTES_MAX,
+    Scan, Values, View, async_trait, skip_bytes,
 };
 use pentad_protocol::wire::complete::view_request::Kind;
 use pentad_protocol::wire::complete::{Nothing, ViewAges, ViewEntry, ViewName, ViewScan, ViewValues};
@@ -50,6 +50,14 @@ impl Held {
         let (client, name) = (client.clone(), name.to_owned());
         let base = Retained { client, name, consistency, sequence: page.sequence, time: page.time_ns };
         Ok(Arc::new(Self { base, hold: Arc::new(reading.hold) }))
+    }
+
+    async fn read_pieces(&self, lookup: Lookup<'_>, start: u64) -> Result<Option<Items<Bytes>>> {
+        let mut reading = self.reading(lookups(true, false)).of(&[lookup]);
+        reading.request.skip_bytes = start;
+        let Some(first) = reading.piece().await?.and_then(|entry| entry.value) else { return Ok(None) };
+        let rest = reading.pieces().map_ok(|piece| piece.value.unwrap_or_default());
+        Ok(Some(stream::iter([Ok(first)]).chain(rest).fuse().boxed()))
     }
 
     fn reading(&self, kind: Kind) -> PagedRead {
@@ -156,12 +164,19 @@ impl View for Held {
     }
 
     async fn pieces(&self, lookup: Lookup<'_>) -> Result<Option<Items<Bytes>>> {
-        let mut reading = self.reading(lookups(true, false)).of(&[lookup]);
-        let pieces = reading.piece().await.map(|first| {
-            let rest = reading.pieces().map_ok(|piece| piece.value.unwrap_or_default());
-            Some(stream::iter([Ok(first?.value?)]).chain(rest).fuse().boxed())
-        });
-        or_older(pieces, self.base.pieces(lookup)).await
+        or_older(self.read_pieces(lookup, 0).await, self.base.pieces(lookup)).await
+    }
+
+    async fn pieces_from(&self, lookup: Lookup<'_>, start: u64) -> Result<Option<Items<Bytes>>> {
+        let Some(info) = self.info(lookup).await? else { return Ok(None) };
+        if start >= info.length {
+            return Ok(Some(stream::empty().boxed()));
+        }
+        // A node sends a short value whole, whatever the request skips.
+        if info.length <= SHORT_BYTES_MAX {
+            return Ok(self.pieces(lookup).await?.map(|pieces| skip_bytes(pieces, start)));
+        }
+        or_older(self.read_pieces(lookup, start).await, self.base.pieces_from(lookup, start)).await
     }
 
     fn scan(&self, scan: Scan) -> Items<Row> {

@@ -4,7 +4,7 @@
 //! dropped leaves nothing behind.
 
 use std::fmt::{self, Display};
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, BufRead as _, BufReader, ErrorKind, Read};
 
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
@@ -13,7 +13,7 @@ use pentad_traits::AsyncDataStoreWriter;
 use super::{Interfaces, hash_text};
 use crate::batch::{Batch, Expiry, Staged};
 use crate::borrowed::{BorrowedBatch, Writes};
-use crate::error::{Error, escape_key};
+use crate::error::escape_key;
 use crate::handoff::on_thread;
 use crate::keyspace::Upload;
 
@@ -30,6 +30,30 @@ fn refuse_empty(payload: &[u8], attempted: impl Display) -> io::Result<()> {
     match payload {
         [] => Err(refused(attempted, "the payload is empty, which this interface does not store")),
         _ => Ok(()),
+    }
+}
+
+/// Reads the payload of `write_stream` to its end on this thread, and passes it to `append` in pieces. Refuses an empty
+/// one. An error of the reader is returned as it is.
+pub fn read_stream(
+    reader: impl Read,
+    attempted: impl Display,
+    mut append: impl FnMut(&[u8]) -> crate::Result<()>,
+) -> io::Result<()> {
+    // Unlike a plain buffer, this one need not be filled with zeros first.
+    let mut reader = BufReader::with_capacity(PIECE_BYTES, reader);
+    let mut has_begun = false;
+    loop {
+        let piece = match reader.fill_buf() {
+            Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+            Ok([]) if has_begun => return Ok(()),
+            piece => piece?,
+        };
+        refuse_empty(piece, &attempted)?;
+        append(piece).map_err(|error| error.context(&attempted))?;
+        let length = piece.len();
+        reader.consume(length);
+        has_begun = true;
     }
 }
 
@@ -64,38 +88,27 @@ impl Interfaces {
         Err(refused(self.cannot("write a batch to"), cause))
     }
 
-    /// Reads `reader` to its end on this thread. An error of the reader is returned as it is.
-    fn drain(&self, reader: &mut dyn Read, attempted: &str) -> io::Result<Box<dyn Upload>> {
-        let failed = |error: Error| io::Error::from(error.context(attempted));
-        let mut piece = vec![0; PIECE_BYTES];
-        let mut upload = None;
-        loop {
-            let length = match reader.read(&mut piece) {
-                Err(error) if error.kind() == ErrorKind::Interrupted => continue,
-                length => length?,
-            };
-            let mut begun = match upload {
-                Some(begun) if length == 0 => return Ok(begun),
-                Some(begun) => begun,
-                None => refuse_empty(&piece[..length], attempted)
-                    .and_then(|()| self.0.upload().map_err(failed))?,
-            };
-            begun.write(&piece[..length]).map_err(failed)?;
-            upload = Some(begun);
-        }
+    fn drain(&self, reader: &mut dyn Read, attempted: impl Display) -> io::Result<Box<dyn Upload>> {
+        let mut upload = self.0.upload().map_err(|error| error.context(&attempted))?;
+        read_stream(reader, attempted, |piece| upload.write(piece))?;
+        Ok(upload)
     }
 
     fn stream<'k>(
         &'k self,
         reader: &mut dyn Read,
-        subject: String,
+        subject: impl Fn() -> String + Send + Sync + 'k,
         put: impl FnOnce(&mut Batch, Staged) + Send + 'k,
     ) -> BoxFuture<'k, io::Result<u64>> {
-        let attempted = format!("cannot write a stream to {subject}");
+        let attempted = fmt::from_fn(move |f| write!(f, "cannot write a stream to {}", subject()));
         let upload = self.drain(reader, &attempted);
         Box::pin(async move {
             let upload = upload?;
-            let staged = on_thread("pentad-stream", move |_| upload.finish())?.await?;
+            let staged = if upload.stays_in_memory(0) {
+                upload.finish()
+            } else {
+                on_thread("pentad-stream", move |_| upload.finish())?.await?
+            };
             let staged = staged.map_err(|error| error.context(&attempted))?;
             self.tail_after(attempted, |batch| put(batch, staged)).await
         })
@@ -118,9 +131,11 @@ impl AsyncDataStoreWriter for Interfaces {
         'life1: 'async_trait,
         'life2: 'async_trait,
     {
-        self.stream(reader, escape_key(key), move |batch, staged| {
-            _ = batch.put_content(key, staged, Expiry::Never)
-        })
+        self.stream(
+            reader,
+            move || escape_key(key),
+            move |batch, staged| _ = batch.put_content(key, staged, Expiry::Never),
+        )
     }
 
     fn write_stream_with_key_hash<'life0, 'life1, 'async_trait, R>(
@@ -134,7 +149,11 @@ impl AsyncDataStoreWriter for Interfaces {
         'life0: 'async_trait,
         'life1: 'async_trait,
     {
-        self.stream(reader, hash_text(key_hash), move |batch, staged| _ = batch.put_hashed(key_hash, staged))
+        self.stream(
+            reader,
+            move || hash_text(key_hash),
+            move |batch, staged| _ = batch.put_hashed(key_hash, staged),
+        )
     }
 
     async fn write(&self, key: &[u8], payload: &[u8]) -> io::Result<u64> {

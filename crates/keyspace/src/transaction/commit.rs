@@ -191,7 +191,9 @@ impl Transaction {
             // A batch leaves the writes here, so that the commit can be resumed after another first writer of a table.
             is_lock(turn) || (!self.catalog_steps.is_empty() && self.is_resumable())
         };
-        if needs_batch || !self.parts.iter().all(|part| keyspace.can_validate(&part.name, &*part.view)) {
+        // A shared store may have to pass a stream to its server, which cannot validate a draft.
+        let is_direct = |part: &Part| !part.has_streams && keyspace.can_validate(&part.name, &*part.view);
+        if needs_batch || !self.parts.iter().all(is_direct) {
             return None;
         }
         // The commit takes the writes, and a first run should not pay for a list of their keys.

@@ -9,8 +9,8 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pentad_draft::{Dependency, End, Memory, Merge, OwnValue, Value, Write};
 use pentad_turns::{Claim, Cut, FENCE, KeySet, Span};
 
-use super::stored_rows::{Loan, SpareRows, StoredRows};
-use crate::batch::{Batch, Expect, Expiry, Step};
+use super::stored_rows::{Loan, SpareRows, StoredRows, readable};
+use crate::batch::{Batch, Content, Expect, Expiry, Step};
 use crate::direct::NamespaceDraft;
 use crate::error::{ErrorKind, Result};
 use crate::keyspace::Capabilities;
@@ -20,7 +20,7 @@ use crate::view::{Info, Lookup, READS_AT_ONCE, Row, SHORT_BYTES_MAX, Scan, Value
 /// A server counts only the last write of each key against its limits, so the others must go soon.
 const MEMORY: Memory = Memory { unhashed_bytes_max: 1 << 20, advise: |_| {}, alignment: 1 };
 
-pub(super) type Draft = pentad_draft::Draft<Bytes, Expiry, StoredRows>;
+pub(super) type Draft = pentad_draft::Draft<Content, Expiry, StoredRows>;
 
 #[derive(Debug)]
 pub(super) struct Part {
@@ -31,13 +31,15 @@ pub(super) struct Part {
     /// Metadata that the view has returned. A condition on such a key needs no further read.
     infos: Mutex<HashMap<Bytes, Option<Info>>>,
     spare_rows: OnceLock<Arc<SpareRows>>,
+    /// Whether the draft may have an upload.
+    pub(super) has_streams: bool,
 }
 
 /// The value of `key`, if a write of the transaction decides it.
-pub(super) fn own_value(draft: &mut Draft, key: &[u8]) -> Option<Option<Bytes>> {
+pub(super) fn own_value(draft: &mut Draft, key: &[u8]) -> Option<Result<Option<Bytes>>> {
     match draft.writes.read(key)? {
-        OwnValue::Put(value) => Some(value),
-        OwnValue::Deleted => Some(None),
+        OwnValue::Put(value) => Some(readable(key, value).map(Some)),
+        OwnValue::Deleted => Some(Ok(None)),
     }
 }
 
@@ -52,6 +54,7 @@ impl Part {
             draft: Mutex::new(draft),
             infos: Mutex::default(),
             spare_rows: OnceLock::new(),
+            has_streams: false,
         }
     }
 
@@ -242,7 +245,7 @@ impl Part {
     async fn renew_by_put(&mut self, key: &[u8]) -> Result<()> {
         let Some(Write::SetExpiry(expiry)) = self.draft().writes.get(key) else { return Ok(()) };
         match self.view.get(Lookup::Key(key)).await {
-            Ok(Some(value)) => self.draft().write(key, Write::Put(Value::Held(value), expiry)),
+            Ok(Some(value)) => self.draft().write(key, Write::Put(Value::Held(value.into()), expiry)),
             Err(error) if error.kind() != ErrorKind::PermissionDenied => return Err(error),
             // A token that only writes keeps its condition.
             _ => {}

@@ -16,7 +16,7 @@ use pentad_turns::Span;
 
 use super::scans::Scans;
 use crate::direct::DirectRows;
-use crate::error::{Error, Result};
+use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::view::{Row, Scan, Values, View};
 
 pub(super) enum StoredRows {
@@ -38,6 +38,15 @@ impl StoredRows {
     }
 }
 
+/// The bytes of a transaction's own put. A stream has none that the transaction could read.
+pub(super) fn readable(key: &[u8], value: Option<Bytes>) -> Result<Bytes> {
+    value.ok_or_else(|| {
+        let text =
+            format!("this transaction has put {} as a stream; read it after the commit", escape_key(key));
+        Error::new(ErrorKind::InvalidInput, text)
+    })
+}
+
 impl Source for StoredRows {
     type Row = Row;
     type Error = Error;
@@ -48,6 +57,7 @@ impl Source for StoredRows {
     }
 
     fn own_row(key: Bytes, value: Option<Bytes>) -> Result<Row> {
+        let value = Some(readable(&key, value)?);
         Ok(Row { key, value, deadline: None })
     }
 

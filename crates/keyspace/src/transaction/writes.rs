@@ -5,8 +5,7 @@ use pentad_draft::{Value, Write};
 use pentad_turns::Cut;
 
 use super::Transaction;
-use super::part::own_value;
-use crate::batch::{Durability, Expiry};
+use crate::batch::{Content, Durability, Expiry};
 use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::keyspace::Capabilities;
 use crate::range::KeyRange;
@@ -40,12 +39,35 @@ impl Transaction {
         self.write(key.as_ref(), Write::Put(Value::of(&value), expiry))
     }
 
+    /// Like [`Transaction::put`], and also takes a finished [upload](crate::Upload). The transaction sees that the key
+    /// exists, but reading the value of an upload fails with [`ErrorKind::InvalidInput`].
+    pub fn put_content(
+        &mut self,
+        key: impl AsRef<[u8]>,
+        value: impl Into<Content>,
+        expiry: Expiry,
+    ) -> &mut Self {
+        match value.into() {
+            Content::Bytes(bytes) => self.put(key, bytes, expiry),
+            staged @ Content::Staged(_) => {
+                self.part_mut().has_streams = true;
+                self.write(key.as_ref(), Write::Put(Value::Held(staged), expiry))
+            }
+        }
+    }
+
     /// Changes the deadline of `key` at the commit, if the key exists.
     pub fn set_expiry(&mut self, key: impl AsRef<[u8]>, expiry: Expiry) -> &mut Self {
-        let write = match own_value(self.part_mut().draft(), key.as_ref()) {
-            Some(Some(value)) => return self.put(key, value, expiry),
-            Some(None) => Write::Delete,
-            None => Write::SetExpiry(expiry),
+        let write = match self.part_mut().draft().writes.get(key.as_ref()) {
+            Some(Write::Put(value, _)) => {
+                let content = match value {
+                    Value::Borrowed(bytes) => Bytes::copy_from_slice(bytes).into(),
+                    Value::Held(content) => content,
+                };
+                return self.put_content(key, content, expiry);
+            }
+            Some(Write::Delete) => Write::Delete,
+            Some(Write::SetExpiry(_)) | None => Write::SetExpiry(expiry),
         };
         self.has_renewals = true;
         self.write(key.as_ref(), write)
@@ -75,7 +97,7 @@ impl Transaction {
         self
     }
 
-    fn write(&mut self, key: &[u8], write: Write<'_, Bytes, Expiry>) -> &mut Self {
+    fn write(&mut self, key: &[u8], write: Write<'_, Content, Expiry>) -> &mut Self {
         if key.len() > Capabilities::default().key_bytes_max {
             self.long_key = Some(escape_key(key));
         }

@@ -1,18 +1,21 @@
 //! `DirectoryView`: a snapshot of the engine as a view.
 
-use std::io::Read as _;
+use std::io::{Read as _, Seek as _, SeekFrom};
 use std::sync::Arc;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pentad_engine::{Entry, Snapshot, Timestamp, Value};
 use pentad_keyspace::{
     Aged, Bytes, Estimate, Info, Items, KeyRange, Lookup, Result, Row, Scan, Values, View, async_trait,
+    skip_bytes,
 };
 
 use crate::errors::{keyspace_error, of_stream};
 
 /// The length of the pieces of a value.
 const PIECE_BYTES: u64 = 1 << 20;
+/// A caller who seeks often wants only a few bytes.
+const PIECE_BYTES_AFTER_SEEK: u64 = 64 << 10;
 
 /// A snapshot of the engine as a [`View`]. Its values are read in place.
 #[derive(Clone, Debug)]
@@ -104,20 +107,30 @@ impl View for DirectoryView {
     }
 
     async fn pieces(&self, lookup: Lookup<'_>) -> Result<Option<Items<Bytes>>> {
+        self.pieces_from(lookup, 0).await
+    }
+
+    async fn pieces_from(&self, lookup: Lookup<'_>, start: u64) -> Result<Option<Items<Bytes>>> {
         let key = match lookup {
             Lookup::Key(key) => key,
             Lookup::KeyOrHash(key) if self.info(Lookup::Key(key)).await? == self.info(lookup).await? => key,
             Lookup::KeyOrHash(_) | Lookup::Hash(_) => {
-                return Ok(self.get(lookup).await?.map(|value| stream::iter([Ok(value)]).boxed()));
+                let value = self.get(lookup).await?;
+                return Ok(value.map(|value| skip_bytes(stream::iter([Ok(value)]).boxed(), start)));
             }
         };
         // A reader verifies piece by piece, so the first byte does not wait for the checksum of the last.
-        let Some(reader) = self.0.reader(key).map_err(keyspace_error)? else { return Ok(None) };
-        let pieces = stream::try_unfold(reader, async |mut reader| {
-            let mut piece =
-                Vec::with_capacity(usize::try_from(reader.length().min(PIECE_BYTES)).unwrap_or(0));
-            (&mut reader).take(PIECE_BYTES).read_to_end(&mut piece).map_err(of_stream)?;
-            Ok((!piece.is_empty()).then(|| (piece.into(), reader)))
+        let Some(mut reader) = self.0.reader(key).map_err(keyspace_error)? else { return Ok(None) };
+        reader.seek(SeekFrom::Start(start))?;
+        let first_bytes = if start == 0 { PIECE_BYTES } else { PIECE_BYTES_AFTER_SEEK };
+        let pieces = stream::try_unfold((reader, first_bytes), async |(mut reader, bytes)| {
+            let mut piece = Vec::with_capacity(usize::try_from(reader.length().min(bytes)).unwrap_or(0));
+            (&mut reader).take(bytes).read_to_end(&mut piece).map_err(of_stream)?;
+            if piece.is_empty() {
+                return Ok(None);
+            }
+            let next_bytes = PIECE_BYTES.min(4 * bytes);
+            Ok(Some((piece.into(), (reader, next_bytes))))
         });
         Ok(Some(pieces.boxed()))
     }

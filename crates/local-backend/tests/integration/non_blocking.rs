@@ -159,7 +159,7 @@ fn every_write(backend: &LocalBackend, target: &LocalBackend) -> Vec<Write> {
             "batch_write_with_key_hashes",
             backend.batch_write_with_key_hashes(vec![(2, b"v")], true)
         ),
-        write!(backend, "write_stream", backend.write_stream(b"3", &mut &[b's'; 200_000][..])),
+        write!(backend, "write_stream", backend.write_stream(b"3", &mut &vec![b's'; 33 << 20][..])),
         write!(backend, "write_stream_with_key_hash", backend.write_stream_with_key_hash(3, &mut &b"v"[..])),
         write!(backend, "rename", backend.rename(b"to rename", b"renamed")),
         write!(

@@ -97,8 +97,12 @@ impl pentad_keyspace::View for BucketView {
     }
 
     async fn pieces(&self, lookup: Lookup<'_>) -> Result<Option<Items<Bytes>>> {
+        self.pieces_from(lookup, 0).await
+    }
+
+    async fn pieces_from(&self, lookup: Lookup<'_>, start: u64) -> Result<Option<Items<Bytes>>> {
         let Some(entry) = self.store.around(self.view.find(lookup)).await? else { return Ok(None) };
-        let pieces = self.store.around(self.view.pieces(entry)).await?;
+        let pieces = self.store.around(self.view.pieces(&entry.value, start)).await?;
         let pieces = stream::unfold((pieces, self.view.clone()), |(mut pieces, view)| async move {
             Some((pieces.next().await.transpose()?, (pieces, view)))
         });

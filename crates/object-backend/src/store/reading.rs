@@ -216,7 +216,13 @@ pub(super) async fn value<R: DbReadOps + Sync>(rows: &R, stored: &Stored) -> Res
 
 /// The rows with the pieces of a long value, in their order.
 pub(super) async fn pieces<R: DbReadOps + Sync>(rows: &R, long: Long) -> Result<DbIterator> {
-    let bounds = beginning_with(layout::numbered(layout::PIECE, long.id));
+    pieces_from(rows, long, 0).await
+}
+
+/// The pieces of a long value, from the one with the number `first` on.
+pub(super) async fn pieces_from<R: DbReadOps + Sync>(rows: &R, long: Long, first: u32) -> Result<DbIterator> {
+    let (_, end) = beginning_with(layout::numbered(layout::PIECE, long.id));
+    let bounds = (Bound::Included(super::writer::piece_row(long.id, first)), end);
     // A piece fills a block, and each task fetches one block.
     let options = ScanOptions::default().with_cache_blocks(true).with_read_ahead_bytes(1);
     rows.scan_with_options(bounds, &options.with_max_fetch_tasks(PIECES_AHEAD))

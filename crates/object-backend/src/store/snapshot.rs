@@ -3,14 +3,14 @@
 //!
 //! Invariant: all methods of a snapshot see the same commit. They block.
 
-use std::io::{self, Read};
+use std::io::{self, Read, Seek, SeekFrom};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use pentad_keyspace::{Change, KeyRange, Keyspace, Lookup, Values};
+use pentad_keyspace::{Change, KeyRange, Keyspace, Lookup, Values, seek_position};
 
 use super::handle::Store;
-use super::layout::{Entry, Owner, Space};
+use super::layout::{Entry, Owner, Space, Stored};
 use super::listing::{Newest, Range};
 use super::log::LogReader;
 use super::view::{KeyBounds, ValuePieces, View};
@@ -141,9 +141,11 @@ impl Snapshot {
 
     async fn reader_of(&self, entry: Entry) -> Result<ValueReader> {
         Ok(ValueReader {
-            store: self.store.clone(),
+            snapshot: self.clone(),
+            position: 0,
             piece: Bytes::new(),
-            rest: self.view.pieces(entry).await?,
+            rest: self.view.pieces(&entry.value, 0).await?,
+            value: entry.value,
         })
     }
 
@@ -269,9 +271,12 @@ impl Iterator for NewestFirst {
     }
 }
 
-/// Reads a value piece by piece, in bounded memory. After a failed read, every read fails.
+/// Reads a value piece by piece, in bounded memory. After a failed read, every read at that position fails.
 pub struct ValueReader {
-    store: Store,
+    snapshot: Snapshot,
+    value: Stored,
+    position: u64,
+    /// The unread part of the last piece.
     piece: Bytes,
     rest: ValuePieces,
 }
@@ -279,11 +284,28 @@ pub struct ValueReader {
 impl Read for ValueReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.piece.is_empty() {
-            let Some(piece) = self.store.wait(self.rest.next())? else { return Ok(0) };
+            let Some(piece) = self.snapshot.store.wait(self.rest.next())? else { return Ok(0) };
             self.piece = piece;
         }
         let length = buffer.len().min(self.piece.len());
         buffer[..length].copy_from_slice(&self.piece.split_to(length));
+        self.position += length as u64;
         Ok(length)
+    }
+}
+
+impl Seek for ValueReader {
+    fn seek(&mut self, target: SeekFrom) -> io::Result<u64> {
+        let position = seek_position(target, self.position, self.value.length())?;
+        match position.checked_sub(self.position).map(usize::try_from) {
+            Some(Ok(ahead)) if ahead <= self.piece.len() => self.piece = self.piece.slice(ahead..),
+            _ => {
+                let Snapshot { store, view } = &self.snapshot;
+                self.rest = store.wait(view.pieces(&self.value, position))?;
+                self.piece = Bytes::new();
+            }
+        }
+        self.position = position;
+        Ok(position)
     }
 }

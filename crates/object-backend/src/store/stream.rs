@@ -70,13 +70,7 @@ impl Stream {
         let long = Long { id: pieces.ids.fetch_add(1, Ordering::Relaxed), length: 0 };
         let is_left_over = AtomicBool::new(false);
         let staged = Staged { long, checksum: 0, short: None, pieces: pieces.clone(), is_left_over };
-        Self {
-            pieces,
-            piece: Vec::with_capacity(PIECE_BYTES),
-            checksum: crc32fast::Hasher::new(),
-            staged,
-            failure: None,
-        }
+        Self { pieces, piece: Vec::new(), checksum: crc32fast::Hasher::new(), staged, failure: None }
     }
 
     /// Writes the last piece.
@@ -86,7 +80,7 @@ impl Stream {
     /// If the object store does not accept the piece, or if the store was closed.
     pub fn finish(mut self) -> Result<Staged> {
         self.check()?;
-        if self.staged.long.length == 0 && self.piece.len() <= INLINE_BYTES_MAX {
+        if self.stays_in_memory(0) {
             self.staged.long.length = self.piece.len() as u64;
             self.staged.short = Some(Bytes::copy_from_slice(&self.piece));
         } else if !self.piece.is_empty() {
@@ -144,6 +138,10 @@ impl Write for Stream {
 }
 
 impl Upload for Stream {
+    fn stays_in_memory(&self, more_bytes: usize) -> bool {
+        self.staged.long.length == 0 && self.piece.len() + more_bytes <= INLINE_BYTES_MAX
+    }
+
     fn write(&mut self, piece: &[u8]) -> pentad_keyspace::Result<()> {
         Ok(self.add(piece)?)
     }

@@ -16,6 +16,7 @@ use super::log::{LogReader, Logged, LoggedValue};
 use super::reading;
 use super::source::Source;
 use super::unindexed::{Owners, Unindexed};
+use super::writer::PIECE_BYTES;
 use crate::error::Result;
 
 /// The most entries that a commit of the batch log looks up at once. Each can keep a block in memory.
@@ -246,14 +247,19 @@ impl View {
     }
 
     /// The value of an entry, piece by piece.
-    pub(crate) async fn pieces(&self, entry: Entry) -> Result<ValuePieces> {
-        let left = entry.value.length();
-        Ok(match entry.value {
-            Stored::Inline(value) => ValuePieces { short: Some(value), rows: None, left },
+    pub(crate) async fn pieces(&self, value: &Stored, start: u64) -> Result<ValuePieces> {
+        let start = start.min(value.length());
+        let mut pieces =
+            ValuePieces { short: None, rows: None, skipped: start, left: value.length() - start };
+        match value {
+            Stored::Inline(value) => pieces.short = Some(value.clone()),
             Stored::Long(long) => {
-                ValuePieces { short: None, rows: Some(reading::pieces(&self.rows, long).await?), left }
+                let first = u32::try_from(start / PIECE_BYTES as u64).unwrap_or(u32::MAX);
+                pieces.rows = Some(reading::pieces_from(&self.rows, *long, first).await?);
+                pieces.skipped = start % PIECE_BYTES as u64;
             }
-        })
+        }
+        Ok(pieces)
     }
 }
 
@@ -261,6 +267,8 @@ impl View {
 pub(crate) struct ValuePieces {
     short: Option<Bytes>,
     rows: Option<DbIterator>,
+    /// How many bytes of the next piece lie before the start.
+    skipped: u64,
     /// How many bytes are still to come.
     left: u64,
 }
@@ -271,6 +279,8 @@ impl ValuePieces {
             Some(rows) => reading::next(rows).await?.map(|(_, piece)| piece),
             None => self.short.take(),
         };
+        let skipped = usize::try_from(std::mem::take(&mut self.skipped)).unwrap_or(usize::MAX);
+        let piece = piece.map(|piece| piece.slice(skipped.min(piece.len())..));
         match &piece {
             Some(piece) => self.left = self.left.saturating_sub(piece.len() as u64),
             None if self.left > 0 => return Err(damaged(format!("a value ends {} bytes early", self.left))),

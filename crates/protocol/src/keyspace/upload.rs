@@ -94,6 +94,10 @@ impl<C: CompleteCaller + 'static> Sender<C> {
 }
 
 impl<C: CompleteCaller + 'static> Upload for Sender<C> {
+    fn stays_in_memory(&self, more_bytes: usize) -> bool {
+        matches!(self.state, State::Unsent) && self.buffer.len() + more_bytes <= PIECE_BYTES
+    }
+
     fn write(&mut self, piece: &[u8]) -> Result<()> {
         self.append(piece).inspect_err(|error| self.state = State::Failed(error.clone()))
     }

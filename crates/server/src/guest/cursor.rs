@@ -101,7 +101,7 @@ impl Cursor {
         match &request.kind {
             Some(Kind::Open(_)) => {}
             Some(Kind::Lookups(wanted)) => {
-                _ = self.fill(&mut page, &mut lookups(view, wanted)?, skip, PAGE_BYTES_MAX).await?
+                _ = self.fill(&mut page, &mut lookups(view, wanted, skip)?, 0, PAGE_BYTES_MAX).await?
             }
             Some(Kind::Scan(scan)) => {
                 let (rows_max, bytes_max) = page_limits(request, scan);
@@ -178,7 +178,12 @@ impl Cursor {
     }
 }
 
-fn lookups<'r>(view: &GuestView, wanted: &'r ViewLookups) -> Result<BoxStream<'r, Result<Found>>> {
+/// If the first value is long, it lacks its first `skip` bytes.
+fn lookups<'r>(
+    view: &GuestView,
+    wanted: &'r ViewLookups,
+    mut skip: u64,
+) -> Result<BoxStream<'r, Result<Found>>> {
     let lookup_of = |lookup: &'r ViewLookup| match &lookup.by {
         Some(By::Key(key)) => Ok(Lookup::Key(key)),
         Some(By::KeyOrHash(key)) => Ok(Lookup::KeyOrHash(key)),
@@ -201,8 +206,10 @@ fn lookups<'r>(view: &GuestView, wanted: &'r ViewLookups) -> Result<BoxStream<'r
         bytes = bytes.saturating_add(info.iter().flatten().map(|info| info.length).sum());
         std::future::ready(fits)
     });
-    let entries =
-        infos.map(move |(info, view, lookup)| async move { look_up(&view, lookup, info?, wanted).await });
+    let entries = infos.map(move |(info, view, lookup)| {
+        let start = std::mem::take(&mut skip);
+        async move { look_up(&view, lookup, info?, wanted, start).await }
+    });
     Ok(entries.buffered(LANES).boxed())
 }
 
@@ -211,6 +218,7 @@ async fn look_up(
     lookup: Lookup<'_>,
     info: Option<Info>,
     wanted: &ViewLookups,
+    start: u64,
 ) -> Result<Found> {
     let mut found = Found { entry: ViewEntry::default(), pieces: None };
     let Some(info) = info else { return Ok(found) };
@@ -229,7 +237,8 @@ async fn look_up(
     if wanted.values && info.length <= SHORT_BYTES_MAX {
         found.entry.value = view.get(lookup).await?;
     } else if wanted.values {
-        (found.entry.missing_bytes, found.pieces) = (info.length, view.pieces(lookup).await?);
+        found.entry.missing_bytes = info.length.saturating_sub(start);
+        found.pieces = view.pieces_from(lookup, start).await?;
     }
     Ok(found)
 }

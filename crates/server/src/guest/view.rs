@@ -192,8 +192,13 @@ impl View for GuestView {
     }
 
     async fn pieces(&self, lookup: Lookup<'_>) -> Result<Option<Items<Bytes>>> {
+        self.pieces_from(lookup, 0).await
+    }
+
+    async fn pieces_from(&self, lookup: Lookup<'_>, start: u64) -> Result<Option<Items<Bytes>>> {
         let lookup = self.guest.admit_value(&self.name, lookup)?;
-        Ok(self.current()?.view.pieces(lookup).await?.map(|pieces| self.guest.checked(pieces, 1)))
+        let pieces = self.current()?.view.pieces_from(lookup, start).await?;
+        Ok(pieces.map(|pieces| self.guest.checked(pieces, 1)))
     }
 
     fn scan(&self, scan: Scan) -> Items<Row> {

@@ -1,7 +1,5 @@
 //! Batches: their conditions, their operations and their outcomes.
 
-use std::io::Write as _;
-
 use pentad_any::keyspace::wait;
 use pentad_any::{Batch, Bytes, ErrorKind, Expect, Expiry, KeyRange};
 use pentad_traits::{BatchOp, ErrorCode};
@@ -145,18 +143,4 @@ pub(super) fn one_batch_spans_namespaces(case: &Case) {
     for name in [String::new(), "n".repeat(256)] {
         assert_eq!(kind(root.namespace(&name)), Some(ErrorKind::InvalidInput));
     }
-}
-
-pub(super) fn an_aborted_stream_leaves_nothing(case: &Case) {
-    let (store, sequence) = (case.fresh("streams"), case.database.sequence().unwrap());
-    let mut stream = store.stream().unwrap();
-    stream.write_all(&vec![7; 3 << 19]).unwrap();
-    assert_eq!(store.put("t/beside", "").unwrap().sequence, Some(sequence + 1));
-    drop(stream);
-    let empty = store.stream().unwrap().finish().unwrap();
-    let outcome = commit(&store, |batch| batch.put_content("t/empty", empty, Expiry::Never)).unwrap();
-    assert_eq!(
-        (outcome.sequence, listed(store.range(case.all()))),
-        (Some(sequence + 2), "beside= empty=".to_owned())
-    );
 }

@@ -1,0 +1,188 @@
+//! `ValueReader`: reads and seeks in a value of any length.
+//!
+//! Invariant: all bytes come from one version of the value, also after a seek.
+
+use std::future::poll_fn;
+use std::io::{self, Read, Seek, SeekFrom};
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
+
+use crate::blocking::wait;
+use crate::error::{Error, ErrorKind, Result, escape_key};
+use crate::view::{Items, Lookup, View};
+
+/// The [pieces](View::pieces) of a value as a reader that blocks. After a failed read, every read fails.
+///
+/// It can [seek](Seek), and then fetches only the pieces from that position on. As in a file, a position after the
+/// end is allowed, and a read there returns no bytes.
+pub struct ValueReader {
+    position: u64,
+    /// The last piece, and its position in the value.
+    piece: Bytes,
+    piece_start: u64,
+    /// The pieces after it.
+    rest: Result<Items<Bytes>>,
+    /// `None` if the reader cannot seek.
+    source: Option<Source>,
+    length: Length,
+}
+
+/// The entry that has the value.
+#[derive(Clone)]
+struct Source {
+    view: Arc<dyn View>,
+    key: Bytes,
+}
+
+/// Only a seek from the end needs the length, which may cost a request.
+enum Length {
+    Unknown,
+    Requested(BoxFuture<'static, Result<u64>>),
+    Known(u64),
+}
+
+impl Source {
+    async fn length(self) -> Result<u64> {
+        let info = self.view.info(Lookup::Key(&self.key)).await?;
+        Ok(info.ok_or_else(|| self.is_gone())?.length)
+    }
+
+    async fn pieces_from(self, start: u64) -> Result<Items<Bytes>> {
+        self.view.pieces_from(Lookup::Key(&self.key), start).await?.ok_or_else(|| self.is_gone())
+    }
+
+    fn is_gone(&self) -> Error {
+        Error::new(
+            ErrorKind::NotRetained,
+            format!("the value of {} is no longer retained", escape_key(&self.key)),
+        )
+    }
+}
+
+impl ValueReader {
+    /// A reader of `pieces`. It cannot seek; [`ValueReader::open`] gives one that can.
+    pub fn new(pieces: Items<Bytes>) -> Self {
+        let rest = Ok(pieces.fuse().boxed());
+        Self { position: 0, piece: Bytes::new(), piece_start: 0, rest, source: None, length: Length::Unknown }
+    }
+
+    /// A reader of the value of `key`; `None` if the key is absent. It holds `view` until it is dropped.
+    ///
+    /// # Errors
+    ///
+    /// As [`View::get`].
+    pub async fn open(view: Arc<dyn View>, key: &[u8]) -> Result<Option<Self>> {
+        let Some(pieces) = view.pieces(Lookup::Key(key)).await? else { return Ok(None) };
+        let source = Source { view, key: Bytes::copy_from_slice(key) };
+        Ok(Some(Self { source: Some(source), ..Self::new(pieces) }))
+    }
+
+    fn source(&self) -> Result<Source> {
+        let text = "a reader that was made from pieces cannot seek";
+        self.source.clone().ok_or_else(|| Error::new(ErrorKind::Unsupported, text))
+    }
+
+    fn piece_end(&self) -> u64 {
+        self.piece_start + self.piece.len() as u64
+    }
+
+    /// The next bytes, at most `length` of them, without blocking. They are empty at the end of the value.
+    pub fn poll_bytes(&mut self, context: &mut Context<'_>, length: usize) -> Poll<io::Result<Bytes>> {
+        self.rest.as_ref().map_err(Error::clone)?;
+        if !(self.piece_start..=self.piece_end()).contains(&self.position) {
+            let pieces = stream::once(self.source()?.pieces_from(self.position)).try_flatten();
+            self.rest = Ok(pieces.fuse().boxed());
+            self.piece = Bytes::new();
+            self.piece_start = self.position;
+        }
+        while self.position == self.piece_end()
+            && let Ok(rest) = &mut self.rest
+        {
+            match ready!(rest.poll_next_unpin(context)) {
+                None => break,
+                Some(Ok(piece)) => {
+                    self.piece = piece;
+                    self.piece_start = self.position;
+                }
+                Some(Err(error)) => {
+                    // Without its kind, because `read_to_end` would repeat an interrupted read forever.
+                    self.rest = Err(error.clone().with_io_kind(None));
+                    return Poll::Ready(Err(error.into()));
+                }
+            }
+        }
+        let start = usize::try_from(self.position - self.piece_start).expect("the piece is in memory");
+        let mut bytes = self.piece.slice(start..);
+        bytes.truncate(length);
+        self.position += bytes.len() as u64;
+        Poll::Ready(Ok(bytes))
+    }
+
+    /// [`Seek::seek`] without blocking. The position changes only when this returns it.
+    pub fn poll_seek(&mut self, context: &mut Context<'_>, target: SeekFrom) -> Poll<io::Result<u64>> {
+        let length = if let SeekFrom::End(_) = target { ready!(self.poll_length(context))? } else { 0 };
+        let position = seek_position(target, self.position, length)?;
+        if position != self.position {
+            self.source()?;
+        }
+        self.position = position;
+        Poll::Ready(Ok(position))
+    }
+
+    fn poll_length(&mut self, context: &mut Context<'_>) -> Poll<Result<u64>> {
+        loop {
+            match &mut self.length {
+                Length::Unknown => self.length = Length::Requested(self.source()?.length().boxed()),
+                Length::Requested(request) => {
+                    let answer = ready!(request.poll_unpin(context));
+                    self.length = answer.as_ref().map_or(Length::Unknown, |length| Length::Known(*length));
+                    return Poll::Ready(answer);
+                }
+                Length::Known(length) => return Poll::Ready(Ok(*length)),
+            }
+        }
+    }
+}
+
+impl std::fmt::Debug for ValueReader {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ValueReader").field("position", &self.position).finish_non_exhaustive()
+    }
+}
+
+impl Read for ValueReader {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        wait(poll_fn(|context| self.poll_bytes(context, buffer.len())))?.as_ref().read(buffer)
+    }
+}
+
+impl Seek for ValueReader {
+    fn seek(&mut self, target: SeekFrom) -> io::Result<u64> {
+        wait(poll_fn(|context| self.poll_seek(context, target)))
+    }
+}
+
+/// The position to which `target` leads from `current`, in a value of `length` bytes.
+pub fn seek_position(target: SeekFrom, current: u64, length: u64) -> io::Result<u64> {
+    let position = match target {
+        SeekFrom::Start(position) => Some(position),
+        SeekFrom::End(distance) => length.checked_add_signed(distance),
+        SeekFrom::Current(distance) => current.checked_add_signed(distance),
+    };
+    let text = "cannot seek to a negative or overflowing position";
+    position.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, text))
+}
+
+/// The pieces without their first `count` bytes.
+pub fn skip_bytes(pieces: Items<Bytes>, mut count: u64) -> Items<Bytes> {
+    let rest = pieces.map_ok(move |piece| {
+        let skipped = piece.len().min(usize::try_from(count).unwrap_or(usize::MAX));
+        count -= skipped as u64;
+        piece.slice(skipped..)
+    });
+    rest.boxed()
+}
