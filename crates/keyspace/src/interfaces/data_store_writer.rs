@@ -4,7 +4,7 @@
 //! dropped leaves nothing behind.
 
 use std::fmt::{self, Display};
-use std::io::{self, BufRead as _, BufReader, ErrorKind, Read};
+use std::io::{self, ErrorKind, Read};
 
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
@@ -17,7 +17,8 @@ use crate::error::escape_key;
 use crate::handoff::on_thread;
 use crate::keyspace::Upload;
 
-/// The bytes that a stream reads at a time.
+/// The bytes that a stream reads at a time. Its buffer grows, because clearing a long one costs half a short write.
+const FIRST_PIECE_BYTES: usize = 4 << 10;
 const PIECE_BYTES: usize = 64 << 10;
 pub(super) const BATCH_OPERATIONS_MAX: usize = 1 << 20;
 const BATCH_BYTES_MAX: usize = 1 << 30;
@@ -36,23 +37,23 @@ fn refuse_empty(payload: &[u8], attempted: impl Display) -> io::Result<()> {
 /// Reads the payload of `write_stream` to its end on this thread, and passes it to `append` in pieces. Refuses an empty
 /// one. An error of the reader is returned as it is.
 pub fn read_stream(
-    reader: impl Read,
+    mut reader: impl Read,
     attempted: impl Display,
     mut append: impl FnMut(&[u8]) -> crate::Result<()>,
 ) -> io::Result<()> {
-    // Unlike a plain buffer, this one need not be filled with zeros first.
-    let mut reader = BufReader::with_capacity(PIECE_BYTES, reader);
+    let mut buffer = vec![0; FIRST_PIECE_BYTES];
     let mut has_begun = false;
     loop {
-        let piece = match reader.fill_buf() {
+        let length = match reader.read(&mut buffer) {
             Err(error) if error.kind() == ErrorKind::Interrupted => continue,
-            Ok([]) if has_begun => return Ok(()),
-            piece => piece?,
+            Ok(0) if has_begun => return Ok(()),
+            length => length?,
         };
-        refuse_empty(piece, &attempted)?;
-        append(piece).map_err(|error| error.context(&attempted))?;
-        let length = piece.len();
-        reader.consume(length);
+        refuse_empty(&buffer[..length], &attempted)?;
+        append(&buffer[..length]).map_err(|error| error.context(&attempted))?;
+        if length == buffer.len() {
+            buffer.resize(PIECE_BYTES.min(4 * length), 0);
+        }
         has_begun = true;
     }
 }
