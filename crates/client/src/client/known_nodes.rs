@@ -9,6 +9,7 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::Bytes;
 use pentad_protocol::wire::complete::{Failure, LeaderHint, MembersResponse};
+use tokio::runtime::Handle;
 
 use super::address::Dialer;
 use super::link::{Link, Readiness};
@@ -67,6 +68,11 @@ impl KnownNodes {
     /// All known nodes.
     pub(super) fn links(&self) -> Vec<Arc<Link>> {
         self.read().links.clone()
+    }
+
+    /// The runtime of the client, on which the first named node was dialled.
+    pub(super) fn runtime(&self) -> Handle {
+        self.read().links[0].stream_pool.runtime.clone()
     }
 
     /// Whether only one node is known.

@@ -31,6 +31,7 @@ impl fmt::Debug for NewestFirst {
 impl NewestFirst {
     pub(super) async fn open(client: &Client, request: NewestFirstRequest) -> Result<Self, Failure> {
         let until = Instant::now() + client.deadline;
+        client.wait_for_watches(until).await?;
         let mut backoff = Backoff::default();
         loop {
             let link = client.inner.known_nodes.leader_or_next();

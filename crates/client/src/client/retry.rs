@@ -55,6 +55,7 @@ impl Client {
     async fn execute(&self, mut kind: call::Kind, holds: &[&Hold]) -> Result<reply::Kind, Failure> {
         self.inner.check_one_cluster()?;
         let until = Instant::now() + self.deadline;
+        self.wait_for_watches(until).await?;
         let (is_write, open) = self.number(&mut kind);
         let bytes = checked_length(&kind)?;
         let is_eventual = kind.consistency() == Consistency::Eventual;

@@ -6,6 +6,7 @@
 
 use std::fmt;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -24,11 +25,15 @@ use super::backoff::Backoff;
 use super::handle::Client;
 use super::link::Link;
 use super::stream_pool::Slot;
+use super::watch_start;
 
 /// Nodes report their progress every two seconds. After this much silence the client tries another node.
 const SILENCE_MAX: Duration = Duration::from_secs(8);
 /// A new watch asks full nodes for this long, because the drop of another watch may be on its way.
 const RELEASE_TIME: Duration = Duration::from_millis(300);
+
+/// The events of a watch, each with the first commit that has not been returned yet.
+pub(super) type Events = BoxStream<'static, Result<(WatchEvent, u64), Failure>>;
 
 /// Collects the pieces of a long value.
 #[doc(hidden)]
@@ -119,10 +124,10 @@ pub enum WatchEvent {
 /// It returns an error if a node refuses the watch, if its namespace is dropped, or if no node responds within
 /// the client's deadline. [`Watch::resume_at`] returns the start for a new watch.
 ///
-/// An unread watch buffers 256 KiB of changes, and delays no other call or watch. A new watch soon fails with
-/// [`FailureKind::Overloaded`] if every node that answers is at its limit of watches.
+/// Once active, an unread watch buffers 256 KiB of changes, and delays no other call or watch. A new watch soon fails
+/// with [`FailureKind::Overloaded`] if every node that answers is at its limit of watches.
 pub struct Watch {
-    events: BoxStream<'static, Result<(WatchEvent, u64), Failure>>,
+    events: Events,
     next: Option<u64>,
     /// Whether the watch returns the progress reports of the nodes, as further `Watching` events.
     has_progress: bool,
@@ -145,21 +150,7 @@ impl Watch {
         };
         let WatchFrom { sequence, previous, until_now, whole_log } = from;
         let request = WatchRequest { filter, from: sequence, previous, until_now, whole_log };
-        let watching = Watching {
-            client,
-            namespace,
-            request,
-            open: None,
-            full_nodes: Vec::new(),
-            parts: Vec::new(),
-            pieces: Default::default(),
-            stands: false,
-            is_over: false,
-        };
-        let events = stream::unfold(watching, async |mut watching| {
-            let event = watching.next().await?;
-            Some((event, watching))
-        });
+        let events = watch_start::start(client, namespace, request);
         Self { events: events.fuse().boxed(), next: sequence, has_progress: false, is_active: false }
     }
 
@@ -168,7 +159,7 @@ impl Watch {
     }
 
     /// The commit from which a later watch has to continue; all matching ones before it were returned. `None`
-    /// until a watch for new commits is active.
+    /// until a watch for new commits has returned its first event.
     pub fn resume_at(&self) -> Option<u64> {
         self.next
     }
@@ -192,8 +183,10 @@ impl Stream for Watch {
     }
 }
 
-struct Watching {
+pub(super) struct Watching {
     client: Client,
+    /// The node to ask first, instead of the next one in turn.
+    first_node: Option<Arc<Link>>,
     /// Empty for the default keyspace.
     namespace: String,
     /// The request for the next node; `from` is the first commit not yet returned.
@@ -211,6 +204,37 @@ struct Watching {
 }
 
 impl Watching {
+    pub(super) fn new(
+        client: Client,
+        namespace: String,
+        request: WatchRequest,
+        first_node: Option<Arc<Link>>,
+    ) -> Self {
+        Self {
+            client,
+            first_node,
+            namespace,
+            request,
+            open: None,
+            full_nodes: Vec::new(),
+            parts: Vec::new(),
+            pieces: Default::default(),
+            stands: false,
+            is_over: false,
+        }
+    }
+
+    /// Waits until a node has accepted the watch, or until it has failed. Later connections are those of `owner`.
+    pub(super) async fn into_events(mut self, owner: Client) -> Events {
+        let first = self.next().await;
+        self.client = owner;
+        let rest = stream::unfold(self, async |mut watching| {
+            let event = watching.next().await?;
+            Some((event, watching))
+        });
+        stream::iter(first).chain(rest).boxed()
+    }
+
     async fn next(&mut self) -> Option<Result<(WatchEvent, u64), Failure>> {
         let mut backoff = Backoff::default();
         // Set at the first failure, because a long quiet time before it does not count.
@@ -287,7 +311,8 @@ impl Watching {
     /// The next message, from a new node if there is no open stream; `None` if the node ended the stream.
     async fn message(&mut self) -> Result<Option<WatchResponse>, Failure> {
         if self.open.is_none() {
-            let link = self.client.inner.known_nodes.next_avoiding(&self.full_nodes);
+            let known_nodes = &self.client.inner.known_nodes;
+            let link = self.first_node.take().unwrap_or_else(|| known_nodes.next_avoiding(&self.full_nodes));
             // After any other failure, the full nodes get another chance.
             let mut full_nodes = std::mem::take(&mut self.full_nodes);
             self.client.inner.check_member(&link).await.inspect_err(|_| link.rest())?;

@@ -34,6 +34,8 @@ pub(super) struct Behavior {
     pub(super) refuses: AtomicU32,
     /// How many reads are refused as if the replica lagged behind.
     pub(super) is_behind: AtomicU32,
+    /// How many reads never get an answer.
+    pub(super) hangs: AtomicU32,
     /// Refuses streams of calls as if they were for another cluster.
     pub(super) is_foreign: AtomicBool,
     /// The number of writes received, including repeated ones.
@@ -55,7 +57,7 @@ impl Backend for Local {
     }
 
     async fn source(&self, read: Read<'_>) -> Result<Source> {
-        if self.behavior.is_silent {
+        if self.behavior.is_silent || takes_one(&self.behavior.hangs) {
             return pending().await;
         }
         if takes_one(&self.behavior.is_behind) {

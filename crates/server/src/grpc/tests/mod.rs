@@ -7,4 +7,5 @@ mod local;
 mod older;
 mod retries;
 mod server;
+mod watch_start;
 mod watches;

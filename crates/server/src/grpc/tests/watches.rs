@@ -12,7 +12,7 @@ use pentad_testkit::{PATIENCE, eventually};
 use super::local::Behavior;
 use super::server::Server;
 
-async fn next(watch: &mut Watch) -> WatchEvent {
+pub(super) async fn next(watch: &mut Watch) -> WatchEvent {
     let event = tokio::time::timeout(PATIENCE, watch.next()).await;
     event.expect("an event arrives").expect("the watch goes on").expect("nothing is wrong")
 }

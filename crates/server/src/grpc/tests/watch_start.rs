@@ -1,0 +1,83 @@
+//! A watch of a client begins at its call, and later calls come after it.
+
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use pentad_client::{Batch, ClientApi, FailureKind, StoreEngine, Watch, WatchEvent, WatchFilter, WatchFrom};
+use pentad_testkit::{PATIENCE, eventually};
+
+use super::local::Behavior;
+use super::server::Server;
+use super::watches::next;
+
+async fn assert_reports_first_commit(watch: &mut Watch) {
+    assert_eq!(next(watch).await, WatchEvent::Watching(1));
+    assert!(matches!(next(watch).await, WatchEvent::Commit(commit) if commit.sequence == 1));
+}
+
+/// Regression: a watch began at its first poll, so the changes between a list and that poll were lost.
+#[tokio::test]
+async fn f12_a_watch_has_every_change_after_a_later_list() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(directory.path(), Behavior::default()).await;
+    let client = server.client().await;
+    let mut watch = client.watch(WatchFilter::prefix("service/"), WatchFrom::now());
+    assert_eq!(client.with_deadline(PATIENCE).scan_prefix("service/").await.unwrap().entries, []);
+
+    server.local.store.put_expiring("service/a", "up", Duration::from_millis(1)).unwrap();
+    eventually("the key expires", async || server.local.store.is_empty()).await;
+    assert_reports_first_commit(&mut watch).await;
+    assert!(matches!(next(&mut watch).await, WatchEvent::Expired(_)));
+}
+
+/// The write blocks the only thread of the runtime, so the task of the watch cannot run.
+#[tokio::test]
+async fn f12_a_blocking_write_comes_after_a_watch() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(directory.path(), Behavior::default()).await;
+    let client = server.client().await;
+    let mut watch = client.watch(WatchFilter::All, WatchFrom::now());
+    client.put_batch(&[("a".into(), "1".into())]).unwrap();
+    assert_reports_first_commit(&mut watch).await;
+}
+
+#[tokio::test]
+async fn an_unread_watch_reaches_its_node_and_survives_a_hung_attempt() {
+    let directory = tempfile::tempdir().unwrap();
+    let behavior = Behavior { hangs: AtomicU32::new(1), ..Behavior::default() };
+    let server = Server::start(directory.path(), behavior).await;
+    let client = server.client().await;
+    let mut watch = client.watch(WatchFilter::All, WatchFrom::now());
+    eventually("the watch arrives", async || server.local.behavior.hangs.load(Ordering::Relaxed) == 0).await;
+    client.put("a", "1").await.unwrap();
+    assert_reports_first_commit(&mut watch).await;
+}
+
+#[tokio::test]
+async fn a_call_waits_for_a_watch_only_until_its_deadline_or_the_drop() {
+    let directory = tempfile::tempdir().unwrap();
+    let behavior = Behavior { hangs: AtomicU32::new(u32::MAX), ..Behavior::default() };
+    let server = Server::start(directory.path(), behavior).await;
+    let client = server.client().await;
+    let watch = client.with_deadline(PATIENCE).watch(WatchFilter::All, WatchFrom::now());
+    let hasty = client.with_deadline(Duration::from_millis(100));
+    let mut batch = Batch::new();
+    batch.put("a", "1");
+    let failure = hasty.keys().commit(batch).await.unwrap_err();
+    assert!(failure.message.contains("earlier watch") && !failure.outcome_unknown, "{failure}");
+    assert_eq!(server.local.behavior.writes.load(Ordering::Relaxed), 0);
+
+    drop(watch);
+    client.put("a", "1").await.unwrap();
+}
+
+#[tokio::test]
+async fn a_refused_watch_fails_no_other_call() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(directory.path(), Behavior::default()).await;
+    let client = server.client().await;
+    let mut watch = client.watch_in_namespace("missing", WatchFilter::All, WatchFrom::now());
+    client.put("a", "1").await.unwrap();
+    assert_eq!(watch.next().await.unwrap().unwrap_err().kind(), FailureKind::KeyNotFound);
+}
