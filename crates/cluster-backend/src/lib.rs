@@ -52,7 +52,7 @@ mod simulation;
 mod state;
 
 pub use error::{Error, ErrorKind, Result};
-pub use node::{Node, NodeBuilder, Survivor};
+pub use node::{LeaderInfo, Node, NodeBuilder, Survivor};
 pub use pentad_engine::{Backups, Compression, Retention, SizeBound};
 pub use pentad_keyspace::EntryHandleExt;
 pub use pentad_protocol::Security;

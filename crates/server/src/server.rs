@@ -11,6 +11,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use crate::access::Service;
 use crate::error::{Failure, FailureKind, io_failure, stopped};
 use crate::guest::{Guest, GuestKeyspace};
+use crate::host::Host;
 use crate::protocols::{self, Protocol};
 
 /// How long a stopping server waits for another to take over, and then for its threads.
@@ -56,6 +57,11 @@ impl Server {
     #[doc(hidden)]
     pub fn owner(&self) -> &Guest {
         &self.0.owner
+    }
+
+    #[doc(hidden)]
+    pub fn host(&self) -> &Arc<Host> {
+        &self.0.owner.service.host
     }
 
     /// Shows a continuous backup in the metrics and on the status page. The first monitor stays.

@@ -5,6 +5,7 @@
 //! | `builder` | the options |
 //! | `start` | opens the directory, and starts the servers and the tasks |
 //! | `handle` | the handle that users hold |
+//! | `leadership` | the id of the node, its leader, and changes of the leader |
 //! | `directory` | the data directory and its lock |
 //! | `restore` | creates the first node of a new cluster from a backup |
 //! | `grow` | turns a closed store into such a node |
@@ -16,6 +17,7 @@ mod directory;
 mod grow;
 mod handle;
 mod interfaces;
+mod leadership;
 mod restore;
 #[cfg(test)]
 mod simulated;
@@ -25,4 +27,5 @@ mod survivor;
 
 pub use builder::NodeBuilder;
 pub use handle::Node;
+pub use leadership::LeaderInfo;
 pub use survivor::Survivor;

@@ -10,6 +10,7 @@ mod directory;
 mod grow;
 mod http;
 mod keyspace;
+mod leadership;
 mod limits;
 mod links;
 mod memory;
