@@ -105,5 +105,5 @@ pub use pentad_object_backend::{self as bucket, EncryptionKey, ObjectOptions};
 pub use pentad_traits::{
     AsyncDataStoreReader, AsyncDataStoreWriter, BatchOp, ClientApi, ClientApiError, ClientApiResult,
     EntryMetadata, ErrorCode, KvBackend, KvError, LeaderHint, NodeMeta, NodeRole, NodeStatus,
-    ReadConsistencyPolicy, ScanResult, StoreEngine,
+    ReadConsistencyPolicy, ScanResult, StoreEngine, UnknownNumber, async_trait,
 };

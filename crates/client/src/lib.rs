@@ -70,8 +70,9 @@ pub use bytes::Bytes;
 pub use pentad_keyspace::EntryHandleExt;
 #[doc(hidden)]
 pub use pentad_keyspace::forward;
+pub use pentad_keyspace::key_hash;
 pub use pentad_traits::{
     AsyncDataStoreReader, AsyncDataStoreWriter, BatchOp, ClientApi, ClientApiError, ClientApiResult,
-    ErrorCode, KvBackend, KvError, LeaderHint, NodeMeta, NodeRole, NodeStatus, ReadConsistencyPolicy,
-    ScanResult, StoreEngine, async_trait,
+    EntryMetadata, ErrorCode, KvBackend, KvError, LeaderHint, NodeMeta, NodeRole, NodeStatus,
+    ReadConsistencyPolicy, ScanResult, StoreEngine, UnknownNumber, async_trait,
 };

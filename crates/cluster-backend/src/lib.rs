@@ -51,14 +51,16 @@ mod requests;
 mod simulation;
 mod state;
 
+pub use bytes::Bytes;
 pub use error::{Error, ErrorKind, Result};
 pub use node::{LeaderInfo, Node, NodeBuilder, Survivor};
 pub use pentad_engine::{Backups, Compression, Retention, SizeBound};
-pub use pentad_keyspace::EntryHandleExt;
+pub use pentad_keyspace::{EntryHandleExt, key_hash};
 pub use pentad_protocol::Security;
 pub use pentad_server::{BucketRole, Connection, Gateway, Guest, Protocol, Relay};
 pub use pentad_traits::{
-    AsyncDataStoreReader, AsyncDataStoreWriter, ClientApi, ClientApiError, KvBackend, KvError,
-    ReadConsistencyPolicy, StoreEngine,
+    AsyncDataStoreReader, AsyncDataStoreWriter, BatchOp, ClientApi, ClientApiError, ClientApiResult,
+    EntryMetadata, ErrorCode, KvBackend, KvError, LeaderHint, NodeMeta, NodeRole, NodeStatus,
+    ReadConsistencyPolicy, ScanResult, StoreEngine, UnknownNumber, async_trait,
 };
 pub use raft::Timing;

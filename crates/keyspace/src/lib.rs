@@ -100,6 +100,11 @@ pub use bytes::Bytes;
 pub use pentad_draft as draft;
 #[doc(hidden)]
 pub use pentad_traits as traits;
+pub use pentad_traits::{
+    AsyncDataStoreReader, AsyncDataStoreWriter, BatchOp, ClientApi, ClientApiError, ClientApiResult,
+    EntryMetadata, ErrorCode, KvBackend, KvError, LeaderHint, NodeMeta, NodeRole, NodeStatus,
+    ReadConsistencyPolicy, ScanResult, StoreEngine, UnknownNumber,
+};
 pub use pentad_turns as turns;
 #[doc(hidden)]
 pub use transaction::LockedView;

@@ -56,12 +56,14 @@ pub use errors::keyspace_error;
 pub use keyspace::{Directory, DirectoryView};
 pub use options::LocalOptions;
 
+pub use bytes::Bytes;
 pub use pentad_engine::{
     Alignment, Durability, Error, ErrorKind, Options, Retention, SizeBound, Store, Value, VerifyReads,
     key_hash,
 };
 pub use pentad_keyspace::EntryHandleExt;
 pub use pentad_traits::{
-    AsyncDataStoreReader, AsyncDataStoreWriter, BatchOp, ClientApi, ClientApiError, EntryMetadata, ErrorCode,
-    KvBackend, KvError, NodeMeta, ReadConsistencyPolicy, ScanResult, StoreEngine,
+    AsyncDataStoreReader, AsyncDataStoreWriter, BatchOp, ClientApi, ClientApiError, ClientApiResult,
+    EntryMetadata, ErrorCode, KvBackend, KvError, LeaderHint, NodeMeta, NodeRole, NodeStatus,
+    ReadConsistencyPolicy, ScanResult, StoreEngine, UnknownNumber, async_trait,
 };

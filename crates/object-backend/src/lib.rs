@@ -74,10 +74,12 @@ pub use store::{
     NewestFirst, Outcome, Row, Rows, Snapshot, Staged, Store, Stream, ValueReader, Verified, key_hash,
 };
 
+pub use bytes::Bytes;
 /// The crate with the object stores that [`ObjectOptions::open_on`] takes.
 pub use object_store;
 pub use pentad_keyspace::EntryHandleExt;
 pub use pentad_traits::{
-    AsyncDataStoreReader, AsyncDataStoreWriter, ClientApi, ClientApiError, EntryMetadata, ErrorCode,
-    KvBackend, KvError, NodeMeta, ReadConsistencyPolicy, StoreEngine,
+    AsyncDataStoreReader, AsyncDataStoreWriter, BatchOp, ClientApi, ClientApiError, ClientApiResult,
+    EntryMetadata, ErrorCode, KvBackend, KvError, LeaderHint, NodeMeta, NodeRole, NodeStatus,
+    ReadConsistencyPolicy, ScanResult, StoreEngine, UnknownNumber, async_trait,
 };

@@ -80,6 +80,8 @@ mod store_engine;
 
 /// The macro for implementations of the asynchronous traits, in the version that this crate uses.
 pub use async_trait::async_trait;
+/// The type of keys and values in [`StoreEngine`] and [`ClientApi`].
+pub use bytes::Bytes;
 pub use client_api::{
     BatchOp, ClientApi, ClientApiError, ClientApiResult, ErrorCode, LeaderHint, NodeMeta, NodeRole,
     NodeStatus, ReadConsistencyPolicy, ScanResult, UnknownNumber,

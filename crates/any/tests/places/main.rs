@@ -14,6 +14,7 @@
 //! | `cursors.rs` | random moves of cursors, and what they keep open |
 //! | `handles.rs` | options, maintenance and exclusive transactions |
 //! | `ports.rs` | the habits of programs that come from redb |
+//! | `exports.rs` | the names that each backend exports for the five traits |
 //! | `conformance.rs` | the suites of the five traits |
 //! | `program.rs` | a random program, whose answers must equal those of a store in memory |
 //! | `combinations.rs` | that program between maintenance, kills and copies, with the options of `setup.rs` |
@@ -38,6 +39,7 @@ mod codecs;
 mod combinations;
 mod conformance;
 mod cursors;
+mod exports;
 mod handles;
 mod listings;
 mod locks;
