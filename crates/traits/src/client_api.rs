@@ -23,6 +23,18 @@ pub use scan_result::ScanResult;
 /// A client of a store. Keys and values are generic, so `b"key"`, `String` and `Bytes` can be passed
 /// directly; in return the trait is not dyn-compatible.
 ///
+/// ```
+/// use pentad_traits::{ClientApi, ClientApiResult};
+///
+/// async fn register(client: &impl ClientApi) -> ClientApiResult<()> {
+///     client.put_with_ttl("service/web", "10.0.0.7:80", 30).await?;
+///     for (name, address) in client.scan_prefix("service/").await?.entries {
+///         println!("{name:?} is at {address:?}");
+///     }
+///     Ok(())
+/// }
+/// ```
+///
 /// Source: the trait of the same name in d-engine, a Raft store with embedded and gRPC clients. The front
 /// page of this crate has the rules that all traits share.
 ///

@@ -14,6 +14,20 @@ pub use entry_metadata::EntryMetadata;
 
 /// Reads entries without copying them.
 ///
+/// ```
+/// use std::ops::Deref;
+///
+/// use pentad_traits::AsyncDataStoreReader;
+///
+/// async fn is_png<S>(store: &S, key: &[u8]) -> std::io::Result<bool>
+/// where
+///     S: AsyncDataStoreReader<EntryHandleType: Deref<Target = [u8]>>,
+/// {
+///     let entry = store.read(key).await?;
+///     Ok(entry.is_some_and(|payload| payload.starts_with(b"\x89PNG")))
+/// }
+/// ```
+///
 /// Source: the trait of the same name in simd-r-drive, an append-only store in one memory-mapped file. The
 /// front page of this crate has the rules that all traits share.
 ///

@@ -11,6 +11,16 @@ use async_trait::async_trait;
 
 /// Writes, moves and deletes entries.
 ///
+/// ```
+/// use pentad_traits::AsyncDataStoreWriter;
+///
+/// async fn publish(store: &impl AsyncDataStoreWriter, text: &[u8]) -> std::io::Result<()> {
+///     store.write(b"draft", text).await?;
+///     store.rename(b"draft", b"index.html").await?;
+///     Ok(())
+/// }
+/// ```
+///
 /// Source: the trait of the same name in simd-r-drive. The front page of this crate has the rules that all
 /// traits share, [`AsyncDataStoreReader`](crate::AsyncDataStoreReader#entries-without-a-key) those for
 /// entries without a key.

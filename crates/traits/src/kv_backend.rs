@@ -13,6 +13,15 @@ pub use error::KvError;
 
 /// A key-value store with text keys. Dyn-compatible; usually held as `Arc<dyn KvBackend>`.
 ///
+/// ```
+/// use pentad_traits::{KvBackend, KvError};
+///
+/// async fn claim_job(store: &dyn KvBackend, worker: &str) -> Result<bool, KvError> {
+///     store.increment("job:7:attempts", 1).await?;
+///     store.compare_and_swap("job:7:owner", None, worker.as_bytes()).await
+/// }
+/// ```
+///
 /// Source: the trait of the same name in zlayer-agent, whose key-value store passes its calls to such a
 /// backend in cluster mode. The front page of this crate has the rules that all traits share.
 ///

@@ -18,6 +18,19 @@ pub fn scan_bounds<K: AsRef<[u8]>>(start: K, end: K, limit: usize) -> Option<(Bo
 
 /// An ordered store with a batch log. Synchronous and dyn-compatible; usually held as `Arc<dyn StoreEngine>`.
 ///
+/// ```
+/// use pentad_traits::{Bytes, StoreEngine};
+///
+/// fn add_order(store: &dyn StoreEngine) -> Result<(), String> {
+///     let sequence = store.put_batch(&[(Bytes::from("order:7"), Bytes::from("tea"))])?;
+///     println!("commit {sequence} wrote {:?}", store.get_batch(sequence)?);
+///     for (key, value) in store.range_scan(b"order:0", b"order:9", 100, true)? {
+///         println!("{key:?} = {value:?}");
+///     }
+///     Ok(())
+/// }
+/// ```
+///
 /// Source: the trait of the same name in exoware server 2026.4.1. The front page of this crate has the rules
 /// that all traits share.
 ///
