@@ -149,7 +149,7 @@ pub trait ClientApi: Send + Sync {
     /// linearizable read, and equally strong while all clocks run at about the same speed.
     async fn get_lease(&self, key: impl AsRef<[u8]> + Send) -> ClientApiResult<Option<Bytes>>;
 
-    /// The value of `key` on the node that answers, which may lag behind.
+    /// The value of `key` on the node that answers, which may lag behind the writes of other handles.
     async fn get_eventual(&self, key: impl AsRef<[u8]> + Send) -> ClientApiResult<Option<Bytes>>;
 
     /// The live entries whose keys start with `prefix`, in byte order and one consistent view. Linearizable.

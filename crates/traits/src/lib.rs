@@ -37,6 +37,8 @@
 //!   [`StoreEngine::prune_batch_log`] drops it. A commit that only deletes is logged without pairs, a rename
 //!   as the pair of the new key and the value.
 //! - **Atomicity.** A commit becomes visible through all traits at the same instant, or not at all.
+//! - **Own writes.** When a write has returned, its handle and the clones of that handle read it through all five
+//!   traits. Eventual reads, [`StoreEngine`] on an embedded node, and a reader of a bucket may lag behind other handles.
 //! - **Durability.** A write returns when it is as durable as its level promises. By default it survives a
 //!   power cut; an implementation may offer a weaker level, which survives only the end of the process.
 //! - **Deadlines.** An expired key is absent from the same instant on in every trait. Any plain write clears
@@ -65,8 +67,8 @@
 //! method instead.
 //!
 //! Then run the conformance suites. With the feature `conformance`, the module `conformance` has one suite
-//! for each trait. A suite takes a factory of stores and checks the rules one by one, for local, replicated
-//! and remote implementations.
+//! for each trait, and one for all five together. A suite takes a factory of stores and checks the rules one by one,
+//! for local, replicated and remote implementations.
 
 #![forbid(unsafe_code)]
 

@@ -38,6 +38,10 @@ pub fn scan_bounds<K: AsRef<[u8]>>(start: K, end: K, limit: usize) -> Option<(Bo
 /// of threads may call them at once. Keys and values passed as `Bytes` are copied: the call does not keep the
 /// caller's larger buffer alive.
 ///
+/// An embedded node reads its own replica, which may lag behind the writes of other handles. If the replica lacks a
+/// write of this handle, a read waits for it, and fails if the node cannot catch up within the time limit of a call.
+/// [`current_sequence`](Self::current_sequence) then returns the last commit of the replica.
+///
 /// # Errors
 ///
 /// Errors are text for an operator, the same as in the other traits: the operation that failed, the key or

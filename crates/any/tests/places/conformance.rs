@@ -12,18 +12,20 @@ use pentad_traits::conformance::kv_backend::{self, KvBackendFactory, OptionLimit
 use pentad_traits::conformance::store_engine::{self, StoreEngineFactory};
 use pentad_traits::conformance::{
     DataStoreFactory, Factory, Limits, Report, Verdict, block_on, data_store_reader, data_store_writer,
+    one_keyspace,
 };
 
 use crate::site::Place;
 
 type Suite = fn(&Database, Place);
 
-pub(crate) const ALL: [(&str, Suite); 5] = [
+pub(crate) const ALL: [(&str, Suite); 6] = [
     ("the reader", |store, place| judge(&block_on(data_store_reader::run(&Namespaces(store, place))))),
     ("the writer", |store, place| judge(&block_on(data_store_writer::run(&Namespaces(store, place))))),
     ("StoreEngine", |store, place| judge(&store_engine::run(&Namespaces(store, place)))),
     ("KvBackend", |store, place| judge(&block_on(kv_backend::run(&Namespaces(store, place))))),
     ("ClientApi", |store, place| judge(&block_on(client_api::run(&Namespaces(store, place))))),
+    ("one keyspace", |store, place| judge(&block_on(one_keyspace::run(&Namespaces(store, place))))),
 ];
 
 /// The real limits would take gibibytes for each store. The rules that go beyond these lower ones cannot hold.

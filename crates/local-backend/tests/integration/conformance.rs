@@ -3,7 +3,8 @@
 use crate::stores::Stores;
 use pentad_local_backend::Alignment;
 use pentad_traits::conformance::{
-    Report, Verdict, block_on, client_api, data_store_reader, data_store_writer, kv_backend, store_engine,
+    Report, Verdict, block_on, client_api, data_store_reader, data_store_writer, kv_backend, one_keyspace,
+    store_engine,
 };
 
 /// Checks that no rule is broken, and that exactly the rules in `skipped` are skipped.
@@ -81,4 +82,9 @@ fn f16_f17_kv_backend_conforms_in_a_namespace() {
 fn f17_client_api_conforms_in_a_namespace() {
     let skipped = ["an_unknown_outcome_is_a_connection_timeout"];
     assert_conforms_skipping(&block_on(client_api::run(&namespaces())), &skipped);
+}
+
+#[test]
+fn the_traits_share_one_keyspace() {
+    block_on(one_keyspace::run_all(&Stores::new()));
 }

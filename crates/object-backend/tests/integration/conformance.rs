@@ -1,7 +1,8 @@
 //! Runs the conformance suite of each of the five traits on `ObjectBackend`, in memory and in a directory.
 
 use pentad_traits::conformance::{
-    Report, Verdict, block_on, client_api, data_store_reader, data_store_writer, kv_backend, store_engine,
+    Report, Verdict, block_on, client_api, data_store_reader, data_store_writer, kv_backend, one_keyspace,
+    store_engine,
 };
 
 use crate::stores::Stores;
@@ -88,4 +89,9 @@ fn kv_backend_conforms_in_a_directory() {
 #[test]
 fn client_api_conforms_in_a_directory() {
     client_api_conforms(&Stores::in_a_directory());
+}
+
+#[test]
+fn the_traits_share_one_keyspace_in_memory() {
+    block_on(one_keyspace::run_all(&Stores::in_memory()));
 }

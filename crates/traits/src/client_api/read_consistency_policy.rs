@@ -11,6 +11,6 @@ pub enum ReadConsistencyPolicy {
     /// Reads the latest commit after a majority has confirmed it. Correct whatever the clocks do.
     #[default]
     LinearizableRead,
-    /// Reads the state of the contacted node. Fastest, but may lag behind.
+    /// Reads the state of the contacted node. Fastest, but may lag behind the writes of other handles.
     EventualConsistency,
 }

@@ -44,6 +44,8 @@
 //! The suites need no runtime. For an asynchronous trait `run_all` is a future that any executor can run, for
 //! example [`block_on`]. The suite of [`StoreEngine`](crate::StoreEngine) is synchronous.
 //!
+//! [`one_keyspace`] checks a store that has all five traits: a handle reads its own writes through each of them.
+//!
 //! [`history`] checks the answers that concurrent clients got, whatever the store.
 //!
 //! If rules are broken, `run_all` panics and lists them with their rows in the contract and the findings.
@@ -59,6 +61,7 @@ mod factory;
 pub mod history;
 pub mod kv_backend;
 mod limits;
+pub mod one_keyspace;
 mod report;
 pub mod store_engine;
 

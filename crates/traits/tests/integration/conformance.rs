@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use defect::{DEFECTS, Defect, Suite};
 use pentad_traits::conformance::{
     Factory, Report, Verdict, block_on, client_api, data_store_reader, data_store_writer, kv_backend,
-    store_engine,
+    one_keyspace, store_engine,
 };
 use pentad_traits::{ClientApi, ErrorCode};
 use reference::ReferenceFactory;
@@ -24,6 +24,7 @@ fn run(suite: Suite, defect: Option<Defect>) -> Report {
         Suite::Engine => store_engine::run(&factory),
         Suite::Kv => block_on(kv_backend::run(&factory)),
         Suite::Client => block_on(client_api::run(&factory)),
+        Suite::Keyspace => block_on(one_keyspace::run(&factory)),
     }
 }
 
@@ -80,6 +81,11 @@ fn the_client_api_suite_catches_every_defect() {
 }
 
 #[test]
+fn the_suite_of_one_keyspace_catches_every_defect() {
+    suite_finds_every_defect(Suite::Keyspace);
+}
+
+#[test]
 #[should_panic(expected = "broken [compare_and_swap] it_compares_the_value: compare_and_swap(\"k\", Some(")]
 fn run_all_panics_with_row_rule_and_finding() {
     block_on(kv_backend::run_all(&ReferenceFactory::new(Some(Defect::SwapIgnoresExpected))));
@@ -93,6 +99,7 @@ fn run_all_passes_the_reference_store() {
         data_store_writer::run_all(&factory).await;
         kv_backend::run_all(&factory).await;
         client_api::run_all(&factory).await;
+        one_keyspace::run_all(&factory).await;
     });
     store_engine::run_all(&factory);
 }

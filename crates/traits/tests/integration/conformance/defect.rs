@@ -2,7 +2,7 @@
 //!
 //! Invariant: every rule of every suite is broken by at least one defect, so no check is useless.
 
-/// The five suites.
+/// The suites.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Suite {
     Reader,
@@ -10,6 +10,7 @@ pub(crate) enum Suite {
     Engine,
     Kv,
     Client,
+    Keyspace,
 }
 
 macro_rules! defects {
@@ -25,6 +26,10 @@ macro_rules! defects {
 }
 
 defects! {
+    // The traits together.
+    EngineLacksTheLastCommit:
+        Keyspace every_trait_reads_the_writes_of_its_handle, Keyspace the_batch_log_has_the_writes_of_its_handle;
+
     // Any trait.
     FirstWriteWins:
         Kv a_value_is_read_as_it_was_set, Client a_value_is_read_as_it_was_put, Engine a_batch_is_read_as_it_was_put,

@@ -97,7 +97,14 @@ impl StoreEngine for Store {
                 return Ok(Some(outdated.into()));
             }
         }
-        Ok(self.lock().live(&Id::key(key), self.now_ns()).map(|entry| entry.payload.to_vec()))
+        let state = self.lock();
+        let entry = state.live(&Id::key(key), self.now_ns());
+        if state.has(D::EngineLacksTheLastCommit)
+            && entry.is_some_and(|entry| entry.order.0 == state.sequence)
+        {
+            return Ok(None);
+        }
+        Ok(entry.map(|entry| entry.payload.to_vec()))
     }
 
     fn range_scan(&self, start: &[u8], end: &[u8], limit: usize, forward: bool) -> Result<Rows, String> {
@@ -153,7 +160,8 @@ impl StoreEngine for Store {
     }
 
     fn current_sequence(&self) -> u64 {
-        self.lock().sequence
+        let lag = u64::from(self.has(D::EngineLacksTheLastCommit));
+        self.lock().sequence.saturating_sub(lag)
     }
 
     fn get_batch(&self, sequence_number: u64) -> Result<Option<Rows>, String> {
