@@ -24,7 +24,8 @@
 //!
 //! [`Node::keyspace`] has everything beyond the traits, as in every other place: views, ranges, conditional commits,
 //! watches and namespaces. Reads copy no value, and no future needs a runtime of the caller. [`Node::store`] and the
-//! reads of `StoreEngine` use the local replica directly, without asking the cluster.
+//! reads of `StoreEngine` use the local replica directly, so they may lag behind other nodes. Through the traits and the
+//! keyspace, a node and its clones always read their own writes.
 //!
 //! [`NodeBuilder`] has the options: joining a cluster, encryption, metrics, limits. [`Node::restore`] starts
 //! a new cluster from a backup, and [`Survivor`] from a node whose cluster has lost its majority.

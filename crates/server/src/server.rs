@@ -81,14 +81,19 @@ impl Server {
         Ok(self.run(|service| async move { protocols::serve(service, &address, protocol) }).await??)
     }
 
-    /// Waits until the bucket has a writer, or the cluster a leader. The server of a directory is ready at once.
+    /// Waits until the bucket has a writer, or until the node has caught up with a leader. The server of a directory is
+    /// ready at once.
     ///
     /// # Errors
     ///
     /// The error that ended the server; `Unavailable` after `limit`.
     pub async fn ready(&self, limit: Duration) -> Result<()> {
-        let late =
-            |_| Failure::new(FailureKind::TimedOut, "the node belongs to no cluster with a leader yet");
+        let late = |_| {
+            Failure::new(
+                FailureKind::TimedOut,
+                "the node belongs to no cluster with a leader yet, or has not caught up with it",
+            )
+        };
         let waiting = self.run(|service| async move {
             tokio::select! {
                 biased;

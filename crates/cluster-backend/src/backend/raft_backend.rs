@@ -14,6 +14,7 @@ use pentad_protocol::wire::complete::{self as wire, call, peer_server::PeerServe
 use pentad_server::backend::{Backend, CALL_MAX, Generation, Members, Read, Source};
 use pentad_server::error::{Failure, FailureKind, Result, stopped};
 use pentad_server::grpc::unary;
+use pentad_server::peers::AGAIN;
 use pentad_server::telemetry::Exposition;
 use tokio::task::unconstrained;
 use tonic::body::Body;
@@ -30,7 +31,7 @@ use crate::raft::{keyspace, offset_of, upload_bytes};
 use crate::requests::{Reads, Writes};
 use crate::state::NodeState;
 
-/// How long the replica may take to catch up before a backup.
+/// How long the replica may take to catch up before a backup, or in one attempt to become ready.
 const CATCH_UP_MAX: Duration = Duration::from_secs(30);
 
 pub(crate) struct RaftBackend {
@@ -159,6 +160,10 @@ impl Backend for RaftBackend {
     async fn ready(&self) {
         while !self.node.leader(CALL_MAX).await.is_ok_and(|leader| leader.is_some()) {
             env::sleep(Duration::from_millis(5)).await;
+        }
+        // The server ends this wait at the limit of its caller.
+        while !self.is_current() && self.refresh(CATCH_UP_MAX).await.is_err() {
+            env::sleep(AGAIN).await;
         }
     }
 

@@ -118,7 +118,8 @@ impl Node {
         self.server.http_address()
     }
 
-    /// Waits until the node belongs to a cluster that has a leader.
+    /// Waits until the node belongs to a cluster that has a leader, and has every write that was acknowledged before
+    /// this call. A new node first copies the data, so choose `limit` for the size of the store.
     ///
     /// # Errors
     ///
@@ -137,6 +138,8 @@ impl Node {
     /// store. Writes to the store are refused with
     /// [`ErrorKind::ReadOnly`](pentad_engine::ErrorKind::ReadOnly), because the other replicas would not get
     /// them. Write through the node instead.
+    ///
+    /// The store never waits for the cluster. On a follower it may lack the newest writes, even those of this handle.
     ///
     /// # Errors
     ///

@@ -3,7 +3,7 @@
 //! Invariants:
 //! - The cluster decides a write. The call returns after this replica has applied it, so the same thread can
 //!   read it.
-//! - Reads use this replica at its current sequence.
+//! - Reads use this replica. They ask the leader only if it lacks a write of this node's handles.
 //! - Calls block the caller's thread, never a thread of the node. A call lasts at most twice the limit of a
 //!   call: once for the decision of the cluster, once for this replica.
 //! - An error says whether the write took place. A replica that lags behind does not undo a decided write.
@@ -24,7 +24,7 @@ const VISIBLE_MAX: Duration = Duration::from_secs(10);
 impl Node {
     /// Waits until this replica has applied the commit `sequence`, and returns that sequence.
     fn visible(&self, sequence: u64) -> Result<u64, String> {
-        if self.current_sequence() >= sequence {
+        if self.interfaces().0.sequence_seen() >= sequence {
             return Ok(sequence);
         }
         let done = format!("the write took place, as commit {sequence}");
@@ -36,7 +36,18 @@ impl Node {
         Ok(sequence)
     }
 
+    /// Waits until this replica has the writes that were made through the other traits and the keyspace.
+    fn wait_for_own_writes(&self) -> Result<(), String> {
+        let owner = self.server().owner();
+        if !owner.lacks_own_writes() {
+            return Ok(());
+        }
+        pentad_keyspace::wait(owner.catch_up())
+            .map_err(|failure| format!("this replica does not show the node's own last write yet: {failure}"))
+    }
+
     fn replica(&self) -> Result<Arc<Store>, String> {
+        self.wait_for_own_writes()?;
         self.store().map_err(String::from)
     }
 }
@@ -89,6 +100,10 @@ impl StoreEngine for Node {
     }
 
     fn current_sequence(&self) -> u64 {
+        // The method cannot fail, and may name only a commit that the replica has.
+        if let Err(error) = self.wait_for_own_writes() {
+            tracing::warn!(%error, "the current sequence is out of date");
+        }
         self.interfaces().0.sequence_seen()
     }
 

@@ -132,7 +132,13 @@ async fn append(
     let result =
         group.propose(wire::Command { time_ns, request, kind: Some(kind), known_level: None }).await?;
     match result {
-        Some(command_result::Result::Write(write)) => Ok(reply::Kind::Write(write)),
+        Some(command_result::Result::Write(mut write)) => {
+            // A lagging replica may still have the key that a delete found absent, so the writer needs a position.
+            if write.sequence.is_none() && write.last_sequence == 0 {
+                write.last_sequence = group.view().store().sequence().0;
+            }
+            Ok(reply::Kind::Write(write))
+        }
         Some(command_result::Result::PruneBatches(pruned)) => Ok(reply::Kind::PruneBatches(pruned)),
         Some(command_result::Result::Clock(_)) => Ok(reply::Kind::Write(wire::WriteResult::default())),
         Some(command_result::Result::Failure(failure)) => Err(failure.into()),

@@ -7,7 +7,7 @@
 use std::collections::HashSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use pentad_cluster_backend::NodeBuilder;
+use pentad_cluster_backend::{NodeBuilder, Timing};
 use pentad_testkit::free_port;
 use pentad_testkit_nodes::Cluster;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
@@ -29,13 +29,17 @@ fn ip_of(number: usize) -> IpAddr {
 
 impl Linked {
     pub(crate) async fn start() -> Self {
+        Self::with_timing(Timing::default()).await
+    }
+
+    pub(crate) async fn with_timing(timing: Timing) -> Self {
         let cut = watch::Sender::new(HashSet::new());
         let behind_proxy = |builder: NodeBuilder, number, address: &str| {
             let (front, back) =
                 (std::net::TcpListener::bind(address).unwrap(), (ip_of(number), free_port()).into());
             front.set_nonblocking(true).unwrap();
             tokio::spawn(serve(TcpListener::from_std(front).unwrap(), back, number, cut.subscribe()));
-            builder.listen(back.to_string()).advertise(address).threads(2)
+            builder.listen(back.to_string()).advertise(address).threads(2).timing(timing)
         };
         let trio = Cluster::start(3, &behind_proxy).await;
         Self { trio, cut }

@@ -7,6 +7,7 @@ mod conformance;
 mod connection_limit;
 mod data_store;
 mod directory;
+mod follower;
 mod grow;
 mod http;
 mod keyspace;

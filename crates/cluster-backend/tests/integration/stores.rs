@@ -1,4 +1,5 @@
-//! The factory for all conformance suites. Each store is a cluster of one, used as a node or through a client.
+//! The factory for all conformance suites. Each store is a cluster of one, used as a node or through a client,
+//! or a node that follows such a cluster.
 
 use std::marker::PhantomData;
 use std::sync::{Arc, Mutex};
@@ -87,12 +88,21 @@ impl Handle for Client {
 
 pub(crate) struct Stores<H> {
     running: Mutex<Vec<Member>>,
+    /// The leader of each running node, if the stores are followers.
+    leaders: Option<Mutex<Vec<Member>>>,
     handle: PhantomData<H>,
+}
+
+impl Stores<Node> {
+    /// Each store follows a leader of its own. It has no vote, so no restart makes it the leader.
+    pub(crate) fn followers() -> Self {
+        Self { leaders: Some(Mutex::default()), ..Self::new() }
+    }
 }
 
 impl<H: Handle> Stores<H> {
     pub(crate) fn new() -> Self {
-        Self { running: Mutex::default(), handle: PhantomData }
+        Self { running: Mutex::default(), leaders: None, handle: PhantomData }
     }
 
     async fn start(&self, limits: OptionLimits) -> H {
@@ -100,8 +110,20 @@ impl<H: Handle> Stores<H> {
         if self.running.lock().unwrap().len() > 1 {
             let unused = self.running.lock().unwrap().remove(0);
             unused.shutdown().await;
+            if let Some(leaders) = &self.leaders {
+                let cluster = unused.keyspace().store_id();
+                leaders.lock().unwrap().retain(|leader| leader.keyspace().store_id() != cluster);
+            }
         }
-        self.add(Member::start(&|builder| H::options(builder, limits)).await, limits).await
+        let Some(leaders) = &self.leaders else {
+            return self.add(Member::start(&|builder| H::options(builder, limits)).await, limits).await;
+        };
+        let listening = |builder| H::options(builder, limits).listen(free_address());
+        let leader = Member::start(&|builder| listening(builder).new_cluster()).await;
+        let address = leader.address().unwrap().to_string();
+        leaders.lock().unwrap().push(leader);
+        let follower = Member::start(&|builder| listening(builder).join(&address).becomes_voter(false)).await;
+        self.add(follower, limits).await
     }
 
     async fn add(&self, node: Member, limits: OptionLimits) -> H {

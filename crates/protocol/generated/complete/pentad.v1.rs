@@ -158,7 +158,7 @@ pub struct WriteResult {
     /// equal on all nodes, and grows with every commit.
     #[prost(uint64, tag = "7")]
     pub tail: u64,
-    /// The last commit after the write, under the same condition.
+    /// The last commit after the write, under the same condition. Since 0.1.3, also if the write changed nothing.
     #[prost(uint64, tag = "8")]
     pub last_sequence: u64,
 }

@@ -37,6 +37,8 @@ pub(crate) struct Service {
     pub(crate) watch_threads: Opaque<Arc<ReadThreads>>,
     /// For the transactions that run in this process.
     pub(crate) own_turns: Opaque<OwnTurns>,
+    /// The commit that a replica needs to show all writes of the embedding program.
+    pub(crate) own_sequence: AtomicU64,
     /// The namespaces and the bytes of uploads that the running calls of limited tokens add.
     pub(crate) pending_namespaces: AtomicU64,
     pub(crate) pending_upload_bytes: AtomicU64,
@@ -50,6 +52,7 @@ impl Service {
             scan_threads: Opaque::default(),
             watch_threads: Opaque::default(),
             own_turns: Opaque::default(),
+            own_sequence: AtomicU64::new(0),
             pending_namespaces: AtomicU64::new(0),
             pending_upload_bytes: AtomicU64::new(0),
             host,

@@ -152,8 +152,15 @@ impl Guest {
     }
 
     /// A namespace whose eventual reads now satisfy `consistency`. This checks no right, and needs no runtime.
-    pub(super) async fn source(&self, namespace: &str, consistency: Consistency) -> Result<Source, Failure> {
+    pub(super) async fn source(
+        &self,
+        namespace: &str,
+        mut consistency: Consistency,
+    ) -> Result<Source, Failure> {
         yield_periodically().await;
+        if consistency == Consistency::Eventual && self.lacks_own_writes() {
+            consistency = Consistency::Linearizable;
+        }
         self.service.backend.source(Read { namespace, consistency, ..Read::default() }).await
     }
 

@@ -26,6 +26,8 @@ pub struct Guest {
     pub(crate) account: Option<Arc<Account>>,
     /// Whether the caller itself repeats the writes that a lock turns away.
     pub(crate) waits_for_locks: bool,
+    /// Whether this is the program that runs the server.
+    pub(crate) is_owner: bool,
 }
 
 impl std::fmt::Debug for Guest {
@@ -43,6 +45,7 @@ impl Guest {
             access: Access::Full,
             account: None,
             waits_for_locks: false,
+            is_owner: true,
         }
     }
 
@@ -54,6 +57,7 @@ impl Guest {
             access,
             account: Some(Arc::clone(account)),
             waits_for_locks: false,
+            is_owner: false,
         }
     }
 

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `handle` | [`Guest`] and its public methods |
 //! | `calls`, `writes` | check and execute the calls of the wire protocol |
+//! | `own_writes` | lets the embedding program read its own writes on a follower |
 //! | `quotas` | limits the namespaces and uploads of limited tokens under a size bound |
 //! | `reads` | lists the effects of the other reads, and has them checked |
 //! | `store_calls` | the status, the namespaces and prunes |
@@ -24,6 +25,7 @@ mod held_views;
 mod keyspace;
 mod local;
 mod many;
+mod own_writes;
 mod point_reads;
 mod quotas;
 mod reads;

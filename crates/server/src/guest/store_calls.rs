@@ -56,7 +56,12 @@ impl Guest {
     pub(super) async fn make_namespace(&self, name: &str) -> Result<()> {
         let Some(writer) = self.service.backend.local_writer().map(Arc::clone) else {
             // A log or another server needs a message.
-            return Ok(Keys::new(self).make_namespace(name).await?);
+            Keys::new(self).make_namespace(name).await?;
+            if self.is_owner {
+                // A new namespace takes no sequence, so an eventual read cannot tell that the replica lacks it.
+                self.catch_up().await?;
+            }
+            return Ok(());
         };
         self.access.check(&Effect::new(Action::Write, name, Target::Namespace))?;
         self.admit_write()?;
@@ -102,9 +107,7 @@ impl Guest {
         // A prune takes no sequence, so only a linearizable read waits until this replica has applied it.
         let done =
             format!("the prune took place, of {dropped} batches, but this replica does not show it yet");
-        self.source("", Consistency::Linearizable)
-            .await
-            .map_err(|failure| Error::from(failure).context(done))?;
+        self.catch_up().await.map_err(|failure| Error::from(failure).context(done))?;
         Ok(dropped)
     }
 

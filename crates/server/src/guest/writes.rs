@@ -68,6 +68,9 @@ impl Guest {
         let timer = Timer::start(CallKind::of(&kind));
         let mut answer = self.service.backend.write(*kind, limit).await;
         self.service.host.telemetry.calls.finished(timer, answer.as_ref().err());
+        if let Ok(reply::Kind::Write(result)) = &answer {
+            self.note_write(result);
+        }
         if let Ok(reply::Kind::Write(result)) = &mut answer
             && result.tail > 0
             && !self.access.covers_all_keys()

@@ -158,6 +158,7 @@ impl Gateway {
             access: Access::Full,
             account: None,
             waits_for_locks: false,
+            is_owner: false,
         }
     }
 

@@ -200,7 +200,11 @@ impl Writer {
             tokio::task::spawn_blocking(move || uploads.remove(&plan.used_up));
         }
         let previous = previous.into_iter().map(|value| wire::Previous { value }).collect();
-        let (last_sequence, tail) = if wants_tail { self.tail_after(sequence, tail) } else { (0, 0) };
+        let (last_sequence, tail) = match sequence {
+            _ if wants_tail => self.tail_after(sequence, tail),
+            Some(_) => (0, 0),
+            None => (self.keyspace.sequence_seen(), 0),
+        };
         Ok(wire::WriteResult { applied, sequence, deleted, counter, renewed, previous, tail, last_sequence })
     }
 
