@@ -83,6 +83,7 @@ impl Client {
                 twin.is_split = Arc::clone(&self.inner.is_split);
                 twin.serves_bucket = self.inner.serves_bucket.clone();
                 twin.seen = Arc::clone(&self.inner.seen);
+                twin.written = Arc::clone(&self.inner.written);
                 twin.watch_starts = Arc::clone(&self.inner.watch_starts);
                 self.inner.twin.get_or_init(|| Arc::new(twin))
             }

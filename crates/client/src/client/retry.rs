@@ -5,6 +5,7 @@
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use pentad_protocol::CALL_BYTES_MAX;
@@ -23,6 +24,7 @@ use super::failover::until_failover;
 use super::handle::Client;
 use super::hold::{Hold, is_slow, view_request};
 use super::link::{Link, Unanswered};
+use super::own_writes::{make_get_linearizable, may_be_stale};
 use super::session::Open;
 
 /// Longest pause that a node can request.
@@ -58,10 +60,11 @@ impl Client {
         self.wait_for_watches(until).await?;
         let (is_write, open) = self.number(&mut kind);
         let bytes = checked_length(&kind)?;
-        let is_eventual = kind.consistency() == Consistency::Eventual;
+        let written = self.last_write();
         let mut attempts = Attempts::new(is_write);
         let mut lock_waiter = None;
         loop {
+            let is_eventual = kind.consistency() == Consistency::Eventual;
             // Only the holder is sure to have the view, so it is worth a wait while it is overloaded.
             let holder_works =
                 attempts.last.as_ref().is_none_or(|last| last.kind() == FailureKind::Overloaded);
@@ -82,6 +85,16 @@ impl Client {
                     },
                 );
             if let Some(answer) = attempts.judge(answered) {
+                if is_eventual && may_be_stale(&answer, written) {
+                    make_get_linearizable(&mut kind);
+                    if kind.consistency() == Consistency::Linearizable {
+                        continue;
+                    }
+                }
+                if let Ok(reply::Kind::Write(result)) = &answer {
+                    let sequence = result.sequence.unwrap_or(result.last_sequence);
+                    self.inner.written.fetch_max(sequence, Ordering::AcqRel);
+                }
                 drop(open);
                 return match answer {
                     Err(failure)

@@ -72,6 +72,14 @@ impl Remote {
         Ok(PagedRead::new(self.client()?, &self.name, consistency, kind))
     }
 
+    /// A read of values in pieces. Nobody compares its replies with the writes of the client, so it must not lag.
+    fn reading_values(&self, mut consistency: Consistency) -> Result<PagedRead> {
+        if consistency == Consistency::Eventual && self.origin.last_write() > 0 {
+            consistency = Consistency::Linearizable;
+        }
+        self.reading(consistency, lookups(true, false))
+    }
+
     fn client(&self) -> Result<&Client> {
         if let Some(client) = self.calling.get() {
             return Ok(client);
@@ -126,12 +134,7 @@ impl Keyspace for Remote {
         let keys = self.keys(consistency)?;
         let whole = async { Ok(keys.get(key_of(lookup)?).await?) };
         let in_pieces = async {
-            Ok(self
-                .reading(consistency, lookups(true, false))?
-                .of(&[lookup])
-                .entry()
-                .await?
-                .and_then(|entry| entry.value))
+            Ok(self.reading_values(consistency)?.of(&[lookup]).entry().await?.and_then(|entry| entry.value))
         };
         either(&[lookup], whole, in_pieces).await
     }
@@ -139,7 +142,7 @@ impl Keyspace for Remote {
     async fn get_many(&self, wanted: &[Lookup<'_>], consistency: Consistency) -> Result<Vec<Option<Bytes>>> {
         let keys = self.keys(consistency)?;
         let whole = async { Ok(keys.get_many(keys_of(wanted)?).await?) };
-        let in_pieces = async { self.reading(consistency, lookups(true, false))?.of(wanted).values().await };
+        let in_pieces = async { self.reading_values(consistency)?.of(wanted).values().await };
         either(wanted, whole, in_pieces).await
     }
 

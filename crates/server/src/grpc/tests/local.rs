@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use pentad_client::wire::complete::{self as wire, call, reply};
 use pentad_engine::Store;
-use pentad_keyspace::async_trait;
+use pentad_keyspace::{Consistency, async_trait};
+use pentad_local_backend::Directory;
 use tonic::body::Body;
 
 use crate::backend::{Backend, Members, Read, Source, plain_members, plain_status};
@@ -34,6 +35,8 @@ pub(super) struct Behavior {
     pub(super) refuses: AtomicU32,
     /// How many reads are refused as if the replica lagged behind.
     pub(super) is_behind: AtomicU32,
+    /// Answers the eventual reads, as a replica that gets no commits.
+    pub(super) stale_replica: Option<Store>,
     /// How many reads never get an answer.
     pub(super) hangs: AtomicU32,
     /// Refuses streams of calls as if they were for another cluster.
@@ -62,6 +65,12 @@ impl Backend for Local {
         }
         if takes_one(&self.behavior.is_behind) {
             return Err(Failure::new(FailureKind::Pruned, "the commit is not there yet"));
+        }
+        if let Some(replica) = &self.behavior.stale_replica
+            && read.consistency == Consistency::Eventual
+        {
+            let main = Source { keyspace: Arc::new(Directory::new(replica.clone())), generation: None };
+            return main.namespace(read.namespace, read.consistency).await;
         }
         self.backend.source(read).await
     }

@@ -5,6 +5,7 @@ mod conformance;
 mod hostile;
 mod local;
 mod older;
+mod own_writes;
 mod retries;
 mod server;
 mod watch_start;
