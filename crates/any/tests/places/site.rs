@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use pentad_any::Database;
 use pentad_any::keyspace::wait;
-use pentad_cluster_backend::{NodeBuilder, Timing};
+use pentad_cluster_backend::{Node, NodeBuilder, Timing};
 use pentad_server::Server;
 use pentad_testkit::{PATIENCE, files_below, free_address, until};
 use pentad_testkit_nodes::Cluster;
@@ -91,7 +91,7 @@ impl Site {
         let options = |builder: NodeBuilder, _, address: &str| {
             #[cfg(feature = "object")]
             if place == Place::ServedBucket {
-                use pentad_cluster_backend::{BucketRole, Node};
+                use pentad_cluster_backend::BucketRole;
                 let bucket =
                     pentad_any::ObjectOptions::new().shared(format!("file://{}", directory.path().display()));
                 return Node::bucket_builder(bucket.unwrap(), BucketRole::Writer).listen(address).threads(1);
@@ -216,6 +216,18 @@ impl Site {
 
     pub(crate) fn lead(&self, number: usize) {
         self.runtime.block_on(self.cluster.lead(number));
+    }
+
+    /// The node behind the handle of [`Place::NodeOfThree`]. If it has become the leader, it hands that role over.
+    pub(crate) fn follower(&self) -> Option<&Node> {
+        if self.place != Place::NodeOfThree {
+            return None;
+        }
+        let node = self.cluster.node(1);
+        if node.is_leader() {
+            self.lead(0);
+        }
+        Some(node)
     }
 
     /// Stops the leader permanently. The handle stays the same, unless it belonged to that node.

@@ -12,7 +12,6 @@ use super::data::rows;
 use super::promises::NAMESPACES;
 use super::run::{Plan, Run};
 use crate::setup::BOUND_BYTES;
-use crate::site::Place;
 
 pub(super) struct Event {
     pub(super) name: &'static str,
@@ -41,11 +40,7 @@ pub(super) static EVENTS: &[Event] = &[
         happen: Run::erase,
     },
     Event { name: "tight disk", suits: Plan::has_directory, happen: Run::compact_on_tight_disk },
-    Event {
-        name: "new leader",
-        suits: |plan| plan.place == Place::ClientOfThree,
-        happen: Run::change_leader,
-    },
+    Event { name: "new leader", suits: Plan::has_three_nodes, happen: Run::change_leader },
     Event { name: "kill", suits: |_| true, happen: Run::kill },
     Event { name: "second process", suits: |_| true, happen: Run::second_process },
     Event { name: "short runs", suits: Plan::is_directory, happen: Run::short_runs },
@@ -56,7 +51,7 @@ pub(super) static EVENTS: &[Event] = &[
     Event { name: "continuous backup", suits: Plan::has_engine, happen: Run::continuous_backup },
     Event {
         name: "backup across leaders",
-        suits: |plan| plan.place == Place::ClientOfThree,
+        suits: Plan::has_three_nodes,
         happen: Run::back_up_across_leaders,
     },
     Event { name: "copy", suits: |_| true, happen: Run::copy },

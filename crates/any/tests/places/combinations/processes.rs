@@ -58,7 +58,7 @@ impl Run {
     }
 
     pub(super) fn kill(&mut self) {
-        if matches!(self.plan.place, Place::Node | Place::ClientOfThree) {
+        if self.plan.is_embedded_node() || self.plan.has_three_nodes() {
             return self.site.crash(self.random.index(3));
         }
         let compacts = self.random.percent(50);

@@ -34,6 +34,15 @@ impl Run {
         self.check_settings(&engine);
     }
 
+    /// An embedded follower reads its own write from its replica.
+    pub(super) fn check_own_writes(&mut self) {
+        let Some(follower) = self.site.follower() else { return };
+        let value = self.random.bits().to_string();
+        self.put("own write", &value);
+        let found = pentad_any::StoreEngine::get(follower, b"own write").unwrap();
+        assert_eq!(found, Some(value.into_bytes()), "the follower misses its own write");
+    }
+
     /// Values, deadlines, counts and the types of tables.
     pub(super) fn check_contents(&self, store: &Store) {
         for name in NAMESPACES {

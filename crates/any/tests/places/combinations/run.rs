@@ -30,6 +30,16 @@ const PLACES: [(&str, Place); 8] = [
     ("in a directory", Place::Directory),
 ];
 
+/// Every other embedded node is a follower among three.
+fn place_of(seed: u64) -> (&'static str, Place) {
+    let seed = usize::try_from(seed).unwrap();
+    let round = seed / PLACES.len();
+    match PLACES[seed % PLACES.len()] {
+        (_, Place::Node) if round % 2 == 1 => ("in an embedded follower", Place::NodeOfThree),
+        place => place,
+    }
+}
+
 /// The choices of a seed.
 pub(super) struct Plan {
     pub(super) place: Place,
@@ -42,7 +52,7 @@ pub(super) struct Plan {
 
 impl Plan {
     pub(super) fn draw(seed: u64) -> Self {
-        let (place_name, place) = PLACES[usize::try_from(seed).unwrap() % PLACES.len()];
+        let (place_name, place) = place_of(seed);
         let mut random = Random::of(&[seed, 2]);
         let setup = Setup::draw(seed, place);
         let shape = random.pick(&SHAPES);
@@ -78,6 +88,14 @@ impl Plan {
     /// Such a store promises no undo. The short segments of a node come with a short history.
     pub(super) fn limits_history(&self) -> bool {
         self.setup.has("history_bytes") || (!self.has_directory() && self.setup.has("segment_bytes"))
+    }
+
+    pub(super) fn has_three_nodes(&self) -> bool {
+        matches!(self.place, Place::NodeOfThree | Place::ClientOfThree)
+    }
+
+    pub(super) fn is_embedded_node(&self) -> bool {
+        matches!(self.place, Place::Node | Place::NodeOfThree)
     }
 
     pub(super) fn has_engine(&self) -> bool {
@@ -119,6 +137,7 @@ impl Run {
             eprint!("{}; ", event.name);
             (event.happen)(&mut run);
             run.check();
+            run.check_own_writes();
             run.program.advance(&run.store(), run.random.pick(&[0, 0, 10, 30]));
         }
         eprint!("the end; ");
@@ -135,7 +154,7 @@ impl Run {
 
     /// An embedded node takes maintenance only through its address.
     pub(super) fn administrator(&self) -> Database {
-        if self.plan.place != Place::Node {
+        if !self.plan.is_embedded_node() {
             return self.store();
         }
         self.plan.setup.options(Place::Client).open(self.site.address()).unwrap()
