@@ -55,6 +55,7 @@ const ENGINE: Table<pentad_engine::Options> = &[
     ("value_bytes_max", |it, _| it.value_bytes_max(2 << 20)),
     ("verify_reads", |it, random| it.verify_reads(random.pick(&[VerifyReads::Always, VerifyReads::Never]))),
     ("whole_history", |it, _| it.whole_history(true)),
+    ("stream_files_above", |it, _| it.stream_files_above(0)),
 ];
 
 const SERVER: Table<ServerBuilder> = &[
@@ -203,7 +204,11 @@ impl Setup {
     pub(crate) fn options(&self, place: Place) -> Options {
         match place {
             Place::Directory => {
-                let local = LocalOptions::new().map_engine(|engine| self.apply(ENGINE, engine));
+                let mut local = LocalOptions::new().map_engine(|engine| self.apply(ENGINE, engine));
+                if self.omits_recorded {
+                    // As after an upgrade, compaction then packs the files of short streams.
+                    local = local.map_engine(|engine| engine.stream_files_above(u64::MAX));
+                }
                 let options = self.apply(HANDLE, Options::new().directory(local));
                 if self.omits_recorded { options } else { self.apply(RECORDED, options) }
             }

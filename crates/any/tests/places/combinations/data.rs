@@ -1,7 +1,7 @@
 //! The bulk of the data, beside the few keys of the random program.
 
 use std::collections::BTreeMap;
-use std::io::Write as _;
+use std::io::{Read as _, Seek as _, SeekFrom, Write as _};
 
 use pentad_any::keyspace::{At, Blocking, wait};
 use pentad_any::{Batch, Bytes, Expiry, KeyRange, Scan, Store, TableDefinition};
@@ -16,6 +16,11 @@ pub(super) const TABLE: &str = "shop:users";
 const USERS: TableDefinition<u64, String> = TableDefinition::new(TABLE);
 /// The main keyspace and a namespace share the rows.
 pub(super) const KEYSPACES: [&str; 2] = ["", "branch"];
+
+/// A longer stream takes another way in some place, or with some length of segments.
+const STREAM_LIMITS: [usize; 7] = [0, 16 << 10, 64 << 10, 128 << 10, 256 << 10, 512 << 10, 1 << 20];
+/// Further limits, which are too much for a size bound or a small disk.
+const LONG_STREAM_LIMITS: [usize; 3] = [2 << 20, 8 << 20, 32 << 20];
 
 /// The number of rows, and their values.
 #[derive(Clone, Copy)]
@@ -97,15 +102,40 @@ impl Run {
         self.note_large_write();
     }
 
-    pub(super) fn put_stream(&mut self) {
-        let value = self.random.bytes(1000).repeat(1100);
-        for store in [self.store(), self.model()] {
-            let mut stream = store.stream().unwrap();
-            stream.write_all(&value).unwrap();
-            let mut batch = Batch::new();
-            batch.put_content("stream", stream.finish().unwrap(), Expiry::Never);
-            store.commit(batch).unwrap();
+    pub(super) fn put_streams(&mut self) {
+        if !self.plan.setup.has("size_bound") && !self.plan.needs_small_disk() && self.random.percent(30) {
+            self.put_stream("stream", &LONG_STREAM_LIMITS);
+            self.end_promises_of_undo();
         }
+        self.put_stream("stream", &STREAM_LIMITS);
+        self.put_stream("short stream", &[0, 500]);
         self.note_large_write();
+    }
+
+    /// Puts a stream at one of the limits or just above it, and reads it back from some position.
+    fn put_stream(&mut self, key: &str, limits: &[usize]) {
+        let length = self.random.pick(limits) + self.random.index(2);
+        let mut value = self.random.bytes(1000).repeat(length.div_ceil(1000));
+        value.truncate(length);
+        let store = self.store();
+        let mut stream = store.stream().unwrap();
+        stream.write_all(&value).unwrap();
+        if self.random.percent(50) {
+            let mut batch = Batch::new();
+            batch.put_content(key, stream.finish().unwrap(), Expiry::Never);
+            store.commit(batch).unwrap();
+        } else {
+            let mut transaction = store.transaction().unwrap();
+            transaction.put_content(key, stream.finish().unwrap(), Expiry::Never);
+            transaction.commit().unwrap();
+        }
+        self.model().put(key, &value).unwrap();
+
+        let start = self.random.index(length + 1);
+        let mut reader = store.reader(key).unwrap().unwrap();
+        reader.seek(SeekFrom::Start(start as u64)).unwrap();
+        let mut rest = Vec::new();
+        reader.read_to_end(&mut rest).unwrap();
+        assert!(rest == value[start..], "a stream of {length} bytes differs after byte {start}");
     }
 }

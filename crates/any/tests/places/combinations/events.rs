@@ -25,7 +25,7 @@ pub(super) static EVENTS: &[Event] = &[
     Event { name: "range delete", suits: |_| true, happen: Run::delete_range },
     Event { name: "undo", suits: Plan::has_engine, happen: Run::undo_all },
     Event { name: "overwrites", suits: |_| true, happen: Run::overwrite },
-    Event { name: "stream", suits: |_| true, happen: Run::put_stream },
+    Event { name: "stream", suits: |_| true, happen: Run::put_streams },
     Event { name: "expiry", suits: |_| true, happen: Run::expire },
     Event { name: "watch", suits: Plan::has_engine, happen: Run::watch },
     Event { name: "overflow", suits: |plan| plan.setup.has("size_bound"), happen: Run::overflow },
