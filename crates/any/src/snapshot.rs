@@ -58,6 +58,12 @@ pub(crate) fn lookups<K: AsRef<[u8]>>(keys: &[K]) -> Vec<Lookup<'_>> {
 }
 
 pub(crate) async fn reader(view: Arc<dyn View>, key: &[u8]) -> Result<Option<AsyncValueReader>> {
+    #[cfg(feature = "directory")]
+    if let Some(view) =
+        view.implementation().and_then(|view| view.downcast_ref::<pentad_local_backend::DirectoryView>())
+    {
+        return Ok(view.reader(key)?.map(AsyncValueReader::new));
+    }
     Ok(ValueReader::open(view, key).await?.map(AsyncValueReader::new))
 }
 

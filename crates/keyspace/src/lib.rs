@@ -90,7 +90,7 @@ pub use range::KeyRange;
 pub use transaction::{Pending, Rows, Transaction};
 pub use value_reader::ValueReader;
 #[doc(hidden)]
-pub use value_reader::{seek_position, skip_bytes};
+pub use value_reader::{ValueSource, seek_position, skip_bytes};
 pub use view::{Aged, Estimate, Info, Items, Lookup, Row, SHORT_BYTES_MAX, Scan, Values, View};
 pub use watch::{Change, Commit, Event, Watch, WatchFilter, WatchRequest};
 

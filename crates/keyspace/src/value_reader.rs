@@ -7,6 +7,7 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
@@ -27,13 +28,21 @@ pub struct ValueReader {
     /// The pieces after it.
     rest: Result<Items<Bytes>>,
     /// `None` if the reader cannot seek.
-    source: Option<Source>,
+    source: Option<Arc<dyn ValueSource>>,
     length: Length,
 }
 
-/// The entry that has the value.
-#[derive(Clone)]
-struct Source {
+/// One version of a value, which a reader returns to after a seek.
+#[async_trait]
+pub trait ValueSource: Send + Sync {
+    /// The length of the value.
+    async fn length(self: Arc<Self>) -> Result<u64>;
+
+    /// The pieces from the byte `start` on, as in [`View::pieces_from`].
+    async fn pieces_from(self: Arc<Self>, start: u64) -> Result<Items<Bytes>>;
+}
+
+struct EntryInView {
     view: Arc<dyn View>,
     key: Bytes,
 }
@@ -45,16 +54,19 @@ enum Length {
     Known(u64),
 }
 
-impl Source {
-    async fn length(self) -> Result<u64> {
+#[async_trait]
+impl ValueSource for EntryInView {
+    async fn length(self: Arc<Self>) -> Result<u64> {
         let info = self.view.info(Lookup::Key(&self.key)).await?;
         Ok(info.ok_or_else(|| self.is_gone())?.length)
     }
 
-    async fn pieces_from(self, start: u64) -> Result<Items<Bytes>> {
+    async fn pieces_from(self: Arc<Self>, start: u64) -> Result<Items<Bytes>> {
         self.view.pieces_from(Lookup::Key(&self.key), start).await?.ok_or_else(|| self.is_gone())
     }
+}
 
+impl EntryInView {
     fn is_gone(&self) -> Error {
         Error::new(
             ErrorKind::NotRetained,
@@ -77,11 +89,17 @@ impl ValueReader {
     /// As [`View::get`].
     pub async fn open(view: Arc<dyn View>, key: &[u8]) -> Result<Option<Self>> {
         let Some(pieces) = view.pieces(Lookup::Key(key)).await? else { return Ok(None) };
-        let source = Source { view, key: Bytes::copy_from_slice(key) };
-        Ok(Some(Self { source: Some(source), ..Self::new(pieces) }))
+        let source = EntryInView { view, key: Bytes::copy_from_slice(key) };
+        Ok(Some(Self::with_source(pieces, source)))
     }
 
-    fn source(&self) -> Result<Source> {
+    /// For a backend that needs no view: a reader of `pieces` that seeks in `source`.
+    #[doc(hidden)]
+    pub fn with_source(pieces: Items<Bytes>, source: impl ValueSource + 'static) -> Self {
+        Self { source: Some(Arc::new(source)), ..Self::new(pieces) }
+    }
+
+    fn source(&self) -> Result<Arc<dyn ValueSource>> {
         let text = "a reader that was made from pieces cannot seek";
         self.source.clone().ok_or_else(|| Error::new(ErrorKind::Unsupported, text))
     }
@@ -136,7 +154,7 @@ impl ValueReader {
     fn poll_length(&mut self, context: &mut Context<'_>) -> Poll<Result<u64>> {
         loop {
             match &mut self.length {
-                Length::Unknown => self.length = Length::Requested(self.source()?.length().boxed()),
+                Length::Unknown => self.length = Length::Requested(self.source()?.length()),
                 Length::Requested(request) => {
                     let answer = ready!(request.poll_unpin(context));
                     self.length = answer.as_ref().map_or(Length::Unknown, |length| Length::Known(*length));

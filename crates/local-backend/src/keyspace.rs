@@ -6,6 +6,7 @@
 mod batch;
 mod direct;
 mod files;
+mod pieces;
 mod view;
 mod watch;
 

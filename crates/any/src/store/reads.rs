@@ -133,7 +133,7 @@ impl AsyncStore {
         self.keyspace().get(Lookup::Key(key.as_ref()), Linearizable).await
     }
 
-    /// A reader of the value of `key`, in bounded memory.
+    /// A reader of the value of `key`, in bounded memory; see [`Store::reader`].
     pub async fn reader(&self, key: impl AsRef<[u8]>) -> Result<Option<AsyncValueReader>> {
         crate::snapshot::reader(self.keyspace().view(At::NOW).await?, key.as_ref()).await
     }
@@ -231,7 +231,8 @@ impl Store {
         wait(self.keyspace().get(Lookup::Key(key.as_ref()), Linearizable))
     }
 
-    /// A reader of the value of `key`, in bounded memory. It can seek, and holds a [`Snapshot`] until you drop it.
+    /// A reader of the value of `key`, in bounded memory. It can seek. Outside a directory, it holds a [`Snapshot`]
+    /// until you drop it.
     ///
     /// ```
     /// use std::io::{Seek, SeekFrom};

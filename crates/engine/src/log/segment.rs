@@ -14,7 +14,7 @@ pub(crate) mod verified_values;
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, Weak};
 
 use self::frame_starts::FrameStarts;
@@ -56,6 +56,8 @@ pub(crate) struct Segment {
     hiding_bytes: AtomicU64,
     /// Bytes of its streams that no reader needs.
     pub(crate) dead_stream_bytes: AtomicU64,
+    /// Set in a stream segment that a compaction could not read.
+    pub(crate) packing_has_failed: AtomicBool,
     /// The highest commit sequence in the segment.
     last_sequence: AtomicU64,
     /// The stream and linked segments to which entries in this segment refer.
@@ -131,6 +133,7 @@ impl Segment {
             live_bytes: AtomicI64::new(0),
             hiding_bytes: AtomicU64::new(0),
             dead_stream_bytes: AtomicU64::new(0),
+            packing_has_failed: AtomicBool::new(false),
             last_sequence: AtomicU64::new(record.sealed.map_or(0, |sealed| sealed.last_sequence.0)),
             streams: Mutex::default(),
             linked_end: AtomicU64::new(0),
@@ -188,6 +191,7 @@ impl Segment {
             live_bytes: AtomicI64::new(self.live_bytes.load(Ordering::Relaxed)),
             hiding_bytes: AtomicU64::new(self.hiding_bytes()),
             dead_stream_bytes: AtomicU64::new(0),
+            packing_has_failed: AtomicBool::new(false),
             last_sequence: AtomicU64::new(self.last_sequence()),
             streams: Mutex::new(self.streams()),
             linked_end: AtomicU64::new(self.linked_end()),

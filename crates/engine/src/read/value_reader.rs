@@ -8,7 +8,7 @@ use crate::log::payload::PayloadRef;
 
 /// Reads a value from any position, and verifies each piece at its first read. Memory use is bounded, whatever
 /// the length.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct ValueReader {
     payload: PayloadRef,
     position: u64,

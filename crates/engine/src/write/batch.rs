@@ -216,7 +216,7 @@ impl Batch {
 
     /// Changes the expiry of `key` and keeps its value; [`Expiry::Never`] removes the deadline. An absent key
     /// stays absent, and [`Outcome::renewed`] counts the present ones. The entry is written again, with its
-    /// value unless that is a stream with a file of its own.
+    /// value unless that is a [very long stream](crate::StreamWriter).
     pub fn set_expiry(&mut self, key: impl AsRef<[u8]>, expiry: impl Into<Expiry>) -> &mut Self {
         self.contents.set_expiry(key.as_ref(), expiry.into());
         self

@@ -46,6 +46,8 @@ pub(crate) enum ItemValue<'g> {
     Tombstone,
     Borrowed(&'g [u8]),
     Owned(PayloadBytes),
+    /// The copy of a stream from its temporary file.
+    Streamed(PayloadBytes),
     /// Evaluated like a given value. The leader decides whether to copy it.
     Shared(&'g SharedValue),
     /// The stored form of a value. Only a finished plan has it.
@@ -72,7 +74,7 @@ impl Item<'_> {
         let value = match &self.value {
             ItemValue::Tombstone => FrameValue::Tombstone,
             ItemValue::Borrowed(bytes) => FrameValue::Inline(bytes),
-            ItemValue::Owned(bytes) => FrameValue::Inline(bytes),
+            ItemValue::Owned(bytes) | ItemValue::Streamed(bytes) => FrameValue::Inline(bytes),
             ItemValue::Shared(value) => FrameValue::Inline(&value.bytes),
             ItemValue::Compressed(bytes) => FrameValue::Compressed(bytes),
             ItemValue::External { segment, length, checksum } => {
@@ -116,7 +118,7 @@ impl Item<'_> {
         let length = match &self.value {
             ItemValue::Tombstone => return 0,
             ItemValue::Borrowed(bytes) => bytes.len() as u64,
-            ItemValue::Owned(bytes) => bytes.len() as u64,
+            ItemValue::Owned(bytes) | ItemValue::Streamed(bytes) => bytes.len() as u64,
             ItemValue::Shared(value) => value.bytes.len() as u64,
             ItemValue::Compressed(bytes) => expanded_length(bytes).unwrap_or(bytes.len()) as u64,
             ItemValue::External { length, .. } => *length,

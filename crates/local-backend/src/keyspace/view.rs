@@ -1,6 +1,5 @@
 //! `DirectoryView`: a snapshot of the engine as a view.
 
-use std::io::{Read as _, Seek as _, SeekFrom};
 use std::sync::Arc;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -10,12 +9,7 @@ use pentad_keyspace::{
     skip_bytes,
 };
 
-use crate::errors::{keyspace_error, of_stream};
-
-/// The length of the pieces of a value.
-const PIECE_BYTES: u64 = 1 << 20;
-/// A caller who seeks often wants only a few bytes.
-const PIECE_BYTES_AFTER_SEEK: u64 = 64 << 10;
+use crate::errors::keyspace_error;
 
 /// A snapshot of the engine as a [`View`]. Its values are read in place.
 #[derive(Clone, Debug)]
@@ -120,19 +114,8 @@ impl View for DirectoryView {
             }
         };
         // A reader verifies piece by piece, so the first byte does not wait for the checksum of the last.
-        let Some(mut reader) = self.0.reader(key).map_err(keyspace_error)? else { return Ok(None) };
-        reader.seek(SeekFrom::Start(start))?;
-        let first_bytes = if start == 0 { PIECE_BYTES } else { PIECE_BYTES_AFTER_SEEK };
-        let pieces = stream::try_unfold((reader, first_bytes), async |(mut reader, bytes)| {
-            let mut piece = Vec::with_capacity(usize::try_from(reader.length().min(bytes)).unwrap_or(0));
-            (&mut reader).take(bytes).read_to_end(&mut piece).map_err(of_stream)?;
-            if piece.is_empty() {
-                return Ok(None);
-            }
-            let next_bytes = PIECE_BYTES.min(4 * bytes);
-            Ok(Some((piece.into(), (reader, next_bytes))))
-        });
-        Ok(Some(pieces.boxed()))
+        let Some(reader) = self.0.reader(key).map_err(keyspace_error)? else { return Ok(None) };
+        super::pieces::read_from(reader, start).map(Some)
     }
 
     fn scan(&self, scan: Scan) -> Items<Row> {

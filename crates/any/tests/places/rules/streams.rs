@@ -93,3 +93,13 @@ pub(super) fn a_reader_seeks_in_one_version(case: &Case) {
         }
     }
 }
+
+#[test]
+fn a_reader_of_a_directory_needs_neither_a_snapshot_nor_its_store() {
+    let store = Store::in_memory().unwrap();
+    store.put("film", "a long film").unwrap();
+    let mut reader = store.reader("film").unwrap().unwrap();
+    store.close().unwrap();
+    reader.seek(SeekFrom::End(-4)).unwrap();
+    assert_eq!(std::io::read_to_string(reader).unwrap(), "film");
+}

@@ -5,6 +5,7 @@
 //! Invariant: no compaction depends on this. A stream keeps its file if it is damaged, or if the disk is nearly full.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use crate::format::entry::{EntryHead, Place};
 use crate::format::segment_header::SegmentKind;
@@ -20,7 +21,8 @@ impl Maintenance {
     fn short_stream_bytes(&self, segment: &Segment) -> u64 {
         let state = &self.state;
         let files = segment.streams().into_iter().filter_map(|id| state.log.segments.get(id));
-        files.filter(|file| state.is_short_stream(file)).map(|file| file.end()).sum()
+        let short = files.filter(|file| state.is_short_stream(file));
+        short.filter(|file| !file.packing_has_failed.load(Ordering::Relaxed)).map(|file| file.end()).sum()
     }
 
     /// The most bytes of streams that a compaction of `inputs` packs; 0 if the disk has too little space for them.
@@ -58,7 +60,12 @@ pub(super) fn packed(state: &StoreState, head: &EntryHead<'_>) -> Option<(Place,
         return None;
     }
     let subject = OwnedSubject::from(head.subject);
-    let payload = state.external_payload(segment, length, checksum, None, &subject).ok()??;
-    let value = PayloadRef { policy: VerifyReads::Always, ..payload }.value().ok()?;
+    let payload = state.external_payload(segment, length, checksum, None, &subject).transpose()?;
+    let Ok(value) = payload.and_then(|payload| PayloadRef { policy: VerifyReads::Always, ..payload }.value())
+    else {
+        // Otherwise an idle store would rewrite the entry again and again.
+        state.log.segments.get(segment)?.packing_has_failed.store(true, Ordering::Relaxed);
+        return None;
+    };
     Some((Place::Inline { length, checksum }, value))
 }

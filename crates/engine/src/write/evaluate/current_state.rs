@@ -5,6 +5,7 @@
 use bytes::Bytes;
 
 use super::Evaluation;
+use super::streams::own_stream_error;
 use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::format::entry::Subject;
 use crate::format::keyspace::key_hash;
@@ -227,6 +228,7 @@ impl<'g> Evaluation<'g> {
         Ok(match &found.at {
             EntryPlace::Group(ItemValue::Borrowed(bytes), _) => read(bytes),
             EntryPlace::Group(ItemValue::Owned(bytes), _) => read(bytes),
+            EntryPlace::Group(ItemValue::Streamed(_), _) => return Err(own_stream_error()),
             EntryPlace::Group(ItemValue::Shared(value), _) => read(&value.bytes),
             EntryPlace::Group(ItemValue::Tombstone, _) => read(&[]),
             EntryPlace::Group(ItemValue::Compressed(_), _) => {
@@ -246,11 +248,11 @@ impl<'g> Evaluation<'g> {
         })
     }
 
-    /// The value of a stream that the group has put or moved.
+    /// The value of a stream that the group has moved.
     fn external(&self, segment: SegmentId, length: u64, checksum: u32, key: &[u8]) -> Result<Value> {
         self.count_read(length)?;
         if let Some(file) = self.streams.iter().find(|file| file.record.id == segment) {
-            return file.value();
+            return if file.is_moved_value { file.value() } else { Err(own_stream_error()) };
         }
         let subject = self.keyspace.keys().owned_subject(&self.keyspace.full(key));
         let payload = self.state.external_payload(segment, length, checksum, None, &subject)?;

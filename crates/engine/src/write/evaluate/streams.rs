@@ -1,6 +1,7 @@
 //! Decides whether a commit copies a stream into its frame, or refers to the file of the stream.
 //!
-//! Invariant: that choice never decides whether a commit is within its limits, because replicas may choose differently.
+//! Invariant: above 1 MiB, that choice never changes the result of a commit, because replicas may choose differently.
+//! A client sends shorter streams to a cluster as plain values.
 
 use std::sync::Arc;
 
@@ -41,7 +42,7 @@ impl<'g> Evaluation<'g> {
         }
         plan.stream_bytes = copied_bytes;
         let value = file.value()?;
-        Ok(ItemValue::Owned(if file.length() <= SHORT_STREAM_BYTES_MAX {
+        Ok(ItemValue::Streamed(if file.length() <= SHORT_STREAM_BYTES_MAX {
             // A commit may have more short values than a process can have maps.
             PayloadBytes::Owned(Bytes::copy_from_slice(&value))
         } else {
@@ -54,7 +55,7 @@ impl<'g> Evaluation<'g> {
     pub(super) fn moved_value(&mut self, plan: &mut Plan<'g>, value: ItemValue<'g>) -> Result<ItemValue<'g>> {
         let bytes: &[u8] = match &value {
             ItemValue::Borrowed(bytes) => bytes,
-            ItemValue::Owned(bytes) => bytes,
+            ItemValue::Owned(bytes) | ItemValue::Streamed(bytes) => bytes,
             ItemValue::Shared(shared) => &shared.bytes,
             ItemValue::Tombstone | ItemValue::Compressed(_) | ItemValue::External { .. } => return Ok(value),
         };
@@ -70,7 +71,9 @@ impl<'g> Evaluation<'g> {
         // The commit has a permit of its own.
         let mut file = FileWriter::create(self.state, &context.next_segment, Permit::default())?;
         file.append(bytes)?;
-        self.refer_to(Arc::new(file.finish()?))
+        let mut file = file.finish()?;
+        file.is_moved_value = !matches!(value, ItemValue::Streamed(_));
+        self.refer_to(Arc::new(file))
     }
 
     /// Makes the file a segment of the store, if the commit is written.
@@ -84,4 +87,9 @@ impl<'g> Evaluation<'g> {
         self.streams.push(file);
         Ok(value)
     }
+}
+
+/// Replicas of version 0.1.2 refuse such a batch, so all others must too.
+pub(super) fn own_stream_error() -> Error {
+    Error::new(ErrorKind::InvalidInput, "a batch cannot look at the value of a stream that it puts itself")
 }

@@ -206,6 +206,7 @@ impl FileWriter {
         };
         Ok(StreamFile {
             record,
+            is_moved_value: false,
             spool: self.owner.is_none().then_some(self.file),
             name: self.name,
             owner: self.owner,
@@ -219,6 +220,8 @@ impl FileWriter {
 #[derive(Debug)]
 pub(crate) struct StreamFile {
     pub(crate) record: SegmentRecord,
+    /// Whether a commit has made the file for a value that it moves.
+    pub(crate) is_moved_value: bool,
     spool: Option<Box<dyn File>>,
     name: TemporaryName,
     /// It follows the name, so that the file is removed before the permit ends.

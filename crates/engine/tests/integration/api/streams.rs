@@ -126,6 +126,21 @@ fn f14_one_commit_moves_more_than_a_gibibyte_of_streams() {
     assert!(Store::open(dir.path()).unwrap().get([40]).unwrap().unwrap() == film);
 }
 
+/// One replica may copy a stream whose file another one keeps.
+#[test]
+fn a_batch_cannot_read_its_own_long_stream_wherever_that_goes() {
+    let store = options().open_in_memory().unwrap();
+    for length in [COPIED, COPIED + 1] {
+        let mut batch = Batch::new();
+        batch
+            .put("key", staged(&store, &value(length)))
+            .rename("key", "other")
+            .delete("other")
+            .with_previous();
+        assert_eq!(store.commit(batch).unwrap_err().kind(), ErrorKind::InvalidInput);
+    }
+}
+
 #[test]
 fn f34_a_stream_that_goes_bad_before_its_commit_is_refused() {
     let dir = tempfile::tempdir().unwrap();
@@ -150,11 +165,12 @@ fn a_stream_makes_no_file_in_a_closed_store() {
 fn f12_compaction_packs_short_files_beside_their_readers() {
     let lengths = [1, 500, SHORT, SHORT + 1];
     let dir = store_with_files(&lengths);
-    let store = options().open(dir.path()).unwrap();
+    let store = options().retention(Retention::All).open(dir.path()).unwrap();
     let snapshot = store.snapshot().unwrap();
     let entries = snapshot.newest_first().unwrap();
     let mut rows = snapshot.iter();
     rows.next().unwrap().unwrap();
+    // This commit stays. It must not refer to the file, which a running compaction could remove.
     store.commit(Batch::new().rename("500", "renamed").clone()).unwrap();
 
     store.compact().unwrap();
@@ -181,6 +197,7 @@ fn f03_a_damaged_short_file_stays_and_the_others_are_packed() {
     let store = options().open(dir.path()).unwrap();
     store.compact().unwrap();
     assert_eq!(stream_files(dir.path()), [damaged]);
+    assert_eq!(store.compact().unwrap().segments_before, 0, "it causes no further compaction");
     let errors = ["1", "2", "3"].into_iter().filter_map(|key| store.get(key).err());
     assert!(errors.map(|error| error.kind()).eq([ErrorKind::Damaged]));
 }
