@@ -80,7 +80,7 @@ const LAYERS: &[Layer] = &[
     Layer {
         package: "pentad-client",
         uses: &["pentad-keyspace", "pentad-protocol", "pentad-traits"],
-        tests_use: &["pentad-client"],
+        tests_use: &["pentad-client", "pentad-testkit-nodes"],
         only: None,
         never: &["clap", "openraft", "pentad-engine"],
     },
