@@ -41,7 +41,9 @@ impl<A: FnMut(usize) -> IoResult<()>> Read for Pieces<'_, A> {
     fn read(&mut self, buffer: &mut [u8]) -> IoResult<usize> {
         (self.at)(self.place)?;
         self.asked_max = self.asked_max.max(buffer.len());
-        let length = buffer.len().min(self.piece).min(self.payload.len() - self.place);
+        // A read ends with its piece, so `at` sees the start of each piece even if the buffer is shorter.
+        let rest_of_piece = self.piece - self.place % self.piece;
+        let length = buffer.len().min(rest_of_piece).min(self.payload.len() - self.place);
         buffer[..length].copy_from_slice(&self.payload[self.place..self.place + length]);
         self.place += length;
         Ok(length)
