@@ -36,8 +36,8 @@ pub use entry_metadata::EntryMetadata;
 /// A read returns an [`EntryHandleType`](Self::EntryHandleType), a handle to the payload in place. Handles of
 /// Pentad dereference to `[u8]`, convert to `Bytes` without copying, and are `Send + Sync + Clone`. A handle
 /// stays valid and unchanged after the entry is overwritten or deleted, after compaction, and after the store
-/// is closed. If the store was created with an alignment of 64 bytes, every payload starts at a multiple of
-/// 64 in memory, as typed slices need. A remote implementation returns copies, which keep the other promises.
+/// is closed. If the store was created with an alignment of 64 bytes, every non-empty payload starts at a
+/// multiple of 64 in memory, as typed slices need. A remote implementation returns copies, which keep the other promises.
 ///
 /// # Entries without a key
 ///
