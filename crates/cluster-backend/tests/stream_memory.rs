@@ -30,7 +30,9 @@ impl Read for Pausing {
             self.asks.send(done).unwrap();
             is_done.recv().unwrap();
         }
-        self.rest.read(buffer)
+        // No read passes the next pause, whatever the length of its buffer.
+        let until_pause = self.rest.limit().saturating_sub(1) % PAUSE_BYTES + 1;
+        self.rest.by_ref().take(until_pause).read(buffer)
     }
 }
 
