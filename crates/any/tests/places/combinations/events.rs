@@ -165,7 +165,8 @@ impl Run {
                 store.drop_namespace(name).unwrap();
             }
         }
-        let fitting = (BOUND_BYTES - self.site.engine().unwrap().size_bytes().unwrap()) / (VALUE_BYTES + 100);
+        let used_bytes = self.site.engine().unwrap().size_bytes().unwrap() + self.counted_overhead_max();
+        let fitting = BOUND_BYTES.saturating_sub(used_bytes) / (VALUE_BYTES + 100);
         for number in 0..fitting {
             let mut batch = Batch::new();
             batch.put(format!("ballast:{number}"), &value);
@@ -185,6 +186,18 @@ impl Run {
         self.commit(batch);
         self.fill();
         self.note_large_write();
+    }
+
+    /// The most bytes that the option `count_overhead` adds to the size of the present rows.
+    fn counted_overhead_max(&self) -> u64 {
+        /// The pointers of an entry, its deadline, and the lengths and the namespace of its key in the index.
+        const ENTRY_BYTES_MAX: u64 = 22 + 32 + 14;
+        let setup = &self.plan.setup;
+        if !setup.names.contains("count_overhead") || !setup.size_bound().unwrap().evicts() {
+            return 0;
+        }
+        let keys = NAMESPACES.iter().flat_map(|name| rows(&self.model(), name, KeyRange::ALL).into_keys());
+        keys.map(|key| ENTRY_BYTES_MAX + key.len() as u64).sum()
     }
 
     fn follow_evictions(&self) {
