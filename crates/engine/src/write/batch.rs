@@ -65,6 +65,18 @@ pub enum Expect {
     Unmodified(Sequence),
 }
 
+/// How streams count towards the length of a commit. All replicas must refuse the same commits.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum StreamRules {
+    /// A moved stream counts only if it is short and has no file.
+    #[default]
+    Standalone,
+    /// A short stream counts even if it has a file, because another replica may have packed it.
+    Replica,
+    /// Like `Replica`, but a long stream keeps its file, and every moved value without a file counts, as in 0.1.2.
+    BesideOlderReplicas,
+}
+
 /// Operations that are committed together: all of them become visible and durable, with one sequence, or
 /// none.
 ///
@@ -98,6 +110,7 @@ pub struct Batch {
     pub(crate) limits_ranges: bool,
     /// Whether the lower limit on operations applies in any store.
     limits_operations: bool,
+    pub(crate) stream_rules: StreamRules,
     /// Whether the caller wants the previous values.
     pub(crate) previous: bool,
     /// The reads of a transaction, which must still hold at the commit.
@@ -401,6 +414,18 @@ impl Batch {
     pub fn at(&mut self, time: Timestamp) -> &mut Self {
         self.at = Some(time);
         self
+    }
+
+    /// For `pentad-cluster-backend`: counts moved streams by their lengths alone.
+    #[doc(hidden)]
+    pub fn count_streams_as_replica(&mut self) {
+        self.stream_rules = StreamRules::Replica;
+    }
+
+    /// For `pentad-cluster-backend`: stores and counts long streams as version 0.1.2 does.
+    #[doc(hidden)]
+    pub fn keep_stream_files(&mut self) {
+        self.stream_rules = StreamRules::BesideOlderReplicas;
     }
 
     /// Takes a sequence and an entry in the batch log even if the batch changes nothing.

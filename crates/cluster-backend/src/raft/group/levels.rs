@@ -17,7 +17,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::raft::replica::{has_bundles, known_level, used_level};
 
 /// The highest level of commands that this program knows.
-pub(crate) const LEVEL: u32 = 3;
+pub(crate) const LEVEL: u32 = 4;
 /// The level of bundles.
 const BUNDLES: u32 = 2;
 

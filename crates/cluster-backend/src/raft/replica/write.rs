@@ -11,11 +11,14 @@ use openraft::EntryPayload;
 use pentad_engine::Batch;
 use pentad_protocol::wire::complete::{self as wire, command::Kind, command_result, operation};
 
-use super::machine::{Machine, Request, Tail, add_entry, at, fatal, level_of, written};
+use super::machine::{Machine, Request, Tail, add_entry, at, fatal, known_level, level_of, written};
 use super::{namespaces, previous, uploads};
 use crate::command::{batch_of, convert_deadlines};
 use crate::error::Result;
 use crate::raft::types::Entry;
+
+/// From this level on, a node copies streams into its log.
+const COPIED_STREAMS_LEVEL: u32 = 4;
 
 impl Machine {
     pub(super) fn write(
@@ -54,6 +57,7 @@ impl Machine {
             // Older nodes cannot delete more keys, so all nodes refuse it.
             batch.limit_ranges();
         }
+        self.set_stream_rules(write, &mut batch).map_err(fatal)?;
         let used = uploads::used_by(write).chain(staged).filter(|staged| !staged.keep);
         let used: BTreeSet<Bytes> = used.map(|staged| staged.upload.clone()).collect();
         used.iter().for_each(|id| self.uploads.remove(id, &mut batch));
@@ -86,6 +90,27 @@ impl Machine {
             Err(error) if is_of_the_command(&error) => self.refuse(entry, command, request, error.into()),
             Err(error) => Err(fatal(error.into())),
         }
+    }
+
+    /// Makes this replica refuse the same long moves as the other members. The recorded level comes from the log, so
+    /// all replicas change the rules at the same entry.
+    fn set_stream_rules(&self, write: &wire::Write, batch: &mut Batch) -> Result<()> {
+        let moves = write
+            .kinds()
+            .any(|kind| matches!(kind, operation::Kind::Rename(_) | operation::Kind::SetExpiry(_)));
+        if !moves && uploads::used_by(write).next().is_none() {
+            return Ok(());
+        }
+        let known = known_level(&self.store)?;
+        // A cluster of one records no level.
+        let may_have_older_member =
+            known.level < COPIED_STREAMS_LEVEL && self.membership().nodes().count() > 1;
+        if may_have_older_member {
+            batch.keep_stream_files();
+        } else {
+            batch.count_streams_as_replica();
+        }
+        Ok(())
     }
 
     /// Creates the namespaces of a write, and converts it.

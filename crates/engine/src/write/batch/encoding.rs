@@ -41,6 +41,8 @@ impl Batch {
             always,
             keys_max,
             limits_ranges,
+            // A shared store is never a replica.
+            stream_rules: _,
             limits_operations: _,
             merges_hashes: _,
             previous,

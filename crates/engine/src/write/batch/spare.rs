@@ -41,6 +41,7 @@ impl Batch {
             keys_max,
             limits_ranges,
             limits_operations,
+            stream_rules,
             previous,
             reads,
             has_distinct_keys,
@@ -55,6 +56,7 @@ impl Batch {
         }
         *durability = None;
         *keyspace = Default::default();
+        *stream_rules = Default::default();
         *at = None;
         *keys_max = None;
         *deletes_live_since = None;

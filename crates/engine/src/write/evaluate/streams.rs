@@ -1,7 +1,8 @@
 //! Decides whether a commit copies a stream into its frame, or refers to the file of the stream.
 //!
 //! Invariant: above 1 MiB, that choice never changes the result of a commit, because replicas may choose differently.
-//! A client sends shorter streams to a cluster as plain values.
+//! A client sends shorter streams to a cluster as plain values. Beside replicas of version 0.1.2 there is no choice;
+//! see [`StreamRules`].
 
 use std::sync::Arc;
 
@@ -12,6 +13,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::log::frame_writer::PayloadBytes;
 use crate::log::leadership::Permit;
 use crate::options::{COPIED_STREAM_BYTES_MAX, SHORT_STREAM_BYTES_MAX};
+use crate::write::batch::StreamRules;
 use crate::write::item::ItemValue;
 use crate::write::stream::{FileWriter, Staged, StagedStream, StreamFile};
 
@@ -37,7 +39,7 @@ impl<'g> Evaluation<'g> {
         let copied_bytes = plan.stream_bytes + file.length();
         let fits = copied_bytes <= 2 * self.state.options.copied_stream_bytes()
             && self.state.log.reserve.affords_copy(copied_bytes);
-        if file.is_durable() || !fits {
+        if file.is_durable() || !fits || self.stream_rules == StreamRules::BesideOlderReplicas {
             return self.refer_to(Arc::clone(file));
         }
         plan.stream_bytes = copied_bytes;
@@ -53,6 +55,14 @@ impl<'g> Evaluation<'g> {
     /// The value for a rename or a new deadline. A commit can move any number of long streams. The log does not
     /// record which of its values were streams, so this applies to all values of such a length.
     pub(super) fn moved_value(&mut self, plan: &mut Plan<'g>, value: ItemValue<'g>) -> Result<ItemValue<'g>> {
+        if let ItemValue::External { length: length @ ..=SHORT_STREAM_BYTES_MAX, .. } = value
+            && self.stream_rules != StreamRules::Standalone
+        {
+            plan.bytes += length;
+        }
+        if self.stream_rules == StreamRules::BesideOlderReplicas {
+            return Ok(value);
+        }
         let bytes: &[u8] = match &value {
             ItemValue::Borrowed(bytes) => bytes,
             ItemValue::Owned(bytes) | ItemValue::Streamed(bytes) => bytes,

@@ -18,6 +18,7 @@ use crate::raft::types::{LeaderId, Member, Membership, NodeId};
 
 mod bundles;
 mod extended;
+mod streams;
 
 const RETENTION: pentad_engine::Retention = pentad_engine::Retention::Automatic;
 
