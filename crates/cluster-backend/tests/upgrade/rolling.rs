@@ -9,9 +9,10 @@ use std::path::Path;
 use std::process::Command;
 use std::thread;
 
+use pentad_keyspace::{ErrorKind, Expiry};
 use pentad_testkit::{Process, free_address, until};
 
-use crate::calls::{burst, connect};
+use crate::calls::{burst, commit, connect, pattern};
 
 /// The command streams a value of this length.
 const LONG_BYTES: usize = 9 << 20;
@@ -230,5 +231,28 @@ fn every_acknowledged_write_survives_a_rolling_upgrade() {
         assert!(String::from_utf8_lossy(&read.stderr).contains("newer"), "{read:?}");
     } else {
         assert_eq!(read.stdout, b"write", "{read:?}");
+    }
+}
+
+#[test]
+fn both_versions_refuse_a_commit_that_moves_too_much() {
+    let programs = ["PENTAD_OLD", "PENTAD_NEW"].map(|name| std::env::var(name).expect(name));
+    let directory = tempfile::tempdir().unwrap();
+    let addresses = [free_address(), free_address()];
+    let _nodes = [0, 1].map(|number| serve(&programs[number], directory.path(), &addresses, number));
+    let client = Client { program: &programs[1], endpoints: &addresses.join(",") };
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let keyspace = runtime.block_on(connect(addresses.clone()));
+    runtime.block_on(commit(&keyspace, |batch| batch.put("long", pattern(LONG_BYTES)))).unwrap();
+
+    // The answer comes from the replica of the leader.
+    for leader in [2, 1] {
+        client.retry(&format!("cluster transfer {leader}"));
+        // Each new deadline moves the value once, so these exceed 1 GiB.
+        let moves = commit(&keyspace, |batch| {
+            (0..120).fold(batch, |batch, _| batch.set_expiry("long", Expiry::Never))
+        });
+        let error = runtime.block_on(moves).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::InvalidInput, "node {leader}: {error}");
     }
 }

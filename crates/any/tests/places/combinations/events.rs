@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::time::Duration;
 use std::{fs, thread};
 
-use pentad_any::{Batch, ErrorKind, KeyRange, WatchFilter, WatchRequest};
+use pentad_any::{Batch, ErrorKind, KeyRange, Store, WatchFilter, WatchRequest};
 use pentad_engine::env::{Disk as _, RealDisk};
 use pentad_testkit::{PATIENCE, until};
 
@@ -176,6 +176,15 @@ impl Run {
         let beyond = self.store().put("ballast:last", value.repeat(2));
         if self.plan.setup.size_bound().unwrap().evicts() {
             beyond.unwrap();
+            // The real overhead may be below its maximum, so fill that gap too.
+            let extra_rows = self.counted_overhead_max().div_ceil(VALUE_BYTES);
+            for number in 0..extra_rows {
+                self.store().put(format!("ballast:extra:{number}"), &value).unwrap();
+            }
+            let count = |store: &Store| {
+                NAMESPACES.iter().map(|name| rows(store, name, KeyRange::ALL).len() as u64).sum::<u64>()
+            };
+            assert!(count(&self.store()) < count(&self.model()) + 1 + extra_rows, "nothing was evicted");
             self.follow_evictions();
         } else {
             assert_eq!(beyond.unwrap_err().kind(), ErrorKind::DiskFull);

@@ -26,7 +26,7 @@ pub(crate) struct Plan<'g> {
     pub(crate) items: Vec<Item<'g>>,
     /// Whether it is known that no two items have the same key.
     pub(crate) has_distinct_keys: bool,
-    /// Bytes of the keys and values in the frame. A replica adds the short stream files that it moves.
+    /// Bytes of the keys and values in the frame. A replica adds the short stream files that it puts or moves.
     pub(crate) bytes: u64,
     /// The part of them that are copies of streams. The limit of a batch leaves these out.
     pub(crate) stream_bytes: u64,

@@ -1,8 +1,7 @@
 //! Decides whether a commit copies a stream into its frame, or refers to the file of the stream.
 //!
-//! Invariant: above 1 MiB, that choice never changes the result of a commit, because replicas may choose differently.
-//! A client sends shorter streams to a cluster as plain values. Beside replicas of version 0.1.2 there is no choice;
-//! see [`StreamRules`].
+//! Invariant: on a replica, that choice never changes whether a commit applies, because replicas may choose
+//! differently. Beside replicas of version 0.1.2 there is no choice; see [`StreamRules`].
 
 use std::sync::Arc;
 
@@ -36,6 +35,10 @@ impl<'g> Evaluation<'g> {
             Staged::Short(short) => return Ok(ItemValue::Borrowed(&short.bytes)),
             Staged::File(file) => file,
         };
+        if file.length() <= SHORT_STREAM_BYTES_MAX && self.stream_rules != StreamRules::Standalone {
+            // Another replica may hold this stream in memory, where it counts.
+            plan.bytes += file.length();
+        }
         let copied_bytes = plan.stream_bytes + file.length();
         let fits = copied_bytes <= 2 * self.state.options.copied_stream_bytes()
             && self.state.log.reserve.affords_copy(copied_bytes);

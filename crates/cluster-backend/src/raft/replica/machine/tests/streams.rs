@@ -41,14 +41,19 @@ fn accepts(machine: &mut Machine, operations: Vec<operation::Kind>) -> bool {
     }
 }
 
-fn put_stream(machine: &mut Machine, key: &'static str, length: usize) {
+/// Uploads a stream, and returns its put.
+fn upload(machine: &mut Machine, key: &'static str, length: usize) -> operation::Kind {
     let upload = Bytes::from(vec![1; 16]);
     let step = Some(wire::stage::Step::Piece(vec![7; length].into()));
     let stage = wire::Stage { upload: upload.clone(), offset: 0, step };
     assert!(accepts(machine, vec![operation::Kind::Stage(stage)]));
     let value = Some(wire::Staged { upload, length: length as u64, keep: false });
-    let put = wire::PutStaged { key: key.into(), value, expiry: None };
-    assert!(accepts(machine, vec![operation::Kind::PutStaged(put)]));
+    operation::Kind::PutStaged(wire::PutStaged { key: key.into(), value, expiry: None })
+}
+
+fn put_stream(machine: &mut Machine, key: &'static str, length: usize) {
+    let put = upload(machine, key, length);
+    assert!(accepts(machine, vec![put]));
 }
 
 /// Each new deadline moves the value once.
@@ -85,5 +90,7 @@ fn a_short_stream_counts_with_and_without_its_file() {
         put_stream(&mut machine, "short", MIB);
         assert_eq!(stream_files(directory.path()), files);
         assert!(!accepts(&mut machine, many_moves("short")));
+        let put = upload(&mut machine, "often", MIB);
+        assert!(!accepts(&mut machine, vec![put; 1_100]));
     }
 }
