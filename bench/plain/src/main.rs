@@ -1,4 +1,5 @@
-//! Measures a plain program with text keys: calls beside simd-r-drive, and a compaction beside LMDB.
+//! Measures a plain program with text keys: calls beside simd-r-drive, and a compaction beside LMDB. With the
+//! argument `sizes`, it measures values of other lengths instead.
 //!
 //! Invariant: each store has a process of its own, and gets no warm-up and no pause within a row. A ratio divides two
 //! times of the same pass.
@@ -9,6 +10,7 @@ mod compaction;
 #[path = "../../src/engines/lmdb/environment.rs"]
 mod lmdb_environment;
 mod rows;
+mod sizes;
 
 use std::fs::File;
 use std::path::Path;
@@ -34,24 +36,41 @@ fn main() -> Result {
             let figures = measure()?;
             Ok(publication.write("docs/benchmarks/store.md", "plain", &figures)?)
         }
+        ["sizes"] => sizes::measure("", scratch_directory()?.path()).map(drop),
+        ["sizes", "--publish"] => {
+            let publication = Publication::begin(PASSES)?;
+            let figures = sizes::measure("", scratch_directory()?.path())?;
+            Ok(publication.write("docs/benchmarks.md", "sizes", &figures)?)
+        }
+        ["sizes", filter] => sizes::measure(filter, scratch_directory()?.path()).map(drop),
+        ["sizes", store, load, directory] => {
+            sizes::stage(store, load, tempfile::tempdir_in(directory)?.path())
+        }
         ["calls", directory] => calls::pentad(tempfile::tempdir_in(directory)?.path()),
         ["simd-r-drive", directory] => calls::simd_r_drive(tempfile::tempdir_in(directory)?.path()),
         ["compaction", directory] => compaction::pentad(tempfile::tempdir_in(directory)?.path()),
         ["LMDB", directory] => compaction::lmdb(directory.as_ref()),
-        _ => Err("the only option is --publish".into()),
+        _ => Err(
+            "the arguments are `[--publish]`, `sizes [--publish]`, or `sizes LOAD`, such as `sizes batches`"
+                .into(),
+        ),
     }
+}
+
+/// A directory beside the program, because the temporary directory may be in memory.
+fn scratch_directory() -> Result<tempfile::TempDir> {
+    Ok(tempfile::tempdir_in(std::env::current_exe()?.with_file_name(""))?)
 }
 
 /// Runs all passes. Prints their table, and returns it.
 fn measure() -> Result<String> {
-    // Beside the program, because the temporary directory may be in memory.
-    let directory = tempfile::tempdir_in(std::env::current_exe()?.with_file_name(""))?;
+    let directory = scratch_directory()?;
     let mut results = [Results::default(), Results::default()];
     for stages @ [_, rival] in GROUPS {
         for pass in 0..PASSES {
             let mut rows = [Vec::new(), Vec::new()];
             for side in [pass % 2, 1 - pass % 2] {
-                rows[side] = run_stage(stages[side], directory.path())?;
+                rows[side] = run_stage(&[stages[side]], directory.path())?;
             }
             for ((name, ours), (_, theirs)) in rows[0].iter().zip(&rows[1]) {
                 for (clock, goal) in [Goal::None, Goal::Cost].into_iter().enumerate() {
@@ -74,16 +93,19 @@ fn measure() -> Result<String> {
 }
 
 /// Runs a stage in a new process, and returns the rows that [`timed`] has printed there.
-fn run_stage(stage: &str, directory: &Path) -> Result<Vec<(String, [f64; 2])>> {
+fn run_stage(stage: &[&str], directory: &Path) -> Result<Vec<(String, [f64; 2])>> {
     nix::unistd::syncfs(File::open(directory)?)?;
-    let output =
-        Command::new(std::env::current_exe()?).arg(stage).arg(directory).stderr(Stdio::inherit()).output()?;
+    let output = Command::new(std::env::current_exe()?)
+        .args(stage)
+        .arg(directory)
+        .stderr(Stdio::inherit())
+        .output()?;
     if !output.status.success() {
-        return Err(format!("the stage {stage} failed: {}", output.status).into());
+        return Err(format!("the stage {stage:?} failed: {}", output.status).into());
     }
     let row = |line: &str| match Vec::from_iter(line.split('\t'))[..] {
         [wall, processor, name] => Ok((name.to_owned(), [wall.parse()?, processor.parse()?])),
-        _ => Err(format!("the stage {stage} printed {line:?}").into()),
+        _ => Err(format!("the stage {stage:?} printed {line:?}").into()),
     };
     String::from_utf8(output.stdout)?.lines().map(row).collect()
 }
