@@ -153,6 +153,14 @@ bugs! {
     ObsoleteRemovedEarly,
     /// Removes a range tombstone from the log although a crash can undo the compaction of its entries.
     RangeRetiredWhilePending,
+    /// Seals a full segment in the background without syncing it.
+    FullSegmentNotSynced,
+    /// Acknowledges a `Disk` commit in a segment that the catalog does not list, after full ones without a sync.
+    SyncSkipsFullSegments,
+    /// Ends the log with the last listed segment after a crash.
+    UnlistedSegmentIgnored,
+    /// Lists the unlisted segments after a crash without writing and syncing them again.
+    UnlistedSegmentNotSettled,
 }
 
 #[cfg(feature = "sim")]

@@ -9,7 +9,7 @@ use std::fmt;
 use std::io::{self, ErrorKind, Read};
 use std::pin::Pin;
 
-use pentad_engine::{BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX, Batch, CommitFuture, escape_key};
+use pentad_engine::{BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX, Batch, CommitFuture, Expiry, Value, escape_key};
 use pentad_traits::{AsyncDataStoreWriter, async_trait};
 
 use crate::backend::LocalBackend;
@@ -167,9 +167,7 @@ impl AsyncDataStoreWriter for LocalBackend {
             }
         }
         self.commit_batch("write a batch to", |batch| {
-            for (hash, payload) in prehashed_keys {
-                batch.put_hashed(hash, payload);
-            }
+            batch.put_all_hashed(&prehashed_keys);
         })
         .await
     }
@@ -192,7 +190,16 @@ impl AsyncDataStoreWriter for LocalBackend {
     }
 
     async fn copy(&self, key: &[u8], target: &Self) -> io::Result<u64> {
-        Ok(pentad_keyspace::copy(&self.directory(), key, &target.directory()).await?)
+        let fits = |(value, _): &(Value, Expiry)| value.len() as u64 <= target.limits.kv_value_bytes_max;
+        let Some((value, expiry)) = self.store.short_entry_for(key, &target.store).filter(fits) else {
+            // This handles long values, and reports every reason not to copy.
+            return Ok(Box::pin(pentad_keyspace::copy(&self.directory(), key, &target.directory())).await?);
+        };
+        let commit = target.commit_merging(|batch| {
+            batch.put_expiring(key, &value[..], expiry);
+        });
+        let path = target.store.path().display();
+        tail_after(commit, fmt::from_fn(|f| write!(f, "cannot copy {} to {path}", escape_key(key)))).await
     }
 
     async fn transfer(&self, key: &[u8], target: &Self) -> io::Result<u64> {

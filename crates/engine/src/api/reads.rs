@@ -152,6 +152,23 @@ impl Store {
         PointReader::now(&self.state(), self.keyspace).get(Target::KeyOrHash(key.as_ref()))
     }
 
+    /// For `pentad-local-backend`: the value of [`Store::get_with_hashed`], and the expiry for its copy in `target`. Returns
+    /// `None` unless the value is short and readable, and `target` is certainly another keyspace.
+    #[doc(hidden)]
+    pub fn short_entry_for(&self, key: &[u8], target: &Self) -> Option<(Value, crate::Expiry)> {
+        if self.place() == target.place() {
+            return None;
+        }
+        let state = self.state();
+        let (value, deadline) =
+            PointReader::now(&state, self.keyspace).short_entry(Target::KeyOrHash(key))?;
+        let expiry = match deadline {
+            Some(deadline) => crate::Expiry::At(target.to_store_time(state.to_wall_time(deadline))),
+            None => crate::Expiry::Never,
+        };
+        Some((value, expiry))
+    }
+
     /// [`Store::get_with_hashed`] for each of `keys`, in their order, all from one consistent view.
     ///
     /// # Errors

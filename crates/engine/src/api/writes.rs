@@ -93,6 +93,7 @@ impl Store {
 
     fn job_of(&self, mut batch: Box<Batch>) -> Job {
         batch.keyspace = self.keyspace;
+        batch.contents.prepare_full_keys(self.keyspace);
         batch.in_turn(batch.admission.turn.or_else(pentad_turns::turn_of_thread));
         Job::Commit(batch)
     }

@@ -8,7 +8,7 @@ use super::point::BackupPoint;
 use super::receive::{MissingPart, decode_sent};
 use super::repository::incarnation_of;
 use crate::api::store::Store;
-use crate::env::{Access, Environment};
+use crate::env::{Access, Environment, uninterrupted};
 use crate::error::{Error, Result};
 use crate::format::backup::{BackupRecord, length_of};
 use crate::format::catalog::Catalog;
@@ -95,10 +95,12 @@ impl Store {
         self.handle.with_files(|store| {
             let (state, environment) = (&store.state, store.state.environment.clone());
             let _compacting = state.exclude_compaction();
-            let catalog = BackupPoint::capture(&store.committer, || ())?.catalog;
+            let BackupPoint { catalog, first_unsealed } = BackupPoint::capture(&store.committer, || ())?;
             let lent = LentBackup::new(&state.dir, catalog, environment);
-            if state.lifecycle.is_read_only() {
-                lent.sync_log()?;
+            if let Some(first_unsealed) = first_unsealed
+                && state.lifecycle.is_read_only()
+            {
+                lent.sync_log(&state.dir, first_unsealed)?;
             }
             Ok(send(lent))
         })
@@ -136,16 +138,24 @@ impl LentBackup {
     }
 
     /// Syncs the log that another process has written, so that a power cut takes no commit of this backup from the
-    /// store. The writer has synced all segments but the last.
-    pub(super) fn sync_log(&self) -> Result<()> {
+    /// store. The writer has synced the segments before `first_unsealed`.
+    pub(super) fn sync_log(&self, dir: &Path, first_unsealed: SegmentId) -> Result<()> {
         // Linux reports a failed writeback to every open file. Elsewhere this sync could hide it from the writer.
         if !cfg!(target_os = "linux") {
             return Ok(());
         }
-        let last = self.segments.values().find(|segment| segment.id.0 == self.position.segment);
-        let Some(LentSegment { path, .. }) = last else { return Ok(()) };
-        let file = self.environment.disk.open(path, Access::Read).map_err(|e| Error::io("open", path, &e))?;
-        file.sync_whole().map_err(|e| Error::io("sync", path, &e))
+        let disk = &self.environment.disk;
+        let is_log = |path: &Path, id| path.ends_with(names::segment(id, SegmentKind::Log));
+        for LentSegment { id, path, .. } in self.segments.values() {
+            if *id >= first_unsealed && is_log(path, *id) {
+                let file = disk.open(path, Access::Read).map_err(|e| Error::io("open", path, &e))?;
+                file.sync_whole().map_err(|e| Error::io("sync", path, &e))?;
+            }
+        }
+        if self.position.segment > first_unsealed.0 {
+            uninterrupted(|| disk.sync_dir(dir)).map_err(|e| Error::io("sync the directory", dir, &e))?;
+        }
+        Ok(())
     }
 
     /// Lets the writer in another process remove the file of a segment. It must not be read afterwards.

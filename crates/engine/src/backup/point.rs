@@ -8,6 +8,7 @@ use crate::format::catalog::{Catalog, Sealed};
 use crate::format::segment_header;
 use crate::format::segment_header::SegmentKind;
 use crate::log::frame_reader::FrameReader;
+use crate::log::sealing::unlisted;
 use crate::log::segment::Segment;
 use crate::numbers::{FrameNumber, SegmentId, Sequence};
 use crate::state::store_state::StoreState;
@@ -18,8 +19,8 @@ use crate::write::committer::Committer;
 pub(super) struct BackupPoint {
     /// The catalog, with every segment sealed.
     pub(super) catalog: Catalog,
-    /// The segment that is still active in the store. Later frames are appended after its recorded end.
-    pub(super) active: Option<SegmentId>,
+    /// From this segment on, the log of the store may still grow, or may not be durable.
+    pub(super) first_unsealed: Option<SegmentId>,
 }
 
 impl BackupPoint {
@@ -42,6 +43,8 @@ impl BackupPoint {
 
     fn of_writer(committer: &Committer, note: impl FnOnce()) -> Result<Self> {
         let state = &committer.state;
+        // Commits would wait for this part of the sync.
+        committer.seal_full_segments()?;
         committer.with_log_writer(|writer| {
             writer.sync()?;
             note();
@@ -60,7 +63,7 @@ impl BackupPoint {
                 record.sealed = Some(sealed);
             }
             measure_linked(state, &mut catalog);
-            Ok(Self { catalog, active: Some(active.segment.id) })
+            Ok(Self { catalog, first_unsealed: Some(active.segment.id) })
         })
     }
 
@@ -75,9 +78,12 @@ impl BackupPoint {
             return Err(Error::new(ErrorKind::Damaged, text));
         }
         let mut catalog = state.log.catalog.current().clone();
-        let record = catalog.segments.iter_mut().find(|record| record.sealed.is_none());
-        let active = record.as_ref().map(|record| record.id);
-        if let Some(record) = record {
+        let mut first_unsealed = None;
+        if let Some(active) = catalog.active() {
+            let on_disk = unlisted::first_unsealed(&*state.environment.disk, &state.dir)?;
+            first_unsealed = Some(on_disk.min(active.id));
+        }
+        if let Some(record) = catalog.segments.iter_mut().find(|record| record.sealed.is_none()) {
             let segment = state.log.segments.get(record.id).ok_or_else(|| state.lifecycle.closed_error())?;
             let last = last_frame_of(state, &segment, FrameNumber(record.first_frame.0 - 1))?;
             let last_sequence = Sequence(segment.last_sequence());
@@ -89,7 +95,7 @@ impl BackupPoint {
         catalog.last_sequence = state.published.sequence();
         catalog.time = catalog.time.max(state.time.now());
         measure_linked(state, &mut catalog);
-        Ok(Self { catalog, active })
+        Ok(Self { catalog, first_unsealed })
     }
 }
 

@@ -21,6 +21,7 @@ use crate::log::catalog_file;
 use crate::log::frame_reader::{FileSource, FrameReader};
 use crate::log::head::{Flag, Flags};
 use crate::log::recovery::followed::Observed;
+use crate::log::sealing::unlisted;
 use crate::numbers::{FrameNumber, SegmentId, Sequence, Timestamp};
 use crate::open::follow::PinnedStore;
 use crate::open::load::find_and_hold;
@@ -81,11 +82,13 @@ impl BackupSource {
     /// to another directory now; a new source follows that one.
     pub fn lend(&mut self) -> Result<LentBackup> {
         self.check_in_place()?;
+        // Read first, because the writer may seal a segment that the observation has found unsealed.
+        let first_unsealed = unlisted::first_unsealed(&*self.options.environment.disk, &self.dir)?;
         let (observed, pins) = self.observe()?;
         let Observed { mut catalog, frame, .. } = observed;
         let lent = match frame.or(catalog.closed.then_some(catalog.last_frame)) {
             Some(last) if !lacks_linked_lengths(&catalog) => {
-                self.seal(&mut catalog, last)?;
+                self.seal(&mut catalog, first_unsealed, last)?;
                 LentBackup::new(&self.dir, catalog, self.options.environment.clone()).keeping(pins)
             }
             Some(_) | None => self.lend_by_opening()?,
@@ -93,7 +96,7 @@ impl BackupSource {
         let position = lent.position();
         self.flags.raise(Flag::Backup(SegmentId(position.segment)))?;
         if self.lent.is_none_or(|earlier| !position.has_same_state_as(&earlier)) {
-            lent.sync_log()?;
+            lent.sync_log(&self.dir, first_unsealed)?;
         }
         if let Some(earlier) = self.lent.replace(position) {
             self.lower_unless_needed(SegmentId(earlier.segment))?;
@@ -155,11 +158,19 @@ impl BackupSource {
     }
 
     /// Makes `catalog` that of a store that was closed after the frame `last`.
-    fn seal(&mut self, catalog: &mut Catalog, last: FrameNumber) -> Result<()> {
-        if let Some(active) = catalog.segments.iter_mut().find(|segment| segment.sealed.is_none()) {
-            let tail = self.read_tail(active, catalog.epoch, last)?;
+    fn seal(&mut self, catalog: &mut Catalog, first_unsealed: SegmentId, last: FrameNumber) -> Result<()> {
+        for log in catalog.segments.iter_mut().filter(|segment| segment.kind == SegmentKind::Log) {
+            let last = match log.sealed {
+                None => last,
+                // The observation has taken its end from the header of an unlisted segment.
+                Some(sealed) if log.id >= first_unsealed && sealed.last_sequence == Sequence(0) => {
+                    sealed.last_frame
+                }
+                Some(_) => continue,
+            };
+            let tail = self.read_tail(log, catalog.epoch, last)?;
             self.tail = Some(tail);
-            active.sealed = Some(tail.end);
+            log.sealed = Some(tail.end);
             catalog.last_frame = tail.end.last_frame;
             catalog.last_sequence = catalog.last_sequence.max(tail.end.last_sequence);
             catalog.time = catalog.time.max(tail.time);

@@ -116,7 +116,7 @@ impl Store {
             let _lock = backups.lock(LockMode::Exclusive)?;
             let _compacting = state.exclude_compaction();
             let number = backups.next_number()?;
-            let BackupPoint { catalog, active } = BackupPoint::capture(&store.committer, note)?;
+            let BackupPoint { catalog, first_unsealed } = BackupPoint::capture(&store.committer, note)?;
             let taken_ns = state.environment.clock.wall_ns();
             let record = BackupRecord { number, taken_ns, catalog, start: None };
             let transfer = Transfer {
@@ -126,8 +126,15 @@ impl Store {
                 total_bytes: record.bytes(),
                 activity: format!("the backup of {}", state.dir.display()),
             };
-            LocalBackup { backups: &backups, dir: &state.dir, record, active, transfer, may_link: true }
-                .run(verifies)
+            LocalBackup {
+                backups: &backups,
+                dir: &state.dir,
+                record,
+                first_unsealed,
+                transfer,
+                may_link: true,
+            }
+            .run(verifies)
         })
     }
 }
@@ -165,7 +172,7 @@ struct LocalBackup<'a> {
     backups: &'a Backups,
     dir: &'a Path,
     record: BackupRecord,
-    active: Option<SegmentId>,
+    first_unsealed: Option<SegmentId>,
     transfer: Transfer<'a>,
     may_link: bool,
 }
@@ -208,8 +215,10 @@ impl LocalBackup<'_> {
     /// Verifies and links the file of a part. Returns `false` if it must be copied.
     fn link(&mut self, arriving: &mut ArrivingBackup, part: &Part, from: &Path) -> Result<bool> {
         let segment = &part.segment;
-        // The active segment is still written to, so the backup must not share its blocks.
-        if !self.may_link || part.delivery == Delivery::Comparison || Some(segment.id) == self.active {
+        // An unsealed segment is still written to or not synced, so the backup must not share its blocks.
+        let is_unsealed =
+            segment.kind == SegmentKind::Log && self.first_unsealed.is_some_and(|first| first <= segment.id);
+        if !self.may_link || part.delivery == Delivery::Comparison || is_unsealed {
             return Ok(false);
         }
         let disk = self.backups.disk();

@@ -5,14 +5,22 @@
 //!
 //! Invariant: a verification changes nothing.
 
+use std::path::Path;
+use std::sync::Arc;
+
 use super::locked_store::LockedStore;
 use super::report::{Damage, VerifyReport};
 use super::verifier::{Verifier, VerifyInput};
+use crate::env::Disk;
 use crate::error::{Error, ErrorKind, Result};
+use crate::format::catalog::Catalog;
 use crate::format::identity::Identity;
 use crate::format::{identity, names};
 use crate::log::catalog_file::read_file;
+use crate::log::recovery::followed::Ignore;
 use crate::log::recovery::policy::RecoveryPolicy;
+use crate::log::recovery::{Checkpointed, recover};
+use crate::log::sealing::unlisted;
 use crate::log::{catalog_file, checkpoint};
 use crate::progress::OnProgress;
 use crate::state::store_state::StoreState;
@@ -31,6 +39,7 @@ pub(crate) fn verify_locked(store: &mut LockedStore, progress: &mut OnProgress<'
         );
         return Err(Error::new(ErrorKind::Damaged, text));
     };
+    let catalog = with_unlisted_segments(&options.environment.disk, dir, identity, catalog)?;
     let input = VerifyInput {
         disk,
         dir,
@@ -52,6 +61,24 @@ pub(crate) fn verify_locked(store: &mut LockedStore, progress: &mut OnProgress<'
         verifier.add_damage(&file, at, None, None, what);
     }
     verifier.run()
+}
+
+/// The catalog that an open would use after a crash. Only recovery can tell which unlisted segments continue the log.
+fn with_unlisted_segments(
+    disk: &Arc<dyn Disk>,
+    dir: &Path,
+    identity: &Identity,
+    listed: Catalog,
+) -> Result<Catalog> {
+    let unlisted = unlisted::find(&**disk, dir, &listed)?;
+    let first_frames = unlisted.iter().filter_map(|segment| segment.first_frame);
+    let Some(watermark) = first_frames.map(|frame| frame.durable_watermark).max() else { return Ok(listed) };
+    // The verifier reports the damage that this skips.
+    let mut policy = RecoveryPolicy::Skip(Vec::new());
+    let mut catalog =
+        recover(disk, dir, identity, &mut policy, &Checkpointed::default(), &mut Ignore)?.catalog;
+    catalog.durable_watermark = catalog.durable_watermark.max(watermark);
+    Ok(catalog)
 }
 
 /// Verifies an open store up to its published end.

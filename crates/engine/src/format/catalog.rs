@@ -183,6 +183,19 @@ impl Catalog {
         self.segments.iter().filter(move |s| s.kind == kind)
     }
 
+    /// The log segment that is not sealed.
+    pub(crate) fn active(&self) -> Option<&SegmentRecord> {
+        self.of_kind(SegmentKind::Log).next_back().filter(|last| last.sealed.is_none())
+    }
+
+    /// Seals the active segment, and makes `successor` the active one.
+    pub(crate) fn seal_log(&mut self, sealed: Sealed, successor: SegmentRecord) {
+        if let Some(active) = self.segments.iter_mut().rfind(|record| record.sealed.is_none()) {
+            active.sealed = Some(sealed);
+        }
+        self.add(successor);
+    }
+
     /// The record of a segment.
     pub(crate) fn record(&self, id: SegmentId) -> Option<&SegmentRecord> {
         self.segments.binary_search_by_key(&id, |s| s.id).ok().map(|at| &self.segments[at])
@@ -190,7 +203,7 @@ impl Catalog {
 
     /// The same for a change.
     pub(crate) fn record_mut(&mut self, id: SegmentId) -> Option<&mut SegmentRecord> {
-        self.segments.iter_mut().find(|s| s.id == id)
+        self.segments.binary_search_by_key(&id, |s| s.id).ok().map(|at| &mut self.segments[at])
     }
 
     /// Adds a segment, keeping the order by id.
@@ -202,6 +215,12 @@ impl Catalog {
 }
 
 impl SegmentRecord {
+    /// The record of the segment with this header, before it is sealed.
+    pub(crate) fn active(header: &SegmentHeader) -> Self {
+        let SegmentHeader { id, kind, nonce, base, first_frame, .. } = *header;
+        Self { id, kind, nonce, base, first_frame, sealed: None, payload_checksum: 0, payload_length: 0 }
+    }
+
     /// The record of a linked segment to which no entry refers yet.
     pub(crate) fn linked(id: SegmentId, nonce: Nonce) -> Self {
         Self {
@@ -223,7 +242,7 @@ impl SegmentRecord {
     }
 
     /// Whether the numbers do not contradict each other and are small enough to calculate with.
-    fn is_valid(&self) -> bool {
+    pub(crate) fn is_valid(&self) -> bool {
         let small = [self.base.0, self.first_frame.0, self.payload_length].iter().all(|&n| n < NUMBERS_END);
         let Some(sealed) = self.sealed else { return small && self.first_frame.0 > 0 };
         small

@@ -8,7 +8,7 @@ mod packed;
 mod plain;
 
 use self::packed::Packed;
-pub(crate) use self::plain::Plain;
+pub(crate) use self::plain::{Plain, PlainHead, PlainName};
 use super::bytes::{array_at, put_at, u16_at, u32_at, u64_at};
 use super::keyspace::Keyspace;
 use super::{CHUNK_BYTES, NUMBERS_END, UNIT, align_up};
@@ -146,6 +146,7 @@ impl KeyRevision {
         (self != Self::UNKNOWN).then_some((self.created, self.versions))
     }
 
+    #[inline]
     fn encode(self) -> [u8; 12] {
         let mut bytes = [0; 12];
         put_at(&mut bytes, 0, &self.created.0.to_le_bytes());

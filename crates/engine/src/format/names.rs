@@ -27,6 +27,8 @@ pub(crate) const CATALOGS: [&str; 2] = ["catalog.0", "catalog.1"];
 pub(crate) const CATALOGS_NEW: [&str; 2] = ["catalog.0.new", "catalog.1.new"];
 /// A checkpoint while it is written.
 pub(crate) const CHECKPOINT_NEW: &str = "checkpoint.new";
+/// The copy of an unlisted segment while it is written.
+pub(crate) const SEGMENT_NEW: &str = "segment.new";
 const CHECKPOINT: &str = ".checkpoint";
 /// The name of the temporary directory in which a store is created, before a random suffix.
 pub(crate) const CREATING_SIBLING: &str = ".pentad-creating-";
@@ -138,6 +140,7 @@ pub(crate) fn is_known(name: &str) -> bool {
         || CATALOGS.contains(&name)
         || CATALOGS_NEW.contains(&name)
         || name == CHECKPOINT_NEW
+        || name == SEGMENT_NEW
         || parse_segment(name).is_some()
         || parse_checkpoint(name).is_some()
 }

@@ -78,6 +78,14 @@ pub(crate) struct PendingLookup<'i> {
     first: Probe,
 }
 
+impl PendingLookup<'_> {
+    /// Whether the second step has found no slot with the hash.
+    #[inline]
+    pub(super) fn has_no_slot(&self) -> bool {
+        self.first == Probe::Absent
+    }
+}
+
 impl Default for PendingLookup<'_> {
     /// A placeholder that belongs to no key.
     fn default() -> Self {
@@ -119,6 +127,20 @@ impl<E: Entries> Index<E> {
             Probe::Absent if self.buckets.may_have(hash) => Probe::Unsure,
             first => first,
         }
+    }
+
+    /// Whether a key may have this hash. `false` if the hash has no entry, or only a hash-only entry. Only the group
+    /// leader may ask, because no key is added meanwhile.
+    #[inline]
+    pub(crate) fn may_have_key_with(&self, hash: u64) -> bool {
+        if self.first_candidate(hash) == Probe::Absent {
+            return false;
+        }
+        let Probe::At(address) = self.only_candidate(hash) else { return true };
+        let is_hash_only = |entry: &Entry<'_>| {
+            matches!(entry.space, Space::Hashes | Space::NamedHashes) && entry.hash() == hash
+        };
+        self.entries.show(address, is_hash_only) != Some(true)
     }
 
     /// The first of three steps of [`Self::newest_plain`]: prefetches the slot. A batch runs each step for

@@ -36,19 +36,24 @@ impl PreviousVersion {
     }
 }
 
-/// The number of keys that are looked up together. It is several times the cache misses that a processor can
-/// overlap, and small enough for the prefetched lines to stay in the cache.
-const TOGETHER: usize = 64;
+/// The number of keys whose lookups take each step together. A processor overlaps about this many cache misses.
+const TOGETHER: usize = 16;
+/// The lookups in progress: one chunk that is being used, one that waits for its entries, and one for its slots. The
+/// fourth makes the length a power of two.
+const RING: usize = 4 * TOGETHER;
 
-/// Looks up a series of keys, and prefetches the later ones.
+/// Looks up a series of keys. It prefetches for the later ones, so their cache misses overlap with the caller's work.
 pub(crate) struct Resolver<'i, E, L, H> {
     index: &'i Index<E>,
     reader: L,
-    /// The lookups that have begun, and the hashes of the keys after them. A single key needs no vector.
-    first: PendingLookup<'i>,
-    later: Vec<PendingLookup<'i>>,
-    /// The position of the next lookup in `later`.
+    /// The lookup of key `n` is at `n % RING`. Empty for a single key.
+    ring: Vec<PendingLookup<'i>>,
+    /// The number of the next key.
     next: usize,
+    /// How many lookups have prefetched their slots, and how many their entries.
+    begun: usize,
+    probed: usize,
+    /// The hashes of the keys from `begun` on.
     hashes: H,
     is_single: bool,
 }
@@ -57,17 +62,21 @@ impl<'i, E: Entries, L: LogReader, H: Iterator<Item = u64>> Resolver<'i, E, L, H
     /// The newest version of the next key, regardless of views and including tombstones.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn previous(&mut self, name: &IndexKey<'_>) -> Option<PreviousVersion> {
-        let lookup = if self.next < self.later.len() {
-            self.next += 1;
-            &self.later[self.next - 1]
-        } else if self.is_single {
-            self.first = self.index.look_up_key(name.hash, &mut self.reader);
-            &self.first
+        let single;
+        let lookup = if self.is_single {
+            single = self.index.look_up_key(name.hash, &mut self.reader);
+            &single
         } else {
-            self.begin_lookups();
-            &self.first
+            if self.next.is_multiple_of(TOGETHER) {
+                self.prefetch();
+            }
+            self.next += 1;
+            &self.ring[(self.next - 1) % RING]
         };
         let Some(key) = UserKey::of_full(name.space, name.key) else {
+            if lookup.has_no_slot() && !self.index.buckets.may_have(name.hash) {
+                return None;
+            }
             return self.index.previous_slow_path(name);
         };
         match self.index.finish(lookup, key, &self.reader) {
@@ -83,22 +92,25 @@ impl<'i, E: Entries, L: LogReader, H: Iterator<Item = u64>> Resolver<'i, E, L, H
         self.index.revision(name, before, &self.reader)
     }
 
+    /// Prefetches the slots of the second chunk after the next key, and the entries of the first.
     #[inline(never)]
-    fn begin_lookups(&mut self) {
-        let Self { index, reader, first, later, next, hashes, .. } = self;
+    fn prefetch(&mut self) {
+        let Self { index, reader, ring, next, begun, probed, hashes, .. } = self;
         if !reader.is_current() {
             reader.renew();
         }
-        *first = index.begin_for_write(hashes.next().expect("each key has a hash"));
-        *next = 0;
-        later.clear();
-        for hash in hashes.take(TOGETHER - 1) {
-            later.reserve_exact(TOGETHER - 1 - later.len());
-            later.push(index.begin_for_write(hash));
+        ring.reserve_exact(RING - ring.len());
+        for hash in hashes.take(*next + 3 * TOGETHER - *begun) {
+            let lookup = index.begin_for_write(hash);
+            match ring.get_mut(*begun % RING) {
+                Some(used) => *used = lookup,
+                None => ring.push(lookup),
+            }
+            *begun += 1;
         }
-        index.prefetch_key(first, reader);
-        for lookup in later {
-            index.prefetch_key(lookup, reader);
+        while *probed < (*begun).min(*next + 2 * TOGETHER) {
+            index.prefetch_key(&mut ring[*probed % RING], reader);
+            *probed += 1;
         }
     }
 }
@@ -116,9 +128,10 @@ impl<E: Entries> Index<E> {
         Resolver {
             index: self,
             reader: self.entries.reader(),
-            first: PendingLookup::default(),
-            later: Vec::new(),
+            ring: Vec::new(),
             next: 0,
+            begun: 0,
+            probed: 0,
             hashes,
             is_single: count == 1,
         }

@@ -1,13 +1,14 @@
 //! The file to which the log appends, and the steps that keep its syncs short.
 //!
-//! A helper thread starts the writeback for every 2 MiB without a sync, and syncs every 8 MiB. In the last 8
-//! MiB of a segment, it also syncs each time the free part halves.
+//! A helper thread starts the writeback for every 2 MiB without a sync, and syncs every 8 MiB. If the writer
+//! will seal the segment itself, the helper also syncs in the last 8 MiB each time the free part halves.
 //!
-//! Invariant: only [`ActiveSegment::sync`] makes anything durable.
+//! Invariant: no guarantee of durability rests on that helper.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use super::sealing::sealer::Sealing;
 use super::segment::Segment;
 use super::writer::WriteFailure;
 use super::zero_fill::ZeroFill;
@@ -23,7 +24,8 @@ const PRESYNC_FREE_BYTES: RangeInclusive<u64> = 128 << 10..=8 << 20;
 #[derive(Debug)]
 pub(crate) struct ActiveSegment {
     pub(crate) segment: Arc<Segment>,
-    pub(crate) file: Box<dyn File>,
+    /// The sealer and maintenance sync it too.
+    pub(crate) file: Arc<dyn File>,
     /// The length of the file, for which blocks are reserved.
     pub(crate) capacity: u64,
     /// The greatest length of the file, which is the length of its map.
@@ -49,7 +51,7 @@ impl ActiveSegment {
     ) -> Self {
         Self {
             segment,
-            file,
+            file: file.into(),
             capacity,
             longest,
             tail,
@@ -62,9 +64,11 @@ impl ActiveSegment {
 
     /// Moves the tail after a write.
     #[inline]
-    pub(super) fn advance(&mut self, tail: u64) {
+    pub(super) fn advance(&mut self, tail: u64, sealing: Sealing) {
         let free_before = self.longest.saturating_sub(std::mem::replace(&mut self.tail, tail));
-        if is_presync_due(free_before, self.longest.saturating_sub(tail), tail - self.synced_end) {
+        if sealing == Sealing::AtOnce
+            && is_presync_due(free_before, self.longest.saturating_sub(tail), tail - self.synced_end)
+        {
             self.file.begin_sync();
         }
     }

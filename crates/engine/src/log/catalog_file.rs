@@ -182,7 +182,7 @@ impl CatalogFile {
 
     /// The last generation that this writer has written. It never waits for an update.
     #[inline]
-    pub(super) fn written_generation(&self) -> u64 {
+    pub(crate) fn written_generation(&self) -> u64 {
         self.written_generation.load(Ordering::Acquire)
     }
 

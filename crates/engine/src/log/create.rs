@@ -238,7 +238,7 @@ fn sync_dir(disk: &dyn Disk, dir: &Path) -> Result<()> {
     uninterrupted(|| disk.sync_dir(dir)).map_err(|e| Error::io("sync the directory", dir, &e))
 }
 
-/// A new segment file with a header and reserved blocks. It is durable, but the catalog does not list it yet.
+/// A new segment file with a header and reserved blocks. The catalog does not list it yet.
 #[derive(Debug)]
 pub(crate) struct NewSegment {
     pub(crate) record: SegmentRecord,
@@ -320,7 +320,7 @@ pub(crate) fn grow(file: &dyn File, capacity: u64, end: u64, longest: u64) -> st
     }
 }
 
-/// Creates the file of a log or compacted segment. If the disk has too little free space, tries half the
+/// Creates the durable file of a log or compacted segment. If the disk has too little free space, tries half the
 /// length, and so on. Leaves nothing behind if it fails.
 pub(crate) fn create_segment(
     environment: &Environment,
@@ -330,7 +330,7 @@ pub(crate) fn create_segment(
 ) -> Result<NewSegment> {
     let mut plan = *plan;
     loop {
-        match create_whole_segment(environment, dir, store_id, &plan) {
+        match create_whole_segment(environment, dir, store_id, &plan, Creation::Durable) {
             Err(error) if error.kind() == ErrorKind::DiskFull && plan.lengths.first > plan.lengths.least => {
                 plan.lengths.first = half(plan.lengths.first).max(plan.lengths.least);
             }
@@ -339,11 +339,20 @@ pub(crate) fn create_segment(
     }
 }
 
-fn create_whole_segment(
+/// Whether the creation of a segment syncs its file and the directory.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Creation {
+    Durable,
+    Unsynced,
+}
+
+/// Creates the file of a segment with all blocks of `plan`. Leaves nothing behind if it fails.
+pub(super) fn create_whole_segment(
     environment: &Environment,
     dir: &Path,
     store_id: [u8; 16],
     plan: &SegmentPlan,
+    creation: Creation,
 ) -> Result<NewSegment> {
     let disk = &environment.disk;
     let path = dir.join(names::segment(plan.id, plan.kind));
@@ -360,26 +369,18 @@ fn create_whole_segment(
         let file = disk.open(&path, Access::CreateNew)?;
         file.allocate_whole(0, plan.lengths.first)?;
         file.write_all_at(&header.encode(), 0)?;
-        file.sync_whole()?;
-        if !planted(Bug::NoDirectorySync) {
-            uninterrupted(|| disk.sync_dir(dir))?;
+        if creation == Creation::Durable {
+            file.sync_whole()?;
+            if !planted(Bug::NoDirectorySync) {
+                uninterrupted(|| disk.sync_dir(dir))?;
+            }
         }
         let map = file.map_for_appends(plan.lengths.longest, &**disk, dir)?;
         Ok((file, map))
     };
     match make() {
         Ok((file, map)) => {
-            let record = SegmentRecord {
-                id: plan.id,
-                kind: plan.kind,
-                nonce,
-                base: plan.base,
-                first_frame: plan.first_frame,
-                sealed: None,
-                payload_checksum: 0,
-                payload_length: 0,
-            };
-            Ok(NewSegment { record, file, map, capacity: plan.lengths.first })
+            Ok(NewSegment { record: SegmentRecord::active(&header), file, map, capacity: plan.lengths.first })
         }
         Err(e) => {
             discard(disk, &path);

@@ -4,6 +4,7 @@
 //! Invariant: an entry never takes more than [`FrameEntry::bytes_max`], so the space that the caller reserved
 //! suffices.
 
+use std::io::IoSlice;
 use std::ops::{Deref, Range};
 
 use bytes::Bytes;
@@ -11,16 +12,18 @@ use bytes::Bytes;
 use super::checkpoint::page_sums::PageSums;
 use crate::env::{File, reserve_large};
 use crate::format::checksum::{self, Nonce, finish_salted};
-use crate::format::entry::{EntryHead, KeyRevision, Layout, LinkedPlace, Moved, Place, Plain, Subject};
+use crate::format::entry::{
+    EntryHead, KeyRevision, Layout, LinkedPlace, Moved, Place, PlainHead, PlainName, Subject,
+};
 use crate::format::frame::{self, FrameHeader};
 use crate::format::keyspace::Keyspace;
 use crate::format::{CHUNK_BYTES, CHUNK_SIZE, CHUNKED_ABOVE, UNIT, align_up};
 use crate::numbers::{SegmentId, Timestamp};
 use crate::value::Value;
 
-/// Values up to this length are copied into the buffer, which saves a system call each. Longer ones are
-/// written from their own memory.
-const COPIED_BYTES_MAX: usize = 32 << 10;
+/// Values up to this length are copied into the buffer, which costs less than a further piece of the write.
+/// Longer ones are written from their own memory.
+const COPIED_BYTES_MAX: usize = 2 << 10;
 
 /// The disk already works on one piece of a long write while the system copies the next.
 const WRITE_BYTES_MAX: usize = 8 << 20;
@@ -152,14 +155,15 @@ impl<'a> FrameEntry<'a> {
 
     /// The head, with the checksum of the value.
     pub(crate) fn head(&self) -> EntryHead<'a> {
+        self.head_with(checksum::plain(self.inline_value()))
+    }
+
+    /// The head, if the value in the frame has this checksum.
+    fn head_with(&self, checksum: u32) -> EntryHead<'a> {
         let place = match self.value {
             FrameValue::Tombstone => Place::None,
-            FrameValue::Compressed(bytes) => {
-                Place::Compressed { length: bytes.len() as u64, checksum: checksum::plain(bytes) }
-            }
-            FrameValue::Inline(bytes) => {
-                Place::Inline { length: bytes.len() as u64, checksum: checksum::plain(bytes) }
-            }
+            FrameValue::Compressed(bytes) => Place::Compressed { length: bytes.len() as u64, checksum },
+            FrameValue::Inline(bytes) => Place::Inline { length: bytes.len() as u64, checksum },
             FrameValue::External { segment, length, checksum } => {
                 Place::External { segment, length, checksum }
             }
@@ -199,6 +203,15 @@ impl<'a> FrameEntry<'a> {
         // An entry has either the fields of a moved entry or a key revision, and the former are longer.
         12 + 8 + 32 + 16 + self.content_bytes() + alignment + UNIT + table
     }
+}
+
+/// The checksums of the chunks of a value. Empty for a value that is stored in one piece.
+#[inline]
+fn chunk_sums(value: &[u8]) -> Vec<u32> {
+    if value.len() as u64 <= CHUNKED_ABOVE {
+        return Vec::new();
+    }
+    value.chunks(CHUNK_SIZE).map(checksum::plain).collect()
 }
 
 /// The position of a written entry in its segment.
@@ -339,7 +352,7 @@ impl<'a> FrameWriter<'a> {
         for (head, value) in entries {
             let start = self.position();
             self.buffer.extend_from_slice(head);
-            placed(self.value_after_head(start, value, &mut frame.hasher));
+            placed(self.value_after_head(start, value, &chunk_sums(value), &mut frame.hasher));
             frame.header.entries += 1;
         }
         self.close(&mut frame);
@@ -396,20 +409,36 @@ impl<'a> FrameWriter<'a> {
     pub(crate) fn append(&mut self, frame: &mut OpenFrame, entry: &FrameEntry<'a>) -> EntryPosition {
         frame.header.entries += 1;
         let hasher = &mut frame.hasher;
-        if let FrameEntry { subject: Subject::Key(key) | Subject::Named(key), moved: None, .. } = *entry
+        let name = match entry.subject {
+            Subject::Key(key) => Some(PlainName::Key(key)),
+            Subject::Named(full) => Some(PlainName::Named(full)),
+            Subject::Hash(hash) => Some(PlainName::Hash(hash)),
+            Subject::NamedHash(..) | Subject::System(_) => None,
+        };
+        if let Some(name) = name
             && let FrameValue::Inline(bytes) = entry.value
             && bytes.len() <= COPIED_BYTES_MAX
+            && entry.moved.is_none()
         {
-            return self.plain_entry(key, bytes, entry, hasher);
+            return self.plain_entry(name, bytes, entry, hasher);
         }
-        self.any_entry(entry, hasher)
+        // A copy, so that the usual entry can stay in registers.
+        self.any_entry(&{ *entry }, hasher)
     }
 
     fn any_entry(&mut self, entry: &FrameEntry<'a>, hasher: &mut crc32fast::Hasher) -> EntryPosition {
         let start = self.position();
-        entry.head().encode(&mut self.buffer);
+        let value = entry.inline_value();
+        let chunk_sums = chunk_sums(value);
+        let checksum = if chunk_sums.is_empty() {
+            checksum::plain(value)
+        } else {
+            let lengths = value.chunks(CHUNK_SIZE).map(|chunk| chunk.len() as u64);
+            checksum::combine(chunk_sums.iter().copied().zip(lengths))
+        };
+        entry.head_with(checksum).encode(&mut self.buffer);
         let linked_bytes = if let FrameValue::Linked(place) = entry.value { place.length } else { 0 };
-        EntryPosition { linked_bytes, ..self.value_after_head(start, entry.inline_value(), hasher) }
+        EntryPosition { linked_bytes, ..self.value_after_head(start, value, &chunk_sums, hasher) }
     }
 
     /// Ends the entry whose head was just appended at `start`.
@@ -418,53 +447,49 @@ impl<'a> FrameWriter<'a> {
         &mut self,
         start: u64,
         bytes: &'a [u8],
+        chunk_sums: &[u32],
         hasher: &mut crc32fast::Hasher,
     ) -> EntryPosition {
         let length = bytes.len() as u64;
-        let Layout { payload, payload_length, table, end, .. } =
+        let Layout { payload, payload_length, end, .. } =
             Layout::new(start, self.position(), length, length > CHUNKED_ABOVE, self.alignment);
         self.pad_to(payload);
         if !bytes.is_empty() {
             self.queue_for_checksum(hasher);
             self.payload(bytes);
             self.pad_to(align_up(payload + payload_length, UNIT));
-            if table.is_some() {
-                let sums = bytes.chunks(CHUNK_SIZE).flat_map(|chunk| checksum::plain(chunk).to_le_bytes());
-                self.buffer.extend(sums);
-            }
+            self.buffer.extend(chunk_sums.iter().flat_map(|sum| sum.to_le_bytes()));
             self.pad_to(end);
         }
         EntryPosition { start, end, linked_bytes: 0 }
     }
 
-    /// The same for a plain entry: a value in one piece under the full `key`.
+    /// Appends an entry with a short value.
     #[cfg_attr(optimized, inline(always))]
     fn plain_entry(
         &mut self,
-        key: &[u8],
+        name: PlainName<'_>,
         bytes: &[u8],
         entry: &FrameEntry<'_>,
         hasher: &mut crc32fast::Hasher,
     ) -> EntryPosition {
         let start = self.position();
-        let is_named = matches!(entry.subject, Subject::Named(_));
-        let key_length = key.len() - if is_named { Keyspace::BYTES } else { 0 };
-        let key_length = u16::try_from(key_length).expect("key lengths are checked");
-        let length = u32::try_from(bytes.len()).expect("value lengths are checked");
-        let facts = (key_length, length, checksum::plain(bytes));
-        let plain = Plain::encode(
-            (start, self.alignment),
-            (is_named, entry.deadline, entry.revision),
-            facts,
-            &mut self.buffer,
-        );
-        self.buffer.extend_from_slice(key);
-        self.pad_to(plain.payload);
+        let head = PlainHead {
+            name,
+            deadline: entry.deadline,
+            revision: entry.revision,
+            payload_length: u32::try_from(bytes.len()).expect("the value is short"),
+            checksum: checksum::plain(bytes),
+        };
+        head.encode(&mut self.buffer);
+        let payload = align_up(self.position(), if bytes.is_empty() { UNIT } else { self.alignment });
+        let end = align_up(payload + bytes.len() as u64, UNIT);
+        self.pad_to(payload);
         self.queue_for_checksum(hasher);
         self.buffer.extend_from_slice(bytes);
         self.hash_from = self.buffer.len();
-        self.pad_to(plain.end());
-        EntryPosition { start, end: plain.end(), linked_bytes: 0 }
+        self.pad_to(end);
+        EntryPosition { start, end, linked_bytes: 0 }
     }
 
     /// Appends a value. The checksum of the body continues after it.
@@ -497,25 +522,34 @@ impl<'a> FrameWriter<'a> {
         if self.payloads.is_empty() && self.buffer.len() <= WRITE_BYTES_MAX {
             return file.write_all_at(&self.buffer, self.start);
         }
-        let mut at = self.start;
-        self.write_with(|bytes| {
-            bytes
-                .chunks(WRITE_BYTES_MAX)
-                .try_for_each(|piece| file.write_all_at(piece, at).map(|()| at += piece.len() as u64))
-        })
+        self.write_pieces_to(file)
     }
 
-    /// Passes all bytes to `write`, in order.
-    pub(crate) fn write_with(
-        &self,
-        mut write: impl FnMut(&[u8]) -> std::io::Result<()>,
-    ) -> std::io::Result<()> {
-        let mut from = 0;
-        for (place, payload) in &self.payloads {
-            write(&self.buffer[from..*place])?;
-            write(payload)?;
-            from = *place;
+    fn write_pieces_to(&self, file: &dyn File) -> std::io::Result<()> {
+        let mut gathered = Vec::with_capacity(2 * self.payloads.len() + 1);
+        let mut start = self.start;
+        let mut end = start;
+        for piece in self.pieces().flat_map(|piece| piece.chunks(WRITE_BYTES_MAX)) {
+            gathered.push(IoSlice::new(piece));
+            end += piece.len() as u64;
+            if end - start >= WRITE_BYTES_MAX as u64 {
+                file.write_all_vectored_at(&mut gathered, start)?;
+                gathered.clear();
+                start = end;
+            }
         }
-        write(&self.buffer[from..])
+        file.write_all_vectored_at(&mut gathered, start)
+    }
+
+    /// All bytes in order: the parts of the buffer, and the long values between them.
+    pub(crate) fn pieces(&self) -> impl Iterator<Item = &[u8]> {
+        let last_place = self.payloads.last().map_or(0, |(place, _)| *place);
+        let mut from = 0;
+        let with_payloads = self.payloads.iter().flat_map(move |&(place, payload)| {
+            let before = &self.buffer[from..place];
+            from = place;
+            [before, payload]
+        });
+        with_payloads.chain([&self.buffer[last_place..]])
     }
 }

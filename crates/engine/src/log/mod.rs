@@ -9,6 +9,7 @@
 //! | find, lock and create a store | [`directory`], [`create`], [`closed_store`] |
 //! | record the segments and the features in use | [`catalog_file`], [`feature_flags`] |
 //! | append | [`writer`], [`active_segment`], [`zero_fill`], [`frame_writer`], [`aligned_writer`] |
+//! | begin the next segment without a sync | [`sealing`] |
 //! | let other processes read | [`head`], [`publisher`] |
 //! | replace a paused leader | [`leadership`] |
 //! | work on a full disk | [`reserve`] |
@@ -16,8 +17,8 @@
 //! | read frames, commits and values | [`frame_reader`], [`frame_lookup`], [`commit_search`], [`payload`] |
 //! | open after a close or a crash | [`recovery`], [`checkpoint`] |
 //!
-//! Lock order: first the leadership of group commit (`write::queue`), then the reserve, then the catalog.
-//! Readers take none of these locks.
+//! Lock order: first the leadership of group commit (`write::queue`), then the sealer, the reserve and the
+//! catalog. Readers take none of these locks.
 
 pub(crate) mod active_segment;
 pub(crate) mod aligned_writer;
@@ -37,6 +38,7 @@ pub(crate) mod payload;
 pub(crate) mod publisher;
 pub(crate) mod recovery;
 pub(crate) mod reserve;
+pub(crate) mod sealing;
 pub(crate) mod segment;
 pub(crate) mod segment_table;
 pub(crate) mod writer;

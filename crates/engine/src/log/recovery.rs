@@ -4,7 +4,8 @@
 //! there. An invalid frame at or below it is corruption. Valid frames above it are *undecided*: they may
 //! exist only in the page cache. `docs/format.md` §8 has the rules.
 //!
-//! This file reads the sealed segments, and [`active`] reads the last one. [`policy`] refuses or skips
+//! This file reads the sealed segments, and [`active`] reads the last listed one. [`unlisted`] continues in the
+//! segments that the catalog lacks. [`policy`] refuses or skips
 //! corruption. [`without_catalog`] reads a store that has lost both catalogs. [`counter_limits`] refuses
 //! numbers that could overflow. [`resume`] then makes the log writable. [`followed`] covers other processes.
 //!
@@ -24,7 +25,7 @@ use crate::format::UNIT;
 use crate::format::catalog::{Catalog, Sealed, SegmentRecord};
 use crate::format::entry::{EntryHead, Layout};
 use crate::format::frame::{FrameHeader, FrameKind};
-use crate::format::identity::Identity;
+use crate::format::identity::{Identity, LogKind};
 use crate::format::names;
 use crate::format::segment_header::{self, SegmentHeader, SegmentKind};
 use crate::numbers::{FrameNumber, Sequence, Timestamp};
@@ -34,10 +35,12 @@ pub(crate) mod counter_limits;
 pub(crate) mod followed;
 pub(crate) mod policy;
 pub(crate) mod resume;
+mod unlisted;
 mod without_catalog;
 
 pub(crate) use self::active::ActiveTail;
 use self::active::{ActiveScan, read_active};
+use self::unlisted::{Files, Unsynced};
 
 /// Receives the frames and entries of a store at open: first the compacted segments, then the log in order.
 pub(crate) trait Replay {
@@ -56,8 +59,10 @@ pub(crate) struct Recovered {
     pub(crate) catalog: Catalog,
     pub(crate) segments: Vec<Arc<Segment>>,
     pub(crate) active: Option<ActiveTail>,
-    /// The state of the log up to the last frame that was certainly durable.
+    /// The state of the log up to the last frame that was certainly durable, or lies in `unsynced`.
     pub(crate) state: LogState,
+    /// The segments that `catalog` seals, unlike the catalog on disk.
+    pub(crate) unsynced: Vec<Unsynced>,
 }
 
 /// The facts from the checkpoints of a store.
@@ -116,6 +121,17 @@ pub(crate) fn recover(
     };
     let mut highest_watermark = catalog.durable_watermark.max(checkpoint.durable_watermark);
     let covered = checkpoint.covered.as_ref();
+    // An observed catalog has the unlisted segments of a running writer already.
+    let has_writer = observed.is_some_and(|observed| observed.frame.is_some());
+    let unlisted = if has_writer || identity.log_kind() != LogKind::Commits {
+        Vec::new()
+    } else {
+        super::sealing::unlisted::find(&**disk, dir, &catalog)?
+    };
+    // The only record of the last sync may be there.
+    for first_frame in unlisted.iter().filter_map(|segment| segment.first_frame.as_ref()) {
+        highest_watermark = highest_watermark.max(first_frame.durable_watermark);
+    }
 
     for record in catalog.of_kind(SegmentKind::Stream) {
         if policy.skips() && stream_is_missing(disk, dir, record, policy)? {
@@ -201,7 +217,11 @@ pub(crate) fn recover(
     if state.last_sequence.0 == 0 {
         state.last_sequence = catalog.last_sequence;
     }
-    let recovered = Recovered { catalog, segments, active, state };
+    let mut recovered = Recovered { catalog, segments, active, state, unsynced: Vec::new() };
+    if has_writer {
+        unlisted::add_last_sequences(&mut recovered);
+    }
+    unlisted::follow(&Files { disk, dir, identity, map_bytes }, &unlisted, &mut recovered, policy, replay)?;
     check_epoch(dir, &recovered, policy)?;
     Ok(recovered)
 }

@@ -5,6 +5,7 @@
 //! Invariants:
 //! - A write that adds data gets new blocks only while the reserve is whole. So it never gets blocks that the
 //!   reserve has released, or that a compaction has freed before the reserve took them back.
+//!   On a disk with plenty of space, the reserve may follow the growth of the store a moment later.
 //! - Deletes take space before compaction frees any, so they leave enough for compaction.
 //! - Compaction leaves enough for an open after a crash.
 //!
@@ -78,6 +79,9 @@ pub(crate) struct Reserve {
     reported_bytes: AtomicU64,
     /// Whether the disk was nearly full at the last measurement. Relaxed: it only chooses the form of a delete.
     is_nearly_full: AtomicBool,
+    /// Whether the reserve was whole at its last check, and nothing has been released or refused since. It changes
+    /// under the lock. Relaxed: a late `true` admits one write, as if that write had come earlier.
+    is_whole: AtomicBool,
     is_kept_small: bool,
 }
 
@@ -139,6 +143,7 @@ impl Reserve {
             held,
             reported_bytes: bytes.into(),
             is_nearly_full: AtomicBool::new(false),
+            is_whole: AtomicBool::new(false),
             is_kept_small: false,
         }
     }
@@ -153,6 +158,7 @@ impl Reserve {
     pub(crate) fn reload(&self) {
         let found = Self::open(&self.disk, &self.dir, self.kind, self.segment_bytes, &self.segments);
         std::mem::swap(&mut *self.held(), &mut *found.held());
+        self.is_whole.store(false, Ordering::Relaxed);
         self.reported_bytes.store(found.bytes(), Ordering::Relaxed);
     }
 
@@ -203,6 +209,14 @@ impl Reserve {
     pub(crate) fn affords_whole_segment(&self) -> bool {
         self.segment_bytes >= LONG_SEGMENT_BYTES
             && self.usage(0).has_space_for(2 * SEGMENTS_LEFT * self.segment_bytes)
+    }
+
+    /// Whether the reserve is whole, and the disk has so much space beside `bytes` that its growth can wait for
+    /// [`Self::replenish`]. This takes no lock, and never syncs.
+    pub(crate) fn has_plenty(&self, bytes: u64) -> bool {
+        let segment_bytes = self.segment_bytes.max(LONG_SEGMENT_BYTES).max(bytes);
+        self.is_whole.load(Ordering::Relaxed)
+            && self.usage(self.bytes()).has_space_for(2 * SEGMENTS_LEFT * segment_bytes)
     }
 
     /// Whether `bytes` of streams fit into one segment, and the disk has plenty of space for their copy.
@@ -447,6 +461,7 @@ impl Reserve {
     /// Remembers a refused put for [`Self::disk_space`]. One that exceeds a segment says little about others.
     fn note_refusal(&self, bytes: u64) {
         let mut held = self.held();
+        self.is_whole.store(false, Ordering::Relaxed);
         let usage = self.usage(held.bytes);
         if bytes > usage.new_segment_bytes() {
             return;
@@ -468,6 +483,7 @@ impl Reserve {
     /// Frees all blocks but `kept` bytes. The sync is needed because a journal may keep the blocks until
     /// then.
     fn shrink_to(&self, held: &mut Allocation, kept: u64) -> io::Result<()> {
+        self.is_whole.store(false, Ordering::Relaxed);
         let length = self.file_system.extent_start(&*self.disk, &self.dir, names::RESERVE, kept);
         self.set_bytes(held, length);
         let file = self.disk.open(&self.path, Access::Write)?;
@@ -488,6 +504,14 @@ impl Reserve {
     /// Gives the reserve its wanted size, or as much of it as possible. Returns the usage before, and whether the
     /// disk is too full for the whole reserve.
     fn take(&self, held: &mut Allocation) -> (Usage, bool) {
+        let (usage, is_short) = self.resize(held);
+        let is_whole = !is_short && held.loans == 0 && held.refused_below == 0;
+        self.is_whole.store(is_whole, Ordering::Relaxed);
+        (usage, is_short)
+    }
+
+    /// Does the work of [`Self::take`].
+    fn resize(&self, held: &mut Allocation) -> (Usage, bool) {
         self.update_free_bytes();
         let usage = self.usage(held.bytes);
         self.is_nearly_full.store(!usage.has_space_for(usage.scarce_reserve_bytes()), Ordering::Relaxed);

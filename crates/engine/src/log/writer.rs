@@ -8,15 +8,13 @@
 //! Frames are written with `pwrite`, never through the map. A write through a map cannot report a full disk,
 //! and a simulated disk cannot see it.
 //!
-//! The writer seals a full segment itself, and then syncs only the bytes that the helper has not reached. It
-//! cannot leave that step to another thread: recovery and the readers of released versions trust a sealed
-//! segment, and ignore an unlisted one. So no commit can go into the new segment before the old one is
-//! synced.
+//! The writer leaves a full segment to the [sealer](super::sealing::sealer), and goes on without a sync. If the disk has little
+//! space, the writer seals the segment itself, so that a full disk refuses a commit before it is written.
 //!
 //! The segment after a full one gets all its blocks at once, if segments have at least 64 MiB and 32 more fit
 //! on the disk. Any other segment grows by a quarter each time, so that a small store stays small.
 //!
-//! Invariants: both copies of the catalog list a segment before a frame is written into it. A segment is
+//! Invariants: both copies of the catalog list a segment before a frame in it counts as durable. A segment is
 //! sealed only after its sync. The durable watermark never passes a frame that was not synced.
 
 use std::collections::BTreeSet;
@@ -27,11 +25,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::active_segment::ActiveSegment;
 use super::catalog_file::CatalogFile;
-use super::create::{Lengths, NewSegment, SegmentPlan, create_segment, discard, grow};
+use super::create::{
+    Creation, Lengths, NewSegment, SegmentPlan, create_segment, create_whole_segment, discard, grow,
+};
 use super::frame_writer::{Buffers, FrameWriter};
 use super::head::Head;
 use super::recovery::LogState;
 use super::reserve::{Reserve, SpaceBudget};
+use super::sealing::sealer::{FullSegment, Sealer, Sealing};
 use super::segment::Segment;
 use super::segment_table::{STREAM_BYTES_MIN, SegmentTable};
 use crate::env::Environment;
@@ -44,7 +45,7 @@ use crate::format::identity::{Identity, LogKind};
 use crate::format::segment_header::SegmentKind;
 use crate::format::{frame, segment_header};
 use crate::numbers::{FrameNumber, LogOffset, SegmentId, Sequence, Timestamp};
-use crate::planted::{Bug, inject};
+use crate::planted::{Bug, NewerBug, inject};
 
 /// The length of a segment file is a multiple of this.
 pub(crate) const PAGE_BYTES: u64 = 4096;
@@ -60,6 +61,7 @@ pub(crate) struct LogContext {
     // Relaxed: the counter alone makes each id unique, and the segment table publishes the segment.
     pub(crate) next_segment: Arc<AtomicU64>,
     pub(crate) reserve: Arc<Reserve>,
+    pub(crate) sealer: Arc<Sealer>,
 }
 
 impl LogContext {
@@ -149,6 +151,9 @@ impl LogWriter {
         if self.has_space(bytes, purpose) || (self.may_fill(purpose) && self.grow(bytes, purpose)?) {
             return Ok(());
         }
+        if self.roll_without_sync(bytes)? {
+            return Ok(());
+        }
         self.roll(bytes, purpose)
     }
 
@@ -171,7 +176,11 @@ impl LogWriter {
         if end > OFFSET_END.min(*longest) {
             return Ok(false);
         }
-        if !self.context.reserve.may_grow(purpose, bytes, end) {
+        let LogContext { reserve, sealer, .. } = &self.context;
+        if sealer.sealing == Sealing::InBackground && reserve.has_plenty(bytes) {
+            // The task lets the reserve grow, which takes a sync.
+            sealer.is_due.fire();
+        } else if !reserve.may_grow(purpose, bytes, end) {
             return Ok(false);
         }
         match grow(&**file, *capacity, end, *longest) {
@@ -225,14 +234,37 @@ impl LogWriter {
         if self.context.identity.log_kind() == LogKind::Commits {
             frames.sum_pages(&mut self.active.segment.page_sums());
         }
-        self.active.advance(frames.position());
+        let LogContext { sealer, environment, .. } = &self.context;
+        sealer.throttle.charge(&*environment.clock, frames.position() - self.active.tail);
+        self.active.advance(frames.position(), sealer.sealing);
         self.buffers = frames.into_buffers();
         self.active.segment.raise_last_sequence(self.state.last_sequence.0);
         Ok(())
     }
 
+    /// Whether the disk lags so far that [`Self::wait_for_disk`] would sleep.
+    #[inline]
+    pub(crate) fn is_throttled(&self) -> bool {
+        self.context.sealer.throttle.is_pause_due()
+    }
+
+    /// Pauses briefly if the writer is faster than the disk.
+    #[inline]
+    pub(crate) fn wait_for_disk(&self) {
+        if self.is_throttled() {
+            self.context.sealer.throttle.pause(&*self.context.environment.clock);
+        }
+    }
+
+    /// Makes the catalog list the active segment. That can be refused on a full disk, unlike the rest of a sync.
+    pub(crate) fn seal_full_segments(&self) -> Result<(), WriteFailure> {
+        inject!(NewerBug::SyncSkipsFullSegments, return Ok(()));
+        self.context.seal_before(self.active.segment.id)
+    }
+
     /// Makes every frame so far durable.
     pub(crate) fn sync(&mut self) -> Result<(), WriteFailure> {
+        self.seal_full_segments()?;
         if self.state.durable_watermark == self.state.last_frame {
             return Ok(());
         }
@@ -241,10 +273,15 @@ impl LogWriter {
     }
 
     fn sync_file(&mut self) -> Result<(), WriteFailure> {
+        self.context.sealer.sync(|| self.active.sync())?;
+        self.note_sync(self.state.last_frame)
+    }
+
+    /// Records that a sync has covered the frames up to `last_frame`.
+    pub(crate) fn note_sync(&mut self, last_frame: FrameNumber) -> Result<(), WriteFailure> {
         self.syncs += 1;
-        self.active.sync()?;
         self.check_not_removed()?;
-        self.state.durable_watermark = self.state.last_frame;
+        self.state.durable_watermark = self.state.durable_watermark.max(last_frame);
         Ok(())
     }
 
@@ -286,31 +323,77 @@ impl LogWriter {
 
     /// Seals the active segment and continues in a new one with space for `bytes`.
     pub(crate) fn roll(&mut self, bytes: u64, purpose: WritePurpose) -> Result<(), WriteFailure> {
+        self.context.seal_full_segments()?;
         let reserve = Arc::clone(&self.context.reserve);
         reserve.run(purpose, bytes, |budget| self.roll_with_budget(budget, bytes))
     }
 
-    fn roll_with_budget(&mut self, budget: SpaceBudget, bytes: u64) -> Result<(), WriteFailure> {
-        let base = LogOffset(self.active.segment.base.0 + self.active.tail);
+    /// Continues in a new segment with space for `bytes`, and leaves the seal to the sealer. Returns `false` if only
+    /// [`Self::roll`] can do that.
+    fn roll_without_sync(&mut self, bytes: u64) -> Result<bool, WriteFailure> {
+        let context = &self.context;
+        // Recovery ends the log at an unlisted segment without frames.
+        let is_empty = self.active.tail == segment_header::LENGTH;
+        if context.sealer.sealing == Sealing::AtOnce || is_empty || !context.reserve.has_plenty(bytes) {
+            return Ok(false);
+        }
+        context.limit_backlog()?;
+        let budget = context.reserve.ordinary();
+        let plan = SegmentPlan {
+            kind: SegmentKind::Log,
+            id: context.take_segment_id(),
+            base: self.tail(),
+            first_frame: self.state.last_frame.next(),
+            lengths: self.next_lengths(budget, bytes),
+        };
+        let store_id = context.identity.store_id;
+        let new = match create_whole_segment(
+            &context.environment,
+            &context.dir,
+            store_id,
+            &plan,
+            Creation::Unsynced,
+        ) {
+            Ok(new) => new,
+            // The free bytes do not show a quota.
+            Err(error) if error.kind() == ErrorKind::DiskFull => return Ok(false),
+            Err(error) => return Err(WriteFailure::Refused(error)),
+        };
+        let sealed = self.sealed();
+        let successor = new.record.clone();
+        self.active.segment.set_end(self.active.tail);
+        let full = std::mem::replace(&mut self.active, activate(context, new, budget));
+        context.sealer.push(FullSegment {
+            segment: full.segment,
+            file: full.file,
+            sealed,
+            state: self.state,
+            successor,
+            successor_file: Arc::clone(&self.active.file),
+        });
+        Ok(true)
+    }
+
+    fn next_lengths(&self, budget: SpaceBudget, bytes: u64) -> Lengths {
         // A log that has filled one segment will fill the next, so that one never has to grow.
         let is_busy =
             self.active.tail + bytes > self.active.longest && self.active.tail > self.active.longest / 2;
-        let lengths = if is_busy && self.context.reserve.affords_whole_segment() {
+        if is_busy && self.context.reserve.affords_whole_segment() {
             Lengths::whole(bytes, budget.segment_bytes)
         } else {
             budget.lengths(bytes)
-        };
-        let new = new_log_segment(&self.context, base, self.state.last_frame.next(), lengths)?;
+        }
+    }
+
+    fn roll_with_budget(&mut self, budget: SpaceBudget, bytes: u64) -> Result<(), WriteFailure> {
+        let lengths = self.next_lengths(budget, bytes);
+        let new = new_log_segment(&self.context, self.tail(), self.state.last_frame.next(), lengths)?;
         self.active.trim()?;
         self.sync_before_sealing()?;
         let sealed = self.sealed();
-        let old = self.active.segment.id;
         let listed = self.context.catalog.update(|catalog| {
             self.record_state(catalog);
-            if let Some(record) = catalog.record_mut(old) {
-                record.sealed = Some(sealed);
-            }
-            catalog.add(new.record.clone());
+            catalog.seal_log(sealed, new.record.clone());
         });
         if let Err(failure) = listed {
             if matches!(failure, WriteFailure::Refused(_)) {

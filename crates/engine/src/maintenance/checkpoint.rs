@@ -39,8 +39,6 @@ use crate::log::segment_table::SegmentTable;
 use crate::log::writer::{LogWriter, WriteFailure};
 use crate::numbers::LogOffset;
 use crate::planted::{Bug, planted};
-use crate::write::executor::Executor;
-use crate::write::job::Job;
 
 /// At close, after a compaction and in an idle store, a checkpoint is written if an open would have to read
 /// at least this fraction of `Options::checkpoint_bytes`.
@@ -239,7 +237,7 @@ impl Maintenance {
         let frozen = self.committer.with_log_writer(|writer| Ok(self.freeze(writer)))?;
         let durable = || {
             if !planted(Bug::CheckpointAboveMark) {
-                self.committer.run(Job::Sync)?;
+                self.committer.sync_beside_commits()?;
             }
             Ok(())
         };
@@ -312,7 +310,7 @@ impl Maintenance {
         };
         let state = writer.state;
         let head = Head {
-            generation: self.state.log.catalog.current().generation,
+            generation: self.state.log.catalog.written_generation(),
             frame: state.last_frame,
             sequence: state.last_sequence,
             // At least the time up to which the index has counted expiries. Otherwise the next open would

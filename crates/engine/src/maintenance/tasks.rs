@@ -17,6 +17,7 @@ use crate::error::Result;
 use crate::log::frame_writer::Buffers;
 use crate::numbers::Timestamp;
 use crate::state::store_state::StoreState;
+use crate::write::batch::buffer_pool;
 use crate::write::committer::Committer;
 use crate::write::settings::RECORDING;
 
@@ -87,6 +88,7 @@ impl Maintenance {
         let state = &self.state;
         state.lifecycle.check_writable()?;
         self.check_not_removed()?;
+        self.committer.seal_full_segments()?;
         state.background_errors.record(RECORDING, self.committer.record_settings());
         self.sweep_receipts();
         self.write_sync_marker_if_due(true)?;
@@ -129,20 +131,21 @@ impl Maintenance {
             guard.as_mut().and_then(|guard| guard.as_mut()).is_some_and(|writer| {
                 writer.buffers.trim(Buffers::IDLE_BYTES_MAX);
                 self.committer.buffers().trim();
+                buffer_pool::trim();
                 writer.state.durable_watermark > writer.written_watermark
             })
         };
         if !expiries && !needs_marker {
             return Ok(());
         }
-        let written = self.committer.with_log_writer(|writer| {
+        let mut written = self.committer.with_log_writer(|writer| {
             self.committer.append_sync_marker(writer)?;
-            if expiries {
-                writer.sync()?;
-            }
             writer.active.segment.set_end(writer.active.tail);
             Ok(())
         });
+        if expiries && written.is_ok() {
+            written = self.committer.sync_beside_commits();
+        }
         if expiries && written.is_err() {
             state.expiry_seen.store(true, Ordering::Release);
         }

@@ -4,6 +4,7 @@
 //! | --- | --- | --- |
 //! | commit | urgent | leads the commits of futures |
 //! | [`marker`] | urgent | records the durable watermark, expiries and settings; wakes the merger and the compactor |
+//! | sealer | urgent | seals full segments, and lets the reserve grow |
 //! | flush | index | sorts the write buffers of the index into runs |
 //! | [`merger`] | index | merges the runs of the index |
 //! | [`compactor`] | bulk | sweeps, compacts, sorts, writes checkpoints, and asks for huge pages |
@@ -22,6 +23,7 @@
 //! | a commit, sync, prune, checkpoint or expiry; the end of the history | the marker task, which wakes the merger and the compactor |
 //! | the first watch begins, or the last one ends | the same |
 //! | a read notices that the wall clock has jumped ahead | the same |
+//! | the active segment grows or is full | the sealer task |
 //! | a write buffer of the ordered index is long | the flush task, which wakes the merger |
 //! | a range reads several runs | the merger |
 //! | the oldest snapshot is dropped | the compactor |
@@ -37,7 +39,7 @@
 //! | growing pauses, while a longer idle time may justify a merge | merges a large index into one run |
 //! | an hour after a scrub pass began | begins the next pass |
 //! | every minute, once the store has had a client's request | removes old receipts |
-//! | within a second after a failed marker, compaction or checkpoint | retries |
+//! | within a second after a failed seal, marker, compaction or checkpoint | retries |
 //! | every minute | checks the wall clock and the disk reserve |
 //! | every five seconds, on a nearly full disk | grows the reserve in time |
 //! | every second, with both a watch and a deadline | reports expiries after a jump of the wall clock |
@@ -131,6 +133,8 @@ impl Threads {
             .map_err(|e| Error::io("start a thread for", &state.dir, &e))?;
         self.tasks().push(commit);
 
+        self.start_sealer(maintenance);
+
         let mut merger = Merger::new(state);
         let task = self.add(maintenance, Lane::Index, "merging the index", move |of, _| {
             // A merge changes no file, but a deposed leader must not report the expiries of outdated keys.
@@ -180,6 +184,32 @@ impl Threads {
             self.start_scrub(maintenance);
         }
         Ok(())
+    }
+
+    fn start_sealer(&self, maintenance: &Arc<Maintenance>) {
+        const SEALING: &str = "sealing a segment";
+        let Some(context) = &maintenance.committer.context else { return };
+        let sealer = Arc::clone(&context.sealer);
+        let task = self.add(maintenance, Lane::Urgent, SEALING, move |of, _| {
+            sealer.is_due.take();
+            let sealed = of.committer.beside_commits(|context| {
+                context.seal_full_segments()?;
+                context.reserve.replenish();
+                Ok(())
+            });
+            if of.state.lifecycle.check_writable().is_err() {
+                return None;
+            }
+            if !of.state.background_errors.succeeded(SEALING, sealed) {
+                return Some(delay::SECOND);
+            }
+            (!sealer.is_due.arm()).then_some(Duration::ZERO)
+        });
+        context.sealer.is_due.connect(&task);
+        // The open may have filled a segment with the store's own entries.
+        if context.has_full_segments() {
+            task.wake();
+        }
     }
 
     /// A pass sleeps between its reads and can take hours, so it must not occupy a bounded lane.

@@ -18,6 +18,7 @@ use crate::log::publisher::WriterLock;
 use crate::log::recovery::followed::Ignore;
 use crate::log::recovery::policy::RecoveryPolicy;
 use crate::log::recovery::{LogState, Recovered};
+use crate::log::sealing::sealer::{Sealer, Sealing};
 use crate::log::writer::LogContext;
 use crate::maintenance::checkpoint::Checkpoints;
 use crate::maintenance::tasks::Maintenance;
@@ -128,6 +129,7 @@ impl OpenStore {
             segments: Arc::clone(&state.log.segments),
             next_segment: Arc::default(),
             reserve: Arc::clone(&state.log.reserve),
+            sealer: Arc::new(Sealer::new(Sealing::AtOnce, state.options.segment_bytes)),
         };
         let (publisher, errors) = (lock.publisher.clone(), &state.background_errors);
         let writer = resume_and_publish(

@@ -65,6 +65,7 @@ impl OpenStore {
             None
         } else {
             let observed = self.committer.with_log_writer(|writer| {
+                writer.seal_full_segments()?;
                 let catalog = state.log.catalog.current().clone();
                 Ok(Observed { catalog, frame: Some(writer.state.last_frame), map_bytes: 0 })
             })?;

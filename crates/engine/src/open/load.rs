@@ -1,7 +1,7 @@
 //! The steps of an open: identify the directory, take the lock, read the log, and make it writable.
 //!
 //! Invariant: nothing is created or changed, including the lock file, before the identity was checked.
-//! Nothing else is changed before the log was read and found valid.
+//! No content is changed before the log was read and found valid.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -33,6 +33,8 @@ use crate::log::recovery::policy::RecoveryPolicy;
 use crate::log::recovery::resume::resume;
 use crate::log::recovery::{LogState, Recovered, Replay, replay_undecided, state_with_undecided};
 use crate::log::reserve::Reserve;
+use crate::log::sealing::sealer::{Sealer, Sealing};
+use crate::log::sealing::unlisted;
 use crate::log::segment_table::SegmentTable;
 use crate::log::writer::{LogContext, LogWriter, PAGE_BYTES};
 use crate::maintenance::checkpoint::Checkpoints;
@@ -89,6 +91,7 @@ impl OpenStore {
         let (identity, role) = (identity_of(dir, options, false)?, Role::Writer(lock.publisher.clone()));
         sync_name(&*options.environment.disk, dir)?;
         trim_sealed(&*options.environment.disk, dir)?;
+        unlisted::renew_names(&*options.environment.disk, dir)?;
         Self::start(load(dir.to_owned(), identity, options, role, RecoveryPolicy::Refuse, Box::new(lock))?.0)
     }
 
@@ -204,6 +207,7 @@ pub(super) fn load(
             segments: Arc::clone(&segments),
             next_segment: Arc::new(AtomicU64::new(0)),
             reserve: Arc::clone(&reserve),
+            sealer: Arc::new(Sealer::new(sealing_of(options), segment_bytes)),
         };
         let writer = resume_and_publish(
             &context,
@@ -396,6 +400,16 @@ pub(super) fn begin_writes(maintenance: &Maintenance, kept: Option<&CheckpointFi
         recorded => state.background_errors.record(RECORDING, recorded),
     }
     Ok(())
+}
+
+fn sealing_of(options: &Options) -> Sealing {
+    if options.shared {
+        Sealing::AtOnce
+    } else if options.environment.background {
+        Sealing::InBackground
+    } else {
+        Sealing::OnDemand
+    }
 }
 
 /// An array of this length needs no file, and a checkpoint of this length no deferred verification.

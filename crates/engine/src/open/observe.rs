@@ -9,11 +9,11 @@ use std::time::Duration;
 use crate::env::{Clock, Disk, Lock, LockMode, SystemClock};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::catalog::{Catalog, SegmentRecord};
-use crate::log::catalog_file;
 use crate::log::directory::take_lock;
 use crate::log::head::{Flag, Flags, Head, Word};
 use crate::log::recovery::followed::Observed;
-use crate::numbers::FrameNumber;
+use crate::log::sealing::unlisted;
+use crate::numbers::{FrameNumber, SegmentId};
 use crate::options::Options;
 
 /// The longest wait for a writer that recovers the end of the log. That usually takes a few syncs.
@@ -82,14 +82,14 @@ fn try_observe(flags: &Flags, options: &Options) -> Result<Option<Observation>> 
     }
     let may_become_stale = !is_published && head.as_ref().is_some_and(Head::may_become_stale);
     let earlier_generation = word(Word::Catalog);
-    let Some(catalog) = pinned_catalog(disk, flags, |_| true)? else {
+    let newest = SegmentId(if is_published { word(Word::Segment) } else { 0 });
+    let Some(catalog) = pinned_catalog(disk, flags, newest, |_| true)? else {
         return Ok(Some(Observation { log: None, head, version, may_become_stale }));
     };
     let is_own_epoch = word(Word::Epoch) == u64::from(catalog.epoch);
     let frame = if is_published {
         let frame = FrameNumber(word(Word::Frame));
-        let active = catalog.segments.iter().find(|record| record.sealed.is_none());
-        if !is_own_epoch || active.is_none_or(|active| active.id.0 < word(Word::Segment)) {
+        if !is_own_epoch || catalog.active().is_none_or(|active| active.id.0 < word(Word::Segment)) {
             return Ok(None);
         }
         // The frame may refer to a stream that only a newer catalog lists. If the file was behind the head from the
@@ -100,6 +100,12 @@ fn try_observe(flags: &Flags, options: &Options) -> Result<Option<Observation>> 
         flags.lower(Flag::Scanning)?;
         Some(frame.max(catalog.last_frame))
     } else {
+        // Recovery may continue in these segments.
+        for segment in unlisted::find(disk, &flags.path, &catalog)? {
+            if segment.first_frame.is_some() {
+                flags.raise(Flag::Pin(segment.record.id))?;
+            }
+        }
         // A writer that has started meanwhile may have put its own segment into this catalog.
         if flags.is_raised(Flag::Changing)? {
             return Ok(None);
@@ -140,13 +146,14 @@ fn check_no_older_writer(disk: &dyn Disk, flags: &Flags) -> Result<()> {
     })
 }
 
-/// The newest catalog, with a pin on each segment that `is_wanted` accepts.
+/// The newest catalog with the unlisted segments up to `newest`, and with a pin on each segment that `is_wanted` accepts.
 ///
 /// The writer replaces the catalog before it tests a pin. So a pin counts only if a later read of the catalog
 /// still finds its segment.
 pub(super) fn pinned_catalog(
     disk: &dyn Disk,
     flags: &Flags,
+    newest: SegmentId,
     is_wanted: impl Fn(&SegmentRecord) -> bool,
 ) -> Result<Option<Catalog>> {
     let wanted = |catalog: &Option<Catalog>| -> std::collections::BTreeSet<_> {
@@ -155,7 +162,7 @@ pub(super) fn pinned_catalog(
     };
     let mut pinned = std::collections::BTreeSet::new();
     loop {
-        let catalog = catalog_file::load(disk, &flags.path)?.catalog;
+        let catalog = unlisted::load_catalog(disk, &flags.path, newest)?;
         let listed = wanted(&catalog);
         pinned.difference(&listed).try_for_each(|id| flags.lower(Flag::Pin(*id)))?;
         if listed.is_subset(&pinned) {

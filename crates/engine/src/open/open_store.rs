@@ -16,6 +16,7 @@ use crate::log::writer::{LogWriter, WriteFailure};
 use crate::maintenance::tasks::Maintenance;
 use crate::maintenance::threads::Threads;
 use crate::state::store_state::StoreState;
+use crate::write::batch::buffer_pool;
 use crate::write::committer::Committer;
 use crate::write::settings::RECORDING;
 
@@ -84,6 +85,7 @@ impl OpenStore {
         let mut result = self.close_log();
         self.threads.join();
         self.state.release_files();
+        buffer_pool::trim();
         self.trim.call_once_force(|_| {
             if result.is_ok() && self.committer.context.is_some() {
                 result = trim_after_close(&*self.state.environment.disk, &self.state.dir);
@@ -117,6 +119,7 @@ impl OpenStore {
         let finish = || {
             state.lifecycle.closed.store(true, Ordering::Release);
             let Some(mut writer) = self.committer.writer().take() else { return Ok(()) };
+            writer.context.sealer.stop();
             if let Some(cause) = state.lifecycle.poisoned.get() {
                 // The state of the disk is unknown. The next open must examine it, so the store must not be
                 // marked as closed properly.

@@ -20,9 +20,11 @@ use crate::format::identity::Identity;
 use crate::format::range::{RANGES, RangeKey};
 use crate::format::segment_header::{self, SegmentKind};
 use crate::index::{RangeTombstone, View};
+use crate::log::catalog_file;
 use crate::log::head::{Flag, Flags, Head, Word};
 use crate::log::recovery::followed::{durable_prefix, find_last_frame, open_new_segment, replay_next};
 use crate::log::recovery::{ActiveTail, LogState, Recovered, Replay};
+use crate::log::sealing::unlisted;
 use crate::log::segment::Segment;
 use crate::numbers::{FrameNumber, LogOffset, SegmentId, Sequence, Timestamp};
 use crate::read::system_entries::SETTINGS;
@@ -43,6 +45,8 @@ pub(crate) struct Replayer {
     offset: u64,
     group: Group,
     catalog_generation: u64,
+    /// The newest log segment that this reader knows of. The catalog on disk may not list it yet.
+    newest_segment: SegmentId,
     map_bytes: u64,
     /// Whether an open would find other segments or settings than this store has.
     is_outdated: bool,
@@ -126,6 +130,7 @@ impl Replayer {
                 references: Vec::new(),
             },
             catalog_generation: catalog.generation,
+            newest_segment: catalog.active().map_or(SegmentId(0), |active| active.id),
             map_bytes,
             is_outdated: false,
         };
@@ -154,7 +159,9 @@ impl Replayer {
     /// Applies all frames that the head publishes. A writer must have stored it since this store was loaded.
     pub(crate) fn catch_up(&mut self, head: &Head) -> Result<()> {
         let last = FrameNumber(head.load(Word::Frame));
-        if head.load(Word::Catalog) > self.catalog_generation {
+        let active = SegmentId(head.load(Word::Segment));
+        if head.load(Word::Catalog) > self.catalog_generation || active > self.newest_segment {
+            self.newest_segment = self.newest_segment.max(active);
             self.map_bytes = map_bytes(Some(head), &self.state.options);
             self.read_catalog()?;
         }
@@ -172,7 +179,7 @@ impl Replayer {
                 && segments.get(record.id).is_none()
                 && obsolete.iter().all(|old| old.id != record.id)
         };
-        let catalog = pinned_catalog(&**disk, &self.flags, is_new)?;
+        let catalog = pinned_catalog(&**disk, &self.flags, self.newest_segment, is_new)?;
         // A newer writer may have enabled a feature that this version cannot read.
         let catalog = catalog.filter(|catalog| Identity::decode(&catalog.identity).is_ok());
         let catalog = catalog.ok_or_else(|| self.lost("the catalog is unreadable"))?;
@@ -313,6 +320,9 @@ impl Replayer {
     /// Replays the rest of a log whose lock this process has taken. Returns the result that recovery would
     /// have had, or `None` if the store needs a whole open.
     pub(crate) fn finish(&mut self) -> Result<Option<Recovered>> {
+        if self.has_unlisted_frames()? {
+            return Ok(None);
+        }
         self.read_catalog()?;
         let state = Arc::clone(&self.state);
         let (mut catalog, identity) = (state.log.catalog.current().clone(), &state.log.identity);
@@ -336,7 +346,23 @@ impl Replayer {
         let active =
             Some(ActiveTail { segment, durable_end, durable: self.log, undecided, end, torn_bytes: 0 });
         let segments = state.log.segments.all();
-        Ok((!self.is_outdated).then_some(Recovered { catalog, segments, active, state: self.log }))
+        Ok((!self.is_outdated).then_some(Recovered {
+            catalog,
+            segments,
+            active,
+            state: self.log,
+            unsynced: Vec::new(),
+        }))
+    }
+
+    /// Whether a writer that was not shared has crashed before it sealed its segments.
+    fn has_unlisted_frames(&self) -> Result<bool> {
+        let disk = &*self.state.environment.disk;
+        let Some(catalog) = catalog_file::load(disk, &self.state.dir)?.catalog else { return Ok(false) };
+        let unlisted = unlisted::find(disk, &self.state.dir, &catalog)?;
+        Ok(unlisted
+            .iter()
+            .any(|segment| segment.first_frame.is_some() || segment.record.id <= self.newest_segment))
     }
 
     fn lost(&self, cause: &str) -> Error {

@@ -18,6 +18,10 @@ impl OpenStore {
     /// Verifies the files and the indexes.
     pub(crate) fn verify(&self, progress: &mut OnProgress<'_>) -> Result<VerifyReport> {
         let state = &self.state;
+        if state.lifecycle.check_writable().is_ok() {
+            // The verification covers the segments of the catalog.
+            self.committer.seal_full_segments()?;
+        }
         let report = verify_open(state, progress)?;
         if !report.damage.is_empty() || !state.log.skipped.is_empty() {
             return Ok(report);

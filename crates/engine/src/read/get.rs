@@ -174,6 +174,15 @@ impl<'a> PointReader<'a> {
         self.general_path(target, |hit| self.state.info_of(hit))
     }
 
+    /// The value of a live entry and its deadline, if the fast path finds them. `None` says nothing about the entry.
+    pub(crate) fn short_entry(self, target: Target<'_>) -> Option<(Value, Option<Timestamp>)> {
+        self.state.lifecycle.check_open().ok()?;
+        let key_hash = target.hash();
+        let read =
+            |entry: &Entry<'_>| Some((self.verified(entry, key_hash)?.into_value(), entry.kind.deadline()));
+        self.fast_path(target, key_hash, Need::Value, read).flatten()
+    }
+
     /// The deadline of a live key. Unlike [`Self::info`], this searches no frame.
     pub(crate) fn deadline(self, key: &[u8]) -> Result<Option<Timestamp>> {
         let target = Target::Key(key);

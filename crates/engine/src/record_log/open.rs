@@ -29,6 +29,7 @@ use crate::log::recovery::policy::RecoveryPolicy;
 use crate::log::recovery::resume::resume;
 use crate::log::recovery::{Checkpointed, recover, replay_undecided};
 use crate::log::reserve::Reserve;
+use crate::log::sealing::sealer::{Sealer, Sealing};
 use crate::log::segment_table::SegmentTable;
 use crate::log::writer::{LogContext, PAGE_BYTES};
 
@@ -190,6 +191,7 @@ fn load(dir: std::path::PathBuf, identity: Identity, options: &RecordLogOptions)
             segment_bytes,
             &segments,
         )),
+        sealer: Arc::new(Sealer::new(Sealing::AtOnce, segment_bytes)),
     };
     let writer = resume(context, recovered, &mut replayed)?;
     if let Some(error) = poisoned.get() {

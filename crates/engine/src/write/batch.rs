@@ -7,6 +7,7 @@
 //! copied at most once before its frame. Short batches, the tickets of the queue and the vectors of the group
 //! leader are used again. A steady stream of short puts therefore allocates nothing, with or without a sync.
 
+pub(crate) mod buffer_pool;
 mod encoding;
 mod operation;
 mod payload;
@@ -165,6 +166,13 @@ impl Batch {
     /// entry of its own. Such entries count in `len` and appear in no range. See also [`Batch::merge_hashes`].
     pub fn put_hashed<'v>(&mut self, hash: u64, value: impl Into<Payload<'v>>) -> &mut Self {
         self.contents.put_hash(hash, value.into());
+        self
+    }
+
+    /// For `pentad-local-backend`: calls [`Batch::put_hashed`] for each row, and allocates only once.
+    #[doc(hidden)]
+    pub fn put_all_hashed(&mut self, rows: &[(u64, &[u8])]) -> &mut Self {
+        self.contents.put_all_hashed(rows);
         self
     }
 

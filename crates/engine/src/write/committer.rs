@@ -144,6 +144,35 @@ impl Committer {
         result
     }
 
+    /// Makes every frame so far durable, for maintenance. Commits without a sync go on meanwhile.
+    pub(crate) fn sync_beside_commits(&self) -> Result<()> {
+        let (segment, file, log) = self.with_log_writer(|writer| {
+            Ok((Arc::clone(&writer.active.segment), Arc::clone(&writer.active.file), writer.state))
+        })?;
+        if log.durable_watermark == log.last_frame {
+            return self.beside_commits(|context| context.seal_before(segment.id));
+        }
+        self.beside_commits(|context| context.sync_through(&segment, &*file))?;
+        self.with_log_writer(|writer| writer.note_sync(log.last_frame))
+    }
+
+    /// Makes the catalog list every segment that the log has now. Commits without a sync go on meanwhile.
+    pub(crate) fn seal_full_segments(&self) -> Result<()> {
+        self.beside_commits(LogContext::seal_full_segments)
+    }
+
+    /// Runs `work` on the files of the log without the writer. A close waits for it, and a fatal failure poisons the store.
+    pub(crate) fn beside_commits(
+        &self,
+        work: impl FnOnce(&LogContext) -> Result<(), WriteFailure>,
+    ) -> Result<()> {
+        self.check_writable()?;
+        let context = self.context.as_ref().ok_or_else(|| self.closed_error())?;
+        let result =
+            context.sealer.unless_stopped(|| work(context).map_err(|failure| self.note_failure(failure)));
+        result.unwrap_or_else(|| Err(self.closed_error()))
+    }
+
     /// Poisons the store if a failure was fatal. Returns the error.
     pub(crate) fn note_failure(&self, failure: WriteFailure) -> Error {
         let fatal = matches!(failure, WriteFailure::Fatal(_));

@@ -3,7 +3,7 @@
 //! A batch sees the published state and the earlier commits of its group, at the store time of its commit.
 //! That is the time of the group, unless the commit brings its own. [`current_state`] reads this state.
 //! [`keyspaces`], [`ranges`] and [`system`] evaluate namespaces, range operations and system entries.
-//! [`hashes`] has the operations by hash, and [`streams`] places the values of streams.
+//! [`hashes`] has the operations by hash, and [`streams`] places the values of streams. Blind [`puts`] skip all that.
 //!
 //! Invariant: later batches see nothing of a batch that fails or is not applied.
 
@@ -11,6 +11,7 @@ pub(crate) mod current_state;
 mod hashes;
 mod keyspaces;
 mod plan;
+mod puts;
 mod ranges;
 mod streams;
 mod system;
@@ -226,16 +227,10 @@ impl<'g> Evaluation<'g> {
         plan.has_distinct_keys = batch.has_distinct_keys;
         plan.items = self.spare_items.pop().unwrap_or_default();
         reserve_large(&mut plan.items, contents.entries());
-        match contents.plain_puts() {
-            Some(rows)
-                if self.overlay.is_none()
-                    && !batch.previous
-                    && !self.merges_hashes
-                    && self.keyspace.is_own() =>
-            {
-                plan.take_plain(rows, self.state.log.identity.alignment.bytes());
-            }
-            _ => self.plan_operations(batch, plan)?,
+        if self.is_blind(batch) {
+            likely_ok!(self.plan_blind_puts(batch, plan));
+        } else {
+            self.plan_operations(batch, plan)?;
         }
         if !plan.applied {
             return Ok(());
@@ -282,9 +277,11 @@ impl<'g> Evaluation<'g> {
         if let Some(overlay) = &mut self.overlay {
             overlay.reserve(self.keyspace, contents.summary.deletes);
         }
+        let lookups =
+            contents.summary.deletes + if self.merges_hashes { contents.summary.hash_puts } else { 0 };
         for (at, operation) in contents.operations.iter().enumerate() {
-            if contents.summary.deletes > 1 && at.is_multiple_of(current_state::PREFETCH_OPERATIONS) {
-                self.prefetch_deleted(contents, &contents.operations[at..]);
+            if lookups > 1 && at.is_multiple_of(current_state::PREFETCH_OPERATIONS) {
+                self.prefetch_looked_up(contents, &contents.operations[at..]);
             }
             if let Operation::Enter(place) = operation {
                 self.enter(batch, Some(*place), &plan.dropped)?;
@@ -466,6 +463,7 @@ impl<'g> Evaluation<'g> {
         }
     }
 
+    #[inline]
     fn deadline(&self, expiry: Expiry) -> Option<Timestamp> {
         match expiry {
             Expiry::Never => None,

@@ -28,7 +28,9 @@ pub(crate) struct Item<'g> {
 #[derive(Clone, Debug)]
 pub(crate) enum ItemKey<'g> {
     Key(&'g [u8]),
-    /// A key that was found in the store, or a full key of a namespace.
+    /// A full key of a namespace.
+    Named(&'g [u8]),
+    /// A key that was found in the store, or a full key that the batch lacks.
     Found(Space, Bytes),
     /// A hash alone, as 8 big-endian bytes, which is its name in the index.
     Hash([u8; 8]),
@@ -65,6 +67,7 @@ impl Item<'_> {
     pub(crate) fn entry(&self) -> FrameEntry<'_> {
         let subject = match &self.key {
             ItemKey::Key(key) => Subject::Key(key),
+            ItemKey::Named(full) => Subject::Named(full),
             ItemKey::Found(space, key) => space.subject(key),
             ItemKey::Hash(_) => Subject::Hash(self.hash),
             ItemKey::NamedHash(key_buffer) => Space::NamedHashes.subject(key_buffer),
@@ -95,6 +98,7 @@ impl Item<'_> {
     pub(crate) fn name(&self) -> IndexKey<'_> {
         let (space, key): (_, &[u8]) = match &self.key {
             ItemKey::Key(key) => (Space::Keys, key),
+            ItemKey::Named(full) => (Space::Named, full),
             ItemKey::Found(space, key) => (*space, key),
             ItemKey::Hash(key) => (Space::Hashes, key),
             ItemKey::NamedHash(key_buffer) => (Space::NamedHashes, key_buffer),
@@ -113,7 +117,7 @@ impl Item<'_> {
     }
 
     /// Its [size under a bound](crate::index::entry_size); 0 for a tombstone.
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn size(&self) -> u64 {
         let length = match &self.value {
             ItemValue::Tombstone => return 0,

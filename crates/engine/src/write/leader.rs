@@ -31,8 +31,12 @@ use crate::log::segment::Segment;
 use crate::log::writer::{LogWriter, WriteFailure, WritePurpose};
 use crate::options::Durability;
 
-/// A quick commit has at most this many bytes, in the queue, in its reads and in the log. It takes about a millisecond.
-const QUICK_BYTES_MAX: u64 = 256 << 10;
+/// A quick commit has at most this many bytes, in the queue and in the log. It takes about a millisecond.
+const QUICK_BYTES_MAX: u64 = 5 << 18;
+/// A short entry takes as long as this many further bytes of a value.
+const QUICK_BYTES_PER_ENTRY: u64 = 384;
+/// It reads fewer bytes of stored values, because they may come from the disk.
+const QUICK_READ_BYTES_MAX: u64 = 256 << 10;
 
 /// The ways to run a group.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -83,7 +87,7 @@ impl Leader<Job, JobResult> for Committer {
             && !scans
             && !adds_files
             && !batch.calls_back()
-            && job.bytes() <= QUICK_BYTES_MAX
+            && job.bytes() + QUICK_BYTES_PER_ENTRY * batch.contents.entries() as u64 <= QUICK_BYTES_MAX
     }
 
     fn group_finished(&self) {
@@ -190,7 +194,7 @@ impl Committer {
         evaluation.context = self.context.as_ref();
         evaluation.may_defer = attempt != Attempt::Last;
         if must_be_quick {
-            evaluation.limit_reads(QUICK_BYTES_MAX);
+            evaluation.limit_reads(QUICK_READ_BYTES_MAX);
         }
         let mut last_sequence = writer.state.last_sequence;
         let mut retention_watermark = state.batches.oldest_or_next();
@@ -274,11 +278,12 @@ impl Committer {
         None
     }
 
-    /// Whether the steps of a quick job need only one short write: no new disk space and no new feature flag.
+    /// Whether the steps of a quick job need only one short write: no pause, no new disk space and no new feature flag.
     #[cfg_attr(optimized, inline(always))]
     fn needs_only_a_write(&self, writer: &LogWriter, group: &Group<'_>) -> bool {
         group.bytes <= QUICK_BYTES_MAX
             && writer.has_space(group.bytes, group.purpose)
+            && !writer.is_throttled()
             && self.state.log.feature_flags.is_enabled(Feature::KeyRevisions)
             && self.missing_features(group).next().is_none()
     }
@@ -315,6 +320,7 @@ impl Committer {
         if bytes > 0 {
             let state = &*self.state;
             likely_ok!(writer.check_group_fits(bytes, entries as u64));
+            writer.wait_for_disk();
             for feature in self.missing_features(group) {
                 std::hint::cold_path();
 
@@ -333,6 +339,10 @@ impl Committer {
                 std::hint::cold_path();
 
                 self.add_streams_to_catalog(writer, streams)?;
+            }
+            if needs_sync {
+                // Once the frames are written, the group can no longer be refused.
+                writer.seal_full_segments()?;
             }
             let mut frames = writer.begin();
             frames.reserve(entries, bytes);

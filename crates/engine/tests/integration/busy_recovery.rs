@@ -205,6 +205,8 @@ fn f09_a_failed_checkpoint_does_not_keep_obsolete_segments() {
         let first = busy.store.len();
         busy.put(|_, row| first + row);
     }
+    // Otherwise the seal of a full segment would meet the fault.
+    busy.store.sync().unwrap();
     busy.disk.inject(Fault { on: Op::Create, nth: 1, effect, repeat: Repeat::Once });
     busy.store.maintain_while_busy().unwrap_err();
     assert!(busy.store.stats().checkpoint_failure.is_some());

@@ -18,6 +18,7 @@ mod linked;
 mod ranges;
 mod record_log;
 mod tables;
+mod unlisted;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

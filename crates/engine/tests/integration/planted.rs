@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, Once};
 
 use crate::harness::scenarios::{
-    backups, busy, linked, namespace_corruption, namespaces, ranges, record_log_faults, sorting,
-    system_entries, transactions,
+    backups, busy, full_segments, linked, namespace_corruption, namespaces, ranges, record_log_faults,
+    sorting, system_entries, transactions,
 };
 use crate::harness::{forged, record_logs, scenarios};
 use pentad_engine::planted::{Bug, names, with, with_named};
@@ -19,7 +19,7 @@ use pentad_engine::planted::{Bug, names, with, with_named};
 type Scenario = fn(u64);
 
 /// Every scenario, by name.
-const SCENARIOS: [(&str, Scenario); 25] = [
+const SCENARIOS: [(&str, Scenario); 26] = [
     ("power_cuts", scenarios::power_cuts),
     ("kills_and_power_cuts", scenarios::kills_and_power_cuts),
     ("failing_disk", scenarios::failing_disk),
@@ -45,6 +45,7 @@ const SCENARIOS: [(&str, Scenario); 25] = [
     ("linked", linked::cuts),
     ("busy", busy::cuts),
     ("busy_deleted_range", busy::deleted_range),
+    ("full_segments", full_segments::cuts),
 ];
 
 /// How many seeds to try with each scenario before a bug counts as missed. `PENTAD_SIM_SEEDS` overrides it.
@@ -56,14 +57,14 @@ const SOUND_SEEDS: u64 = 2;
 /// all others, in case the random draws have changed.
 const MET_LATER: &[(&str, &str, u64)] = &[
     ("BackupRecordFirst", "backups", 0),
-    ("CheckpointAboveMark", "cuts_in_maintenance", 1),
+    ("CheckpointAboveMark", "full_segments", 0),
     ("CompactionDropsPinned", "busy", 1),
     ("CoveredKeysBelieved", "corrupt_checkpoint", 1),
     ("CutBeforeSmall", "record_log_on_a_failing_disk", 6),
     ("DeleteMissed", "transactions", 9),
     ("ExpiredUncoversOlder", "without_checkpoints", 6),
     ("GapOutlivesPut", "ranges", 1),
-    ("IndexBeforeLog", "failing_disk", 2),
+    ("IndexBeforeLog", "failing_disk", 1),
     ("LinkedSegmentCut", "linked", 1),
     ("NamespaceNumberReused", "namespaces", 1),
     ("NamespaceSweptTooEarly", "namespaces", 4),
@@ -71,17 +72,19 @@ const MET_LATER: &[(&str, &str, u64)] = &[
     ("ObsoleteRemovedEarly", "busy", 0),
     ("PartLosesTombstones", "without_checkpoints", 7),
     ("PhantomMissed", "transactions", 0),
-    ("PublishBeforeWrite", "failing_disk", 2),
+    ("PublishBeforeWrite", "failing_disk", 1),
     ("RangeForgotten", "ranges", 0),
     ("RangeRetiredTooEarly", "namespaces", 1),
     ("RangeRetiredWhilePending", "busy_deleted_range", 0),
     ("RangeSweptTooEarly", "ranges", 0),
     ("RegistrationPassedOver", "namespace_corruption", 1),
+    ("SealedBeforeSynced", "full_segments", 0),
     ("SmallLeftOut", "record_log_cuts", 79),
     ("SortLosesTombstones", "sorting", 0),
     ("StaleCheckpointBelieved", "ranges", 2),
     ("SystemEntriesApart", "ranges", 1),
     ("TruncationNotLogged", "record_log_cuts", 0),
+    ("UnlistedSegmentNotSettled", "full_segments", 0),
 ];
 
 fn seeds(otherwise: u64) -> u64 {

@@ -81,7 +81,7 @@ pub(super) fn add_borrowed(made: &mut engine::Batch, store: &Store, batch: Borro
         Writes::Put { key, value, expiry } => _ = made.put_expiring(key, value, expiry_of(store, expiry)),
         Writes::PutSlices(rows) => _ = made.put_all(rows),
         Writes::PutBytes(rows) => put_pairs(made, rows),
-        Writes::PutHashed(rows) => rows.iter().for_each(|&(hash, value)| _ = made.put_hashed(hash, value)),
+        Writes::PutHashed(rows) => _ = made.put_all_hashed(rows),
         Writes::Delete(keys) => keys.iter().for_each(|key| _ = made.delete(key)),
         Writes::DeleteWithHashed(keys) => keys.iter().for_each(|key| _ = made.delete_with_hashed(key)),
         Writes::DeleteHashed(hashes) => hashes.iter().for_each(|hash| _ = made.delete_hashed(*hash)),

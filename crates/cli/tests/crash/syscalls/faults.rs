@@ -171,6 +171,9 @@ fn f08_every_failing_interrupted_or_short_write_of_the_program_is_reported_or_re
         fault("pwrite64", "retval=0", May::Refuse("took no more bytes")),
         // The call reports seven written bytes and writes none.
         fault("pwrite64", "retval=7", May::Lose),
+        fault("pwritev", "error=EIO", EIO),
+        fault("pwritev", "error=EINTR", May::Nothing),
+        fault("pwritev", "retval=0", May::Refuse("took no more bytes")),
         fault("fdatasync", "error=EINTR", May::Nothing),
         fault("ftruncate", "error=EIO", EIO),
     ];
@@ -184,6 +187,7 @@ fn f08_every_failing_interrupted_or_short_write_of_the_program_is_reported_or_re
 fn f09_every_call_that_finds_the_disk_full_is_reported_and_loses_nothing() {
     let faults = [
         fault("pwrite64", "error=ENOSPC", ENOSPC),
+        fault("pwritev", "error=ENOSPC", ENOSPC),
         fault("fallocate", "error=ENOSPC", ENOSPC),
         fault("fallocate", "error=EOPNOTSUPP", May::Nothing),
         fault("openat", "error=ENOSPC", ENOSPC),

@@ -6,7 +6,7 @@
 
 use std::ffi::{OsStr, OsString};
 use std::fmt::Debug;
-use std::io;
+use std::io::{self, IoSlice};
 #[cfg(unix)]
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
@@ -166,6 +166,19 @@ pub trait File: Debug + Send + Sync {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
     /// Writes `buffer` at `offset`. Returns the number of bytes. The write may be short or interrupted.
     fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<usize>;
+    /// Writes `pieces` end to end at `offset`, as [`File::write_at`] does. The default joins short pieces in a buffer.
+    fn write_vectored_at(&self, pieces: &[IoSlice<'_>], offset: u64) -> io::Result<usize> {
+        const JOINED_PIECE_BYTES_MAX: usize = 32 << 10;
+        let short = pieces.iter().take_while(|piece| piece.len() <= JOINED_PIECE_BYTES_MAX).count();
+        if short <= 1 {
+            return pieces.first().map_or(Ok(0), |first| self.write_at(first, offset));
+        }
+        let mut joined = Vec::with_capacity(pieces[..short].iter().map(|piece| piece.len()).sum());
+        for piece in &pieces[..short] {
+            joined.extend_from_slice(piece);
+        }
+        self.write_at(&joined, offset)
+    }
     /// Extends the file to `length` if it is shorter, and reserves the blocks. Fails with
     /// `Unsupported`, and changes nothing, if the file system cannot reserve blocks. On a full disk it may
     /// first take the remaining blocks and extend the file, as ext4 does.
@@ -281,6 +294,23 @@ impl dyn File + '_ {
                 }
                 Err(e) => return Err(e),
             }
+        }
+        Ok(())
+    }
+
+    /// Writes all of `pieces` end to end at `offset`, despite short writes and interruptions. No piece may be empty.
+    pub(crate) fn write_all_vectored_at(
+        &self,
+        mut pieces: &mut [IoSlice<'_>],
+        mut offset: u64,
+    ) -> io::Result<()> {
+        while !pieces.is_empty() {
+            let count = uninterrupted(|| self.write_vectored_at(pieces, offset))?;
+            if count == 0 {
+                return Err(io::Error::new(io::ErrorKind::WriteZero, "the file took no more bytes"));
+            }
+            IoSlice::advance_slices(&mut pieces, count);
+            offset += count as u64;
         }
         Ok(())
     }

@@ -110,6 +110,13 @@ impl File for FencedFile {
         Ok(count)
     }
 
+    fn write_vectored_at(&self, pieces: &[io::IoSlice<'_>], offset: u64) -> io::Result<usize> {
+        self.check()?;
+        let count = self.file.write_vectored_at(pieces, offset)?;
+        self.check()?;
+        Ok(count)
+    }
+
     fn sync(&self) -> io::Result<()> {
         self.file.sync()?;
         self.check()

@@ -59,6 +59,14 @@ impl File for RealFile {
         Ok(count)
     }
 
+    #[cfg(target_os = "linux")]
+    fn write_vectored_at(&self, pieces: &[io::IoSlice<'_>], offset: u64) -> io::Result<usize> {
+        // The call takes as many pieces as the system allows.
+        let count = rustix::io::pwritev(&*self.file, pieces, offset)?;
+        self.writeback.after_write(&self.file, offset..offset + count as u64);
+        Ok(count)
+    }
+
     fn allocate(&self, length: u64) -> io::Result<()> {
         cfg_select! {
             windows => preallocate(&self.file, length),

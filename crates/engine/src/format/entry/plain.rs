@@ -4,8 +4,8 @@
 
 use super::packed::Packed;
 use super::{
-    CODEC, DEADLINE, FIXED, KeyRevision, LZ4, Layout, MOVED, MOVED_BYTES, NAMESPACE, NAMESPACE_BYTES,
-    PACKED_CODEC, PACKED_REVISION, REVISION, TOMBSTONE,
+    CODEC, DEADLINE, FIXED, HASH_ONLY, KeyRevision, LZ4, Layout, MOVED, MOVED_BYTES, NAMESPACE,
+    NAMESPACE_BYTES, PACKED_CODEC, PACKED_REVISION, REVISION, TOMBSTONE,
 };
 use crate::format::bytes::{put_at, u16_at, u32_at};
 use crate::format::keyspace::Keyspace;
@@ -177,39 +177,6 @@ impl Plain {
         Layout { start, payload, payload_length, table: None, end: self.end() }
     }
 
-    /// Encodes everything before the full key, for a value that was not moved. `key_length` omits the namespace.
-    #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn encode(
-        (start, alignment): (u64, u64),
-        (is_named, deadline, revision): (bool, Option<Timestamp>, Option<KeyRevision>),
-        (key_length, payload_length, checksum): (u16, u32, u32),
-        buffer: &mut Vec<u8>,
-    ) -> Self {
-        let flags = if is_named { NAMESPACE } else { 0 }
-            | deadline.map_or(0, |_| DEADLINE)
-            | revision.map_or(0, |_| REVISION);
-        let mut fixed = [0; FIXED];
-        put_at(&mut fixed, 0, &flags.to_le_bytes());
-        put_at(&mut fixed, 2, &key_length.to_le_bytes());
-        put_at(&mut fixed, 4, &payload_length.to_le_bytes());
-        put_at(&mut fixed, 8, &checksum.to_le_bytes());
-        let mut plain = Self { deadline, ..Self::of_fixed(&fixed, start) };
-        buffer.extend_from_slice(&fixed);
-        if let Some(deadline) = deadline {
-            buffer.extend_from_slice(&deadline.0.to_le_bytes());
-            plain.key += 8;
-        }
-        if let Some(revision) = revision {
-            buffer.extend_from_slice(&revision.encode());
-            plain.revision = Some(plain.key);
-            plain.key += KeyRevision::BYTES;
-        }
-        if is_named {
-            plain.key_length += NAMESPACE_BYTES;
-        }
-        plain.with_payload(alignment).expect("the value has one piece")
-    }
-
     /// The end of the value, without padding.
     #[inline]
     pub(crate) fn payload_end(&self) -> u64 {
@@ -220,6 +187,54 @@ impl Plain {
     #[inline]
     pub(crate) fn end(&self) -> u64 {
         align_up(self.payload_end(), UNIT)
+    }
+}
+
+/// How an entry in a [`PlainHead`] is named.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum PlainName<'k> {
+    Key(&'k [u8]),
+    /// A full key of a namespace.
+    Named(&'k [u8]),
+    Hash(u64),
+}
+
+/// The head of a value in one piece that was not moved. It encodes to the same bytes as its `EntryHead`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PlainHead<'k> {
+    pub(crate) name: PlainName<'k>,
+    pub(crate) deadline: Option<Timestamp>,
+    pub(crate) revision: Option<KeyRevision>,
+    pub(crate) payload_length: u32,
+    pub(crate) checksum: u32,
+}
+
+impl PlainHead<'_> {
+    /// Appends everything before the padding.
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn encode(&self, buffer: &mut Vec<u8>) {
+        let (mut flags, key_length) = match self.name {
+            PlainName::Key(key) => (0, key.len()),
+            PlainName::Named(full) => (NAMESPACE, full.len() - Keyspace::BYTES),
+            PlainName::Hash(_) => (HASH_ONLY, 0),
+        };
+        flags |= self.deadline.map_or(0, |_| DEADLINE) | self.revision.map_or(0, |_| REVISION);
+        let mut fixed = [0; FIXED];
+        put_at(&mut fixed, 0, &flags.to_le_bytes());
+        put_at(&mut fixed, 2, &u16::try_from(key_length).expect("key lengths are checked").to_le_bytes());
+        put_at(&mut fixed, 4, &self.payload_length.to_le_bytes());
+        put_at(&mut fixed, 8, &self.checksum.to_le_bytes());
+        buffer.extend_from_slice(&fixed);
+        if let Some(deadline) = self.deadline {
+            buffer.extend_from_slice(&deadline.0.to_le_bytes());
+        }
+        if let Some(revision) = self.revision {
+            buffer.extend_from_slice(&revision.encode());
+        }
+        match self.name {
+            PlainName::Key(key) | PlainName::Named(key) => buffer.extend_from_slice(key),
+            PlainName::Hash(hash) => buffer.extend_from_slice(&hash.to_le_bytes()),
+        }
     }
 }
 

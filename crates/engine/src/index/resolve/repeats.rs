@@ -25,7 +25,7 @@ impl Repeats {
     }
 
     /// Notes the change that follows `earlier`. Returns the position of the last earlier change of its key.
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn note(
         &mut self,
         name: &IndexKey<'_>,
@@ -39,7 +39,7 @@ impl Repeats {
     }
 
     /// Inserts the entry `number`. Returns the earlier entry of the same key, if there is one.
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     fn replace(&mut self, hash: u64, number: usize, is_same: impl Fn(usize) -> bool) -> Option<usize> {
         let mask = self.slots.len().checked_sub(1)?;
         let upper = u32::try_from(hash >> 32).expect("32 bits are left");

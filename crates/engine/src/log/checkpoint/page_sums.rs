@@ -11,6 +11,8 @@ use crate::format::segment_header;
 pub(crate) const PAGE: u64 = 4096;
 /// Stands for a missing checksum.
 const NONE: u32 = 0;
+/// A longer piece costs less to hash than to copy.
+const WAITING_PIECE_BYTES_MAX: usize = 1 << 10;
 
 /// The first byte that the checksum of a page covers.
 pub(in crate::log) fn page_start(page: u64) -> u64 {
@@ -21,9 +23,10 @@ pub(in crate::log) fn page_start(page: u64) -> u64 {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PageSums {
     sums: Vec<u32>,
-    /// The page in progress from its start, or nothing. One checksum of a page costs far less than one for each short
-    /// frame.
-    open: Vec<u8>,
+    /// The checksum of the page in progress without `waiting`; `None` unless the page was seen from its start.
+    open: Option<crc32fast::Hasher>,
+    /// Its last short pieces. One checksum of them all costs far less than one for each short frame.
+    waiting: Vec<u8>,
     /// The offset of its next byte.
     open_end: u64,
 }
@@ -38,8 +41,9 @@ impl PageSums {
     #[inline]
     pub(crate) fn append(&mut self, offset: u64, bytes: &[u8]) {
         let end = offset + bytes.len() as u64;
-        if offset == self.open_end && !self.open.is_empty() && end / PAGE == offset / PAGE {
-            self.open.extend_from_slice(bytes);
+        let continues_page = offset == self.open_end && self.open.is_some() && end / PAGE == offset / PAGE;
+        if continues_page && bytes.len() <= WAITING_PIECE_BYTES_MAX {
+            self.waiting.extend_from_slice(bytes);
             self.open_end = end;
         } else {
             self.append_pages(offset, bytes);
@@ -50,31 +54,28 @@ impl PageSums {
         while !bytes.is_empty() {
             let page = offset / PAGE;
             let (piece, rest) = bytes.split_at(bytes.len().min(index(PAGE - offset % PAGE)));
-            if offset != self.open_end {
-                self.open.clear();
+            if offset == page_start(page) {
+                self.open = Some(new_hasher());
+                self.waiting.clear();
+                self.waiting.reserve_exact(index(PAGE));
+            } else if offset != self.open_end {
+                self.open = None;
             }
-            let is_whole = !self.open.is_empty() || offset == page_start(page);
-            (offset, bytes) = (offset + piece.len() as u64, rest);
+            offset += piece.len() as u64;
+            bytes = rest;
             self.open_end = offset;
-            if !is_whole {
-                continue;
+            let Some(hasher) = &mut self.open else { continue };
+            if !self.waiting.is_empty() {
+                hasher.update(&self.waiting);
+                self.waiting.clear();
             }
+            hasher.update(piece);
             if offset.is_multiple_of(PAGE) {
-                self.end_page(page, piece);
-            } else {
-                self.open.reserve_exact(index(PAGE) - self.open.len());
-                self.open.extend_from_slice(piece);
+                self.sums.resize(index(page), NONE);
+                self.sums.push(hasher.clone().finalize());
+                self.open = None;
             }
         }
-    }
-
-    fn end_page(&mut self, page: u64, last_piece: &[u8]) {
-        let mut hasher = new_hasher();
-        hasher.update(&self.open);
-        hasher.update(last_piece);
-        self.open.clear();
-        self.sums.resize(index(page), NONE);
-        self.sums.push(hasher.finalize());
     }
 
     /// Takes a long value. Its inner pages hold no key, so they need no checksum.
@@ -101,7 +102,7 @@ impl PageSums {
     }
 
     pub(crate) fn memory_bytes(&self) -> u64 {
-        (self.sums.capacity() * size_of::<u32>() + self.open.capacity()) as u64
+        (self.sums.capacity() * size_of::<u32>() + self.waiting.capacity()) as u64
     }
 }
 

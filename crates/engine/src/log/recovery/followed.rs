@@ -3,6 +3,7 @@
 //! Invariants: a reader touches no byte after the published frame. While a store has readers, no valid frame
 //! moves or changes.
 
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -120,29 +121,34 @@ pub(crate) fn durable_prefix(segment: &Segment, identity: &Identity, state: &Log
     Ok(starts.find(is_durable).unwrap_or(segment_header::LENGTH))
 }
 
-/// Makes the undecided frames durable in their place, and replays them. A sync alone would skip pages whose
-/// writeback has failed, so the same bytes are written again first.
-pub(super) fn settle_in_place(
-    context: &LogContext,
-    recovered: &mut Recovered,
-    replay: &mut dyn Replay,
-) -> Result<()> {
+/// Makes `bytes` of a segment durable. A sync alone would skip pages whose writeback has failed, so the same bytes are
+/// written again first.
+pub(super) fn write_again(context: &LogContext, segment: &Segment, bytes: Range<u64>) -> Result<()> {
     const PIECE_BYTES: usize = 1 << 20;
-    let Some(tail) = recovered.active.as_mut().filter(|tail| tail.durable_end < tail.end) else {
-        return Ok(());
-    };
-    let (path, map) = (&tail.segment.path, tail.segment.map()?);
+    let map = segment.map()?;
     let write = || {
-        let file = context.environment.disk.open(path, Access::Write)?;
-        for at in (tail.durable_end..tail.end).step_by(PIECE_BYTES) {
-            let piece = map.slice(at, (tail.end - at).min(PIECE_BYTES as u64));
+        let file = context.environment.disk.open(&segment.path, Access::Write)?;
+        for at in bytes.clone().step_by(PIECE_BYTES) {
+            let piece = map.slice(at, (bytes.end - at).min(PIECE_BYTES as u64));
             // The source of a write must not be its target.
             let copy = piece.ok_or(std::io::ErrorKind::UnexpectedEof)?.to_vec();
             context.reserve.overwrite(|| file.write_all_at(&copy, at))?;
         }
         if planted(Bug::NoSyncAfterRecovery) { Ok(()) } else { file.sync_whole() }
     };
-    write().map_err(|e| Error::io("write to", path, &e))?;
+    write().map_err(|e| Error::io("write to", &segment.path, &e))
+}
+
+/// Makes the undecided frames durable in their place, and replays them.
+pub(super) fn settle_in_place(
+    context: &LogContext,
+    recovered: &mut Recovered,
+    replay: &mut dyn Replay,
+) -> Result<()> {
+    let Some(tail) = recovered.active.as_mut().filter(|tail| tail.durable_end < tail.end) else {
+        return Ok(());
+    };
+    write_again(context, &tail.segment, tail.durable_end..tail.end)?;
     let state = &mut recovered.state;
     replay_undecided(tail, &context.identity, state, &mut RecoveryPolicy::Refuse, replay)?;
     state.durable_watermark = state.last_frame;

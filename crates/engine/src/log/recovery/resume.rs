@@ -1,6 +1,7 @@
 //! Makes a recovered log writable. These are the only steps of an open that change the disk.
 //!
-//! Order (`docs/format.md` §8): record the new epoch in both catalogs; write undecided frames again, in their place
+//! Order (`docs/format.md` §8): sync unlisted segments; record them and the new epoch in both catalogs;
+//! write undecided frames again, in their place
 //! or into a new segment; sync them; write a catalog that seals the old segment and lists the new one; only then remove
 //! files. On a full disk, files that no durable catalog lists go earlier.
 
@@ -89,6 +90,9 @@ pub(crate) fn resume(
     })?;
     let epoch = if planted(Bug::ReusedEpoch) { recovered.catalog.epoch.max(1) } else { epoch };
     next_segment_id(&context)?;
+    // The catalog in memory lists these segments, and the next step writes it.
+    let may_trim = readers < Readers::Scanning;
+    super::unlisted::settle(&context, &recovered.unsynced, recovered.active.as_ref(), may_trim)?;
     record_epoch(&context, epoch)?;
     if context.reserve.disk_space().is_full {
         // The output of an interrupted compaction has the blocks of the reserve, and the next steps need them.
@@ -434,7 +438,7 @@ fn remove_orphans(context: &LogContext) -> Result<()> {
         .map(|(_, name)| name);
     let temporary = names::CATALOGS_NEW
         .iter()
-        .chain([&names::IDENTITY_NEW, &names::CREATING, &names::CHECKPOINT_NEW])
+        .chain([&names::IDENTITY_NEW, &names::CREATING, &names::CHECKPOINT_NEW, &names::SEGMENT_NEW])
         .map(|&name| name.to_owned());
     for name in orphans.chain(temporary) {
         let path = context.dir.join(name);

@@ -106,7 +106,7 @@ pub(super) fn recover(
     }
     catalog.last_frame = state.last_frame;
     catalog.last_sequence = state.last_sequence;
-    Ok(Recovered { catalog, segments, active: None, state })
+    Ok(Recovered { catalog, segments, active: None, state, unsynced: Vec::new() })
 }
 
 fn empty_catalog(identity: &Identity) -> Catalog {
@@ -158,16 +158,7 @@ fn records(
             Some(header) if header.store_id != identity.store_id => "the file belongs to another store",
             Some(header) if (header.id, header.kind) != (id, kind) => "the file belongs to another segment",
             Some(header) => {
-                records.push(SegmentRecord {
-                    id,
-                    kind,
-                    nonce: header.nonce,
-                    base: header.base,
-                    first_frame: header.first_frame,
-                    sealed: None,
-                    payload_checksum: 0,
-                    payload_length: 0,
-                });
+                records.push(SegmentRecord::active(&header));
                 continue;
             }
             None => "the segment's header fails its checksum, and no catalog has a copy of it",

@@ -385,7 +385,7 @@ impl<'a> Output<'a> {
         frames.frame_of_encoded(header, entries, |position| places.push(position));
         frames.sum_pages(&mut current.page_sums);
         let written = match &mut current.aligned {
-            Some(aligned) => frames.write_with(|bytes| aligned.append(&*current.new.file, bytes)),
+            Some(aligned) => frames.pieces().try_for_each(|bytes| aligned.append(&*current.new.file, bytes)),
             None => frames.write_to(&*current.new.file),
         };
         for (Pending { origin: from, .. }, place) in self.pending.iter().zip(places) {

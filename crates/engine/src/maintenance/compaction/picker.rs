@@ -294,8 +294,9 @@ impl Maintenance {
             || self.packable_bytes(inputs) > 0
     }
 
-    /// Seals the active segment if it has no retained commit, so that it can be compacted.
+    /// Seals the full segments, and the active one if it has no retained commit, so that they can be compacted.
     pub(super) fn roll_if_compactable(&self) -> Result<()> {
+        self.committer.seal_full_segments()?;
         let retention_watermark = self.state.batches.oldest_or_next();
         // Each roll causes a sync marker. So the retries of a failed compaction would use up the reserve, page by page.
         let kept_bytes = if self.state.log.reserve.disk_space().is_full { PAGE_BYTES } else { 0 };

@@ -23,8 +23,6 @@ use crate::maintenance::rate_limiter::RateLimiter;
 use crate::maintenance::tasks::Maintenance;
 use crate::numbers::SegmentId;
 use crate::planted::{NewerBug, planted};
-use crate::write::executor::Executor;
-use crate::write::job::Job;
 
 /// The rate limiter's cost for updating one address in the index. Reading this many bytes takes about as
 /// long.
@@ -55,15 +53,16 @@ impl Maintenance {
         removed_ids.sort_unstable();
         output.moved.verify();
         let verified = state.index.verify_garbage();
+        // Read before the sync, because commits go on beside it, and the catalog must not record a later one.
+        let history = state.history_on_disk();
         // The entries that hide the omitted versions may be at level `Os`. They must be durable before those
         // versions are removed, or a power cut would lose both. The time by which entries have expired must
         // be durable too.
-        if let Err(error) = verified.and_then(|()| self.committer.run(Job::Sync)) {
+        if let Err(error) = verified.and_then(|()| self.committer.sync_beside_commits()) {
             output.discard();
             return Err(error);
         }
         let time = state.time.now();
-        let history = state.history_on_disk();
         state.replayed.forget_before(history);
         let swapped = |catalog: &mut Catalog| {
             catalog.time = catalog.time.max(time);

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::buffer_pool::{self, POOLED_BYTES_MIN};
 use super::payload::{Payload, PayloadSource};
 use super::reads::{RangeCondition, bytes_of};
 use super::{Expect, Expiry, Outcome};
@@ -158,6 +159,8 @@ impl fmt::Debug for Computed {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Contents {
     buffer: Vec<u8>,
+    /// See [`Self::full_keys`].
+    full_keys: Vec<u8>,
     pub(crate) operations: Vec<Operation>,
     pub(crate) conditions: Vec<Condition>,
     pub(crate) range_conditions: Vec<RangeCondition>,
@@ -180,7 +183,7 @@ pub(crate) struct Summary {
     pub(crate) longest_value: u64,
     /// How many operations only switch the keyspace.
     pub(crate) keyspace_switches: usize,
-    /// How many operations put a value in memory without an expiry.
+    /// How many operations put a value from the memory of the batch under a key.
     plain_puts: usize,
     /// How many operations put a value under a hash.
     pub(crate) hash_puts: usize,
@@ -212,14 +215,16 @@ impl Contents {
     /// Keeps the memory, unless that is large.
     #[inline]
     pub(super) fn clear(&mut self) {
-        let Self { buffer, operations, conditions, range_conditions, system, place, summary } = self;
+        let Self { buffer, full_keys, operations, conditions, range_conditions, system, place, summary } =
+            self;
         let capacity =
             operations.capacity() + conditions.capacity() + range_conditions.capacity() + system.capacity();
         if buffer.capacity() > KEPT_BYTES_MAX || capacity > KEPT_OPERATIONS_MAX {
-            *self = Self::default();
+            buffer_pool::keep(std::mem::take(self).buffer);
             return;
         }
         buffer.clear();
+        full_keys.clear();
         operations.clear();
         conditions.clear();
         range_conditions.clear();
@@ -230,7 +235,24 @@ impl Contents {
 
     pub(super) fn reserve(&mut self, operations: usize, bytes: usize) {
         reserve_large(&mut self.operations, operations);
-        reserve_large(&mut self.buffer, bytes);
+        self.reserve_bytes(bytes);
+    }
+
+    #[inline]
+    fn reserve_bytes(&mut self, bytes: usize) {
+        if self.buffer.capacity() - self.buffer.len() < bytes {
+            self.grow_buffer(bytes);
+        }
+    }
+
+    fn grow_buffer(&mut self, bytes: usize) {
+        if self.buffer.is_empty() && bytes >= POOLED_BYTES_MIN {
+            self.buffer = buffer_pool::take(bytes);
+        } else if self.buffer.capacity() == 0 {
+            self.buffer = Vec::with_capacity(bytes + SPARE_BYTES);
+        } else {
+            reserve_large(&mut self.buffer, bytes);
+        }
     }
 
     /// Appends the keys and values of later operations, and returns their position.
@@ -250,9 +272,9 @@ impl Contents {
 
     #[inline]
     pub(super) fn put(&mut self, key: &[u8], value: Payload<'_>, expiry: Expiry) {
-        match (&value.0, expiry) {
-            (PayloadSource::Borrowed(bytes), Expiry::Never) if bytes.len() <= COPIED_BORROWED_MAX => {
-                self.put_plain(key, bytes);
+        match &value.0 {
+            PayloadSource::Borrowed(bytes) if bytes.len() <= COPIED_BORROWED_MAX => {
+                self.put_copied(key, bytes, expiry);
             }
             _ => {
                 let key = self.copy(key);
@@ -261,21 +283,21 @@ impl Contents {
         }
     }
 
-    #[inline]
-    fn put_plain(&mut self, key: &[u8], value: &[u8]) {
+    #[cfg_attr(optimized, inline(always))]
+    fn put_copied(&mut self, key: &[u8], value: &[u8], expiry: Expiry) {
         let start = self.make_room(key.len() + value.len());
         self.buffer.extend_from_slice(key);
         self.buffer.extend_from_slice(value);
         let value = Span { start: start + key.len(), length: value.len() };
         let key = Span { start, length: key.len() };
-        self.put_buffered(key, value, Expiry::Never);
+        self.put_buffered(key, value, expiry);
     }
 
     #[inline]
     pub(super) fn put_buffered(&mut self, key: Span, value: Span, expiry: Expiry) {
         self.count_key(key.length);
         self.count_value(value.length);
-        self.summary.plain_puts += usize::from(expiry == Expiry::Never);
+        self.summary.plain_puts += 1;
         // `push` would build the operation on the stack, and stall when it copies it.
         let put = || Operation::Put { key, value: Content::Copied(value), expiry };
         self.operations.extend(std::iter::once_with(put));
@@ -285,39 +307,71 @@ impl Contents {
     pub(super) fn put_any(&mut self, key: Span, value: Payload<'_>, expiry: Expiry) {
         self.count_key(key.length);
         let value = self.value(value);
-        self.summary.plain_puts += usize::from(expiry == Expiry::Never && !matches!(value, Content::Held(_)));
+        self.summary.plain_puts += usize::from(!matches!(value, Content::Held(_)));
         self.operations.push(Operation::Put { key, value, expiry });
     }
 
-    /// The keys and values, if every operation is a plain put.
-    pub(crate) fn plain_puts(&self) -> Option<impl Iterator<Item = (&[u8], &[u8])>> {
-        let rows = self.operations.iter().map(|operation| match operation {
-            Operation::Put { key, value: Content::Copied(value), .. } => {
-                (self.bytes(*key), self.bytes(*value))
+    /// Whether every operation puts a value from the memory of the batch under a key, or switches the keyspace.
+    #[inline]
+    pub(crate) fn has_only_plain_puts(&self) -> bool {
+        self.summary.plain_puts + self.summary.keyspace_switches == self.operations.len()
+    }
+
+    /// The full keys of the puts in namespaces, end to end. Empty unless [`Self::prepare_full_keys`] has made them.
+    #[inline]
+    pub(crate) fn full_keys(&self) -> &[u8] {
+        &self.full_keys
+    }
+
+    /// Spares the group leader an allocation for each key of plain puts. The first operation is in `keyspace`. No
+    /// operation may be added afterwards.
+    #[inline]
+    pub(crate) fn prepare_full_keys(&mut self, keyspace: Keyspace) {
+        if (!keyspace.is_own() || self.summary.keyspace_switches > 0) && self.has_only_plain_puts() {
+            self.make_full_keys(keyspace);
+        }
+    }
+
+    fn make_full_keys(&mut self, mut keyspace: Keyspace) {
+        let Self { buffer, full_keys, operations, .. } = self;
+        full_keys.clear();
+        for operation in operations {
+            match operation {
+                Operation::Enter(place) => keyspace = place.keyspace,
+                Operation::Put { key, .. } if !keyspace.is_own() => {
+                    full_keys.extend_from_slice(&keyspace.number().to_be_bytes());
+                    full_keys.extend_from_slice(&buffer[key.start..key.start + key.length]);
+                }
+                _ => {}
             }
-            Operation::Put { key, value: Content::Bytes(value), .. } => (self.bytes(*key), &value[..]),
-            _ => unreachable!("the summary counts the plain puts"),
-        });
-        (self.summary.plain_puts == self.operations.len()).then_some(rows)
+        }
     }
 
     pub(super) fn put_all<K: AsRef<[u8]>, V: AsRef<[u8]>>(&mut self, rows: &[(K, V)]) {
         let copied = |value: &V| Some(value.as_ref().len()).filter(|length| *length <= COPIED_BORROWED_MAX);
-        self.buffer
-            .reserve(rows.iter().map(|(key, value)| key.as_ref().len() + copied(value).unwrap_or(0)).sum());
+        self.reserve_bytes(
+            rows.iter().map(|(key, value)| key.as_ref().len() + copied(value).unwrap_or(0)).sum(),
+        );
         self.operations.reserve(rows.len());
         for (at, (key, value)) in rows.iter().enumerate() {
-            if at.is_multiple_of(BURST) {
-                let ahead = rows.iter().skip(at + ROWS_AHEAD).take(BURST);
-                ahead.for_each(|(_, value)| prefetch_bytes::<LINES_AHEAD>(value.as_ref()));
-            }
+            prefetch_values(rows, at);
             match copied(value) {
-                Some(_) => self.put_plain(key.as_ref(), value.as_ref()),
+                Some(_) => self.put_copied(key.as_ref(), value.as_ref(), Expiry::Never),
                 None => self.put(key.as_ref(), value.as_ref().into(), Expiry::Never),
             }
         }
     }
 
+    pub(super) fn put_all_hashed(&mut self, rows: &[(u64, &[u8])]) {
+        let lengths = rows.iter().map(|(_, value)| value.len());
+        self.reserve(rows.len(), lengths.filter(|length| *length <= COPIED_BORROWED_MAX).sum());
+        for (at, &(hash, value)) in rows.iter().enumerate() {
+            prefetch_values(rows, at);
+            self.put_hash(hash, value.into());
+        }
+    }
+
+    #[inline]
     pub(super) fn put_hash(&mut self, hash: u64, value: Payload<'_>) {
         let value = self.value(value);
         self.summary.bytes += 8;
@@ -466,7 +520,7 @@ impl Contents {
             PayloadSource::Borrowed(bytes) if bytes.len() <= COPIED_BORROWED_MAX => {
                 (bytes.len(), Content::Copied(self.copy(bytes)))
             }
-            PayloadSource::Borrowed(bytes) => (bytes.len(), Content::Bytes(Bytes::copy_from_slice(bytes))),
+            PayloadSource::Borrowed(bytes) => (bytes.len(), Content::Bytes(buffer_pool::copy_of(bytes))),
             PayloadSource::Bytes(bytes) => (bytes.len(), Content::Bytes(bytes)),
             PayloadSource::Value(value) => (value.len(), Content::Held(Box::new(Held::Value(value)))),
             PayloadSource::Shared(value) => {
@@ -504,11 +558,18 @@ impl Contents {
     /// Returns the position of the next bytes.
     #[cfg_attr(optimized, inline(always))]
     fn make_room(&mut self, length: usize) -> usize {
-        if self.buffer.capacity() == 0 {
-            self.buffer = Vec::with_capacity(length + SPARE_BYTES);
-        }
-        reserve_large(&mut self.buffer, length);
+        self.reserve_bytes(length);
         self.buffer.len()
+    }
+}
+
+/// Prefetches the values of some rows after the one at `at`.
+#[cfg_attr(optimized, inline(always))]
+fn prefetch_values<K, V: AsRef<[u8]>>(rows: &[(K, V)], at: usize) {
+    if at.is_multiple_of(BURST) {
+        for (_, value) in rows.iter().skip(at + ROWS_AHEAD).take(BURST) {
+            prefetch_bytes::<LINES_AHEAD>(value.as_ref());
+        }
     }
 }
 

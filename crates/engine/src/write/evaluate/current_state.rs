@@ -72,12 +72,15 @@ impl<'g> Evaluation<'g> {
         })
     }
 
-    /// Prefetches the entries that the next operations delete, so that their cache misses overlap.
-    pub(super) fn prefetch_deleted(&self, contents: &Contents, next: &[Operation]) {
+    /// Prefetches the entries that the next operations look up, so that their cache misses overlap.
+    pub(super) fn prefetch_looked_up(&self, contents: &Contents, next: &[Operation]) {
         let index = &self.state.index;
         let pending = next.iter().take(PREFETCH_OPERATIONS).filter_map(|operation| match operation {
             Operation::Delete { key } | Operation::DeleteAny { key } => {
                 Some(index.begin(self.keyspace.hash(contents.bytes(*key))))
+            }
+            Operation::PutHash { hash, .. } | Operation::DeleteHash { hash } => {
+                Some(index.begin(self.keyspace.mixed(*hash)))
             }
             _ => None,
         });

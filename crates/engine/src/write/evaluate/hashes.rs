@@ -14,6 +14,7 @@ impl<'g> Evaluation<'g> {
     pub(super) fn put_hashed(&mut self, plan: &mut Plan<'g>, hash: u64, value: ItemValue<'g>) {
         let mut key = ItemKey::hash(self.keyspace, hash);
         if self.merges_hashes
+            && (self.overlay.is_some() || self.state.index.may_have_key_with(self.keyspace.mixed(hash)))
             && let [only] = &self.live_keys_with(hash)[..]
         {
             key = ItemKey::Found(self.keyspace.keys(), only.clone());

@@ -7,12 +7,12 @@ use bytes::Bytes;
 use super::ranges::RangeDelete;
 use crate::compression::Compression;
 use crate::error::{Error, ErrorKind, Result};
-use crate::format::keyspace::{Keyspace, key_hash};
+use crate::format::keyspace::Keyspace;
 use crate::format::limits::{BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX};
 use crate::log::frame_writer::{FrameEntry, FrameValue, PayloadBytes};
 use crate::numbers::{Sequence, Timestamp};
 use crate::write::batch::Batch;
-use crate::write::item::{Item, ItemKey, ItemValue};
+use crate::write::item::{Item, ItemValue};
 use crate::write::job::JobResult;
 
 /// The result of evaluating a batch.
@@ -60,24 +60,6 @@ impl<'g> Plan<'g> {
         self.bytes += entry.content_bytes();
         self.bytes_max += entry.bytes_max(alignment);
         self.items.push(item);
-    }
-
-    /// The fast path for plain puts into the store's own keyspace. They write no more than the batch holds,
-    /// so the limits were checked before it was queued.
-    #[cfg_attr(optimized, inline(always))]
-    pub(super) fn take_plain(&mut self, rows: impl Iterator<Item = (&'g [u8], &'g [u8])>, alignment: u64) {
-        for (key, value) in rows {
-            let entry = FrameEntry::plain(key, value);
-            self.bytes += entry.content_bytes();
-            self.bytes_max += entry.bytes_max(alignment);
-            let hash = key_hash(key);
-            self.items.push(Item {
-                key: ItemKey::Key(key),
-                hash,
-                value: ItemValue::Borrowed(value),
-                deadline: None,
-            });
-        }
     }
 
     /// Lowers `bytes_max` of a large commit, whose unused space would otherwise not fit into a segment.

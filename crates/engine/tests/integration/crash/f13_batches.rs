@@ -64,7 +64,12 @@ fn f13_a_transaction_of_over_a_million_rows_is_whole_or_absent_after_a_power_cut
         transaction.put(row.to_be_bytes(), "");
     }
     transaction.commit().unwrap();
-    let mut parts = world.disk.pending(SECTOR_BYTES);
+    // A cut asks for the sectors of a new file only if it keeps the name.
+    let mut parts = Vec::new();
+    world.disk.crash_exact(SECTOR_BYTES, &mut |part| {
+        parts.push(part.clone());
+        true
+    });
     parts.retain(|pending| matches!(pending.part, Part::Data { .. }));
     for (lost, len) in [(parts.first(), 1), (parts.last(), 1), (None, 1 + rows)] {
         let recovered = open(&world.disk.crash_exact(SECTOR_BYTES, &mut |part| Some(part) != lost));

@@ -3,6 +3,7 @@
 
 pub(crate) mod backups;
 pub(crate) mod busy;
+pub(crate) mod full_segments;
 pub(crate) mod linked;
 pub(crate) mod namespace_corruption;
 pub(crate) mod namespaces;

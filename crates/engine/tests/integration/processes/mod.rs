@@ -8,4 +8,5 @@ mod kills;
 mod model;
 mod paused;
 mod readers;
+mod unlisted;
 mod writers;

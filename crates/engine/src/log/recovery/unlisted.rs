@@ -1,0 +1,123 @@
+//! Continues a recovery in the [unlisted segments](crate::log::sealing::unlisted) of a writer that has crashed.
+//!
+//! Invariant: an unlisted segment belongs to the log only if its predecessor is whole up to the exact offset and frame
+//! at which the segment begins. So the log is always a prefix of the commits.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::active::{ActiveScan, read_active};
+use super::followed::write_again;
+use super::policy::RecoveryPolicy;
+use super::{ActiveTail, Recovered, Replay, open_segment, replay_undecided};
+use crate::env::{Access, Disk, uninterrupted};
+use crate::error::{Error, Result};
+use crate::format::catalog::Sealed;
+use crate::format::identity::Identity;
+use crate::format::segment_header::{self, SegmentKind};
+use crate::log::sealing::unlisted::Unlisted;
+use crate::log::segment::Segment;
+use crate::log::writer::LogContext;
+use crate::numbers::{FrameNumber, Sequence};
+use crate::planted::{NewerBug, planted};
+
+/// A segment that recovery has sealed in memory only.
+#[derive(Debug)]
+pub(crate) struct Unsynced {
+    segment: Arc<Segment>,
+    /// The frames that may exist only in the page cache.
+    undecided: Range<u64>,
+}
+
+/// The files of the store that is being recovered.
+pub(super) struct Files<'a> {
+    pub(super) disk: &'a Arc<dyn Disk>,
+    pub(super) dir: &'a std::path::Path,
+    pub(super) identity: &'a Identity,
+    /// The least length of the map of a file that may grow.
+    pub(super) map_bytes: u64,
+}
+
+/// Adds the segments that continue the active one to `recovered`, whose catalog then seals their predecessors.
+pub(super) fn follow(
+    files: &Files<'_>,
+    unlisted: &[Unlisted],
+    recovered: &mut Recovered,
+    policy: &mut RecoveryPolicy,
+    replay: &mut dyn Replay,
+) -> Result<()> {
+    let Files { disk, dir, identity, map_bytes } = *files;
+    let Recovered { catalog, segments, active: Some(tail), state, unsynced } = recovered else {
+        return Ok(());
+    };
+    for Unlisted { record, first_frame } in unlisted {
+        let last_frame = tail.undecided.last().map_or(state.last_frame, |(_, header)| header.number);
+        let continues = first_frame.is_some()
+            && record.base == tail.segment.log_offset(tail.end)
+            && record.first_frame == last_frame.next();
+        if !continues || planted(NewerBug::UnlistedSegmentIgnored) {
+            continue;
+        }
+        let Some((segment, length)) = open_segment(disk, dir, identity, record, None, map_bytes, policy)?
+        else {
+            continue;
+        };
+        replay_undecided(tail, identity, state, policy, replay)?;
+        let last_sequence = Sequence(tail.segment.last_sequence());
+        catalog.seal_log(Sealed { length: tail.end, last_frame, last_sequence }, record.clone());
+        catalog.last_frame = last_frame;
+        catalog.last_sequence = state.last_sequence;
+        unsynced.push(Unsynced { segment: Arc::clone(&tail.segment), undecided: tail.durable_end..tail.end });
+
+        let scan = ActiveScan {
+            start: segment_header::LENGTH,
+            epoch: state.epoch,
+            length,
+            recorded: state.last_sequence,
+            before: FrameNumber(u64::MAX),
+            identity,
+        };
+        segments.push(Arc::clone(&segment));
+        *tail = read_active(segment, &scan, state, policy, replay)?;
+    }
+    Ok(())
+}
+
+/// Completes the records that a reader beside a writer has sealed from the headers of their successors.
+pub(super) fn add_last_sequences(recovered: &mut Recovered) {
+    for log in recovered.segments.iter().filter(|segment| segment.kind == SegmentKind::Log) {
+        if let Some(sealed) = recovered.catalog.record_mut(log.id).and_then(|record| record.sealed.as_mut())
+            && sealed.last_sequence == Sequence(0)
+        {
+            sealed.last_sequence = Sequence(log.last_sequence());
+        }
+    }
+}
+
+/// Makes the segments of [`follow`] durable, so that the next catalog may seal and list them. With `may_trim`, also frees
+/// the unwritten ends of the sealed ones.
+pub(super) fn settle(
+    context: &LogContext,
+    unsynced: &[Unsynced],
+    active: Option<&ActiveTail>,
+    may_trim: bool,
+) -> Result<()> {
+    let Some(active) = active else { return Ok(()) };
+    if unsynced.is_empty() || planted(NewerBug::UnlistedSegmentNotSettled) {
+        return Ok(());
+    }
+    let disk = &context.environment.disk;
+    let header = 0..segment_header::LENGTH;
+    for (position, Unsynced { segment, undecided }) in unsynced.iter().enumerate() {
+        if may_trim {
+            let trim = || disk.open(&segment.path, Access::Write)?.trim(undecided.end);
+            trim().map_err(|e| Error::io("truncate", &segment.path, &e))?;
+        }
+        // Only the first segment was listed, so the headers of the others are undecided too.
+        let start = if position == 0 { undecided.start } else { header.start };
+        write_again(context, segment, start..undecided.end)?;
+    }
+    write_again(context, &active.segment, header)?;
+    uninterrupted(|| disk.sync_dir(&context.dir))
+        .map_err(|e| Error::io("sync the directory", &context.dir, &e))
+}

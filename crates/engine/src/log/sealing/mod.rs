@@ -1,0 +1,9 @@
+//! The end of a full segment. The writer goes on in the next one at once, and the catalog follows later.
+//!
+//! [`sealer`] syncs the full segments of the [`backlog`], and records them in the catalog. [`throttle`] slows down a writer
+//! that is faster than the disk. [`unlisted`] lets readers and recovery find the segments that the catalog lacks.
+
+mod backlog;
+pub(crate) mod sealer;
+mod throttle;
+pub(crate) mod unlisted;

@@ -1,0 +1,170 @@
+//! Seals full segments while the writer goes on in the next one, so that a commit without a sync waits for none.
+//!
+//! The writer creates the next segment without a sync, and leaves the full one in the [backlog](super::backlog). A seal truncates
+//! and syncs the full segment, syncs its successor and the directory, and then updates the catalog. Until then the
+//! successor is [unlisted](super::unlisted). If the disk is slower than the writer, [the throttle](super::throttle) slows the writer down.
+//!
+//! Invariants: the durable watermark never covers a frame of an unlisted segment, because every sync of the log first
+//! seals the segments before it. After a failed sync of any segment, no later one succeeds.
+//!
+//! Lock order: `is_stopped`, the backlog's lock for syncs, the reserve, the catalog. A roll that holds the reserve
+//! also syncs, but only once the backlog is empty.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
+
+use super::backlog::Backlog;
+use super::throttle::Throttle;
+use crate::env::lock::RwLock;
+use crate::env::{File, Trigger, uninterrupted};
+use crate::error::Error;
+use crate::format::catalog::{Catalog, Sealed, SegmentRecord};
+use crate::format::names;
+use crate::log::recovery::LogState;
+use crate::log::segment::Segment;
+use crate::log::writer::{LogContext, WriteFailure};
+use crate::numbers::SegmentId;
+use crate::planted::{Bug, NewerBug, planted};
+
+/// When a log seals its full segments.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Sealing {
+    /// Before the next segment takes a frame. A record log syncs all the time anyway, and the leader of a shared store
+    /// may lose its lock whenever it is idle.
+    AtOnce,
+    /// At the next sync or maintenance, in a store without threads.
+    OnDemand,
+    /// In a task.
+    InBackground,
+}
+
+/// A segment that takes no more frames, and that the catalog does not seal yet.
+#[derive(Debug)]
+pub(in crate::log) struct FullSegment {
+    pub(in crate::log) segment: Arc<Segment>,
+    pub(in crate::log) file: Arc<dyn File>,
+    pub(in crate::log) sealed: Sealed,
+    /// The state of the log after its last frame.
+    pub(in crate::log) state: LogState,
+    pub(in crate::log) successor: SegmentRecord,
+    pub(in crate::log) successor_file: Arc<dyn File>,
+}
+
+/// The full segments of a log.
+#[derive(Debug)]
+pub(crate) struct Sealer {
+    pub(in crate::log) sealing: Sealing,
+    backlog: Backlog<FullSegment>,
+    pub(in crate::log) throttle: Throttle,
+    /// Threads other than the writer hold it while they change files.
+    is_stopped: RwLock<bool>,
+    /// Fires when a segment is full, or the reserve may have to grow.
+    pub(crate) is_due: Trigger,
+}
+
+impl Sealer {
+    /// `segment_bytes` is the usual length of a segment.
+    pub(crate) fn new(sealing: Sealing, segment_bytes: u64) -> Self {
+        Self {
+            sealing,
+            backlog: Backlog::new(),
+            throttle: Throttle::new(segment_bytes, sealing == Sealing::InBackground),
+            is_stopped: RwLock::new(false),
+            is_due: Trigger::default(),
+        }
+    }
+
+    pub(in crate::log) fn push(&self, full: FullSegment) {
+        self.throttle.add_to_backlog(full.sealed.length);
+        self.backlog.push(full);
+        self.is_due.fire();
+    }
+
+    /// Runs a sync of the log, unless an earlier one has failed.
+    pub(in crate::log) fn sync(
+        &self,
+        sync: impl FnOnce() -> Result<(), WriteFailure>,
+    ) -> Result<(), WriteFailure> {
+        self.backlog.sync(sync)
+    }
+
+    /// Runs `work` on a thread that does not lead the commits. Returns `None` once the log is being closed.
+    pub(crate) fn unless_stopped<T>(&self, work: impl FnOnce() -> T) -> Option<T> {
+        let is_stopped = self.is_stopped.read().unwrap_or_else(PoisonError::into_inner);
+        if *is_stopped { None } else { Some(work()) }
+    }
+
+    /// Waits for the work of [`Self::unless_stopped`], and allows no more. The store can then release its lock.
+    pub(crate) fn stop(&self) {
+        *self.is_stopped.write().unwrap_or_else(PoisonError::into_inner) = true;
+    }
+}
+
+impl LogContext {
+    /// Seals the full segments before `id`, so that the catalog lists that segment.
+    pub(crate) fn seal_before(&self, id: SegmentId) -> Result<(), WriteFailure> {
+        self.sealer.backlog.seal_while(|oldest| oldest.segment.id < id, |full| self.seal(full))
+    }
+
+    /// Seals the segments that are full now.
+    pub(crate) fn seal_full_segments(&self) -> Result<(), WriteFailure> {
+        self.seal_before(SegmentId(self.next_segment.load(Ordering::Relaxed)))
+    }
+
+    pub(crate) fn has_full_segments(&self) -> bool {
+        !self.sealer.backlog.is_empty()
+    }
+
+    /// Seals segments until the backlog has space for another one.
+    pub(in crate::log) fn limit_backlog(&self) -> Result<(), WriteFailure> {
+        self.sealer.backlog.seal_while(|_| self.sealer.throttle.is_backlog_full(), |full| self.seal(full))
+    }
+
+    /// Makes the frames in the log segment `segment` and in all earlier ones durable. The writer may go on meanwhile.
+    pub(crate) fn sync_through(&self, segment: &Segment, file: &dyn File) -> Result<(), WriteFailure> {
+        self.seal_before(segment.id)?;
+        self.sealer.sync(|| file.sync_whole().map_err(|e| fatal("sync", &segment.path, &e)))
+    }
+
+    fn seal(&self, full: &FullSegment) -> Result<(), WriteFailure> {
+        let clock = &*self.environment.clock;
+        self.sealer.throttle.time_seal(clock, full.sealed.length, || {
+            self.sync_files(full)?;
+            let list = |catalog: &mut Catalog| self.record_seal(catalog, full);
+            self.reserve.run_with_reserve(|_| self.catalog.update(list))
+        })
+    }
+
+    fn sync_files(&self, full: &FullSegment) -> Result<(), WriteFailure> {
+        let path = &full.segment.path;
+        full.file.trim(full.sealed.length).map_err(|e| fatal("truncate the unwritten end of", path, &e))?;
+        if !planted(NewerBug::FullSegmentNotSynced) {
+            full.file.sync_whole().map_err(|e| fatal("sync", path, &e))?;
+        }
+        // The catalog may list only a file that has its name and its header.
+        let successor_path = self.dir.join(names::segment(full.successor.id, full.successor.kind));
+        full.successor_file.sync_whole().map_err(|e| fatal("sync", &successor_path, &e))?;
+        if planted(Bug::NoDirectorySync) {
+            return Ok(());
+        }
+        // A failure that may have lost a name poisons the store through its disk.
+        uninterrupted(|| self.environment.disk.sync_dir(&self.dir))
+            .map_err(|e| WriteFailure::Refused(Error::io("sync the directory", &self.dir, &e)))
+    }
+
+    fn record_seal(&self, catalog: &mut Catalog, full: &FullSegment) {
+        let state = &full.state;
+        catalog.last_frame = state.last_frame;
+        catalog.last_sequence = state.last_sequence;
+        catalog.durable_watermark = state.last_frame;
+        // A compaction may have recorded later values for these two.
+        catalog.time = catalog.time.max(state.time);
+        catalog.retention_watermark = catalog.retention_watermark.max(state.retention_watermark);
+        catalog.next_segment = SegmentId(self.next_segment.load(Ordering::Relaxed));
+        catalog.seal_log(full.sealed, full.successor.clone());
+    }
+}
+
+fn fatal(action: &str, path: &std::path::Path, cause: &std::io::Error) -> WriteFailure {
+    WriteFailure::Fatal(Error::io(action, path, cause))
+}

@@ -1,0 +1,159 @@
+//! Slows a writer down while the disk cannot keep up with it, in many short pauses.
+//!
+//! The first four full segments cost nothing. From there on, each byte costs a pause that grows with the backlog: at six
+//! segments it equals the time that the disk needs for the byte. So the backlog settles where the writer is as fast as
+//! the disk. At eight segments, the writer waits for a seal.
+//!
+//! All numbers are relaxed, because they only choose the length of a pause.
+
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use crate::env::Clock;
+
+const FREE_SEGMENTS: u64 = 4;
+const SEGMENTS_MAX: u64 = 8;
+/// Shorter pauses add up, because a sleep takes about this long anyway.
+const PAUSE_NS_MIN: u64 = 500_000;
+/// After this time, a pause checks whether the disk has caught up.
+const SLEEP_NS_MAX: u64 = 5_000_000;
+const NO_SEAL: u64 = u64::MAX;
+
+#[derive(Debug)]
+pub(in crate::log) struct Throttle {
+    segment_bytes: u64,
+    /// The writer pauses while the backlog is longer.
+    free_bytes: u64,
+    backlog_bytes: AtomicU64,
+    /// The recent time for the seal of a usual segment.
+    seal_ns: AtomicU64,
+    /// When the current seal began.
+    seal_start_ns: AtomicU64,
+    /// The pause that the writer owes.
+    debt_ns: AtomicU64,
+}
+
+impl Throttle {
+    /// Without a task that seals meanwhile, a pause would be useless.
+    pub(super) fn new(segment_bytes: u64, has_task: bool) -> Self {
+        Self {
+            segment_bytes,
+            free_bytes: if has_task { FREE_SEGMENTS * segment_bytes } else { u64::MAX },
+            backlog_bytes: AtomicU64::new(0),
+            seal_ns: AtomicU64::new(0),
+            seal_start_ns: AtomicU64::new(NO_SEAL),
+            debt_ns: AtomicU64::new(0),
+        }
+    }
+
+    pub(super) fn add_to_backlog(&self, bytes: u64) {
+        self.backlog_bytes.fetch_add(bytes, Relaxed);
+    }
+
+    pub(super) fn is_backlog_full(&self) -> bool {
+        self.backlog_bytes.load(Relaxed) >= SEGMENTS_MAX * self.segment_bytes
+    }
+
+    #[inline]
+    fn excess_bytes(&self) -> u64 {
+        self.backlog_bytes.load(Relaxed).saturating_sub(self.free_bytes)
+    }
+
+    /// Runs the seal of a segment with `bytes`. If it succeeds, they leave the backlog.
+    pub(super) fn time_seal<E>(
+        &self,
+        clock: &dyn Clock,
+        bytes: u64,
+        seal: impl FnOnce() -> Result<(), E>,
+    ) -> Result<(), E> {
+        let start_ns = clock.monotonic_ns();
+        self.seal_start_ns.store(start_ns, Relaxed);
+        let result = seal();
+        self.seal_start_ns.store(NO_SEAL, Relaxed);
+        result?;
+        let segments = bytes.div_ceil(self.segment_bytes).max(1);
+        let took_ns = clock.monotonic_ns().saturating_sub(start_ns) / segments;
+        // The disk writes several segments at once, so single seals vary much.
+        let average_ns = match self.seal_ns.load(Relaxed) {
+            0 => took_ns,
+            earlier_ns => earlier_ns - earlier_ns / 4 + took_ns / 4,
+        };
+        self.seal_ns.store(average_ns, Relaxed);
+        self.backlog_bytes.fetch_sub(bytes, Relaxed);
+        Ok(())
+    }
+
+    /// Counts a write of the log.
+    #[inline]
+    pub(in crate::log) fn charge(&self, clock: &dyn Clock, bytes: u64) {
+        if self.excess_bytes() > 0 {
+            self.add_debt(clock, bytes);
+        }
+    }
+
+    #[cold]
+    fn add_debt(&self, clock: &dyn Clock, bytes: u64) {
+        // The current seal shows a disk that has just become slow.
+        let current_ns = clock.monotonic_ns().saturating_sub(self.seal_start_ns.load(Relaxed));
+        let seal_ns = u128::from(self.seal_ns.load(Relaxed).max(current_ns));
+        let segment_bytes = u128::from(self.segment_bytes);
+        let disk_ns = seal_ns * u128::from(bytes) / segment_bytes;
+        let excess_bytes = self.excess_bytes().min((SEGMENTS_MAX - FREE_SEGMENTS) * self.segment_bytes);
+        let pause_ns = disk_ns * u128::from(excess_bytes) / (2 * segment_bytes);
+        let debt_ns = self.debt_ns.load(Relaxed).saturating_add(u64::try_from(pause_ns).unwrap_or(u64::MAX));
+        self.debt_ns.store(debt_ns, Relaxed);
+    }
+
+    #[inline]
+    pub(in crate::log) fn is_pause_due(&self) -> bool {
+        self.debt_ns.load(Relaxed) >= PAUSE_NS_MIN
+    }
+
+    /// Sleeps for the time that the writer owes, or until the disk has caught up.
+    #[cold]
+    pub(in crate::log) fn pause(&self, clock: &dyn Clock) {
+        let mut left_ns = self.debt_ns.swap(0, Relaxed);
+        while left_ns > 0 && self.excess_bytes() > 0 {
+            let sleep_ns = left_ns.min(SLEEP_NS_MAX);
+            clock.sleep(Duration::from_nanos(sleep_ns));
+            left_ns -= sleep_ns;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::Throttle;
+    use crate::env::Clock;
+    use crate::env::sim::SimClock;
+
+    const SEGMENT_BYTES: u64 = 64 << 20;
+    const SEAL_TIME: Duration = Duration::from_millis(640);
+
+    /// The pause in milliseconds after a write of 1 MiB, for which the disk needs 10.
+    fn pause_ms(full_segments: u64) -> u64 {
+        let clock = SimClock::new(1);
+        let throttle = Throttle::new(SEGMENT_BYTES, true);
+        throttle.add_to_backlog((full_segments + 1) * SEGMENT_BYTES);
+        let seal = || {
+            clock.sleep(SEAL_TIME);
+            Ok::<(), ()>(())
+        };
+        throttle.time_seal(&clock, SEGMENT_BYTES, seal).unwrap();
+        throttle.charge(&clock, 1 << 20);
+        let start_ns = clock.monotonic_ns();
+        if throttle.is_pause_due() {
+            throttle.pause(&clock);
+        }
+        assert!(!throttle.is_pause_due());
+        (clock.monotonic_ns() - start_ns) / 1_000_000
+    }
+
+    #[test]
+    fn the_pause_grows_evenly_with_the_backlog_and_has_a_limit() {
+        assert_eq!([0, 4, 5, 6, 7, 8, 100].map(pause_ms), [0, 0, 5, 10, 15, 20, 20]);
+    }
+}

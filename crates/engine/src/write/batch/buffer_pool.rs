@@ -1,0 +1,123 @@
+//! The memory of long values and large batches, which later commits use again.
+//!
+//! An allocator returns such memory to the system, so each commit would pay a page fault for every 4 KiB. That takes
+//! longer than the copy and the checksum together.
+//!
+//! Invariants: the process keeps at most [`POOL_BYTES_MAX`], and nothing once its stores are idle. Nobody waits for the
+//! pool, so a fork while it is locked does no harm.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+
+use crate::env::large_vec;
+use crate::env::lock::Mutex;
+
+/// Shorter buffers usually get memory that the allocator has used before.
+pub(super) const POOLED_BYTES_MIN: usize = 32 << 10;
+const POOL_BYTES_MAX: usize = 16 << 20;
+
+static POOL: Mutex<Pool> = Mutex::new(Pool::new());
+
+struct Pool {
+    /// All are empty. The last one was returned last, and may still be in the cache.
+    buffers: VecDeque<Vec<u8>>,
+    bytes: usize,
+}
+
+impl Pool {
+    const fn new() -> Self {
+        Self { buffers: VecDeque::new(), bytes: 0 }
+    }
+
+    /// A buffer that wastes at most half of its memory on `bytes`.
+    fn take(&mut self, bytes: usize) -> Option<Vec<u8>> {
+        let fits = |buffer: &Vec<u8>| (bytes..=2 * bytes).contains(&buffer.capacity());
+        let buffer = self.buffers.remove(self.buffers.iter().rposition(fits)?)?;
+        self.bytes -= buffer.capacity();
+        Some(buffer)
+    }
+
+    /// The oldest buffers make room, so that the pool follows a change of the lengths.
+    fn keep(&mut self, mut buffer: Vec<u8>) {
+        buffer.clear();
+        self.bytes += buffer.capacity();
+        self.buffers.push_back(buffer);
+        while self.bytes > POOL_BYTES_MAX
+            && let Some(oldest) = self.buffers.pop_front()
+        {
+            self.bytes -= oldest.capacity();
+        }
+    }
+}
+
+/// An empty buffer with room for `bytes`.
+pub(super) fn take(bytes: usize) -> Vec<u8> {
+    let pooled = POOL.try_lock().ok().and_then(|mut pool| pool.take(bytes));
+    pooled.unwrap_or_else(|| large_vec(bytes))
+}
+
+pub(super) fn keep(buffer: Vec<u8>) {
+    if (POOLED_BYTES_MIN..=POOL_BYTES_MAX).contains(&buffer.capacity())
+        && let Ok(mut pool) = POOL.try_lock()
+    {
+        pool.keep(buffer);
+    }
+}
+
+/// Frees all buffers.
+pub(crate) fn trim() {
+    if let Ok(mut pool) = POOL.try_lock() {
+        *pool = Pool::new();
+    }
+}
+
+/// A copy of a long value. Its memory returns to the pool when it is dropped.
+pub(super) fn copy_of(value: &[u8]) -> Bytes {
+    let mut buffer = take(value.len());
+    buffer.extend_from_slice(value);
+    Bytes::from_owner(Pooled(buffer))
+}
+
+struct Pooled(Vec<u8>);
+
+impl AsRef<[u8]> for Pooled {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl Drop for Pooled {
+    fn drop(&mut self) {
+        keep(std::mem::take(&mut self.0));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{POOL_BYTES_MAX, Pool};
+
+    const MIB: usize = 1 << 20;
+
+    #[test]
+    fn a_buffer_comes_back_empty_and_only_for_a_similar_length() {
+        let mut pool = Pool::new();
+        let buffer = vec![7; MIB];
+        let address = buffer.as_ptr();
+        pool.keep(buffer);
+        assert!(pool.take(MIB + 1).is_none() && pool.take(MIB / 4).is_none());
+        let again = pool.take(MIB / 2).unwrap();
+        assert!(again.is_empty() && again.as_ptr() == address);
+        assert_eq!(pool.bytes, 0);
+    }
+
+    #[test]
+    fn a_full_pool_gives_up_its_oldest_buffers() {
+        let mut pool = Pool::new();
+        for bytes in [8 * MIB, 7 * MIB, 2 * MIB] {
+            pool.keep(Vec::with_capacity(bytes));
+        }
+        assert!(pool.bytes <= POOL_BYTES_MAX);
+        assert!(pool.take(8 * MIB).is_none() && pool.take(7 * MIB).is_some() && pool.take(2 * MIB).is_some());
+    }
+}

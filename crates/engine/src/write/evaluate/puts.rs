@@ -1,0 +1,58 @@
+//! Plans a batch of blind puts. They depend on no stored entry, so there is nothing to evaluate.
+//!
+//! Invariant: the plan equals the one that the evaluation of each operation would give.
+
+use super::plan::check_entries;
+use super::{Evaluation, Plan};
+use crate::error::Result;
+use crate::format::keyspace::Keyspace;
+use crate::format::limits::BATCH_BYTES_MAX;
+use crate::likely::likely_ok;
+use crate::write::batch::{Batch, Content, Operation};
+use crate::write::item::{Item, ItemKey, ItemValue};
+
+impl<'g> Evaluation<'g> {
+    /// Whether the batch only puts values from its own memory, and nobody needs to know what they replace.
+    #[cfg_attr(optimized, inline(always))]
+    pub(super) fn is_blind(&self, batch: &Batch) -> bool {
+        batch.contents.has_only_plain_puts()
+            && self.overlay.is_none()
+            && !batch.previous
+            && !self.merges_hashes
+    }
+
+    #[cfg_attr(optimized, inline(always))]
+    pub(super) fn plan_blind_puts(&mut self, batch: &'g Batch, plan: &mut Plan<'g>) -> Result<()> {
+        let contents = &batch.contents;
+        let alignment = self.state.log.identity.alignment.bytes();
+        let mut full_keys = contents.full_keys();
+        for operation in &contents.operations {
+            let (key, value, expiry) = match operation {
+                Operation::Put { key, value: Content::Copied(value), expiry } => {
+                    (key, contents.bytes(*value), expiry)
+                }
+                Operation::Put { key, value: Content::Bytes(value), expiry } => (key, &value[..], expiry),
+                Operation::Enter(place) => {
+                    likely_ok!(self.enter(batch, Some(*place), &[]));
+                    continue;
+                }
+                _ => unreachable!("the summary counts the plain puts"),
+            };
+            let key = contents.bytes(*key);
+            let hash = self.keyspace.hash(key);
+            let value = ItemValue::Borrowed(value);
+            let deadline = self.deadline(*expiry);
+            if self.keyspace.is_own() {
+                plan.take(Item { key: ItemKey::Key(key), hash, value, deadline }, alignment);
+                continue;
+            }
+            match full_keys.split_off(..Keyspace::BYTES + key.len()) {
+                Some(full) => plan.take(Item { key: ItemKey::Named(full), hash, value, deadline }, alignment),
+                // The batch comes from another process, or from the log of a cluster.
+                None => self.add(plan, self.item(key, value, deadline)),
+            }
+        }
+        // The check before the queue has not counted the numbers of the namespaces.
+        if plan.bytes > BATCH_BYTES_MAX { check_entries(plan, batch, self.entries_max) } else { Ok(()) }
+    }
+}
