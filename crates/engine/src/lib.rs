@@ -92,8 +92,6 @@ pub use read::entry::EntryInfo;
 pub use read::newest_first::{Entries, Entry};
 pub use read::range::Range;
 pub use read::range::estimate::Estimate;
-#[doc(hidden)]
-pub use read::range::lend::RowHolder;
 pub use read::range::page::{Order, Page, PageToken};
 pub use read::snapshot::Snapshot;
 pub use read::value_reader::ValueReader;

@@ -41,9 +41,7 @@ impl StoreEngine for LocalBackend {
         forward: bool,
     ) -> Result<Vec<(Bytes, Bytes)>, String> {
         let Some(bounds) = scan_bounds(start, end, limit) else { return Ok(Vec::new()) };
-        let mut range = self.store.range::<&[u8]>(bounds);
-        let rows = std::iter::from_fn(|| range.next_bytes(!forward));
-        rows.take(limit).map(|row| row.map_err(text)).collect()
+        self.store.range::<&[u8]>(bounds).into_pairs(!forward, limit).map_err(text)
     }
 
     fn delete_batch(&self, keys: &[&[u8]]) -> Result<u64, String> {

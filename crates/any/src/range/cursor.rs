@@ -50,9 +50,7 @@ pub struct Cursor(pub(super) AsyncCursor);
 #[derive(Debug)]
 #[must_use = "a cursor reads nothing until it moves"]
 pub struct AsyncCursor {
-    #[cfg(feature = "directory")]
-    holder: pentad_engine::RowHolder,
-    /// The lent row of all other sources.
+    /// The lent row, unless the source is the engine.
     row: Option<(Bytes, Bytes)>,
     range: AsyncRange,
     /// `None` while the source knows the bounds, and the cursor has neither sought nor turned.
@@ -94,15 +92,7 @@ impl AsyncCursor {
             Source::Transaction(rows) if rows.has_stopped() => State::Sought,
             _ => State::New,
         };
-        Self {
-            #[cfg(feature = "directory")]
-            holder: pentad_engine::RowHolder::default(),
-            row: None,
-            range,
-            place,
-            state,
-            is_back: false,
-        }
+        Self { row: None, range, place, state, is_back: false }
     }
 
     /// Moves to the next row, and lends its key and its value.
@@ -222,7 +212,7 @@ impl AsyncCursor {
     fn lend(&mut self, is_back: bool) -> Result<Option<(&[u8], &[u8])>> {
         #[cfg(feature = "directory")]
         if let Source::Engine(rows) = &mut self.range.source {
-            let row = rows.lend(is_back, &mut self.holder).map_err(pentad_local_backend::keyspace_error)?;
+            let row = rows.lend(is_back).map_err(pentad_local_backend::keyspace_error)?;
             self.state = if row.is_some() { State::OnRow } else { State::Ended };
             return Ok(row);
         }

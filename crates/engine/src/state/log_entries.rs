@@ -317,9 +317,9 @@ fn with_entry_in<R>(
     answer.expect("even a damaged entry is passed to the reader")
 }
 
-/// The entry at `offset`, if it is [plain](Plain), without its key revision.
+/// The head of the entry at `offset`, if it is [plain](Plain) and its key is verified, with the place of its value.
 #[cfg_attr(optimized, inline(always))]
-pub(crate) fn plain_parts(segment: &Segment, offset: u64, alignment: u64) -> Option<(Plain, Entry<'_>)> {
+pub(crate) fn plain_head(segment: &Segment, offset: u64, alignment: u64) -> Option<(Plain, MappedValue<'_>)> {
     let map = likely_some!(segment.kept_map());
     let verified_end = segment.verified_end(offset);
     let plain = likely_some!(Plain::decode(|at, length| map.slice(at, length), offset, alignment));
@@ -328,9 +328,17 @@ pub(crate) fn plain_parts(segment: &Segment, offset: u64, alignment: u64) -> Opt
 
         return None;
     }
-    let Plain { payload: start, payload_length: length, checksum, deadline, .. } = plain;
+    let Plain { payload: start, payload_length: length, checksum, .. } = plain;
     let is_compressed = plain.is_compressed();
-    let value = MappedValue { segment, map, start, length, checksum, entry_start: offset, is_compressed };
+    Some((plain, MappedValue { segment, map, start, length, checksum, entry_start: offset, is_compressed }))
+}
+
+/// The entry at `offset`, if it is [plain](Plain), without its key revision.
+#[cfg_attr(optimized, inline(always))]
+pub(crate) fn plain_parts(segment: &Segment, offset: u64, alignment: u64) -> Option<(Plain, Entry<'_>)> {
+    let (plain, value) = likely_some!(plain_head(segment, offset, alignment));
+    let MappedValue { map, length, .. } = value;
+    let deadline = plain.deadline;
     let entry = Entry {
         space: if plain.is_named() { Space::Named } else { Space::Keys },
         key: likely_some!(map.slice(plain.key, plain.key_length)),

@@ -14,10 +14,15 @@ use crate::index::state::Index;
 use crate::index::version::View;
 use crate::likely::likely_some;
 
-/// The number of addresses taken from the runs at a time. It starts at the expected rows, and grows up to this.
+/// The number of addresses taken from the runs at a time grows with the returned keys, up to this.
 const FILL_MAX: usize = 32;
 /// How many keys ahead the log is prefetched: about the time of a cache miss.
 const AHEAD: usize = 8;
+/// A scan is long after this many keys. It then reads further ahead, because little of its work can be wasted.
+const LONG_SCAN_KEYS: usize = 512;
+const LONG_FILL: usize = 128;
+const LONG_AHEAD: usize = 32;
+const LONG_BURST: usize = 4 * BURST;
 
 /// An iterator over the addresses of the newest versions in a range.
 #[derive(Debug)]
@@ -33,6 +38,7 @@ pub(crate) struct NewestVersions {
     due: usize,
     /// The keys that were returned before those in `addresses`.
     before: usize,
+    /// No later key is read ahead until the caller has taken this many.
     expected_rows: usize,
 }
 
@@ -53,12 +59,11 @@ impl<E: Entries> Index<E> {
             return None;
         }
         let cursor = self.ordered(space).live_cursor(&view, bounds, direction, &self.keys_of(space));
-        let (filled, addresses) = (Filled::More, Vec::with_capacity(AHEAD + BURST + FILL_MAX));
         Some(NewestVersions {
             space,
             cursor,
-            filled,
-            addresses,
+            filled: Filled::More,
+            addresses: Vec::with_capacity(AHEAD + BURST + FILL_MAX),
             given: 0,
             fetched: 0,
             due: 0,
@@ -80,6 +85,18 @@ impl NewestVersions {
         Some(address)
     }
 
+    /// Makes [`Self::next`] repeat the address that it has just returned.
+    #[inline]
+    pub(crate) fn step_back(&mut self) {
+        self.given -= 1;
+    }
+
+    /// How many of the expected rows are left, if any.
+    #[inline]
+    pub(crate) fn expected_rest(&self) -> Option<usize> {
+        self.expected_rows.checked_sub(self.before + self.given).filter(|rest| *rest > 0)
+    }
+
     /// The next addresses, as far as their entries were prefetched.
     pub(crate) fn prepared(&self) -> &[Address] {
         &self.addresses[self.given..self.fetched]
@@ -91,27 +108,41 @@ impl NewestVersions {
         self.due = self.due.max(self.given);
     }
 
-    /// After `None`: whether the range has ended.
+    /// Whether all keys of the range were returned.
+    #[inline]
     pub(crate) fn is_complete(&self) -> bool {
-        self.filled == Filled::End
+        self.filled == Filled::End && self.given == self.addresses.len()
     }
 
     #[inline(never)]
     fn look_ahead<E: Entries>(&mut self, index: &Index<E>, fetch: impl Fn(Address)) {
-        if self.filled == Filled::More && self.addresses.len() < self.given + AHEAD + BURST {
-            self.addresses.drain(..self.given);
-            (self.before, self.fetched, self.given) =
-                (self.before + self.given, self.fetched - self.given, 0);
-            let (ordered, count) =
-                (index.ordered(self.space), self.before.clamp(self.expected_rows, FILL_MAX));
-            let rows = self.before..self.before + count;
-            self.filled =
-                ordered.fill(&mut self.cursor, &index.keys_of(self.space), rows, &mut self.addresses);
-            index.wake_merger_if_requested(self.space);
+        let is_long = self.before >= LONG_SCAN_KEYS;
+        let ahead = if is_long { LONG_AHEAD } else { AHEAD };
+        let burst = if is_long { LONG_BURST } else { BURST };
+        let window = (ahead + burst).min(self.expected_rest().unwrap_or(usize::MAX));
+        if self.filled == Filled::More && self.addresses.len() < self.given + window {
+            self.fill(index);
         }
-        let end = self.addresses.len().min(self.given + AHEAD + BURST);
-        self.addresses[self.fetched..end].iter().for_each(|address| fetch(*address));
+        let end = self.addresses.len().min(self.given + window);
+        for address in &self.addresses[self.fetched..end] {
+            fetch(*address);
+        }
         self.fetched = end;
-        self.due = end.min(self.given + BURST);
+        self.due = end.min(self.given + burst);
+    }
+
+    /// Drops the returned addresses, and takes further ones from the runs.
+    fn fill<E: Entries>(&mut self, index: &Index<E>) {
+        self.addresses.drain(..self.given);
+        self.before += self.given;
+        self.fetched -= self.given;
+        self.given = 0;
+        let usual = if self.before >= LONG_SCAN_KEYS { LONG_FILL } else { FILL_MAX };
+        let count = self.expected_rest().map_or(self.before, |rest| rest - self.addresses.len()).min(usual);
+        let first = self.before + self.addresses.len();
+        let keys = index.keys_of(self.space);
+        let ordered = index.ordered(self.space);
+        self.filled = ordered.fill(&mut self.cursor, &keys, first..first + count, &mut self.addresses);
+        index.wake_merger_if_requested(self.space);
     }
 }

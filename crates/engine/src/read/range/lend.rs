@@ -1,36 +1,24 @@
 //! Lends the rows of a range, without a copy or an allocation for each row.
 //!
-//! Cursors, `visit`, tables and iterators take the same step through a range. A cursor holds the table of
+//! Cursors, `visit`, tables and iterators take their rows from the same blocks. A cursor holds the table of
 //! segments between two rows, and renews it when a compaction has changed it. An iterator holds none, and
 //! pays with atomic operations for each row. Python borrows the rows of a store or a snapshot. Servers and
 //! transactions use the iterator, because they keep a row beyond the next step. A scan of keys alone, such as
 //! Redis's `SCAN`, takes them from the index.
 
 use std::ops::ControlFlow;
-use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::Range;
-use super::fast_path::MappedRow;
-use crate::env::Proven;
+use super::block::RowPlace;
+use super::{Range, shared_key};
 use crate::error::Result;
 use crate::index::Direction;
-use crate::log::segment_table::Table;
+use crate::likely::likely_some;
 use crate::value::Value;
 
-/// For `pentad-any`: keeps the last lent row of one range in memory.
-///
-/// It holds the maps of all segments. So a file that compaction removes stays until the next row.
-#[doc(hidden)]
-#[derive(Debug, Default)]
-pub struct RowHolder {
-    table: Option<Proven<Arc<Table>>>,
-    /// The number of changes to the segments before `table` was taken.
-    changes: u64,
-    /// A row of the general path.
-    row: Option<(Bytes, Value)>,
-}
+/// [`Range::into_pairs`] reserves memory for at most this many rows, because a limit may be far above their number.
+const RESERVED_ROWS_MAX: usize = 16;
 
 #[inline]
 fn direction_of(is_back: bool) -> Direction {
@@ -39,34 +27,61 @@ fn direction_of(is_back: bool) -> Direction {
 
 impl Range {
     /// For `pentad-any`: the next row of one end. An error that ends the range comes again at each call.
+    ///
+    /// The range then holds the maps of all segments. So a file that compaction removes stays until the next row.
     #[doc(hidden)]
     #[cfg_attr(optimized, inline(always))]
-    pub fn lend<'h>(
-        &mut self,
-        is_back: bool,
-        holder: &'h mut RowHolder,
-    ) -> Result<Option<(&'h [u8], &'h [u8])>> {
+    pub fn lend(&mut self, is_back: bool) -> Result<Option<(&[u8], &[u8])>> {
         let direction = direction_of(is_back);
-        let changes = self.pinned.state.log.segments.changes();
-        if holder.changes != changes {
+        let Some(place) = self.next_to_lend(direction) else {
             std::hint::cold_path();
-            *holder = RowHolder { changes, ..RowHolder::default() };
+            return self.lend_general_row(direction);
+        };
+        let row = self.rest.lend(place, direction);
+        Ok(Some((self.pinned.keyspace.strip(row.full_key()), row.value())))
+    }
+
+    /// The next row of the fast path, in the segments of the loan. After `None`, the general path continues.
+    #[cfg_attr(optimized, inline(always))]
+    fn next_to_lend(&mut self, direction: Direction) -> Option<RowPlace> {
+        if !self.prepare_fast_path(direction) {
+            std::hint::cold_path();
+            return None;
         }
-        if self.prepare_fast_path(direction) {
-            let table =
-                holder.table.get_or_insert_with(|| Proven::new(self.pinned.state.log.segments.held()));
-            if let Some(row) = self.fast_row(direction, table) {
-                return Ok(Some((row.key, row.value)));
-            }
-        }
-        self.hold_general_row(direction, &mut holder.row)?;
-        Ok(holder.row.as_ref().map(|(key, value)| (&key[..], &value[..])))
+        let loan = self.rest.loan(&self.pinned.state.log.segments);
+        let place = likely_some!(likely_some!(self.fast.as_mut()).next(&self.pinned, &loan.table));
+        self.rest.can_lend(place).then_some(place)
     }
 
     #[inline(never)]
-    fn hold_general_row(&mut self, direction: Direction, row: &mut Option<(Bytes, Value)>) -> Result<()> {
-        *row = self.general_row(direction).transpose()?;
-        self.failure.clone().map_or(Ok(()), Err)
+    fn lend_general_row(&mut self, direction: Direction) -> Result<Option<(&[u8], &[u8])>> {
+        let row = self.general_row(direction).transpose();
+        let loan = self.rest.loan(&self.pinned.state.log.segments);
+        loan.general_row = row?;
+        if let Some(failure) = &self.failure {
+            return Err(failure.clone());
+        }
+        Ok(loan.general_row.as_ref().map(|(key, value)| (&key[..], &value[..])))
+    }
+
+    /// For `pentad-local-backend`: at most `limit` rows of one end, owned. It holds the segments throughout, and
+    /// reads no row after the limit.
+    #[doc(hidden)]
+    pub fn into_pairs(mut self, is_back: bool, limit: usize) -> Result<Vec<(Bytes, Bytes)>> {
+        let direction = direction_of(is_back);
+        let mut pairs = Vec::with_capacity(limit.min(RESERVED_ROWS_MAX));
+        while pairs.len() < limit {
+            self.expected_rows = limit - pairs.len();
+            if let Some(place) = self.next_to_lend(direction) {
+                let row = self.rest.lend(place, direction);
+                let key = shared_key(&mut self.keys, self.pinned.keyspace.strip(row.full_key()));
+                pairs.push((key, row.owned_value().into()));
+            } else {
+                let Some((key, value)) = self.general_row(direction).transpose()? else { break };
+                pairs.push((key, value.into()));
+            }
+        }
+        Ok(pairs)
     }
 
     /// For typed tables: converts the next row of one end, and holds no map afterwards.
@@ -79,8 +94,8 @@ impl Range {
         let direction = direction_of(is_back);
         if self.prepare_fast_path(direction) {
             let table = self.table();
-            if let Some(row) = self.fast_row(direction, &table) {
-                return Some(Ok(convert(row.key, row.value)));
+            if let Some((key, row)) = self.fast_row(direction, &table) {
+                return Some(Ok(convert(key, row.value())));
             }
         }
         Some(self.general_row(direction)?.map(|(key, value)| convert(&key, &value)))
@@ -97,8 +112,8 @@ impl Range {
         let direction = direction_of(is_back);
         if self.prepare_fast_path(direction) {
             let table = self.table();
-            if let Some(MappedRow { key, place, .. }) = self.fast_row(direction, &table) {
-                return Some(Ok(convert(key, Value::new(place.map, place.start, place.length))));
+            if let Some((key, row)) = self.fast_row(direction, &table) {
+                return Some(Ok(convert(key, row.owned_value())));
             }
         }
         Some(self.general_row(direction)?.map(|(key, value)| convert(&key, value)))
@@ -146,8 +161,7 @@ impl Range {
         is_back: bool,
         mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<B>,
     ) -> Result<Option<B>> {
-        let mut holder = RowHolder::default();
-        while let Some((key, value)) = self.lend(is_back, &mut holder)? {
+        while let Some((key, value)) = self.lend(is_back)? {
             if let ControlFlow::Break(end) = visit(key, value) {
                 return Ok(Some(end));
             }

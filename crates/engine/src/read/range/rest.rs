@@ -1,9 +1,21 @@
 //! `Rest`: the bounds of a range, and how far its ends have moved.
+//!
+//! A range that lends its rows does not copy their keys. It notes the place of the last row, whose map its [`Loan`]
+//! holds anyway.
+//!
+//! Invariant: the key of that row is copied before an end moves in another way, and before the loan ends.
 
 use std::ops::Bound;
+use std::sync::Arc;
 
+use bytes::Bytes;
+
+use super::block::{MappedRow, RowPlace, lost_row};
+use crate::env::Proven;
 use crate::format::keyspace::Bounds;
 use crate::index::Direction;
+use crate::log::segment_table::{SegmentTable, Table};
+use crate::value::Value;
 
 pub(super) type BorrowedBounds<'b> = (Bound<&'b [u8]>, Bound<&'b [u8]>);
 
@@ -14,6 +26,27 @@ pub(super) struct Rest {
     /// These replace the bounds of `whole`, once their ends have moved.
     lower: Option<Bound<Vec<u8>>>,
     upper: Option<Bound<Vec<u8>>>,
+    loan: Option<Proven<Box<Loan>>>,
+}
+
+/// Keeps the last lent row in memory. It holds the maps of all segments.
+#[derive(Debug)]
+pub(super) struct Loan {
+    pub(super) table: Arc<Table>,
+    /// The number of changes to the segments before `table` was taken.
+    changes: u64,
+    /// The last row, if it comes from a block. Its key replaces the bound of the end that reads in this direction.
+    last: Option<(Direction, RowPlace)>,
+    /// The last row of the general path.
+    pub(super) general_row: Option<(Bytes, Value)>,
+}
+
+impl Loan {
+    #[cfg_attr(optimized, inline(always))]
+    fn last_row(&self) -> Option<(Direction, MappedRow<'_>)> {
+        let (direction, place) = self.last?;
+        Some((direction, place.row_in(&self.table).unwrap_or_else(|| lost_row())))
+    }
 }
 
 #[inline]
@@ -24,7 +57,7 @@ pub(super) fn borrowed(bound: &Bound<Vec<u8>>) -> Bound<&[u8]> {
 impl Rest {
     #[inline]
     pub(super) fn new(whole: Bounds) -> Self {
-        Self { whole, lower: None, upper: None }
+        Self { whole, lower: None, upper: None, loan: None }
     }
 
     /// The bounds before any end has moved.
@@ -36,16 +69,74 @@ impl Rest {
     pub(super) fn bounds(&self) -> BorrowedBounds<'_> {
         let lower = self.lower.as_ref().unwrap_or(&self.whole.0);
         let upper = self.upper.as_ref().unwrap_or(&self.whole.1);
-        (borrowed(lower), borrowed(upper))
+        match self.last_row() {
+            None => (borrowed(lower), borrowed(upper)),
+            Some((Direction::Forward, row)) => (Bound::Excluded(row.full_key()), borrowed(upper)),
+            Some((Direction::Backward, row)) => (borrowed(lower), Bound::Excluded(row.full_key())),
+        }
     }
 
     #[inline]
     pub(super) fn has_moved(&self) -> bool {
-        self.lower.is_some() || self.upper.is_some()
+        self.lower.is_some() || self.upper.is_some() || self.last_row().is_some()
+    }
+
+    /// The last row, if it was lent from a block.
+    #[cfg_attr(optimized, inline(always))]
+    fn last_row(&self) -> Option<(Direction, MappedRow<'_>)> {
+        self.loan.as_ref()?.last_row()
+    }
+
+    /// Whether the loan has the segment of a row.
+    #[cfg_attr(optimized, inline(always))]
+    pub(super) fn can_lend(&self, place: RowPlace) -> bool {
+        self.loan.as_ref().is_some_and(|loan| place.row_in(&loan.table).is_some())
+    }
+
+    /// Moves one end past a row for which [`Self::can_lend`] holds, and returns that row.
+    #[cfg_attr(optimized, inline(always))]
+    pub(super) fn lend(&mut self, place: RowPlace, direction: Direction) -> MappedRow<'_> {
+        let Some(loan) = &mut self.loan else { lost_row() };
+        let loan: &mut Loan = loan;
+        let Some(row) = place.row_in(&loan.table) else { lost_row() };
+        loan.last = Some((direction, place));
+        row
+    }
+
+    /// The loan, with the current segments.
+    #[cfg_attr(optimized, inline(always))]
+    pub(super) fn loan(&mut self, segments: &SegmentTable) -> &mut Loan {
+        let changes = segments.changes();
+        if self.loan.as_ref().is_none_or(|loan| loan.changes != changes) {
+            std::hint::cold_path();
+            self.renew_loan(segments, changes);
+        }
+        self.loan.as_mut().expect("it was just renewed")
+    }
+
+    #[inline(never)]
+    fn renew_loan(&mut self, segments: &SegmentTable, changes: u64) {
+        self.copy_last_key();
+        let loan = Loan { table: segments.held(), changes, last: None, general_row: None };
+        self.loan = Some(Proven::new(Box::new(loan)));
+    }
+
+    /// Makes the bounds independent of the loan.
+    #[cfg_attr(optimized, inline(always))]
+    pub(super) fn copy_last_key(&mut self) {
+        if let Some(loan) = &mut self.loan
+            && let Some((direction, row)) = loan.last_row()
+        {
+            std::hint::cold_path();
+            let end = if direction == Direction::Forward { &mut self.lower } else { &mut self.upper };
+            exclude(end, row.full_key());
+            loan.last = None;
+        }
     }
 
     #[cfg_attr(optimized, inline(always))]
     fn end(&mut self, direction: Direction) -> &mut Option<Bound<Vec<u8>>> {
+        self.copy_last_key();
         if direction == Direction::Forward { &mut self.lower } else { &mut self.upper }
     }
 
@@ -57,12 +148,17 @@ impl Rest {
     /// Moves one end past a key.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn pass(&mut self, key: &[u8], direction: Direction) {
-        if let Some(Bound::Excluded(passed)) = self.end(direction) {
-            passed.clear();
-            passed.extend_from_slice(key);
-        } else {
-            std::hint::cold_path();
-            self.set(Bound::Excluded(key.to_vec()), direction);
-        }
+        exclude(self.end(direction), key);
+    }
+}
+
+#[cfg_attr(optimized, inline(always))]
+fn exclude(end: &mut Option<Bound<Vec<u8>>>, key: &[u8]) {
+    if let Some(Bound::Excluded(passed)) = end {
+        passed.clear();
+        passed.extend_from_slice(key);
+    } else {
+        std::hint::cold_path();
+        *end = Some(Bound::Excluded(key.to_vec()));
     }
 }

@@ -6,11 +6,8 @@ use std::ops::{Bound, RangeBounds};
 
 use super::rest::{BorrowedBounds, borrowed};
 use super::{PAGE_FIRST, Range, Row};
-use crate::format::address::Address;
-use crate::format::entry::Subject;
 use crate::format::keyspace::{Keyspace, bounds_of};
 use crate::index::Direction;
-use crate::state::log_entries::any_head;
 
 /// The rows that are prepared after a seek. The next seek may find its key among them.
 const ROWS_AFTER_SEEK: usize = 4;
@@ -76,21 +73,7 @@ impl Range {
             return None;
         }
         let log = &self.pinned.state.log;
-        let table = log.segments.now();
-        let is_inside = |address: Address| {
-            let segment = table.in_slot(address.segment_slot())?;
-            match any_head(segment, address, log.identity.alignment.bytes())?.0.subject {
-                Subject::Key(key) | Subject::Named(key) => Some(holds(key)),
-                _ => None,
-            }
-        };
-        if !is_inside(*fast.versions.prepared().last()?)? {
-            return None;
-        }
-        while !is_inside(*fast.versions.prepared().first()?)? {
-            fast.versions.skip_prepared();
-        }
-        Some(())
+        fast.skip_to(holds, &log.segments.now(), log.identity.alignment.bytes())
     }
 
     /// Moves one end past the half-open range that contains its last key. Costs at most one seek.
@@ -111,7 +94,8 @@ impl Range {
             return;
         }
         while far.pop_back_if(is_skipped).is_some() {}
-        (self.fast, self.page) = (None, PAGE_FIRST);
+        self.fast = None;
+        self.page = PAGE_FIRST;
         match (direction, upper) {
             (Direction::Forward, None) => self.exhausted = true,
             (Direction::Forward, Some(upper)) => {

@@ -1,0 +1,246 @@
+//! Blocks hold rows that the caller has not seen yet. These tests seek, compact, close and damage in their middle.
+#![expect(clippy::disallowed_methods, reason = "the tests damage the files of a store")]
+
+use std::collections::BTreeMap;
+use std::io::{Read as _, Seek as _, SeekFrom, Write as _};
+use std::ops::Bound;
+use std::path::Path;
+use std::sync::Arc;
+
+use pentad_testkit::Random;
+
+use super::SHORT_VALUE_BYTES;
+use crate::env::Environment;
+use crate::env::sim::steps;
+use crate::{Batch, Durability, ErrorKind, Options, Range, Retention, Store, VerifyReads};
+
+type Model = BTreeMap<Vec<u8>, Vec<u8>>;
+
+fn options() -> Options {
+    let environment = Environment { background: false, ..Environment::real() };
+    Options::new().durability(Durability::Os).retention(Retention::Commits(0)).environment(environment)
+}
+
+fn key(number: usize) -> Vec<u8> {
+    format!("key {number:04}").into_bytes()
+}
+
+fn value(number: usize) -> Vec<u8> {
+    format!("value {number:04}").into_bytes()
+}
+
+fn load(store: &Store, rows: usize) {
+    let mut batch = Batch::new();
+    for number in 0..rows {
+        batch.put(key(number), value(number));
+    }
+    store.commit(batch).unwrap();
+}
+
+fn lend(range: &mut Range, is_back: bool) -> Option<(Vec<u8>, Vec<u8>)> {
+    range.lend(is_back).unwrap().map(|(key, value)| (key.to_vec(), value.to_vec()))
+}
+
+/// Damages the first byte of `text` in the file that has it.
+fn damage(dir: &Path, text: &[u8]) {
+    for entry in std::fs::read_dir(dir).unwrap() {
+        let path = entry.unwrap().path();
+        let Ok(mut bytes) = std::fs::read(&path) else { continue };
+        if let Some(at) = bytes.windows(text.len()).position(|window| window == text) {
+            bytes[at] ^= 1;
+            return std::fs::write(path, bytes).unwrap();
+        }
+    }
+    panic!("no file has the text");
+}
+
+/// Overwrites or deletes a few adjacent keys. Some values are long.
+fn change(store: &Store, model: &mut Model, random: &mut Random) {
+    let mut batch = Batch::new();
+    let first = random.index(1500);
+    let kind = random.index(3);
+    for key in (first..=first + random.index(6)).map(key) {
+        if kind == 0 {
+            batch.delete(&key);
+            model.remove(&key);
+        } else {
+            let value = random.bytes(if kind == 1 { 2000 } else { 20 });
+            batch.put(&key, &value);
+            model.insert(key, value);
+        }
+    }
+    store.commit(batch).unwrap();
+}
+
+#[test]
+fn lent_rows_and_their_bounds_follow_the_view_amid_seeks_turns_writes_and_compactions() {
+    let dir = tempfile::tempdir().unwrap();
+    let own = options().open(dir.path()).unwrap();
+    for store in [&own, &own.namespace("other").unwrap()] {
+        let mut random = Random::new(5);
+        let mut model: Model = (0..1500).map(|number| (key(number), value(number))).collect();
+        load(store, 1500);
+        for round in 0..12 {
+            let mut range = store.iter();
+            let mut rest = model.clone();
+            let mut is_back = round % 2 == 1;
+            for _ in 0..1200 {
+                // Every third round is one long scan.
+                match random.index(1000) {
+                    0 => drop(store.compact().unwrap()),
+                    1..10 => change(store, &mut model, &mut random),
+                    10..20 if round % 3 > 0 => is_back = !is_back,
+                    20..80 if round % 3 > 1 => {
+                        let skipped = random.index(20);
+                        let sought =
+                            if is_back { rest.keys().nth_back(skipped) } else { rest.keys().nth(skipped) };
+                        let Some(sought) = sought.cloned() else { break };
+                        let (lower, upper) = range.remaining().unwrap_or(range.whole());
+                        let far = if is_back { lower } else { upper }.map(Vec::from);
+                        let far = far.as_ref().map(Vec::as_slice);
+                        let near = Bound::Included(&sought[..]);
+                        range.restart(if is_back { (far, near) } else { (near, far) });
+                        rest.retain(|key, _| if is_back { *key <= sought } else { *key >= sought });
+                    }
+                    _ => {}
+                }
+                let expected = if is_back { rest.pop_last() } else { rest.pop_first() };
+                assert_eq!(lend(&mut range, is_back), expected, "round {round}");
+                let Some((key, _)) = expected else { break };
+                let (lower, upper) = range.remaining().unwrap();
+                assert_eq!(if is_back { upper } else { lower }, Bound::Excluded(&key[..]), "round {round}");
+            }
+            let pairs = range.into_pairs(false, usize::MAX).unwrap();
+            assert!(
+                pairs.iter().map(|(key, value)| (key.to_vec(), value.to_vec())).eq(rest),
+                "round {round}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_seek_does_not_pass_the_key_at_which_a_block_has_stopped() {
+    let store = options().open_in_memory().unwrap();
+    load(&store, 20);
+    let mut range = store.iter();
+    store.put(key(3), "too new").unwrap();
+    lend(&mut range, false);
+    lend(&mut range, false);
+    range.restart((Bound::Included(&key(3)), Bound::Unbounded));
+    assert_eq!(lend(&mut range, false), Some((key(3), value(3))));
+}
+
+#[test]
+fn f03_a_damaged_value_in_a_block_fails_in_its_turn_and_alone() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = options().open(dir.path()).unwrap();
+    load(&store, 60);
+    store.close().unwrap();
+    damage(dir.path(), &value(33));
+    let store = options().open(dir.path()).unwrap();
+    for is_back in [false, true] {
+        let mut range = store.iter();
+        for step in 0..60 {
+            let number = if is_back { 59 - step } else { step };
+            let found = range.lend(is_back).map(|row| row.unwrap().1.to_vec()).map_err(|error| error.kind());
+            assert_eq!(found, if number == 33 { Err(ErrorKind::Damaged) } else { Ok(value(number)) });
+        }
+        assert_eq!(lend(&mut range, is_back), None);
+    }
+    assert_eq!(store.iter().into_pairs(false, 33).unwrap().len(), 33);
+    assert_eq!(store.iter().into_pairs(false, 34).unwrap_err().kind(), ErrorKind::Damaged);
+}
+
+#[test]
+fn a_close_ends_a_range_in_the_middle_of_a_block() {
+    let store = options().open_in_memory().unwrap();
+    load(&store, 20);
+    let mut lending = store.iter();
+    let mut owning = store.iter();
+    for _ in 0..2 {
+        lend(&mut lending, false);
+        owning.next();
+    }
+    store.close().unwrap();
+    assert_eq!(lending.lend(false).unwrap_err().kind(), ErrorKind::Closed);
+    assert_eq!(owning.next().unwrap().unwrap_err().kind(), ErrorKind::Closed);
+    assert!(owning.next().is_none());
+}
+
+#[test]
+fn a_block_keeps_no_segment_that_compaction_has_removed() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = options().open(dir.path()).unwrap();
+    load(&store, 20);
+    load(&store, 20);
+    let mut lending = store.iter();
+    let mut owning = store.iter();
+    for _ in 0..2 {
+        lend(&mut lending, false);
+        owning.next();
+    }
+    let segment = Arc::downgrade(&store.state().log.segments.now().logs()[0]);
+    store.compact().unwrap();
+    assert!(segment.upgrade().is_some(), "the lent row is in it");
+    assert_eq!(lend(&mut lending, false), Some((key(2), value(2))));
+    assert!(segment.upgrade().is_none());
+    assert_eq!(owning.next().unwrap().unwrap().1, value(2));
+}
+
+#[test]
+fn a_short_list_reads_no_long_value_ahead_and_no_key_after_its_limit() {
+    let store = options().open_in_memory().unwrap();
+    load(&store, 1000);
+    for limit in [1, 7, 100] {
+        steps::take();
+        assert_eq!(store.iter().into_pairs(false, limit).unwrap().len(), limit);
+        assert_eq!(steps::take(), limit as u64);
+    }
+    store.put(key(3), vec![0; usize::try_from(SHORT_VALUE_BYTES).unwrap() + 1]).unwrap();
+    let mut range = store.iter();
+    let mut unseen_rows = || {
+        lend(&mut range, false);
+        let blocks = range.fast.as_ref().unwrap();
+        blocks.rows.len() - blocks.given
+    };
+    assert_eq!([(); 4].map(|()| unseen_rows()), [0, 1, 0, 0]);
+}
+
+#[test]
+fn a_store_that_verifies_every_read_verifies_no_row_ahead() {
+    let store = options().verify_reads(VerifyReads::Always).open_in_memory().unwrap();
+    load(&store, 20);
+    let mut range = store.iter();
+    for _ in 0..20 {
+        lend(&mut range, false);
+        assert_eq!(range.fast.as_ref().unwrap().rows.len(), 1);
+    }
+}
+
+/// The guide promises this for values above 1 MiB.
+#[test]
+fn a_reader_verifies_only_the_pieces_that_it_reads() {
+    for is_streamed in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut long = vec![7; 2 << 20];
+        long[..11].copy_from_slice(b"first bytes");
+        let store = options().stream_files_above(1 << 20).open(dir.path()).unwrap();
+        if is_streamed {
+            let mut writer = store.stream().unwrap();
+            writer.write_all(&long).unwrap();
+            store.put("key", writer.finish().unwrap()).unwrap();
+        } else {
+            store.put("key", long).unwrap();
+        }
+        store.close().unwrap();
+        damage(dir.path(), b"first bytes");
+        let store = options().open(dir.path()).unwrap();
+        let mut reader = store.reader("key").unwrap().unwrap();
+        reader.seek(SeekFrom::Start(64 << 10)).unwrap();
+        assert_eq!(reader.read(&mut [0; 10]).unwrap(), 10);
+        reader.seek(SeekFrom::Start((64 << 10) - 1)).unwrap();
+        reader.read(&mut [0; 10]).unwrap_err();
+        assert_eq!(store.get("key").unwrap_err().kind(), ErrorKind::Damaged);
+    }
+}
