@@ -12,9 +12,9 @@
 //! - A run whose damaged long key stopped a merge is never merged again. The runs on each side of it are merged
 //!   separately.
 //!
-//! **Locks**, in order: `merger` for a whole background merge; then `writer` for a flush, for a push with its
-//! small merges, for a relocation, and for the start and the end of a background merge; then `backlog`. A load takes
-//! `deferred` before `writer`.
+//! **Locks**, in order: `merger` for a whole background merge, with the smaller merges that interrupt it; then `writer`
+//! for a flush, for a push with its small merges, for a relocation, and for the start and the end of a background
+//! merge; then `backlog`. A load takes `deferred` before `writer`.
 
 mod backlog;
 mod deferred;
@@ -80,7 +80,8 @@ pub(crate) struct RunList {
 
 #[derive(Debug, Default)]
 struct Writer {
-    merging: Option<Merging>,
+    /// The background merges. Each one has interrupted the one before it, so only the last one runs.
+    merging: Vec<Merging>,
     /// The runs that cannot be merged, because their order depends on a damaged entry.
     damaged: List,
     /// The number of records in each deferred run.
@@ -140,7 +141,7 @@ impl RunList {
         writer.drop_history(&mut list, filter);
         while let Some(range) = writer.range_to_merge_at_once(&list) {
             let scope = scope(writer, &list, &range);
-            match merge(&list[range.clone()], keys, filter, scope) {
+            match merge(&list[range.clone()], keys, filter, scope, &mut |_| {}) {
                 Ok(merged) => replace(&mut list, range, merged, filter),
                 Err(Abort::Damaged(number)) => writer.damaged.push(Arc::clone(&list[range.start + number])),
                 Err(_) => break,
@@ -159,7 +160,7 @@ impl RunList {
         let mut writer = self.writer();
         // This guard is held to the end, so that no new merge can begin and fill its log.
         let mut _pause = None;
-        if writer.merging.as_ref().is_some_and(|merging| merging.logged >= LOGGED_MAX) {
+        if writer.merging.iter().any(|merging| merging.logged >= LOGGED_MAX) {
             drop(writer);
             _pause = Some(self.merger());
             writer = self.writer();
@@ -178,8 +179,8 @@ impl RunList {
             list[at].relocate(record, to);
             next[at] = record + 1;
             found += 1;
-            if writer.is_merging(&list[at])
-                && let Some(merging) = &mut writer.merging
+            if let Some(merging) =
+                writer.merging.iter_mut().find(|merging| contains(&merging.runs, &list[at]))
             {
                 merging.logged += 1;
                 merging.moved.push_back(Relocation { key: key.into(), from, to });
@@ -191,6 +192,18 @@ impl RunList {
     /// Runs one merge in the calling thread, concurrently with pushes, relocations and reads. Returns `true`
     /// if it merged runs or found a damaged one, so that another call may find more work.
     pub(crate) fn maintain(&self, keys: &dyn Keys, filter: &impl MergeFilter, effort: Effort) -> bool {
+        self.maintain_for_scans(keys, filter, effort, &|| None)
+    }
+
+    /// Like [`Self::maintain`]. In each pause of the merge, `budget` gives the [`Effort::Budget`] that scans have
+    /// earned since its last call.
+    pub(crate) fn maintain_for_scans(
+        &self,
+        keys: &dyn Keys,
+        filter: &impl MergeFilter,
+        effort: Effort,
+        budget: &dyn Fn() -> Option<usize>,
+    ) -> bool {
         if effort != Effort::Due {
             self.load_deferred();
         }
@@ -198,22 +211,57 @@ impl RunList {
             self.flush();
         }
         let _merger = self.merger();
-        let (runs, scope) = {
-            let mut writer = self.writer();
-            let mut list = List::clone(&self.list.load());
-            if writer.drop_history(&mut list, filter) {
-                self.list.store(Arc::new(list.clone()));
+        let mut writer = self.writer();
+        let mut list = List::clone(&self.list.load());
+        if writer.drop_history(&mut list, filter) {
+            self.list.store(Arc::new(list.clone()));
+        }
+        let Some(range) = writer.range_to_merge(&list, effort) else { return false };
+        let (runs, scope) = writer.begin_merge(&list, range);
+        drop(writer);
+        // The copy would keep the runs that other merges replace.
+        drop(list);
+        self.run_merge(&runs, scope, keys, filter, effort, budget)
+    }
+
+    /// In a pause of a merge, merges newer runs if that is due and takes much less time than the rest of that merge.
+    fn merge_newer_runs(
+        &self,
+        records_left: usize,
+        keys: &dyn Keys,
+        filter: &impl MergeFilter,
+        budget: &dyn Fn() -> Option<usize>,
+    ) {
+        let mut writer = self.writer();
+        let list = self.list.load_full();
+        let Some(range) = writer.range_to_merge_first(&list, records_left, budget()) else { return };
+        let (runs, scope) = writer.begin_merge(&list, range);
+        drop(writer);
+        drop(list);
+        self.run_merge(&runs, scope, keys, filter, Effort::Due, budget);
+    }
+
+    /// Runs the merge that was begun last, and publishes its result. The caller holds the lock `merger`.
+    fn run_merge(
+        &self,
+        runs: &[Arc<Run>],
+        scope: Scope,
+        keys: &dyn Keys,
+        filter: &impl MergeFilter,
+        effort: Effort,
+        budget: &dyn Fn() -> Option<usize>,
+    ) -> bool {
+        let mut pause = |records_left| {
+            // A compaction waits for a rewrite.
+            if effort != Effort::Rewrite {
+                self.merge_newer_runs(records_left, keys, filter, budget);
             }
-            let Some(range) = writer.range_to_merge(&list, effort) else { return false };
-            let runs = list[range.clone()].to_vec();
-            writer.merging = Some(Merging { runs: runs.clone(), moved: VecDeque::new(), logged: 0 });
-            (runs, scope(&writer, &list, &range))
         };
-        let merged = match merge(&runs, keys, filter, scope) {
+        let merged = match merge(runs, keys, filter, scope, &mut pause) {
             Ok(merged) => merged,
             Err(abort) => {
                 let mut writer = self.writer();
-                writer.merging = None;
+                writer.merging.pop();
                 let Abort::Damaged(number) = abort else { return false };
                 writer.damaged.push(Arc::clone(&runs[number]));
                 return true;
@@ -221,7 +269,7 @@ impl RunList {
         };
         loop {
             let mut writer = self.writer();
-            let merging = writer.merging.as_mut().expect("only this function ends the merge");
+            let merging = writer.merging.last_mut().expect("only this function ends the merge");
             let moved = std::mem::take(&mut merging.moved);
             if moved.len() > REPLAYED_UNDER_LOCK_MAX {
                 drop(writer);
@@ -238,7 +286,7 @@ impl RunList {
             }
             replace(&mut list, start..start + runs.len(), merged, filter);
             self.list.store(Arc::new(list));
-            writer.merging = None;
+            writer.merging.pop();
             return true;
         }
     }
@@ -334,8 +382,15 @@ pub(crate) struct CurrentSize {
 }
 
 impl Writer {
+    /// Reserves runs for a background merge. Returns them with the scope of that merge.
+    fn begin_merge(&mut self, list: &List, range: Range<usize>) -> (List, Scope) {
+        let runs = list[range.clone()].to_vec();
+        self.merging.push(Merging { runs: runs.clone(), moved: VecDeque::new(), logged: 0 });
+        (runs, scope(self, list, &range))
+    }
+
     fn is_merging(&self, run: &Arc<Run>) -> bool {
-        self.merging.as_ref().is_some_and(|merging| contains(&merging.runs, run))
+        self.merging.iter().any(|merging| contains(&merging.runs, run))
     }
 
     /// Whether a run is unavailable for a new merge.

@@ -26,7 +26,7 @@
 //! their records to a write buffer, unsorted. A background task sorts a long buffer into a run, unless a reader needs it
 //! first. Adjacent runs of similar size are merged, four at a time. Small runs are merged at once, and the others by a
 //! background thread. That thread merges more if scans are slowed by many runs, and down to one run in an
-//! idle store.
+//! idle store. It interrupts a large merge for smaller ones, so that the list stays short during a load.
 //!
 //! The versions of a key are ordered newest first, within a run and across the list. So records need no
 //! sequence numbers. A merge drops the versions that no view can see. When compaction moves an entry, it

@@ -150,8 +150,8 @@ impl OrderedIndex {
         }
     }
 
-    /// Runs at most one merge. It merges all current runs if many records are dead, or if the store is idle,
-    /// so that scans read a single run.
+    /// Runs at most one merge, and the smaller ones that interrupt it. It merges all current runs if many records
+    /// are dead, or if the store is idle, so that scans read a single run.
     pub(crate) fn maintain(
         &self,
         keys: &dyn Keys,
@@ -166,11 +166,12 @@ impl OrderedIndex {
             // Scans then need no lock.
             self.runs.flush_and_trim();
         }
+        let merge = |effort| self.runs.maintain_for_scans(keys, filter, effort, &|| self.budget());
         let is_long = |records: usize| is_quiet && idle.as_nanos() >= IDLE_NS * records as u128;
         let is_due =
             is_quiet && (dead_share.dead * SETTLED >= dead_share.records || is_long(dead_share.records));
         if dead_share.is_high() || (dead_share.dead > 0 && is_due) {
-            let is_more = self.runs.maintain(keys, filter, Effort::MoveHistory);
+            let is_more = merge(Effort::MoveHistory);
             if filter.is_stopped() {
                 return MergeOutcome { is_more: false, removed: None };
             }
@@ -178,7 +179,7 @@ impl OrderedIndex {
         }
         let settles = runs > 1 && is_quiet && ((records - largest) * SETTLED >= largest || is_long(records));
         let effort = if settles { Effort::Full } else { self.budget().map_or(Effort::Due, Effort::Budget) };
-        MergeOutcome { is_more: self.runs.maintain(keys, filter, effort), removed: None }
+        MergeOutcome { is_more: merge(effort), removed: None }
     }
 
     /// See [`Gaps::forget`].

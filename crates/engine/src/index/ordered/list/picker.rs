@@ -5,6 +5,9 @@
 //! amplification, and the thread spends as much work on merging the young runs. A long range moves on to the
 //! merged run.
 //!
+//! A large merge takes seconds, and a load adds dozens of runs meanwhile. So a background merge pauses for the merges
+//! of newer runs that are much smaller than its own rest.
+//!
 //! Invariant: the picked runs are adjacent, and none of them is damaged or part of a running merge.
 
 use std::ops::Range;
@@ -59,13 +62,37 @@ impl Writer {
                 .range_to_merge(list, Effort::Due)
                 .or_else(|| schedule::within_budget(&lengths(&self.free(list, 0..current).next()?), budget)),
             Effort::Full | Effort::Due => {
-                let is_settled = |part: &Range<usize>| effort == Effort::Due || part.len() < 2;
-                let merged =
-                    |part: Range<usize>| due(part.clone()).or_else(|| (!is_settled(&part)).then_some(part));
+                let stage = |part: Range<usize>| {
+                    if effort == Effort::Due || part.len() < 2 {
+                        return None;
+                    }
+                    Some(part.start..part.start + schedule::next_stage(&lengths(&part)).end)
+                };
+                let merged = |part: Range<usize>| due(part.clone()).or_else(|| stage(part));
                 let history = || self.free(list, current..list.len()).find_map(due);
                 self.free(list, 0..current).find_map(merged).or_else(history)
             }
         }
+    }
+
+    /// The newest runs, if their merge should interrupt one that has `records_left`. See [`Effort::Budget`] for
+    /// `budget`.
+    pub(super) fn range_to_merge_first(
+        &self,
+        list: &List,
+        records_left: usize,
+        budget: Option<usize>,
+    ) -> Option<Range<usize>> {
+        // A compaction may soon wait for the end of the running merges.
+        if self.merging.iter().any(|merging| merging.logged > 0) {
+            return None;
+        }
+        let newest = self.free(list, 0..count_of_current(list)).next()?;
+        let lengths = list[newest].iter().map(|run| run.len()).collect::<Vec<_>>();
+        let records_max = records_left / 2;
+        let is_small = |range: &Range<usize>| lengths[range.clone()].iter().sum::<usize>() <= records_max;
+        let due = schedule::due(lengths.iter().copied()).filter(is_small);
+        due.or_else(|| schedule::within_budget(&lengths, budget?.min(records_max)))
     }
 
     /// The parts of a range of the list between the fixed runs.

@@ -1,17 +1,26 @@
 //! The merging iterator: yields the keys of several sources in order, each with all its versions.
 //!
-//! Invariant: the heads that are not taken are sorted by their ranks.
+//! It compares integers and not keys, by offset-value coding. A key is cut into *columns* of twelve
+//! bytes. The *rank* of a head has the first column in which its key differs from the last key that was yielded, and
+//! the bytes of that column. A key that differs in a later column is nearer to the last key, so it comes first. Heads
+//! with equal ranks go on to their next columns. Front coding gives the column of a new key without a comparison, so
+//! long common prefixes cost nothing.
+//!
+//! Invariants:
+//! - The heads that are not taken are sorted by their ranks.
+//! - Their ranks hold against the last key. A head that loses to a key in some column has that column in its rank, so
+//!   it needs no new rank when that key is yielded.
 
 use std::cmp::Ordering;
 use std::hint::select_unpredictable;
 use std::ops::Range;
 
-use crate::index::ordered::run::{KeyDecoder, Keys, Missing, Source, Sources, Target, is_long, shared};
+use crate::index::ordered::run::{KeyDecoder, Keys, Missing, Source, Sources, Target, is_long};
 
 /// If a run has this many times the records of all other sources, a seek for their next key saves comparisons.
 const STREAK_RATIO: usize = 8;
-/// A local prefix leaves this many common bytes to the ranks, so that it serves more keys.
-const PREFIX_SLACK: usize = 6;
+/// The bytes of a key that a rank holds.
+const COLUMN_BYTES: usize = 12;
 
 /// The order of the keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,17 +95,35 @@ struct Head {
     long_key: Option<(usize, Vec<u8>)>,
 }
 
-/// Fourteen bytes of a head's key after the common prefix, and the number of the head. Ranks ascend in the
-/// direction of the iterator, and sorting them needs no branch.
+/// The place of a head in the order of the iterator. Sorting ranks needs no branch.
+///
+/// | bytes, from the highest | contents |
+/// | --- | --- |
+/// | 1 | the number of the column, inverted |
+/// | 12 | the column, padded with zeros; inverted in a backward iterator |
+/// | 1 | its length without the padding; inverted likewise |
+/// | 2 | the number of the head |
 #[derive(Clone, Copy, Debug)]
 struct Rank(u128);
 
 impl Rank {
     const HEAD: u128 = 0xffff;
+    const COLUMN_SHIFT: u32 = 120;
+    const LENGTH_SHIFT: u32 = 16;
+    /// The bits of the column and its length.
+    const VALUE: u128 = (1 << Self::COLUMN_SHIFT) - 1 - Self::HEAD;
 
+    /// The rank of a key in a column. The first column begins after `prefix_len` bytes.
     #[cfg_attr(optimized, inline(always))]
-    fn new(word: u128, head: usize) -> Self {
-        Self(word & !Self::HEAD | head as u128)
+    fn new(key: &KeyDecoder, prefix_len: usize, column: usize, head: usize, direction: Direction) -> Self {
+        let depth = prefix_len + column * COLUMN_BYTES;
+        let length = key.key().len().saturating_sub(depth).min(COLUMN_BYTES);
+        let bytes = key.double_word(depth) >> 32 << (Self::LENGTH_SHIFT + 8);
+        let mut value = bytes | (length as u128) << Self::LENGTH_SHIFT;
+        if direction == Direction::Backward {
+            value ^= Self::VALUE;
+        }
+        Self((!column as u128) << Self::COLUMN_SHIFT | value | head as u128)
     }
 
     #[cfg_attr(optimized, inline(always))]
@@ -105,41 +132,39 @@ impl Rank {
     }
 
     #[cfg_attr(optimized, inline(always))]
+    fn column(self) -> usize {
+        (!self.0 >> Self::COLUMN_SHIFT) as usize
+    }
+
+    #[cfg_attr(optimized, inline(always))]
     fn ties(self, other: Self) -> bool {
         self.0 ^ other.0 <= Self::HEAD
     }
 }
 
-/// The bytes that ranks leave out.
-#[derive(Debug)]
-struct Prefix {
-    /// All keys have this many bytes in common.
-    common_len: usize,
-    /// A longer prefix of the next keys, or nothing. Without it, all keys below `tenant/007/user/` would tie.
-    local: Vec<u8>,
+/// Moves the first rank to its place among the others, which are sorted.
+#[cfg_attr(optimized, inline(always))]
+fn sort_first_in(order: &mut [Rank]) {
+    let mut greatest = order[0].0;
+    for place in 1..order.len() {
+        let other = order[place].0;
+        order[place - 1].0 = select_unpredictable(other < greatest, other, greatest);
+        greatest = select_unpredictable(other < greatest, greatest, other);
+    }
+    order[order.len() - 1].0 = greatest;
 }
 
-impl Prefix {
-    /// Keys without the local prefix follow those with it, so they share the last rank.
-    #[cfg_attr(optimized, inline(always))]
-    fn rank(&self, decoder: &KeyDecoder, head: usize, direction: Direction) -> Rank {
-        if !self.begins(decoder.key()) {
-            return Rank::new(u128::MAX, head);
-        }
-        let word = decoder.double_word(self.common_len.max(self.local.len()));
-        Rank::new(if direction == Direction::Forward { word } else { !word }, head)
-    }
-
-    #[cfg_attr(optimized, inline(always))]
-    fn begins(&self, key: &[u8]) -> bool {
-        self.local.is_empty() || key.starts_with(&self.local)
-    }
+/// The number of sorted ranks that tie with the first one.
+#[cfg_attr(optimized, inline(always))]
+fn count_tied(order: &[Rank]) -> usize {
+    order.iter().take_while(|rank| rank.ties(order[0])).count()
 }
 
 #[derive(Debug)]
 pub(crate) struct MergingIterator {
     direction: Direction,
-    prefix: Prefix,
+    /// All keys have this many bytes in common.
+    prefix_len: usize,
     heads: Vec<Head>,
     /// The heads that have not ended.
     order: Vec<Rank>,
@@ -153,9 +178,8 @@ impl MergingIterator {
         let heads =
             Vec::from_iter(slices.map(|rest| Head { rest, decoder: KeyDecoder::default(), long_key: None }));
         assert!(heads.len() as u128 <= Rank::HEAD, "a list has a few dozen runs");
-        let order = (0..heads.len()).map(|head| Rank::new(0, head)).collect();
-        let prefix = Prefix { common_len: prefix_len, local: Vec::new() };
-        Self { direction, prefix, order, taken: heads.len(), heads }
+        let order = (0..heads.len()).map(|head| Rank(head as u128)).collect();
+        Self { direction, prefix_len, order, taken: heads.len(), heads }
     }
 
     /// The remaining records of each source. The source that has given the last records comes first.
@@ -220,12 +244,14 @@ impl MergingIterator {
             || records.len() < STREAK_RATIO * self.heads[second.head()].rest.records.len()
             || records.len()
                 < STREAK_RATIO * self.rests().skip(1).map(|rest| rest.records.len()).sum::<usize>()
-            || self.order.get(2).is_some_and(|third| second.ties(*third))
         {
             return None;
         }
         let Source::Run(run) = sources.get(rest.source) else { return None };
-        let key = self.heads[second.head()].decoder.key();
+        // Ranks do not order the heads that tie for the second place.
+        let tied = self.order[1..].iter().take_while(|rank| rank.ties(second));
+        let tied_keys = tied.map(|rank| self.heads[rank.head()].decoder.key());
+        let key = tied_keys.min_by(|one, other| self.direction.order(one.cmp(other)))?;
         // With damaged keys the seek may return any position, and the streak must still advance.
         let position = match self.direction {
             Direction::Forward => {
@@ -251,14 +277,11 @@ impl MergingIterator {
                 self.order.remove(self.taken);
                 continue;
             }
-            sources.get(rest.source).decode(rest.front(self.direction), decoder);
-            let mut greatest = self.prefix.rank(decoder, head, self.direction).0;
-            for place in 1..order.len() {
-                let other = order[place].0;
-                order[place - 1].0 = select_unpredictable(other < greatest, other, greatest);
-                greatest = select_unpredictable(other < greatest, greatest, other);
-            }
-            order[order.len() - 1].0 = greatest;
+            // A taken head has the last key that was yielded. A new head has the empty key.
+            let shared = sources.get(rest.source).decode_and_compare(rest.front(self.direction), decoder);
+            let column = shared.saturating_sub(self.prefix_len) / COLUMN_BYTES;
+            order[0] = Rank::new(decoder, self.prefix_len, column, head, self.direction);
+            sort_first_in(order);
         }
     }
 
@@ -269,62 +292,39 @@ impl MergingIterator {
         keys: &dyn Keys,
         older: &mut Vec<Slice>,
     ) -> Result<(), (Missing, Slice)> {
-        // Most ties are two versions of one key.
-        let key = self.key();
-        if self.tied() == 2 && !is_long(key) && key == self.heads[self.order[1].head()].decoder.key() {
-            self.taken = 2;
-            older.push(self.take_key(1, sources));
+        let mut tied = count_tied(&self.order);
+        let mut column = self.order[0].column();
+        // Tied keys that end within their column are equal.
+        while tied > 1 && self.key().len() >= self.prefix_len + (column + 1) * COLUMN_BYTES {
+            column += 1;
+            let order = &mut self.order[..tied];
+            for place in (0..tied).rev() {
+                let head = order[place].head();
+                order[place] =
+                    Rank::new(&self.heads[head].decoder, self.prefix_len, column, head, self.direction);
+                sort_first_in(&mut order[place..]);
+            }
+            tied = count_tied(order);
+        }
+        self.taken = tied;
+        if tied == 1 {
             return Ok(());
         }
-        self.renew_prefix();
-        self.taken = self.tied();
-        self.keep_first_by(|head| head.decoder.key());
-        if self.taken > 1 && is_long(self.key()) {
+        if is_long(self.key()) {
             self.read_long_keys(sources, keys)?;
-            self.keep_first_by(|head| head.long_key.as_ref().map_or(&[], |(_, key)| key));
+            self.keep_first_long_key();
         }
         older.extend((1..self.taken).map(|place| self.take_key(place, sources)));
         Ok(())
     }
 
-    /// The number of heads with the first rank.
-    fn tied(&self) -> usize {
-        self.order.iter().take_while(|rank| rank.ties(self.order[0])).count()
-    }
-
-    /// Ranks all heads anew if they have passed the local prefix, or if most of them tie with different keys.
-    fn renew_prefix(&mut self) {
-        let tied = self.tied();
-        let key = |rank: &Rank| self.heads[rank.head()].decoder.key();
-        let first = key(&self.order[0]);
-        let is_passed = !self.prefix.begins(first);
-        if !is_passed && (tied < 3 || 2 * tied <= self.order.len()) {
-            return;
-        }
-        let common =
-            self.order[1..tied].iter().fold(first.len(), |len, rank| shared(&first[..len], key(rank)));
-        if !is_passed && common == first.len() {
-            return;
-        }
-        self.prefix.local.clear();
-        // Two heads compare their keys faster than they renew a prefix.
-        if tied >= 3 && common > self.prefix.common_len + PREFIX_SLACK && common < first.len() {
-            self.prefix.local.extend_from_slice(&first[..common - PREFIX_SLACK]);
-        }
-        for rank in &mut self.order {
-            *rank = self.prefix.rank(&self.heads[rank.head()].decoder, rank.head(), self.direction);
-        }
-        self.order.sort_unstable_by_key(|rank| rank.0);
-    }
-
-    /// Reduces the taken heads to those with the first key. Both groups stay in the order of their ranks.
-    #[inline]
-    fn keep_first_by(&mut self, key: impl Fn(&Head) -> &[u8]) {
-        let key = |rank: Rank| key(&self.heads[rank.head()]);
+    /// Reduces the taken heads to those with the first whole key. Both groups stay in the order of their ranks.
+    fn keep_first_long_key(&mut self) {
+        let key = |rank: Rank| self.heads[rank.head()].long_key.as_ref().map(|(_, key)| key);
         let tied = &mut self.order[..self.taken];
         self.taken = 1;
         for place in 1..tied.len() {
-            match self.direction.order(key(tied[place]).cmp(key(tied[0]))) {
+            match self.direction.order(key(tied[place]).cmp(&key(tied[0]))) {
                 Ordering::Less => self.taken = 1,
                 Ordering::Equal => self.taken += 1,
                 Ordering::Greater => continue,

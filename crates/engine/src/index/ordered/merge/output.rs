@@ -18,6 +18,9 @@ use crate::index::version::VersionKind;
 
 const PERMANENT: VersionKind = VersionKind::Value { deadline: None };
 
+/// A merge pauses after this many keys, so that smaller merges can go first. Tests reach a small limit.
+const PAUSE_KEYS: usize = if cfg!(test) { 128 } else { 16 << 10 };
+
 /// The part of the list that a merge covers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Scope {
@@ -43,12 +46,13 @@ pub(crate) enum Abort {
     Stopped,
 }
 
-/// Merges runs, newest first.
+/// Merges runs, newest first. Now and then it calls `pause` with the number of records that are left.
 pub(crate) fn merge(
     runs: &[Arc<Run>],
     keys: &dyn Keys,
     filter: &impl MergeFilter,
     scope: Scope,
+    pause: &mut dyn FnMut(usize),
 ) -> Result<Merged, Abort> {
     // The merge relies on sorted inputs, and damage may also arrive while it runs.
     verify(runs, keys)?;
@@ -59,7 +63,10 @@ pub(crate) fn merge(
     let mut iterator = MergingIterator::new(slices, prefix.len(), Direction::Forward);
     let mut output = Output::new(runs, keys, filter, scope);
     let mut older = Vec::new();
-    loop {
+    for step in 1_usize.. {
+        if step.is_multiple_of(PAUSE_KEYS) {
+            pause(iterator.rests().map(|rest| rest.records.len()).sum());
+        }
         match iterator.next(&sources, keys, &mut older) {
             _ if filter.is_stopped() => return Err(Abort::Stopped),
             Ok(None) => break,

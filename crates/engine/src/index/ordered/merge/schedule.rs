@@ -19,6 +19,11 @@ pub(crate) const TINY_FAN_IN: usize = 8;
 /// The number of runs that are merged at a time when the list is too long.
 const FORCED: usize = 8;
 
+/// A merge of fewer records ends too soon to need earlier stages.
+const STAGED_RECORDS_MIN: usize = 2 << 20;
+/// A stage that removes only one run is not worth its work.
+const STAGE_RUNS_MIN: usize = 3;
+
 /// The adjacent runs that are due for a merge, given the lengths of all runs, newest first.
 pub(crate) fn due(lengths: impl IntoIterator<Item = usize>) -> Option<Range<usize>> {
     let mut level = 0;
@@ -58,6 +63,29 @@ pub(crate) fn within_budget(lengths: &[usize], budget: usize) -> Option<Range<us
     (end > 1).then_some(0..end)
 }
 
+/// The runs to merge next on the way to a single run. Scans seek in all inputs until a merge ends, which takes seconds
+/// in a large index. So the small runs are merged first, in stages. Each stage has at most a quarter of the records of
+/// the next one, so the stages add at most a third to the work.
+pub(crate) fn next_stage(lengths: &[usize]) -> Range<usize> {
+    let mut stage = lengths;
+    if lengths.iter().sum::<usize>() < STAGED_RECORDS_MIN {
+        return 0..stage.len();
+    }
+    loop {
+        let records_max = stage.iter().sum::<usize>() / FAN_IN;
+        let mut records = 0;
+        let fits = |length: &&usize| {
+            records += **length;
+            records <= records_max
+        };
+        let runs = stage.iter().take_while(fits).count();
+        if runs < STAGE_RUNS_MIN {
+            return 0..stage.len();
+        }
+        stage = &stage[..runs];
+    }
+}
+
 fn fan_in(level: u32) -> usize {
     if level == 0 { TINY_FAN_IN } else { FAN_IN }
 }
@@ -80,7 +108,18 @@ fn level_of(length: usize) -> u32 {
 
 #[cfg(test)]
 mod tests {
-    use super::{due, forced, within_budget};
+    use super::{due, forced, next_stage, within_budget};
+
+    #[test]
+    fn a_large_index_merges_its_small_runs_before_all_runs() {
+        let stage =
+            |thousands: &[usize]| next_stage(&Vec::from_iter(thousands.iter().map(|length| length << 10)));
+        assert_eq!(stage(&[16, 16, 64, 256, 256, 1024, 4096, 4096]), 0..4);
+        assert_eq!(stage(&[96, 256, 256, 1024, 4096, 4096]), 0..4);
+        assert_eq!(stage(&[1632, 4096, 4096]), 0..3);
+        assert_eq!(stage(&[16, 16, 4096]), 0..3, "a stage for two runs");
+        assert_eq!(stage(&[16, 16, 16, 256, 256, 256]), 0..6, "a small index");
+    }
 
     #[test]
     fn ranges_get_a_merge_within_their_budget_but_no_rewrite_for_a_few_records() {

@@ -202,18 +202,42 @@ impl KeyDecoder {
             self.offset = keys.start(record / BLOCK);
         }
         while self.next <= record {
-            let coded = keys.take(&mut self.offset);
-            coded.rest.get(BYTES_AHEAD).into_iter().for_each(prefetch);
-            let place = &mut self.bytes[coded.shared..];
-            match coded.rest.first_chunk::<SHORT_SUFFIX>() {
-                Some(bytes) if coded.suffix_len <= SHORT_SUFFIX => {
-                    *place.first_chunk_mut().expect("half of the buffer is left") = *bytes;
-                }
-                _ => place[..coded.suffix().len()].copy_from_slice(coded.suffix()),
-            }
-            self.len = (coded.shared + coded.suffix_len) as u8;
-            self.next += 1;
+            self.step(keys);
         }
+    }
+
+    /// Whether `record` is coded against the current key.
+    #[cfg_attr(optimized, inline(always))]
+    pub(super) fn is_followed_by(&self, record: usize) -> bool {
+        record == self.next && !record.is_multiple_of(BLOCK)
+    }
+
+    /// Decodes the next record. Returns the number of bytes that its coded key omits.
+    #[cfg_attr(optimized, inline(always))]
+    pub(super) fn step(&mut self, keys: &CodedKeys) -> usize {
+        let coded = keys.take(&mut self.offset);
+        if let Some(ahead) = coded.rest.get(BYTES_AHEAD) {
+            prefetch(ahead);
+        }
+        let place = &mut self.bytes[coded.shared..];
+        match coded.rest.first_chunk::<SHORT_SUFFIX>() {
+            Some(bytes) if coded.suffix_len <= SHORT_SUFFIX => {
+                *place.first_chunk_mut().expect("half of the buffer is left") = *bytes;
+            }
+            _ => place[..coded.suffix().len()].copy_from_slice(coded.suffix()),
+        }
+        self.len = (coded.shared + coded.suffix_len) as u8;
+        self.next += 1;
+        coded.shared
+    }
+
+    /// Calls `change`, and returns the number of bytes that the new key shares with the old one.
+    #[inline]
+    pub(super) fn compare_after(&mut self, change: impl FnOnce(&mut Self)) -> usize {
+        let old_len = stored(self.key()).len();
+        let old: [u8; KEY_BYTES_MAX + 1] = *self.bytes.first_chunk().expect("the buffer has two keys");
+        change(self);
+        shared(&old[..old_len], self.key())
     }
 
     /// Takes the stored part of a key that is not coded.

@@ -47,6 +47,14 @@ pub(crate) enum Source<'a> {
     Run(&'a Run),
 }
 
+/// Several runs take turns, so the processor does not foresee their reads.
+#[cfg_attr(optimized, inline(always))]
+fn prefetch_pointer(run: &Run, record: usize) {
+    if let Some(pointer) = run.pointers.get(record + POINTERS_AHEAD) {
+        prefetch(pointer);
+    }
+}
+
 impl Source<'_> {
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn pointer(self, record: usize) -> EntryPointer {
@@ -79,10 +87,21 @@ impl Source<'_> {
         match self {
             Self::Buffer(buffer) => decoder.set(buffer.record(record).0),
             Self::Run(run) => {
-                // Several runs take turns, so the processor does not foresee their reads.
-                run.pointers.get(record + POINTERS_AHEAD).into_iter().for_each(prefetch);
+                prefetch_pointer(run, record);
                 decoder.decode(&run.keys, record);
             }
+        }
+    }
+
+    /// Like [`Self::decode`], and returns the number of bytes that the key shares with the last key of the decoder.
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn decode_and_compare(self, record: usize, decoder: &mut KeyDecoder) -> usize {
+        match self {
+            Self::Run(run) if decoder.is_followed_by(record) => {
+                prefetch_pointer(run, record);
+                decoder.step(&run.keys)
+            }
+            _ => decoder.compare_after(|decoder| self.decode(record, decoder)),
         }
     }
 

@@ -4,6 +4,7 @@ mod against_model;
 mod backlog;
 mod damaged;
 mod log;
+mod merges;
 mod model;
 mod scenarios;
 mod threads;
