@@ -9,10 +9,9 @@
 //! large, runs a slow script or lacks memory for its replies leaves its batch before the commit, so nobody waits for it.
 //! So does a job that meets a long lock.
 
-mod counters;
 mod gets;
 mod job;
-mod sets;
+mod puts;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -276,12 +275,7 @@ async fn together(context: &Arc<Context>, jobs: &mut [Job]) -> Result<()> {
         }
     }
     // Boxed, because each caller up to the connection would copy these large futures for every request.
-    let is_answered = if counters::takes(context, jobs) {
-        Box::pin(counters::answer(context, jobs)).await
-    } else {
-        Box::pin(sets::answer(context, jobs)).await
-    };
-    match is_answered {
+    match Box::pin(puts::answer(context, jobs)).await {
         Ok(true) => Ok(()),
         // The namespace of the database was dropped, and a transaction creates it again.
         Err(error) if error.kind() != ErrorKind::KeyNotFound => Err(error),

@@ -7,8 +7,8 @@
 //!    that has no key, is a job of its own. A job that only reads runs at once, on one view. A job of plain
 //!    `GET` commands needs no transaction (`batcher/gets.rs`), and a single one no view either.
 //! 3. A job that may write joins the queue of its token and database (`batcher`). All waiting jobs share one
-//!    transaction, and so one commit. If they hold only `SET` commands that read nothing, they become one
-//!    batch without a view (`batcher/sets.rs`). A lone job skips the queue. After half a second the next
+//!    transaction, and so one commit. If they hold only plain `SET` commands and increments, they need no
+//!    transaction (`batcher/puts.rs`). A lone job skips the queue. After half a second the next
 //!    batch begins beside a slow one; up to eight slow batches run at once.
 //! 4. `databases` holds one keyspace transaction for each database, on the same view, and joins them into one
 //!    commit. After a conflict all jobs run again.

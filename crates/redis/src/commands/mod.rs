@@ -22,6 +22,7 @@ mod table;
 
 pub(crate) use dispatch::perform;
 pub(crate) use namespace::listed_range;
+pub(crate) use numbers::checked_sum;
 pub(crate) use stateless::perform as perform_stateless;
 pub(crate) use strings::{blind_set, set_depends};
 pub(crate) use table::{Access, COMMANDS, Command, SUBCOMMANDS, find, takes};

@@ -6,7 +6,7 @@ use pentad_keyspace::Expiry;
 use super::strings::write_back;
 use crate::arguments::{float, integer};
 use crate::databases::Database;
-use crate::refusal::{Outcome, wrong};
+use crate::refusal::{Outcome, Refusal, wrong};
 use crate::reply::{INTEGER_BYTES_MAX, Reply, decimal};
 
 pub(super) async fn add_argument(keys: &mut Database, arguments: &[Bytes], is_subtracted: bool) -> Outcome {
@@ -23,11 +23,13 @@ pub(super) async fn add(keys: &mut Database, key: &Bytes, delta: i64) -> Outcome
         Some(value) => (integer(&value)?, keys.expiry(key).await?),
         None => (0, Expiry::Never),
     };
-    let Some(sum) = before.checked_add(delta) else {
-        return wrong("increment or decrement would overflow");
-    };
+    let sum = checked_sum(before, delta)?;
     keys.put_copy(key, decimal(sum, &mut [0; INTEGER_BYTES_MAX]), expiry, "incrby");
     Ok(Reply::Integer(sum))
+}
+
+pub(crate) fn checked_sum(before: i64, delta: i64) -> Result<i64, Refusal> {
+    before.checked_add(delta).map_or_else(|| wrong("increment or decrement would overflow"), Ok)
 }
 
 pub(super) async fn add_float(keys: &mut Database, arguments: &[Bytes]) -> Outcome {

@@ -69,6 +69,9 @@ pub(crate) fn set_depends(arguments: &[Bytes]) -> bool {
 /// The key, the value and the expiry of a valid SET that needs neither the current value nor the time.
 pub(crate) fn blind_set(arguments: &[Bytes]) -> Option<(&Bytes, &Bytes, Expiry)> {
     let [key, value, options @ ..] = arguments else { return None };
+    if options.is_empty() {
+        return Some((key, value, Expiry::Never));
+    }
     let options = Options::of(options, true).ok().filter(|options| !options.needs_current())?;
     let expiry = options.deadline("set").ok()?.unwrap_or_default();
     // A past deadline deletes the key.

@@ -6,6 +6,7 @@ mod commands;
 mod databases;
 mod directory;
 mod neighbours;
+mod puts;
 mod random_commands;
 mod scripts;
 mod support;
