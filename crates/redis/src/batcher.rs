@@ -23,7 +23,7 @@ use pentad_keyspace::{Consistency, Error, ErrorKind, Result};
 use pentad_protocol::keyspace::lock_waiters::is_turned_away;
 use pentad_server::Guest;
 use pentad_server::accounts::{Account, off_workers};
-use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::sync::{Mutex, MutexGuard, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
 pub(crate) use self::job::{Deferral, Job, Step, Watched};
@@ -95,20 +95,14 @@ impl Batcher {
             off_workers(|| is_large, Box::pin(execute(&self.context, std::slice::from_mut(&mut job)))).await;
             return job;
         }
-        let is_read_only = job.is_read_only();
+        // The futures of these paths are boxed, or each caller would copy them for the jobs of the queue too.
+        if job.is_read_only() {
+            Box::pin(execute(&self.context, std::slice::from_mut(&mut job))).await;
+            return job;
+        }
         // A lone write runs in the task of its connection, which saves two wakeups.
-        let idle =
-            if is_read_only { None } else { self.is_busy.try_lock().ok().filter(|is_busy| !**is_busy) };
-        if is_read_only || idle.is_some() {
-            {
-                let mut running = pin!(execute(&self.context, std::slice::from_mut(&mut job)));
-                if is_read_only {
-                    running.await;
-                } else if let Some(_permit) = until_slow(&mut running, &self.slow).await {
-                    drop(idle);
-                    running.await;
-                }
-            }
+        if let Some(idle) = self.is_busy.try_lock().ok().filter(|is_busy| !**is_busy) {
+            Box::pin(self.write_alone(&mut job, idle)).await;
             return job;
         }
         let count = job.steps.len();
@@ -120,6 +114,15 @@ impl Batcher {
         }
         let error = Error::new(ErrorKind::Other, "the node is shutting down").with_unknown_outcome(true);
         Job { replies: vec![Reply::Error(text_of(&error)); count], ..Job::default() }
+    }
+
+    /// Runs a job as a batch. `idle` holds the next batch back, unless this one is slow.
+    async fn write_alone(&self, job: &mut Job, idle: MutexGuard<'_, bool>) {
+        let mut running = pin!(execute(&self.context, std::slice::from_mut(job)));
+        if let Some(_permit) = until_slow(&mut running, &self.slow).await {
+            drop(idle);
+            running.await;
+        }
     }
 }
 

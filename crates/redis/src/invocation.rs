@@ -5,36 +5,32 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::arguments::{is, shown};
-use crate::commands::{Access, Command, SUBCOMMANDS, find, set_depends, takes};
+use crate::commands::{Access, Command, SUBCOMMANDS, set_depends, takes};
 use crate::refusal::{Refusal, wrong};
-use crate::request::Request;
+use crate::request::{Name, QUOTED_BYTES_MAX, Request};
+use crate::words::Words;
 
-/// An error quotes at most this many bytes of the arguments.
-const QUOTED_BYTES_MAX: usize = 128;
 /// A channel is no longer than a key, because every subscribed pattern is matched against it.
 const CHANNEL_BYTES_MAX: usize = 65_535;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Invocation {
     pub(crate) command: &'static Command,
-    pub(crate) arguments: Vec<Bytes>,
+    pub(crate) arguments: Words,
     pub(crate) namespace: Arc<str>,
     /// The error of an earlier attempt. Later attempts skip the command, and reply with this error.
     pub(crate) failure: Option<String>,
 }
 
 impl Invocation {
-    pub(crate) fn parse(mut arguments: Request, namespace: &Arc<str>) -> Result<Self, Refusal> {
-        let words = arguments.len();
-        let name = if words == 0 { Bytes::new() } else { arguments.remove(0) };
-        let Some(command) = find(&name) else {
-            let mut quoted = String::new();
-            for word in &arguments {
-                let Some(left @ 1..) = QUOTED_BYTES_MAX.checked_sub(quoted.len()) else { break };
-                quoted += &format!("'{}' ", shown(&word[..word.len().min(left)]));
-            }
-            return wrong(format!("unknown command '{}', with args beginning with: {quoted}", shown(&name)));
+    #[inline]
+    pub(crate) fn parse(Request { name, arguments }: Request, namespace: &Arc<str>) -> Result<Self, Refusal> {
+        let command = match name {
+            Name::Known(command) => command,
+            Name::Unknown(name) => return wrong(unknown_command(&name, &arguments)),
+            Name::Missing => return wrong(unknown_command(b"", &arguments)),
         };
+        let words = 1 + arguments.len();
         let name = command.name;
         if !takes(command.arity, words) {
             return wrong(format!("wrong number of arguments for '{name}' command"));
@@ -68,4 +64,14 @@ impl Invocation {
     pub(crate) fn bytes(&self) -> usize {
         size_of::<Self>() + self.arguments.iter().map(|word| size_of::<Bytes>() + word.len()).sum::<usize>()
     }
+}
+
+#[cold]
+fn unknown_command(name: &[u8], arguments: &[Bytes]) -> String {
+    let mut quoted = String::new();
+    for word in arguments {
+        let Some(left @ 1..) = QUOTED_BYTES_MAX.checked_sub(quoted.len()) else { break };
+        quoted += &format!("'{}' ", shown(&word[..word.len().min(left)]));
+    }
+    format!("unknown command '{}', with args beginning with: {quoted}", shown(name))
 }

@@ -143,5 +143,6 @@ mod request;
 mod scripts;
 mod server;
 mod session;
+mod words;
 
 pub use server::Redis;

@@ -5,16 +5,18 @@
 //! - The link copies a reply piece by piece, and keeps only small buffers between requests.
 //! - The link waits for the budget with one reservation only, so it never waits for itself.
 
+use std::future::poll_fn;
 use std::io;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 
 use bytes::BytesMut;
 use futures_util::FutureExt as _;
 use pentad_protocol::Failure;
 use pentad_server::Connection;
 use pentad_server::accounts::{Account, Reservation};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
+use tokio::io::{AsyncReadExt as _, AsyncWrite as _};
 
 use crate::backlog::Backlog;
 use crate::pubsub::Mailbox;
@@ -28,8 +30,7 @@ const OUT_BYTES_MAX: usize = 64 << 10;
 const KEPT_BYTES_MAX: usize = 48 << 10;
 
 pub(crate) struct Link {
-    input: ReadHalf<Connection>,
-    output: WriteHalf<Connection>,
+    connection: Connection,
     /// The bytes for the parser.
     pub(crate) received: BytesMut,
     /// The size of the allocation that `received` is a part of.
@@ -46,10 +47,8 @@ pub(crate) struct Link {
 
 impl Link {
     pub(crate) fn new(connection: Connection, account: &Arc<Account>, backlog: Backlog) -> Self {
-        let (input, output) = tokio::io::split(connection);
         Self {
-            input,
-            output,
+            connection,
             received: BytesMut::new(),
             allocated_bytes: 0,
             backlog,
@@ -63,7 +62,10 @@ impl Link {
 
     /// Waits until the budget covers the state of the session and its unfinished request.
     pub(crate) async fn reserve(&mut self, bytes: usize) -> Result<(), Failure> {
-        self.memory.resize(bytes).await
+        if self.memory.try_resize(bytes) {
+            return Ok(());
+        }
+        Box::pin(self.memory.resize(bytes)).await
     }
 
     /// Waits until the budget also covers this much of the next replies.
@@ -73,15 +75,15 @@ impl Link {
         Ok(())
     }
 
-    /// Waits for more bytes, or for `wakeup`. The parser needs `wanted_bytes` in one piece. Returns false at the end
-    /// of the input.
+    /// Waits for more bytes, or for a message in `mailbox`. The parser needs `wanted_bytes` in one piece. Returns
+    /// false at the end of the input.
     pub(crate) async fn receive(
         &mut self,
         wanted_bytes: usize,
-        wakeup: impl Future<Output = ()>,
+        mailbox: Option<&Mailbox>,
     ) -> io::Result<bool> {
         if !self.backlog.is_empty() {
-            let chunk = self.backlog.take().await.inspect_err(report)?;
+            let chunk = Box::pin(self.backlog.take()).await.inspect_err(report)?;
             self.fit_input(wanted_bytes, chunk.len());
             self.received.extend_from_slice(&chunk);
             return Ok(true);
@@ -93,10 +95,14 @@ impl Link {
         }
         self.backlog.tail = BytesMut::new();
         self.memory.set_awaits_client(true);
-        let is_open = tokio::select! {
-            biased;
-            read = self.input.read_buf(&mut self.received) => read? > 0,
-            () = wakeup => true,
+        let read = self.connection.read_buf(&mut self.received);
+        let is_open = match mailbox {
+            None => read.await? > 0,
+            Some(mailbox) => tokio::select! {
+                biased;
+                read = read => read? > 0,
+                () = mailbox.filled.notified() => true,
+            },
         };
         self.memory.set_awaits_client(false);
         Ok(is_open)
@@ -105,7 +111,7 @@ impl Link {
     /// Whether the client has closed its side. This reads a little ahead, and does not wait.
     pub(crate) fn has_input_ended(&mut self) -> bool {
         while self.backlog.tail.len() < KEPT_BYTES_MAX {
-            match read(&mut self.input, &mut self.backlog.tail).now_or_never() {
+            match read(&mut self.connection, &mut self.backlog.tail).now_or_never() {
                 Some(Ok(true)) => {}
                 Some(Ok(false) | Err(_)) => return true,
                 None => break,
@@ -145,39 +151,61 @@ impl Link {
     async fn write(&mut self, replies: &[Reply], version: Version) -> io::Result<()> {
         let mut encoder = Encoder::new(replies, version);
         while encoder.fill(&mut self.out, OUT_BYTES_MAX) {
-            self.flush().await?;
+            Box::pin(self.flush()).await?;
         }
         Ok(())
     }
 
     pub(crate) async fn flush(&mut self) -> io::Result<()> {
-        let Self { input, output, backlog, out, memory, .. } = self;
-        if out.is_empty() {
+        if self.out.is_empty() {
             return Ok(());
         }
-        let mut writing = pin!(async {
-            output.write_all(out).await?;
-            out.clear();
-            output.flush().await
-        });
+        let mut sent_bytes = 0;
         let mut reads = self.is_authenticated;
-        memory.set_awaits_client(true);
+        self.memory.set_awaits_client(true);
         loop {
-            tokio::select! {
-                biased;
-                written = &mut writing => break written?,
-                is_open = read(input, &mut backlog.tail), if reads => reads = is_open?,
+            let event = poll_fn(|context| {
+                if self.poll_write(context, &mut sent_bytes)?.is_ready() {
+                    return Poll::Ready(Ok(Flush::Done));
+                }
+                if !reads {
+                    return Poll::Pending;
+                }
+                let read = pin!(read(&mut self.connection, &mut self.backlog.tail));
+                read.poll(context).map_ok(|is_open| Flush::Received { is_open })
+            });
+            match event.await? {
+                Flush::Done => break,
+                Flush::Received { is_open } => reads = is_open,
             }
-            backlog.spill().await.inspect_err(report)?;
+            Box::pin(self.backlog.spill()).await.inspect_err(report)?;
         }
-        memory.set_awaits_client(false);
+        self.out.clear();
+        self.memory.set_awaits_client(false);
         Ok(())
+    }
+
+    /// Writes the buffered replies from `sent_bytes` on.
+    fn poll_write(&mut self, context: &mut Context<'_>, sent_bytes: &mut usize) -> Poll<io::Result<()>> {
+        while *sent_bytes < self.out.len() {
+            match ready!(Pin::new(&mut self.connection).poll_write(context, &self.out[*sent_bytes..]))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                bytes => *sent_bytes += bytes,
+            }
+        }
+        Pin::new(&mut self.connection).poll_flush(context)
     }
 }
 
-async fn read(input: &mut ReadHalf<Connection>, buffer: &mut BytesMut) -> io::Result<bool> {
+/// What ends a wait of [`Link::flush`].
+enum Flush {
+    Done,
+    Received { is_open: bool },
+}
+
+async fn read(connection: &mut Connection, buffer: &mut BytesMut) -> io::Result<bool> {
     buffer.reserve(READ_BYTES);
-    Ok(input.read_buf(buffer).await? > 0)
+    Ok(connection.read_buf(buffer).await? > 0)
 }
 
 fn report(error: &io::Error) {

@@ -6,6 +6,9 @@
 use bytes::{Buf as _, Bytes, BytesMut};
 use pentad_protocol::MESSAGE_BYTES_MAX;
 
+use crate::commands::{Command, find};
+use crate::words::Words;
+
 /// The most arguments in a request.
 const ARGUMENTS_MAX: usize = 1 << 20;
 /// The memory for an argument until its command has committed, beside its bytes.
@@ -18,17 +21,55 @@ const LINE_BYTES_MAX: usize = 64 << 10;
 const UNAUTHENTICATED_ARGUMENTS_MAX: usize = 10;
 const UNAUTHENTICATED_BYTES_MAX: usize = 16 << 10;
 
+/// An error quotes at most this many bytes of the name, and of the arguments.
+pub(crate) const QUOTED_BYTES_MAX: usize = 128;
+
 /// The protocol error for an HTTP request. Any web page can send one to a local port, with commands in its
 /// body.
 pub(crate) const HTTP_REFUSAL: &str = "Protocol error: this port takes commands of Redis, not HTTP requests";
 
 /// The name of a command, and its arguments.
-pub(crate) type Request = Vec<Bytes>;
+#[derive(Debug, Default)]
+pub(crate) struct Request {
+    pub(crate) name: Name,
+    pub(crate) arguments: Words,
+}
+
+/// The first word of a request.
+#[derive(Debug, Default)]
+pub(crate) enum Name {
+    #[default]
+    Missing,
+    Known(&'static Command),
+    Unknown(Box<[u8]>),
+}
+
+impl Name {
+    fn of(word: &[u8]) -> Self {
+        match find(word) {
+            Some(command) => Self::Known(command),
+            // An error quotes only the beginning.
+            None => Self::Unknown(word[..word.len().min(QUOTED_BYTES_MAX)].into()),
+        }
+    }
+}
+
+impl From<Vec<Bytes>> for Request {
+    fn from(words: Vec<Bytes>) -> Self {
+        let mut words = words.into_iter();
+        let name = words.next().map_or(Name::Missing, |word| Name::of(&word));
+        let mut arguments = Words::None;
+        for word in words {
+            arguments.push(word);
+        }
+        Self { name, arguments }
+    }
+}
 
 /// The request parser. It holds a partly received request.
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
-    arguments: Request,
+    request: Request,
     /// How many arguments are still to come.
     missing: usize,
     /// Length of the next argument, once it is known.
@@ -42,7 +83,7 @@ pub(crate) struct Requests {
 impl Requests {
     /// The memory of the unfinished request, including the announced argument.
     pub(crate) fn bytes(&self) -> usize {
-        if self.missing == 0 { 0 } else { self.bytes + self.arguments.len() * ARGUMENT_BYTES }
+        if self.missing == 0 { 0 } else { self.bytes + self.request.arguments.len() * ARGUMENT_BYTES }
     }
 
     /// The bytes that the buffer needs for the announced argument.
@@ -72,7 +113,7 @@ impl Requests {
                     if arguments.is_empty() {
                         continue;
                     }
-                    return Ok(Some(arguments));
+                    return Ok(Some(arguments.into()));
                 };
                 let count = number(count).ok_or("Protocol error: invalid multibulk length")?;
                 if is_unauthenticated && count > UNAUTHENTICATED_ARGUMENTS_MAX {
@@ -112,7 +153,12 @@ impl Requests {
             if buffer.len() < length + 2 {
                 return Ok(None);
             }
-            self.arguments.push(buffer.split_to(length).freeze());
+            if matches!(self.request.name, Name::Missing) {
+                self.request.name = Name::of(&buffer[..length]);
+                buffer.advance(length);
+            } else {
+                self.request.arguments.push(buffer.split_to(length).freeze());
+            }
             if !buffer.starts_with(b"\r\n") {
                 return Err("Protocol error: an argument is longer than its length says".to_owned());
             }
@@ -120,12 +166,13 @@ impl Requests {
             self.length = None;
             self.missing -= 1;
             if self.missing == 0 {
-                return Ok(Some(std::mem::take(&mut self.arguments)));
+                return Ok(Some(std::mem::take(&mut self.request)));
             }
         }
     }
 
     /// The first line of `buffer` without its line break, and the position after that break.
+    #[inline]
     fn line<'b>(&mut self, buffer: &'b [u8]) -> Result<Option<(&'b [u8], usize)>, String> {
         let found = buffer[self.searched..].iter().position(|byte| *byte == b'\n');
         let Some(found) = found else {
@@ -165,7 +212,7 @@ fn number(digits: &[u8]) -> Option<usize> {
 }
 
 /// Splits an inline command into words, which are separated by spaces or quoted.
-fn words(line: &[u8]) -> Result<Request, String> {
+fn words(line: &[u8]) -> Result<Vec<Bytes>, String> {
     let unbalanced = || "Protocol error: unbalanced quotes in request".to_owned();
     let (mut words, mut rest) = (Vec::new(), line);
     loop {
@@ -226,8 +273,14 @@ mod tests {
         for part in bytes.chunks(step) {
             buffer.extend_from_slice(part);
             while let Some(request) = requests.next(&mut buffer, false)? {
-                let text = |argument: &Bytes| String::from_utf8_lossy(argument).into_owned();
-                found.push(request.iter().map(text).collect());
+                let text = |word: &[u8]| String::from_utf8_lossy(word).into_owned();
+                let mut words = vec![match &request.name {
+                    Name::Known(command) => command.name.to_uppercase(),
+                    Name::Unknown(name) => text(name),
+                    Name::Missing => panic!("a request has a name"),
+                }];
+                words.extend(request.arguments.iter().map(|word| text(word)));
+                found.push(words);
             }
         }
         Ok(found)
@@ -246,6 +299,16 @@ mod tests {
             );
         }
         assert_eq!(all(b"SET 'it\\'s' \"a\\x41\\n b\" c\n", 5).unwrap(), [["SET", "it's", "aA\n b", "c"]]);
+    }
+
+    #[test]
+    fn a_request_keeps_any_number_of_arguments_and_an_unknown_name() {
+        let words = ["nosuch", "get", "b", "c", "d", "e", "f"];
+        for count in 1..=words.len() {
+            let parts = words[..count].iter().map(|word| format!("${}\r\n{word}\r\n", word.len()));
+            let bytes = format!("*{count}\r\n{}", String::from_iter(parts)).repeat(2);
+            assert_eq!(all(bytes.as_bytes(), 3).unwrap(), [&words[..count]; 2]);
+        }
     }
 
     #[test]

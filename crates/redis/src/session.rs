@@ -59,6 +59,8 @@ const GROUP_MAX: usize = 1_000;
 const MESSAGE_BYTES_MAX: usize = 8 << 10;
 /// After a group of this size, the connection lets the other tasks of its thread run.
 const YIELDING_GROUP_MIN: usize = 64;
+/// A connection keeps the list of a group with up to this many steps for the next one.
+const KEPT_STEPS_MAX: usize = 32;
 /// The approximate memory of a watched key or a subscription, without its name.
 const ENTRY_BYTES: usize = 512;
 
@@ -131,14 +133,20 @@ impl Session {
     async fn serve(&mut self, mut link: Link) -> io::Result<()> {
         let mut requests = Requests::default();
         let mut expected_steps = 0;
+        let mut group = Group::default();
         loop {
-            let mut group = Group::default();
             group.steps.reserve_exact(expected_steps);
             let mut count = 0;
             while count < GROUP_MAX && !self.has_ended {
                 link.is_authenticated = self.caller.is_some();
                 match requests.next(&mut link.received, self.caller.is_none()) {
-                    Ok(Some(request)) => self.answer(request, &mut group, &mut link).await?,
+                    Ok(Some(request)) => match self.admit(request) {
+                        Ok(invocation) if self.joins_group(&invocation) => {
+                            group.steps.push(Step::Command(invocation));
+                        }
+                        // Boxed, because the future of a connection is as large as its largest path.
+                        other => Box::pin(self.answer(other, &mut group, &mut link)).await?,
+                    },
                     Ok(None) => break,
                     Err(text) => {
                         if text == HTTP_REFUSAL {
@@ -156,7 +164,9 @@ impl Session {
             self.shared.counters.commands.fetch_add(count as u64, Ordering::Relaxed);
             self.settle(&mut group, &mut link).await?;
             link.deliver(&self.mailbox, self.version).await?;
-            drop(group);
+            if group.steps.capacity() > KEPT_STEPS_MAX {
+                group.steps = Vec::new();
+            }
             link.flush().await?;
             if self.has_ended {
                 return Ok(());
@@ -171,7 +181,9 @@ impl Session {
                 link.send(&[refusal.into()], self.version).await?;
                 return link.flush().await;
             }
-            if !link.receive(requests.wanted_bytes(), self.mailbox.filled.notified()).await? {
+            // Only a subscription fills the mailbox.
+            let mailbox = if self.subscriptions.is_empty() { None } else { Some(&*self.mailbox) };
+            if !link.receive(requests.wanted_bytes(), mailbox).await? {
                 return Ok(());
             }
         }
@@ -188,19 +200,21 @@ impl Session {
         link.reserve(bytes).await.map_err(|failure| Refusal::Store(failure.into()))
     }
 
-    /// Answers a request, or adds it to the group.
-    async fn answer(&mut self, request: Request, group: &mut Group, link: &mut Link) -> io::Result<()> {
-        let is_grouped = |access| !matches!(access, Access::Connection | Access::Namespace);
-        match self.admit(request) {
-            Ok(invocation) if self.block.is_none() && is_grouped(invocation.command.access) => {
-                group.steps.push(Step::Command(invocation));
-                Ok(())
-            }
-            // Boxed, because the future of each request is as large as its largest path.
-            Ok(invocation) if self.subscriptions.is_empty() => {
-                Box::pin(self.defer(invocation, group, link)).await
-            }
-            other => Box::pin(self.answer_alone(other, group, link)).await,
+    /// Whether the command is a step of its own in the group.
+    fn joins_group(&self, invocation: &Invocation) -> bool {
+        self.block.is_none() && !matches!(invocation.command.access, Access::Connection | Access::Namespace)
+    }
+
+    /// Answers any other request, or adds it to the group.
+    async fn answer(
+        &mut self,
+        admitted: Result<Invocation, Refusal>,
+        group: &mut Group,
+        link: &mut Link,
+    ) -> io::Result<()> {
+        match admitted {
+            Ok(invocation) if self.subscriptions.is_empty() => self.defer(invocation, group, link).await,
+            other => self.answer_alone(other, group, link).await,
         }
     }
 
@@ -325,7 +339,7 @@ impl Session {
         while job.replies.is_empty() {
             job.memory = Some(account.reservation());
             match job.deferral.take() {
-                Some(Deferral::Memory(bytes)) => match link.prepay(bytes).await {
+                Some(Deferral::Memory(bytes)) => match Box::pin(link.prepay(bytes)).await {
                     Ok(()) => job.prepaid_bytes = bytes,
                     Err(failure) => job.fail(&failure.into()),
                 },

@@ -13,14 +13,14 @@ use tokio::sync::oneshot;
 
 use super::sandbox::{Sandbox, TIME_MAX};
 use crate::batcher::check_size;
-use crate::commands::{Access, find, perform, perform_stateless};
+use crate::commands::{Access, perform, perform_stateless};
 use crate::databases::{Attempt, ScriptTime, namespace_of};
 use crate::invocation::Invocation;
 use crate::permission;
 use crate::pubsub::Message;
 use crate::refusal::{Outcome, Refusal, wrong};
 use crate::reply::Reply;
-use crate::request::Request;
+use crate::request::{Name, Request};
 use crate::scripts::cache::Script;
 use crate::server::locked;
 
@@ -105,11 +105,10 @@ async fn execute(
     may_write: bool,
     attempt: &mut Attempt,
 ) -> Outcome {
-    let Some(name) = request.first() else {
-        return wrong("Please specify at least one argument for this redis lib call");
-    };
-    if find(name).is_none() {
-        return wrong("Unknown Redis command called from script");
+    match request.name {
+        Name::Missing => return wrong("Please specify at least one argument for this redis lib call"),
+        Name::Unknown(_) => return wrong("Unknown Redis command called from script"),
+        Name::Known(_) => {}
     }
     let invocation = Invocation::parse(request, namespace)
         .or_else(|_: Refusal| wrong("Wrong number of args calling Redis command from script"))?;

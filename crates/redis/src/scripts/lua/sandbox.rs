@@ -173,8 +173,10 @@ mod tests {
         ] {
             let source = Bytes::from(format!("{read} return redis.pcall('set', 'a', 1)"));
             let function = sandbox.compile(&Script { digest: digest_of(&source), source }).unwrap();
-            let outcome = sandbox.run(&function, "", (&[], &[]), TIME_MAX, |request| match &*request[0] {
-                b"get" => Err(Error::new(ErrorKind::Unavailable, "no answer").into()),
+            let outcome = sandbox.run(&function, "", (&[], &[]), TIME_MAX, |request| match request.name {
+                crate::request::Name::Known(command) if command.name == "get" => {
+                    Err(Error::new(ErrorKind::Unavailable, "no answer").into())
+                }
                 _ => Ok(Reply::OK),
             });
             assert!(

@@ -52,7 +52,7 @@ pub(super) fn request_of(words: &[Value]) -> Result<Request, Refusal> {
             _ => wrong("Lua redis lib command arguments must be strings or integers"),
         }
     };
-    words.iter().map(bytes_of).collect()
+    words.iter().map(bytes_of).collect::<Result<Vec<_>, _>>().map(Request::from)
 }
 
 pub(super) fn value_of(lua: &Lua, reply: Reply) -> mlua::Result<Value> {
