@@ -70,7 +70,7 @@ pub(crate) use hash::Probe;
 pub(crate) use hash::{BucketEntry, GroupBuilder, Groups, TableHeader};
 pub(crate) use key::{Change, IndexKey, KeyBuffer};
 pub(crate) use lookup_fast_path::{Newest, PendingLookup, UserKey};
-pub(crate) use ordered::{Direction, Run, Runs, sort_positions};
+pub(crate) use ordered::{Direction, LONG_KEY_BYTES, Run, Runs, sort_positions};
 pub(crate) use rebuild::{ScannedEntries, ScannedEntry};
 pub(crate) use relocate::Move;
 pub(crate) use resolve::{PreviousVersion, Repeats};

@@ -1,6 +1,9 @@
 //! Scans of the ordered index: the live entries of a view, and all versions of each key.
 //!
 //! Invariant: a scan returns each key once and in order, even during compactions and merges.
+//!
+//! A scan may hold segments that compaction has removed since. It must not take a long key from those: the cursor
+//! finds long keys in the current segments, so it may have passed over the removed tombstone of that key.
 
 mod fast_path;
 mod keys;
@@ -10,7 +13,7 @@ use std::ops::{Bound, ControlFlow};
 pub(crate) use self::fast_path::NewestVersions;
 use super::entries::{Entries, Entry, LogReader};
 use super::gc::RangeTombstoneSet;
-use super::ordered::{Direction, Row, Step, Visited, Visitor};
+use super::ordered::{Direction, LONG_KEY_BYTES, Row, Step, Visited, Visitor};
 use super::state::Index;
 use super::version::{CommitPosition, Version, View};
 use super::visibility::Visibility;
@@ -199,7 +202,10 @@ impl<E: Entries, L: LogReader, V: FnMut(Address, &Entry<'_>) -> ControlFlow<()>>
             return Visited::Older;
         }
         self.is_decided = false;
-        let Some(entry) = self.reader.plain(address) else {
+        let is_trusted = |entry: &Entry<'_>| {
+            entry.key.len() < LONG_KEY_BYTES || self.entries.show(address, |_| ()).is_some()
+        };
+        let Some(entry) = self.reader.plain(address).filter(is_trusted) else {
             return self.version_slow_path(row);
         };
         let visibility = entry.visibility(self.view, &self.range_deletes);

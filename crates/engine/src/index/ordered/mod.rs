@@ -71,6 +71,8 @@ pub(crate) use gaps::Sought;
 pub(crate) use list::Runs;
 pub(crate) use merge::Direction;
 pub(crate) use ordered_index::{DeadShare, OrderedIndex};
-pub(crate) use run::{Bounds, Keys, List, Run, RunBuilder, SpaceKeys, key_word, shared, sort_positions};
+pub(crate) use run::{
+    Bounds, Keys, LONG_KEY_BYTES, List, Run, RunBuilder, SpaceKeys, key_word, shared, sort_positions,
+};
 pub(crate) use visibility_filter::VisibilityFilter;
 pub(crate) use walk::{Step, Visited, Visitor};

@@ -12,7 +12,9 @@
 use crate::env::StoreMap;
 use crate::format::address::Address;
 use crate::format::entry::{Plain, Subject};
-use crate::index::{CommitPosition, Direction, NewestVersions, VersionKind, View, Visibility};
+use crate::index::{
+    CommitPosition, Direction, LONG_KEY_BYTES, NewestVersions, VersionKind, View, Visibility,
+};
 use crate::likely::{likely_ok, likely_some};
 use crate::log::segment::Segment;
 use crate::log::segment_table::Table;
@@ -194,6 +196,10 @@ impl Blocks {
                     continue;
                 }
                 Visibility::Dead | Visibility::TooNew => return Err(Stop::Undecided),
+            }
+            // The cursor does not see the tombstone of a long key in a removed segment, which `table` may still have.
+            if plain.key_length >= LONG_KEY_BYTES as u64 && state.log.segments.now().in_slot(slot).is_none() {
+                return Err(Stop::Undecided);
             }
             let is_alone = value.length >= alone_from_bytes;
             if is_alone && !self.rows.is_empty() {

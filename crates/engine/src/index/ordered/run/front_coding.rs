@@ -15,7 +15,7 @@ use crate::numbers::Timestamp;
 /// The number of records in a block. The last block of a run may have fewer.
 pub(super) const BLOCK: usize = 16;
 /// A run stores this many bytes of a key. It is also the mask of both lengths.
-const KEY_BYTES_MAX: usize = 127;
+pub(crate) const KEY_BYTES_MAX: usize = 127;
 const HAS_DEADLINE: u8 = 128;
 /// A suffix of at most this length is copied with a fixed length, which needs no call.
 const SHORT_SUFFIX: usize = 32;
