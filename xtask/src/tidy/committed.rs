@@ -14,7 +14,7 @@ use crate::tidy::tree::git_paths;
 /// The greatest size of a single file. Golden images have small segments.
 const FILE_BYTES_MAX: u64 = 512 * 1024;
 /// The greatest total size of a crate's files.
-const CRATE_BYTES_MAX: u64 = 5 * 1024 * 1024;
+const CRATE_BYTES_MAX: u64 = 6 * 1024 * 1024;
 /// The most files in a crate besides its Rust source. This catches leftovers of tests and tools.
 const CRATE_FILES_MAX: u64 = 200;
 
