@@ -82,6 +82,12 @@ fn written_bytes(store: &Store) -> u64 {
     stats.disk_bytes - stats.reserve_bytes
 }
 
+/// Does the work of the sealer task, which a store without threads lacks.
+fn seal(store: &Store) {
+    store.locked().maintenance.committer.seal_full_segments().unwrap();
+    store.locked().state.log.reserve.replenish();
+}
+
 fn compact_parts(store: &Store) -> crate::CompactReport {
     store.locked().maintenance.compact_garbage(GarbageLimit::Idle, None).unwrap()
 }
@@ -97,6 +103,7 @@ fn cold_segments_are_not_rewritten() {
     let (mut moved, mut written) = (0, 0);
     for round in 0..40 {
         fill(&store, 3000..3300, round);
+        seal(&store);
         written += 300 * 400;
         if store.locked().maintenance.compaction_is_due(GarbageLimit::Idle) {
             moved += compact_parts(&store).bytes_after;
@@ -183,6 +190,7 @@ fn f11_f17_expired_keys_stay_expired_and_their_space_comes_back_by_itself() {
         batch.put_expiring(key(number), vec![2; 400], Expiry::After(Duration::from_secs(10)));
         store.commit(batch).unwrap();
     }
+    seal(&store);
     let before = store.disk_bytes();
     assert!(!store.locked().maintenance.compaction_is_due(GarbageLimit::Idle));
     clock.advance(11_000_000_000);

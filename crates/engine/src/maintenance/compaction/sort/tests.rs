@@ -154,6 +154,9 @@ fn f09_a_sort_takes_half_of_the_free_disk_at_most_and_works_in_parts_for_that() 
         load(&store, 0..20_000, |number| mixed(number) % 1_000_000_000, 64);
         let rows = || store.iter().collect::<Result<Vec<_>, _>>().unwrap().into_iter().map(|(key, _)| key);
         let (before, unsorted) = (Vec::from_iter(rows()), pages(&store));
+        // A store without threads has no sealer task.
+        store.locked().maintenance.committer.seal_full_segments().unwrap();
+        store.locked().state.log.reserve.replenish();
         disk.set_capacity(Some(store.disk_bytes() * tenths / 10));
         for _ in 0..10 {
             let (free, written) = (
