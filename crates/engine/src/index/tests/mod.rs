@@ -9,6 +9,7 @@ mod compaction;
 mod dead_keys;
 mod expiry;
 mod fake_log;
+mod long_keys;
 mod model;
 mod plan;
 mod ranges;

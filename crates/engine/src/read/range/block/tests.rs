@@ -12,6 +12,8 @@ use pentad_testkit::Random;
 use super::SHORT_VALUE_BYTES;
 use crate::env::Environment;
 use crate::env::sim::steps;
+use crate::format::space::Space;
+use crate::log::writer::WritePurpose;
 use crate::{Batch, Durability, ErrorKind, Options, Range, Retention, Store, VerifyReads};
 
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -243,4 +245,31 @@ fn a_reader_verifies_only_the_pieces_that_it_reads() {
         reader.read(&mut [0; 10]).unwrap_err();
         assert_eq!(store.get("key").unwrap_err().kind(), ErrorKind::Damaged);
     }
+}
+
+#[test]
+fn f12_a_block_takes_no_deleted_long_key_from_a_removed_segment() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = options().open(dir.path()).unwrap();
+    let open = store.locked();
+    let flush = || open.state.index.each_address(Space::Keys, |_| ());
+    let long = [b'z'; 127];
+    store.put(long, "deleted").unwrap();
+    flush();
+    store.delete(long).unwrap();
+    open.committer.with_log_writer(|writer| writer.roll(0, WritePurpose::Maintenance)).unwrap();
+    load(&store, 100);
+    flush();
+
+    // Another reader keeps the table of the range alive.
+    let segments = &open.state.log.segments;
+    let held = segments.held();
+    let first = Arc::clone(&held.logs()[0]);
+    let mut range = store.iter();
+    range.next().unwrap().unwrap();
+    // The last step of a compaction.
+    segments.change([], &[first.id]);
+    let rest = range.map(Result::unwrap).count();
+    segments.change([first], &[]);
+    assert_eq!(rest, 99);
 }
