@@ -123,11 +123,15 @@ pub(crate) fn recover(
     let covered = checkpoint.covered.as_ref();
     // An observed catalog has the unlisted segments of a running writer already.
     let has_writer = observed.is_some_and(|observed| observed.frame.is_some());
-    let unlisted = if has_writer || identity.log_kind() != LogKind::Commits {
+    let mut unlisted = if has_writer || identity.log_kind() != LogKind::Commits {
         Vec::new()
     } else {
         super::sealing::unlisted::find(&**disk, dir, &catalog)?
     };
+    if observed.is_some() {
+        // A writer may have started since the observation. Its segments are not pinned, and may shrink under a map.
+        unlisted.retain(|segment| segment.first_frame.is_none_or(|first| first.epoch <= catalog.epoch));
+    }
     // The only record of the last sync may be there.
     for first_frame in unlisted.iter().filter_map(|segment| segment.first_frame.as_ref()) {
         highest_watermark = highest_watermark.max(first_frame.durable_watermark);

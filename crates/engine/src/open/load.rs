@@ -91,7 +91,6 @@ impl OpenStore {
         let (identity, role) = (identity_of(dir, options, false)?, Role::Writer(lock.publisher.clone()));
         sync_name(&*options.environment.disk, dir)?;
         trim_sealed(&*options.environment.disk, dir)?;
-        unlisted::renew_names(&*options.environment.disk, dir)?;
         Self::start(load(dir.to_owned(), identity, options, role, RecoveryPolicy::Refuse, Box::new(lock))?.0)
     }
 
@@ -154,6 +153,8 @@ pub(super) fn load(
         if fence.is_armed() {
             options.warn(Warning::SharedFolder, &ownership::warning(&dir));
         }
+        // Only now, because an earlier writer on another mount would go on in the replaced files.
+        unlisted::renew_names(&*environment.disk, &dir)?;
     }
     environment.disk = Arc::new(PoisoningDisk::new(environment.disk, Arc::clone(&fence)));
     let secret = u64::from_le_bytes(identity.secret[..8].try_into().expect("eight of sixteen bytes"));

@@ -82,7 +82,7 @@ fn try_observe(flags: &Flags, options: &Options) -> Result<Option<Observation>> 
     }
     let may_become_stale = !is_published && head.as_ref().is_some_and(Head::may_become_stale);
     let earlier_generation = word(Word::Catalog);
-    let newest = SegmentId(if is_published { word(Word::Segment) } else { 0 });
+    let newest = || SegmentId(if is_published { word(Word::Segment) } else { 0 });
     let Some(catalog) = pinned_catalog(disk, flags, newest, |_| true)? else {
         return Ok(Some(Observation { log: None, head, version, may_become_stale }));
     };
@@ -149,11 +149,11 @@ fn check_no_older_writer(disk: &dyn Disk, flags: &Flags) -> Result<()> {
 /// The newest catalog with the unlisted segments up to `newest`, and with a pin on each segment that `is_wanted` accepts.
 ///
 /// The writer replaces the catalog before it tests a pin. So a pin counts only if a later read of the catalog
-/// still finds its segment.
+/// still finds its segment. Each read asks for `newest` again, because a fast writer may begin a segment meanwhile.
 pub(super) fn pinned_catalog(
     disk: &dyn Disk,
     flags: &Flags,
-    newest: SegmentId,
+    newest: impl Fn() -> SegmentId,
     is_wanted: impl Fn(&SegmentRecord) -> bool,
 ) -> Result<Option<Catalog>> {
     let wanted = |catalog: &Option<Catalog>| -> std::collections::BTreeSet<_> {
@@ -162,7 +162,7 @@ pub(super) fn pinned_catalog(
     };
     let mut pinned = std::collections::BTreeSet::new();
     loop {
-        let catalog = unlisted::load_catalog(disk, &flags.path, newest)?;
+        let catalog = unlisted::load_catalog(disk, &flags.path, newest())?;
         let listed = wanted(&catalog);
         pinned.difference(&listed).try_for_each(|id| flags.lower(Flag::Pin(*id)))?;
         if listed.is_subset(&pinned) {

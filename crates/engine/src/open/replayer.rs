@@ -179,7 +179,7 @@ impl Replayer {
                 && segments.get(record.id).is_none()
                 && obsolete.iter().all(|old| old.id != record.id)
         };
-        let catalog = pinned_catalog(&**disk, &self.flags, self.newest_segment, is_new)?;
+        let catalog = pinned_catalog(&**disk, &self.flags, || self.newest_segment, is_new)?;
         // A newer writer may have enabled a feature that this version cannot read.
         let catalog = catalog.filter(|catalog| Identity::decode(&catalog.identity).is_ok());
         let catalog = catalog.ok_or_else(|| self.lost("the catalog is unreadable"))?;

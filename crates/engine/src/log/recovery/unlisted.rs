@@ -3,18 +3,22 @@
 //! Invariant: an unlisted segment belongs to the log only if its predecessor is whole up to the exact offset and frame
 //! at which the segment begins. So the log is always a prefix of the commits.
 
+use std::io;
 use std::ops::Range;
+use std::path::Path;
 use std::sync::Arc;
 
 use super::active::{ActiveScan, read_active};
 use super::followed::write_again;
-use super::policy::RecoveryPolicy;
+use super::policy::{RecoveryPolicy, Skipped};
 use super::{ActiveTail, Recovered, Replay, open_segment, replay_undecided};
 use crate::env::{Access, Disk, uninterrupted};
 use crate::error::{Error, Result};
-use crate::format::catalog::Sealed;
+use crate::format::bytes::trailing_zeros;
+use crate::format::catalog::{Sealed, SegmentRecord};
 use crate::format::identity::Identity;
 use crate::format::segment_header::{self, SegmentKind};
+use crate::format::{CHUNK_BYTES, CHUNK_SIZE, names};
 use crate::log::sealing::unlisted::Unlisted;
 use crate::log::segment::Segment;
 use crate::log::writer::LogContext;
@@ -32,13 +36,14 @@ pub(crate) struct Unsynced {
 /// The files of the store that is being recovered.
 pub(super) struct Files<'a> {
     pub(super) disk: &'a Arc<dyn Disk>,
-    pub(super) dir: &'a std::path::Path,
+    pub(super) dir: &'a Path,
     pub(super) identity: &'a Identity,
     /// The least length of the map of a file that may grow.
     pub(super) map_bytes: u64,
 }
 
-/// Adds the segments that continue the active one to `recovered`, whose catalog then seals their predecessors.
+/// Adds the segments that continue the active one to `recovered`, whose catalog then seals their predecessors. The
+/// others count as a part of the torn tail.
 pub(super) fn follow(
     files: &Files<'_>,
     unlisted: &[Unlisted],
@@ -47,15 +52,20 @@ pub(super) fn follow(
     replay: &mut dyn Replay,
 ) -> Result<()> {
     let Files { disk, dir, identity, map_bytes } = *files;
+    let path_of = |record: &SegmentRecord| dir.join(names::segment(record.id, record.kind));
+    let mut written = unlisted.iter().filter(|it| it.first_frame.is_some()).map(|it| &it.record);
     let Recovered { catalog, segments, active: Some(tail), state, unsynced } = recovered else {
-        return Ok(());
+        let what = "continues a segment that cannot be read, so its commits are left out";
+        return written.try_for_each(|record| policy.report(Skipped::at(path_of(record), 0, what)));
     };
-    for Unlisted { record, first_frame } in unlisted {
+    let mut dropped_bytes = 0;
+    for record in written {
         let last_frame = tail.undecided.last().map_or(state.last_frame, |(_, header)| header.number);
-        let continues = first_frame.is_some()
-            && record.base == tail.segment.log_offset(tail.end)
-            && record.first_frame == last_frame.next();
+        let continues =
+            record.base == tail.segment.log_offset(tail.end) && record.first_frame == last_frame.next();
         if !continues || planted(NewerBug::UnlistedSegmentIgnored) {
+            let path = path_of(record);
+            dropped_bytes += written_bytes(&**disk, &path).map_err(|e| Error::io("read", &path, &e))?;
             continue;
         }
         let Some((segment, length)) = open_segment(disk, dir, identity, record, None, map_bytes, policy)?
@@ -80,7 +90,30 @@ pub(super) fn follow(
         segments.push(Arc::clone(&segment));
         *tail = read_active(segment, &scan, state, policy, replay)?;
     }
+    tail.torn_bytes += dropped_bytes;
     Ok(())
+}
+
+/// The bytes of a segment after its header, up to the last one that is not zero.
+fn written_bytes(disk: &dyn Disk, path: &Path) -> io::Result<u64> {
+    let file = match disk.open(path, Access::Read) {
+        // A writer has removed it beside this reader.
+        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(0),
+        opened => opened?,
+    };
+    let mut buffer = vec![0; CHUNK_SIZE];
+    let mut end = file.length()?;
+    while end > segment_header::LENGTH {
+        let start = end.saturating_sub(CHUNK_BYTES).max(segment_header::LENGTH);
+        let piece = &mut buffer[..usize::try_from(end - start).expect("a chunk is short")];
+        let length = file.read_full_at(piece, start)?;
+        let written = length - trailing_zeros(&piece[..length]);
+        if written > 0 {
+            return Ok(start + written as u64 - segment_header::LENGTH);
+        }
+        end = start;
+    }
+    Ok(0)
 }
 
 /// Completes the records that a reader beside a writer has sealed from the headers of their successors.

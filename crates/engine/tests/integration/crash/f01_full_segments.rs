@@ -6,6 +6,8 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::{io, thread};
 
 use pentad_engine::env::Environment;
+#[cfg(unix)]
+use pentad_engine::env::RealDisk;
 use pentad_engine::env::sim::{Fault, HookedDisk, Op, SimDisk};
 use pentad_engine::{Batch, Durability, ErrorKind, Retention, Store};
 use pentad_testkit::until;
@@ -98,6 +100,58 @@ fn f03_damage_at_the_synced_end_of_a_full_segment_is_no_torn_write() {
     });
     assert_eq!(on(&killed).open(STORE).unwrap_err().kind(), ErrorKind::Damaged);
     assert_ne!(pentad_engine::verify(Path::new(STORE), &on(&killed), &mut |_| ()).unwrap().damage, []);
+}
+
+#[test]
+fn f01_dropped_unlisted_segments_count_as_a_torn_tail() {
+    let (_store, disk) = store_with(8);
+    let killed = disk.kill();
+    let second_log = killed.image().into_keys().filter(|path| is_log(path)).nth(1).unwrap();
+    // The file has lost all its frames, so nothing in the first segment looks torn.
+    killed.edit(second_log, |bytes| bytes[128..].fill(0));
+    let reopened = on(&killed).open(STORE).unwrap();
+    assert_eq!(prefix_in(&reopened), 3);
+    assert!(reopened.stats().recovered_tail_bytes > 2 * VALUE_BYTES as u64);
+}
+
+#[test]
+fn f04_a_damaged_store_names_the_unlisted_segments_behind_a_missing_one() {
+    let (_store, disk) = store_with(8);
+    let mut image = disk.kill().image();
+    let logs = Vec::from_iter(image.keys().filter(|path| is_log(path)).cloned());
+    image.remove(&logs[0]);
+    let damaged = on(&SimDisk::from_image(1, &image)).open_damaged(STORE).unwrap();
+    for log in &logs {
+        assert!(damaged.skipped().iter().any(|part| part.file == *log), "{log:?}: {:?}", damaged.skipped());
+    }
+}
+
+/// The earlier writer would go on in the replaced file, and its synced commits would be lost.
+#[test]
+#[cfg(unix)]
+#[expect(clippy::disallowed_methods, reason = "the test writes the files of a store")]
+fn f43_an_open_stops_the_writer_on_another_mount_before_it_replaces_an_unlisted_segment() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().canonicalize().unwrap();
+    for (file, bytes) in store_with(4).1.kill().image() {
+        std::fs::write(path.join(file.file_name().unwrap()), bytes).unwrap();
+    }
+    let token = path.join("writer");
+    std::fs::write(&token, [1; 16]).unwrap();
+    let has_replaced = Arc::new(AtomicBool::new(false));
+    let hook = {
+        let has_replaced = Arc::clone(&has_replaced);
+        move |op, path: &Path| {
+            if op == Op::Create && path.ends_with("segment.new") {
+                assert!(!token.exists(), "the other writer still owns the store");
+                has_replaced.store(true, Ordering::Relaxed);
+            }
+        }
+    };
+    let disk = HookedDisk::new(RealDisk, hook).sharing(&path, "identity").unwrap();
+    let environment = Environment { disk: Arc::new(disk), ..Environment::real() };
+    assert_eq!(prefix_in(&small().environment(environment).open(&path).unwrap()), 4);
+    assert!(has_replaced.load(Ordering::Relaxed));
 }
 
 #[test]
