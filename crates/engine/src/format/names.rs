@@ -27,7 +27,7 @@ pub(crate) const CATALOGS: [&str; 2] = ["catalog.0", "catalog.1"];
 pub(crate) const CATALOGS_NEW: [&str; 2] = ["catalog.0.new", "catalog.1.new"];
 /// A checkpoint while it is written.
 pub(crate) const CHECKPOINT_NEW: &str = "checkpoint.new";
-/// The copy of an unlisted segment while it is written.
+/// The next log segment while it is empty, or the copy of an unlisted one while it is written.
 pub(crate) const SEGMENT_NEW: &str = "segment.new";
 const CHECKPOINT: &str = ".checkpoint";
 /// The name of the temporary directory in which a store is created, before a random suffix.

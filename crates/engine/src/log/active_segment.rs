@@ -62,6 +62,13 @@ impl ActiveSegment {
         }
     }
 
+    /// Whether a write up to `tail` passes the middle of the segment.
+    #[inline]
+    pub(super) fn passes_middle(&self, tail: u64) -> bool {
+        let middle = self.longest / 2;
+        self.tail < middle && middle <= tail
+    }
+
     /// Moves the tail after a write.
     #[inline]
     pub(super) fn advance(&mut self, tail: u64, sealing: Sealing) {

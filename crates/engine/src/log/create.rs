@@ -339,11 +339,13 @@ pub(crate) fn create_segment(
     }
 }
 
-/// Whether the creation of a segment syncs its file and the directory.
-#[derive(Clone, Copy, PartialEq, Eq)]
+/// How a segment gets its file.
 pub(super) enum Creation {
+    /// The file and the directory are synced.
     Durable,
     Unsynced,
+    /// This file has its name and its blocks already. Nothing is synced.
+    Prepared(Box<dyn File>),
 }
 
 /// Creates the file of a segment with all blocks of `plan`. Leaves nothing behind if it fails.
@@ -366,10 +368,17 @@ pub(super) fn create_whole_segment(
         first_frame: plan.first_frame,
     };
     let make = || {
-        let file = disk.open(&path, Access::CreateNew)?;
-        file.allocate_whole(0, plan.lengths.first)?;
+        let must_sync = matches!(creation, Creation::Durable);
+        let file = match creation {
+            Creation::Prepared(file) => file,
+            Creation::Durable | Creation::Unsynced => {
+                let file = disk.open(&path, Access::CreateNew)?;
+                file.allocate_whole(0, plan.lengths.first)?;
+                file
+            }
+        };
         file.write_all_at(&header.encode(), 0)?;
-        if creation == Creation::Durable {
+        if must_sync {
             file.sync_whole()?;
             if !planted(Bug::NoDirectorySync) {
                 uninterrupted(|| disk.sync_dir(dir))?;

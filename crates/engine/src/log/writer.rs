@@ -43,7 +43,7 @@ use crate::format::checksum::Nonce;
 use crate::format::frame::{FrameHeader, FrameKind};
 use crate::format::identity::{Identity, LogKind};
 use crate::format::segment_header::SegmentKind;
-use crate::format::{frame, segment_header};
+use crate::format::{frame, names, segment_header};
 use crate::numbers::{FrameNumber, LogOffset, SegmentId, Sequence, Timestamp};
 use crate::planted::{Bug, NewerBug, inject};
 
@@ -236,10 +236,23 @@ impl LogWriter {
         }
         let LogContext { sealer, environment, .. } = &self.context;
         sealer.throttle.charge(&*environment.clock, frames.position() - self.active.tail);
+        let passes_middle = self.active.passes_middle(frames.position());
         self.active.advance(frames.position(), sealer.sealing);
+        if passes_middle {
+            self.request_next_file();
+        }
         self.buffers = frames.into_buffers();
         self.active.segment.raise_last_sequence(self.state.last_sequence.0);
         Ok(())
+    }
+
+    /// A segment that grows with its contents begins with few blocks, so only a whole one is worth preparing.
+    #[cold]
+    fn request_next_file(&self) {
+        let LogContext { reserve, sealer, .. } = &self.context;
+        if sealer.sealing != Sealing::AtOnce && reserve.affords_whole_segment() {
+            sealer.next_file.request(Lengths::whole(0, reserve.ordinary().segment_bytes).first);
+        }
     }
 
     /// Whether the disk lags so far that [`Self::wait_for_disk`] would sleep.
@@ -323,6 +336,7 @@ impl LogWriter {
 
     /// Seals the active segment and continues in a new one with space for `bytes`.
     pub(crate) fn roll(&mut self, bytes: u64, purpose: WritePurpose) -> Result<(), WriteFailure> {
+        self.context.cancel_next_file();
         self.context.seal_full_segments()?;
         let reserve = Arc::clone(&self.context.reserve);
         reserve.run(purpose, bytes, |budget| self.roll_with_budget(budget, bytes))
@@ -347,18 +361,18 @@ impl LogWriter {
             lengths: self.next_lengths(budget, bytes),
         };
         let store_id = context.identity.store_id;
-        let new = match create_whole_segment(
-            &context.environment,
-            &context.dir,
-            store_id,
-            &plan,
-            Creation::Unsynced,
-        ) {
+        let path = context.dir.join(names::segment(plan.id, plan.kind));
+        let disk = &*context.environment.disk;
+        let prepared = context.sealer.next_file.take(disk, &context.dir, &path, plan.lengths.first);
+        let creation = prepared.map_or(Creation::Unsynced, Creation::Prepared);
+        let new = match create_whole_segment(&context.environment, &context.dir, store_id, &plan, creation) {
             Ok(new) => new,
             // The free bytes do not show a quota.
             Err(error) if error.kind() == ErrorKind::DiskFull => return Ok(false),
             Err(error) => return Err(WriteFailure::Refused(error)),
         };
+        // Such a writer may also fill half a segment before the next file is ready.
+        let is_ahead_of_disk = context.has_full_segments();
         let sealed = self.sealed();
         let successor = new.record.clone();
         self.active.segment.set_end(self.active.tail);
@@ -371,6 +385,9 @@ impl LogWriter {
             successor,
             successor_file: Arc::clone(&self.active.file),
         });
+        if is_ahead_of_disk {
+            self.request_next_file();
+        }
         Ok(true)
     }
 
@@ -447,6 +464,7 @@ impl LogWriter {
     pub(crate) fn finish(&mut self, now: impl Fn() -> Timestamp) -> Result<(), WriteFailure> {
         self.sync()?;
         self.append_final_marker(&now)?;
+        self.context.cancel_next_file();
         let end = self.active.tail;
         self.active.trim()?;
         self.active.sync()?;
@@ -462,7 +480,7 @@ impl LogWriter {
 }
 
 fn segment_name(new: &NewSegment) -> String {
-    crate::format::names::segment(new.record.id, new.record.kind)
+    names::segment(new.record.id, new.record.kind)
 }
 
 /// Creates the file of a log segment. The catalog does not list it yet.

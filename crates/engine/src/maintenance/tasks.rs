@@ -89,6 +89,7 @@ impl Maintenance {
         state.lifecycle.check_writable()?;
         self.check_not_removed()?;
         self.committer.seal_full_segments()?;
+        self.committer.prepare_next_file()?;
         state.background_errors.record(RECORDING, self.committer.record_settings());
         self.sweep_receipts();
         self.write_sync_marker_if_due(true)?;

@@ -5,6 +5,7 @@
 //! | commit | urgent | leads the commits of futures |
 //! | [`marker`] | urgent | records the durable watermark, expiries and settings; wakes the merger and the compactor |
 //! | sealer | urgent | seals full segments, and lets the reserve grow |
+//! | next file | urgent | allocates the next log segment |
 //! | flush | index | sorts the write buffers of the index into runs |
 //! | [`merger`] | index | merges the runs of the index |
 //! | [`compactor`] | bulk | sweeps, compacts, sorts, writes checkpoints, and asks for huge pages |
@@ -24,6 +25,7 @@
 //! | the first watch begins, or the last one ends | the same |
 //! | a read notices that the wall clock has jumped ahead | the same |
 //! | the active segment grows or is full | the sealer task |
+//! | the active segment is half full | the task for the next file |
 //! | a write buffer of the ordered index is long | the flush task, which wakes the merger |
 //! | a range reads several runs | the merger |
 //! | the oldest snapshot is dropped | the compactor |
@@ -134,6 +136,7 @@ impl Threads {
         self.tasks().push(commit);
 
         self.start_sealer(maintenance);
+        self.start_next_file(maintenance);
 
         let mut merger = Merger::new(state);
         let task = self.add(maintenance, Lane::Index, "merging the index", move |of, _| {
@@ -210,6 +213,20 @@ impl Threads {
         if context.has_full_segments() {
             task.wake();
         }
+    }
+
+    /// A task of its own, because a seal may take longer than the writer needs for the rest of its segment.
+    fn start_next_file(&self, maintenance: &Arc<Maintenance>) {
+        let Some(context) = &maintenance.committer.context else { return };
+        let sealer = Arc::clone(&context.sealer);
+        let task = self.add(maintenance, Lane::Urgent, "preparing a segment", move |of, _| {
+            let is_requested = &sealer.next_file.is_requested;
+            is_requested.take();
+            // This fails only in a store that takes no more commits.
+            of.committer.prepare_next_file().ok()?;
+            (!is_requested.arm()).then_some(Duration::ZERO)
+        });
+        context.sealer.next_file.is_requested.connect(&task);
     }
 
     /// A pass sleeps between its reads and can take hours, so it must not occupy a bounded lane.

@@ -161,6 +161,21 @@ impl Committer {
         self.beside_commits(LogContext::seal_full_segments)
     }
 
+    /// Allocates the file of the next segment, if the writer has asked for it.
+    pub(crate) fn prepare_next_file(&self) -> Result<()> {
+        self.beside_commits(|context| {
+            context.prepare_next_file();
+            Ok(())
+        })
+    }
+
+    /// Frees that file in an idle store.
+    pub(crate) fn cancel_next_file(&self) {
+        if let Some(context) = &self.context {
+            context.sealer.unless_stopped(|| context.cancel_next_file());
+        }
+    }
+
     /// Runs `work` on the files of the log without the writer. A close waits for it, and a fatal failure poisons the store.
     pub(crate) fn beside_commits(
         &self,

@@ -2,8 +2,10 @@
 //!
 //! [`sealer`] syncs the full segments of the [`backlog`], and records them in the catalog. [`throttle`] slows down a writer
 //! that is faster than the disk. [`unlisted`] lets readers and recovery find the segments that the catalog lacks.
+//! [`next_file`] allocates the next segment in advance.
 
 mod backlog;
+mod next_file;
 pub(crate) mod sealer;
 mod throttle;
 pub(crate) mod unlisted;

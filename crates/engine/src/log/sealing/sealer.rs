@@ -14,6 +14,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
 use super::backlog::Backlog;
+use super::next_file::NextFile;
 use super::throttle::Throttle;
 use crate::env::lock::RwLock;
 use crate::env::{File, Trigger, uninterrupted};
@@ -56,6 +57,7 @@ pub(crate) struct Sealer {
     pub(in crate::log) sealing: Sealing,
     backlog: Backlog<FullSegment>,
     pub(in crate::log) throttle: Throttle,
+    pub(crate) next_file: NextFile,
     /// Threads other than the writer hold it while they change files.
     is_stopped: RwLock<bool>,
     /// Fires when a segment is full, or the reserve may have to grow.
@@ -69,6 +71,7 @@ impl Sealer {
             sealing,
             backlog: Backlog::new(),
             throttle: Throttle::new(segment_bytes, sealing == Sealing::InBackground),
+            next_file: NextFile::default(),
             is_stopped: RwLock::new(false),
             is_due: Trigger::default(),
         }
@@ -109,6 +112,15 @@ impl LogContext {
     /// Seals the segments that are full now.
     pub(crate) fn seal_full_segments(&self) -> Result<(), WriteFailure> {
         self.seal_before(SegmentId(self.next_segment.load(Ordering::Relaxed)))
+    }
+
+    /// Allocates the file of the next segment, if the writer has asked for it.
+    pub(crate) fn prepare_next_file(&self) {
+        self.sealer.next_file.prepare(&*self.environment.disk, &self.dir);
+    }
+
+    pub(crate) fn cancel_next_file(&self) {
+        self.sealer.next_file.cancel(&*self.environment.disk, &self.dir);
     }
 
     pub(crate) fn has_full_segments(&self) -> bool {

@@ -61,6 +61,7 @@ impl Marker {
         }
         let is_done = self.record_and_check(maintenance) && is_marked && !has_changed;
         if is_done && Self::triggers(state).into_iter().all(Trigger::arm) {
+            maintenance.committer.cancel_next_file();
             return Some(sleep_time(state));
         }
         self.ticks_left = RECORD_TICKS;

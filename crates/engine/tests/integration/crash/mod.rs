@@ -6,6 +6,7 @@ mod determinism;
 mod dictionaries;
 mod disk_faults;
 mod f01_full_segments;
+mod f01_next_file;
 mod f01_power_cut;
 mod f02_torn_tail;
 mod f05_foreign;

@@ -1,0 +1,109 @@
+//! Allocates the file of the next log segment in advance. That can take the file system tens of milliseconds, for which the
+//! commit that fills a segment should not wait.
+//!
+//! The writer asks for the file some time before its segment is full, and a task prepares it under a temporary name. If the
+//! task is late, the writer creates a file itself.
+//!
+//! Invariants: only the speed depends on this module. An unused file is removed when the writer begins another segment,
+//! becomes idle, or closes the log.
+
+use std::io;
+use std::path::Path;
+use std::sync::PoisonError;
+
+use crate::env::lock::{Mutex, MutexGuard};
+use crate::env::{Access, Disk, File, Trigger};
+use crate::format::names;
+
+/// The file of the next log segment.
+#[derive(Debug, Default)]
+pub(crate) struct NextFile {
+    state: Mutex<State>,
+    /// Fires at each request.
+    pub(crate) is_requested: Trigger,
+}
+
+#[derive(Debug, Default)]
+enum State {
+    #[default]
+    Unwanted,
+    Requested {
+        length: u64,
+    },
+    Preparing,
+    Ready {
+        file: Box<dyn File>,
+        length: u64,
+    },
+}
+
+impl NextFile {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// For the writer. A repeated request changes nothing.
+    pub(in crate::log) fn request(&self, length: u64) {
+        let mut state = self.state();
+        if matches!(*state, State::Unwanted) {
+            *state = State::Requested { length };
+            drop(state);
+            self.is_requested.fire();
+        }
+    }
+
+    /// Creates a requested file. After a failure the writer creates one itself, and reports any error then.
+    pub(crate) fn prepare(&self, disk: &dyn Disk, dir: &Path) {
+        let mut state = self.state();
+        let State::Requested { length } = *state else { return };
+        *state = State::Preparing;
+        drop(state);
+
+        let created = create(disk, dir, length);
+        let mut state = self.state();
+        if let Ok(file) = created
+            && matches!(*state, State::Preparing)
+        {
+            *state = State::Ready { file, length };
+            return;
+        }
+        drop(state);
+        remove(disk, dir);
+    }
+
+    /// For the writer: renames the file to `path`, if it is ready and has this length. Otherwise ends the request.
+    pub(in crate::log) fn take(
+        &self,
+        disk: &dyn Disk,
+        dir: &Path,
+        path: &Path,
+        wanted_length: u64,
+    ) -> Option<Box<dyn File>> {
+        let State::Ready { file, length } = std::mem::take(&mut *self.state()) else { return None };
+        if length == wanted_length && disk.rename(&dir.join(names::SEGMENT_NEW), path).is_ok() {
+            return Some(file);
+        }
+        drop(file);
+        remove(disk, dir);
+        None
+    }
+
+    /// Ends the request, and frees the space of the file.
+    pub(in crate::log) fn cancel(&self, disk: &dyn Disk, dir: &Path) {
+        let was_ready = matches!(std::mem::take(&mut *self.state()), State::Ready { .. });
+        if was_ready {
+            remove(disk, dir);
+        }
+    }
+}
+
+fn create(disk: &dyn Disk, dir: &Path, length: u64) -> io::Result<Box<dyn File>> {
+    let file = disk.open(&dir.join(names::SEGMENT_NEW), Access::CreateNew)?;
+    file.allocate_whole(0, length)?;
+    Ok(file)
+}
+
+/// If this fails, the next open removes the file.
+fn remove(disk: &dyn Disk, dir: &Path) {
+    drop(disk.remove_file(&dir.join(names::SEGMENT_NEW)));
+}
