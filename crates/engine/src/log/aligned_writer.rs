@@ -10,7 +10,7 @@ use crate::env::File;
 /// The size of a huge page. The active log segment does not use huge pages, because they slow down small
 /// appends.
 const STEP_BYTES: u64 = 2 << 20;
-/// Bytes before this offset are written at once, so that a short file needs no buffer.
+/// Bytes before this offset are written early, so that a short file needs little memory.
 const SHORT_BYTES: u64 = 2 * STEP_BYTES;
 
 /// Buffers appended bytes up to the next multiple of 2 MiB.
@@ -19,22 +19,30 @@ pub(crate) struct AlignedWriter {
     /// The offset of the buffer in the file.
     start: u64,
     buffer: Vec<u8>,
+    /// The step before [`SHORT_BYTES`]. Without one, each append there is written at once.
+    short_step_bytes: Option<u64>,
 }
 
 impl AlignedWriter {
     /// Appends from `start` on.
     pub(crate) fn new(start: u64) -> Self {
-        Self { start, buffer: Vec::new() }
+        Self { start, buffer: Vec::new(), short_step_bytes: None }
+    }
+
+    /// The same for appends that may be very short.
+    pub(crate) fn buffered(start: u64) -> Self {
+        Self { short_step_bytes: Some(64 << 10), ..Self::new(start) }
     }
 
     pub(crate) fn append(&mut self, file: &dyn File, mut bytes: &[u8]) -> io::Result<()> {
-        if self.start < SHORT_BYTES {
+        if self.start < SHORT_BYTES && self.short_step_bytes.is_none() {
             file.write_all_at(bytes, self.start)?;
             self.start += bytes.len() as u64;
             return Ok(());
         }
         while !bytes.is_empty() {
-            let step = usize::try_from(STEP_BYTES - self.start % STEP_BYTES).expect("a step is short");
+            let step_bytes = self.short_step_bytes.filter(|_| self.start < SHORT_BYTES).unwrap_or(STEP_BYTES);
+            let step = usize::try_from(step_bytes - self.start % step_bytes).expect("a step is short");
             let free = step - self.buffer.len();
             let part;
             (part, bytes) = bytes.split_at(free.min(bytes.len()));

@@ -10,6 +10,7 @@ use std::fmt::Debug;
 use std::io;
 
 use super::segment::Segment;
+use super::stored_checksum::stored_checksum;
 use crate::env::{File, StoreMap};
 use crate::format::bytes::{leading_zeros, length_u64};
 use crate::format::checksum::{BufferedHasher, Nonce, finish_salted};
@@ -17,7 +18,7 @@ use crate::format::dictionary::Placement;
 use crate::format::entry::{EntryFault, EntryHead, Layout, Place, Plain, Subject};
 use crate::format::frame::{FrameHeader, FrameKind};
 use crate::format::segment_header::SegmentKind;
-use crate::format::{CHUNK_BYTES, UNIT, checksum, frame};
+use crate::format::{CHUNK_BYTES, UNIT, frame};
 use crate::numbers::{FrameNumber, Sequence};
 
 /// The length of the body of a frame that contains a number.
@@ -413,5 +414,5 @@ fn changed() -> io::Error {
 
 /// Whether the checksum of a chunk equals the one in the table.
 pub(crate) fn chunk_is_valid(chunk: &[u8], table: &[u8], index: usize) -> bool {
-    table.get(index * 4..index * 4 + 4) == Some(&checksum::plain(chunk).to_le_bytes()[..])
+    table.get(index * 4..index * 4 + 4) == Some(&stored_checksum(chunk).to_le_bytes()[..])
 }

@@ -11,6 +11,7 @@ use super::frame_lookup::sequence_at;
 use super::frame_reader::chunk_is_valid;
 use super::segment::Segment;
 use super::segment::verified_values::SHORT_BYTES;
+use super::stored_checksum::stored_checksum;
 use crate::compression;
 use crate::env::lock::OnceLock;
 use crate::env::{StoreMap, will_read_now, will_read_value};
@@ -133,7 +134,7 @@ fn expand(segment: &Segment, stored: &[u8], alignment: u64) -> Option<Value> {
 /// Verifies a value, and remembers that for `part` of the segment.
 #[inline(never)]
 fn verify(segment: &Segment, bytes: &[u8], checksum: u32, part: Range<u64>) -> bool {
-    let holds = checksum::plain(requested(bytes)) == checksum;
+    let holds = stored_checksum(requested(bytes)) == checksum;
     if holds {
         segment.verified_values().insert(part);
     }
@@ -243,7 +244,7 @@ impl PayloadRef {
             if self.linked.is_some() { self.entry_start + SHORT_BYTES } else { self.start + self.length };
         let part = self.entry_start..end;
         if self.must_verify(part.clone()) && self.table_verified.get().is_none() {
-            if checksum::plain(requested(self.bytes(self.start, self.length)?)) != self.checksum {
+            if stored_checksum(requested(self.bytes(self.start, self.length)?)) != self.checksum {
                 return Err(self.corruption_error(self.start));
             }
             // The bitmap takes memory, and compaction reads each value once.

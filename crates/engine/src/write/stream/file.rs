@@ -35,9 +35,11 @@ pub(crate) struct FileWriter {
     nonce: Nonce,
     /// `None` for a spool.
     owner: Option<Owner>,
-    /// The piece that is not written yet.
-    chunk: Vec<u8>,
+    /// The length of the value so far.
     written: u64,
+    /// The checksum of its last chunk, which the table does not have yet, and the length of that chunk.
+    chunk: crc32fast::Hasher,
+    chunk_bytes: usize,
     steps: AlignedWriter,
     table: Vec<u8>,
     whole: crc32fast::Hasher,
@@ -136,9 +138,10 @@ impl FileWriter {
             id,
             nonce,
             owner: None,
-            chunk: Vec::with_capacity(CHUNK_SIZE),
             written: 0,
-            steps: AlignedWriter::new(segment_header::LENGTH),
+            chunk: checksum::new_hasher(),
+            chunk_bytes: 0,
+            steps: AlignedWriter::buffered(segment_header::LENGTH),
             table: Vec::new(),
             whole: crc32fast::Hasher::new(),
         })
@@ -150,30 +153,30 @@ impl FileWriter {
 
     pub(crate) fn append(&mut self, mut bytes: &[u8]) -> Result<()> {
         while !bytes.is_empty() {
-            if self.chunk.len() == CHUNK_SIZE {
-                self.write_chunk().map_err(|e| self.write_error(&e))?;
+            let (taken, rest) = bytes.split_at(bytes.len().min(CHUNK_SIZE - self.chunk_bytes));
+            self.steps.append(&*self.file, taken).map_err(|e| self.write_error(&e))?;
+            self.written += taken.len() as u64;
+            self.chunk.update(taken);
+            self.chunk_bytes += taken.len();
+            if self.chunk_bytes == CHUNK_SIZE {
+                self.end_chunk();
             }
-            let (taken, rest) = bytes.split_at(bytes.len().min(CHUNK_SIZE - self.chunk.len()));
-            self.chunk.extend_from_slice(taken);
             bytes = rest;
         }
         Ok(())
     }
 
-    fn write_chunk(&mut self) -> io::Result<()> {
-        self.steps.append(&*self.file, &self.chunk)?;
-        let sum = checksum::plain(&self.chunk);
-        self.table.extend_from_slice(&sum.to_le_bytes());
-        self.whole.combine(&crc32fast::Hasher::new_with_initial_len(sum, self.chunk.len() as u64));
-        self.written += self.chunk.len() as u64;
-        self.chunk.clear();
-        Ok(())
+    fn end_chunk(&mut self) {
+        let chunk = std::mem::replace(&mut self.chunk, checksum::new_hasher());
+        self.chunk_bytes = 0;
+        self.whole.combine(&chunk);
+        self.table.extend_from_slice(&chunk.finalize().to_le_bytes());
     }
 
     /// Writes the rest of the value, and the table of checksums.
     fn write_end(&mut self) -> io::Result<()> {
-        if !self.chunk.is_empty() {
-            self.write_chunk()?;
+        if self.chunk_bytes > 0 {
+            self.end_chunk();
         }
         self.steps.flush(&*self.file)?;
         let end = segment_header::LENGTH + self.written;
