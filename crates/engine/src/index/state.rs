@@ -51,6 +51,8 @@ pub(crate) struct Index<E> {
     /// Whether a hash-only entry was ever added.
     // Relaxed: it is set before the commit is published.
     has_seen_hash_only: AtomicBool,
+    /// The same for an entry with a user's key.
+    has_seen_key: AtomicBool,
     /// The range tombstones that still hide a version.
     pub(super) ranges: RangeTombstones,
     /// A thread holds this lock while it changes the parts, so that they all change in the same order.
@@ -94,6 +96,7 @@ impl<E: Entries> Index<E> {
             named: OrderedIndex::default(),
             named_hashes: OrderedIndex::default(),
             has_seen_hash_only: AtomicBool::new(false),
+            has_seen_key: AtomicBool::new(false),
             ranges: RangeTombstones::default(),
             logged_expiries: AtomicU64::new(0),
             oldest_snapshot: Watermark::default(),
@@ -305,11 +308,23 @@ impl<E: Entries> Index<E> {
         self.has_seen_hash_only.load(Ordering::Relaxed)
     }
 
+    /// False if no view has an entry with a key, so that a put by hash can replace none.
+    #[inline]
+    pub(crate) fn has_seen_key(&self) -> bool {
+        self.has_seen_key.load(Ordering::Relaxed)
+    }
+
     /// Notes that `space` gets records.
     #[inline]
     pub(super) fn note_records_in(&self, space: Space) {
-        if matches!(space, Space::Hashes | Space::NamedHashes) {
-            self.has_seen_hash_only.store(true, Ordering::Relaxed);
+        let has_seen = match space {
+            Space::Keys | Space::Named => &self.has_seen_key,
+            Space::Hashes | Space::NamedHashes => &self.has_seen_hash_only,
+            Space::System => return,
+        };
+        // A store in each commit would take the cache line from the readers.
+        if !has_seen.load(Ordering::Relaxed) {
+            has_seen.store(true, Ordering::Relaxed);
         }
     }
 

@@ -134,6 +134,7 @@ impl Item<'_> {
 
 impl<'g> ItemKey<'g> {
     /// The name of an entry that is stored under a hash alone.
+    #[inline]
     pub(crate) fn hash(keyspace: Keyspace, hash: u64) -> Self {
         if keyspace.is_own() {
             return Self::Hash(hash.to_be_bytes());

@@ -187,6 +187,8 @@ pub(crate) struct Summary {
     plain_puts: usize,
     /// How many operations put a value under a hash.
     pub(crate) hash_puts: usize,
+    /// How many of those have their value in the memory of the batch.
+    plain_hash_puts: usize,
     /// How many operations are deletes.
     pub(crate) deletes: usize,
     /// Whether a system entry has a reserved key.
@@ -317,6 +319,12 @@ impl Contents {
         self.summary.plain_puts + self.summary.keyspace_switches == self.operations.len()
     }
 
+    /// The same for puts under a hash.
+    #[inline]
+    pub(crate) fn has_only_plain_hash_puts(&self) -> bool {
+        self.summary.plain_hash_puts + self.summary.keyspace_switches == self.operations.len()
+    }
+
     /// The full keys of the puts in namespaces, end to end. Empty unless [`Self::prepare_full_keys`] has made them.
     #[inline]
     pub(crate) fn full_keys(&self) -> &[u8] {
@@ -371,12 +379,13 @@ impl Contents {
         }
     }
 
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     pub(super) fn put_hash(&mut self, hash: u64, value: Payload<'_>) {
         let value = self.value(value);
         self.summary.bytes += 8;
         self.summary.hash_puts += 1;
-        self.operations.push(Operation::PutHash { hash, value });
+        self.summary.plain_hash_puts += usize::from(!matches!(value, Content::Held(_)));
+        self.operations.extend(std::iter::once_with(|| Operation::PutHash { hash, value }));
     }
 
     pub(super) fn delete(&mut self, key: &[u8]) {
@@ -514,7 +523,7 @@ impl Contents {
         self.summary.longest_key = self.summary.longest_key.max(length);
     }
 
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     fn value(&mut self, value: Payload<'_>) -> Content {
         let (length, content) = match value.0 {
             PayloadSource::Borrowed(bytes) if bytes.len() <= COPIED_BORROWED_MAX => {
@@ -543,6 +552,7 @@ impl Contents {
         content
     }
 
+    #[inline]
     fn count_value(&mut self, length: usize) {
         self.summary.bytes += length as u64;
         self.summary.longest_value = self.summary.longest_value.max(length as u64);

@@ -15,10 +15,14 @@ impl<'g> Evaluation<'g> {
     /// Whether the batch only puts values from its own memory, and nobody needs to know what they replace.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn is_blind(&self, batch: &Batch) -> bool {
-        batch.contents.has_only_plain_puts()
-            && self.overlay.is_none()
-            && !batch.previous
-            && !self.merges_hashes
+        // In a batch that merges hashes, a key replaces the entry of its hash, and a hash the entry of its key.
+        let is_independent = if batch.contents.has_only_plain_puts() {
+            !self.merges_hashes
+        } else {
+            let may_replace_key = self.merges_hashes && self.state.index.has_seen_key();
+            batch.contents.has_only_plain_hash_puts() && !may_replace_key
+        };
+        is_independent && self.overlay.is_none() && !batch.previous
     }
 
     #[cfg_attr(optimized, inline(always))]
@@ -32,6 +36,20 @@ impl<'g> Evaluation<'g> {
                     (key, contents.bytes(*value), expiry)
                 }
                 Operation::Put { key, value: Content::Bytes(value), expiry } => (key, &value[..], expiry),
+                Operation::PutHash { hash, value } => {
+                    let value = match value {
+                        Content::Copied(value) => contents.bytes(*value),
+                        Content::Bytes(value) => value,
+                        Content::Held(_) => unreachable!("the summary counts the plain puts"),
+                    };
+                    let key = ItemKey::hash(self.keyspace, *hash);
+                    let hash = self.keyspace.mixed(*hash);
+                    plan.take(
+                        Item { key, hash, value: ItemValue::Borrowed(value), deadline: None },
+                        alignment,
+                    );
+                    continue;
+                }
                 Operation::Enter(place) => {
                     likely_ok!(self.enter(batch, Some(*place), &[]));
                     continue;

@@ -113,3 +113,26 @@ fn merged_hashes_give_the_same_entries_in_one_commit_and_in_several() {
     }
     assert_eq!(whole.verify(&mut |_| {}).unwrap().damage, []);
 }
+
+/// A store without keys skips the search for the key of a hash, so every open must find out that it has one.
+#[test]
+fn a_put_by_hash_replaces_the_only_key_of_a_store_after_any_open() {
+    for whole_history in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let options = Options::new().whole_history(whole_history);
+        let put_hashed = |store: &Store, key: &str| {
+            let mut batch = Batch::new();
+            batch.merge_hashes().put_hashed(key_hash(key.as_bytes()), "by hash");
+            store.commit(batch).unwrap();
+        };
+        let store = options.open(dir.path()).unwrap();
+        put_hashed(&store, "other");
+        store.put("key", "by key").unwrap();
+        store.checkpoint().unwrap();
+        store.close().unwrap();
+        let store = options.open(dir.path()).unwrap();
+        put_hashed(&store, "key");
+        assert_eq!(text(&store.get("key").unwrap()), Some("by hash"));
+        assert_eq!(text(&store.get_with_hashed("other").unwrap()), Some("by hash"));
+    }
+}
