@@ -23,6 +23,8 @@ use crate::format::space::Space;
 use crate::index::version::{Version, VersionKind, View};
 use crate::numbers::{Sequence, Timestamp};
 
+const KEPT_ADDED_MAX: usize = 16;
+
 /// The deadline of a key, with the hash and the keyspace of the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Deadline {
@@ -52,6 +54,8 @@ pub(crate) struct LiveKeys {
     pub(crate) sizes: Sizes,
     /// The words of each [`Deadline`].
     pub(crate) deadlines: Multiset<3>,
+    /// Empty between commits. It keeps the memory for the new deadlines of a short one.
+    added: Vec<[u64; 3]>,
     /// The deadline and the size of each reaped version that may still be in the index.
     pub(crate) expired: Multiset<4>,
     /// The total size of the versions in `expired`.
@@ -200,6 +204,7 @@ impl LiveKeys {
             counts: KeyCounts::default(),
             sizes: Sizes::default(),
             deadlines: Multiset::new(Slab::default(), scratch),
+            added: Vec::new(),
             expired: Multiset::new(Slab::default(), scratch),
             expired_bytes: 0,
             last_commit: Sequence::default(),
@@ -239,7 +244,14 @@ impl LiveKeys {
         for (keyspace, keys) in deltas.plain() {
             self.counts.apply(keyspace, Step::Plain(keys), next_deadline);
         }
-        for (deadline, transition) in deltas.expiring {
+        if !deltas.expiring.is_empty() {
+            self.apply_expiring(deltas.expiring, next_deadline);
+        }
+    }
+
+    fn apply_expiring(&mut self, changes: Vec<(Deadline, Transition)>, next_deadline: Option<Timestamp>) {
+        let mut added = std::mem::take(&mut self.added);
+        for (deadline, transition) in changes {
             let growth = match transition {
                 Transition::Added { size } => size.cast_signed(),
                 Transition::Removed { size, .. } => size.cast_signed().wrapping_neg(),
@@ -247,10 +259,10 @@ impl LiveKeys {
             self.sizes.add_expiring(deadline.keyspace, deadline.at, growth);
             let keys = match transition {
                 Transition::Added { .. } => {
-                    self.deadlines.insert(deadline.words());
+                    added.push(deadline.words());
                     1
                 }
-                Transition::Removed { .. } if self.deadlines.remove(deadline.words()) => -1,
+                Transition::Removed { .. } if self.remove_deadline(deadline, &mut added) => -1,
                 // A missing deadline was reaped, so its key has already left the count. From now on the garbage
                 // queue counts the bytes of the version.
                 Transition::Removed { bytes, .. } => {
@@ -263,6 +275,21 @@ impl LiveKeys {
             };
             self.counts.apply(deadline.keyspace, Step::Expiring(keys), next_deadline);
         }
+        self.deadlines.insert_all(&mut added);
+        added.shrink_to(KEPT_ADDED_MAX);
+        self.added = added;
+    }
+
+    /// Removes a deadline that is in the set, or that the same group has `added`.
+    fn remove_deadline(&mut self, deadline: Deadline, added: &mut Vec<[u64; 3]>) -> bool {
+        if self.deadlines.remove(deadline.words()) {
+            return true;
+        }
+        if added.is_empty() {
+            return false;
+        }
+        self.deadlines.insert_all(added);
+        self.deadlines.remove(deadline.words())
     }
 
     /// The first deadline that was not reaped.

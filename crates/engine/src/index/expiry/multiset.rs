@@ -1,6 +1,6 @@
 //! A sorted multiset that may be larger than memory. The index keeps its deadlines in such sets.
 //!
-//! New items go into a small B-tree. A full tree becomes a run: a sorted array that [`Scratch`] may put into
+//! New items go into a small B-tree. A full tree or a large commit becomes a run: a sorted array that [`Scratch`] may put into
 //! a file. The array of a run never changes; a bit marks each removed item until a merge drops it. So a
 //! checkpoint shares the arrays and copies only the bits.
 //!
@@ -17,6 +17,8 @@ use crate::index::memory::{bytes_of, tree_bytes};
 
 /// The tree holds this many different items. Tests choose a small one, so that a few items make several runs.
 const TREE_ITEMS: usize = if cfg!(test) { 4 } else { 1 << 14 };
+/// This many items of one commit become a run at once, which costs less than their way through the tree.
+const RUN_ITEMS_MIN: usize = if cfg!(test) { 3 } else { 512 };
 /// [`Multiset::insert`] merges runs up to this length. Longer ones wait for [`Multiset::plan_merge`].
 const SHORT_ITEMS: usize = 2 * TREE_ITEMS;
 /// A merge needs at least this many runs of similar length.
@@ -73,6 +75,31 @@ impl<const N: usize> Multiset<N> {
         }
         self.add(self.tree_as_run());
         self.tree.clear();
+        self.merge_short_runs();
+    }
+
+    /// Inserts all `items`, and leaves that list empty.
+    pub(crate) fn insert_all(&mut self, items: &mut Vec<[u64; N]>) {
+        if items.len() < RUN_ITEMS_MIN {
+            items.drain(..).for_each(|item| self.insert(item));
+            return;
+        }
+        // The items of a commit usually have one deadline, and then differ in their second word.
+        items.sort_unstable_by_key(|item| {
+            item.iter().take(2).fold(0, |key, word| key << 64 | u128::from(*word))
+        });
+        if !items.is_sorted() {
+            items.sort_unstable();
+        }
+        let mut words = SpillVec::with_capacity(items.len() * N, &self.scratch);
+        words.extend_from_slice(items.as_flattened());
+        items.clear();
+        words.advise_random();
+        self.add(Run::new(words.into_words()));
+        self.merge_short_runs();
+    }
+
+    fn merge_short_runs(&mut self) {
         if let Some(inputs) = self.choose(|run| run.items().len() <= SHORT_ITEMS) {
             self.replace(inputs.merge(&self.scratch));
         }
@@ -156,8 +183,11 @@ impl<const N: usize> Multiset<N> {
     }
 
     fn tree_as_run(&self) -> Run<N> {
-        let items = self.tree.iter().rev().flat_map(|(item, count)| std::iter::repeat_n(item.0, *count));
-        Run::new(items.flatten().collect::<Vec<u64>>().into())
+        let mut words = Vec::with_capacity(self.tree.len() * N);
+        for (Reverse(item), count) in self.tree.iter().rev() {
+            (0..*count).for_each(|_| words.extend_from_slice(item));
+        }
+        Run::new(words.into())
     }
 
     fn add(&mut self, run: Run<N>) {
@@ -210,12 +240,24 @@ impl<const N: usize> Snapshot<N> {
     /// Writes the items into one run.
     pub(crate) fn merge(self, scratch: &Scratch) -> Merge<N> {
         let mut words = SpillVec::with_capacity(self.len() * N, scratch);
-        self.iter().for_each(|item| words.extend_from_slice(&item));
+        match self.consecutive_items() {
+            Some(parts) => parts.iter().for_each(|items| words.extend_from_slice(items.as_flattened())),
+            None => self.iter().for_each(|item| words.extend_from_slice(&item)),
+        }
         if !self.is_intact() {
             scratch.report_damage();
         }
         words.advise_random();
         Merge { inputs: self, output: Run::new(words.into_words()) }
+    }
+
+    /// The items of each run in ascending order, if a merge only has to join them. That is usual for deadlines,
+    /// because later commits have later ones.
+    fn consecutive_items(&self) -> Option<Vec<&[[u64; N]]>> {
+        let mut parts = self.0.iter().map(Run::items_without_gaps).collect::<Option<Vec<_>>>()?;
+        parts.retain(|items| !items.is_empty());
+        parts.sort_unstable_by_key(|items| items.first());
+        parts.windows(2).all(|pair| pair[0].last() <= pair[1].first()).then_some(parts)
     }
 }
 
@@ -256,6 +298,12 @@ impl<const N: usize> Run<N> {
 
     fn items(&self) -> &[[u64; N]] {
         self.words.as_chunks().0
+    }
+
+    /// The remaining items, if they are in memory and no removed one lies between them.
+    fn items_without_gaps(&self) -> Option<&[[u64; N]]> {
+        Some(&self.items()[self.front..])
+            .filter(|items| items.len() == self.left && self.words.heap_bytes() > 0)
     }
 
     fn is_removed(&self, at: usize) -> bool {
@@ -354,6 +402,15 @@ mod tests {
                         let due = model.first().copied().filter(|first| first[0] <= now);
                         assert_eq!(set.pop_until(now), due);
                         due.map(|_| model.remove(0));
+                    }
+                    6 => {
+                        // Half of these lists come after all other items.
+                        let start = now + roll(2) * (20 + step);
+                        let mut items = Vec::from_iter((0..roll(6)).map(|_| [start + roll(2), roll(3)]));
+                        model.extend(&items);
+                        model.sort_unstable();
+                        set.insert_all(&mut items);
+                        assert!(items.is_empty());
                     }
                     dice if dice < 6 + insertions => {
                         set.insert(item);
