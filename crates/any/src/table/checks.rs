@@ -190,8 +190,15 @@ pub(crate) struct UsedTables {
 impl AsyncTransaction {
     pub(super) fn note_table_write(&mut self, table: &TableId, is_put: bool) {
         // `None` stands for the empty name, which is slow to compare.
-        let namespace = Some(self.core.namespace().to_owned()).filter(|name| !name.is_empty());
-        self.tables.writes.insert(TableWrite { namespace, table: table.clone(), is_put });
+        let namespace = Some(self.core.namespace()).filter(|name| !name.is_empty());
+        let is_same = |known: &TableWrite| {
+            known.is_put == is_put && known.table == *table && known.namespace.as_deref() == namespace
+        };
+        // A load writes to one table again and again.
+        if !self.tables.writes.last().is_some_and(is_same) {
+            let namespace = namespace.map(str::to_owned);
+            self.tables.writes.insert(TableWrite { namespace, table: table.clone(), is_put });
+        }
     }
 
     pub(super) fn check_read(&self, table: &TableId) -> Option<Check> {

@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::mem::ManuallyDrop;
 use std::ops::{Bound, RangeBounds};
 use std::task::{Context, Poll};
+use std::thread::LocalKey;
 
 use pentad_engine::{TableDefinition, TableKey};
 use pentad_keyspace::tables::TableId;
@@ -33,6 +34,7 @@ impl<K, V> Clone for Layout<K, V> {
 
 thread_local! {
     static SPARE_KEY: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+    static SPARE_VALUE: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
 /// The stored key for one call. The next call takes over its memory.
@@ -42,21 +44,21 @@ impl TransientKey {
     /// The same as a drop, which the compiler does not inline.
     #[inline(always)]
     pub(super) fn release(self) {
-        keep_spare(std::mem::take(&mut ManuallyDrop::new(self).0));
+        keep_spare(&SPARE_KEY, std::mem::take(&mut ManuallyDrop::new(self).0));
     }
 }
 
 impl Drop for TransientKey {
     fn drop(&mut self) {
-        keep_spare(std::mem::take(&mut self.0));
+        keep_spare(&SPARE_KEY, std::mem::take(&mut self.0));
     }
 }
 
 #[inline(always)]
-fn keep_spare(buffer: Vec<u8>) {
+fn keep_spare(spare: &'static LocalKey<Cell<Vec<u8>>>, buffer: Vec<u8>) {
     if buffer.capacity() <= 4096 {
         // A thread that is ending needs no buffer.
-        SPARE_KEY.try_with(|spare| spare.set(buffer)).ok();
+        spare.try_with(|spare| spare.set(buffer)).ok();
     }
 }
 
@@ -153,6 +155,24 @@ impl<K: TableKey, V: Serialize> Layout<K, V> {
         let key = self.transient_key(key);
         let value = self.values.write_value(&key.0, value);
         Ok((key, value.map_err(|error| Error::wrap(ErrorKind::InvalidInput, error))?))
+    }
+
+    /// The same in the buffers of this thread, for a caller that copies the row.
+    #[inline]
+    pub(super) fn with_row(
+        &self,
+        key: &K::Given<'_>,
+        value: &V,
+        copy: impl FnOnce(&[u8], &[u8]) -> Result<()>,
+    ) -> Result<()> {
+        let key = self.transient_key(key);
+        let buffer = SPARE_VALUE.try_with(Cell::take).unwrap_or_default();
+        let value = self.values.write_value_with(buffer, &key.0, value);
+        let value = value.map_err(|error| Error::wrap(ErrorKind::InvalidInput, error))?;
+        copy(&key.0, &value)?;
+        key.release();
+        keep_spare(&SPARE_VALUE, value);
+        Ok(())
     }
 }
 

@@ -148,13 +148,15 @@ macro_rules! writing {
                 value: impl Borrow<V>,
                 expiry: impl Into<Expiry>,
             ) -> Result<&mut Self> {
-                let (key, value) = self.layout.row(&key, value.borrow())?;
-                if let Some(limit) = $key_bytes_max(self.place) {
-                    let checked = self.layout.values.check_length(&key.0, limit);
-                    checked.map_err(|error| Error::wrap(ErrorKind::InvalidInput, error))?;
-                }
-                self.place.note_table_write(&self.layout.table, true);
-                self.place.put_expiring(&key.0, value, expiry);
+                self.layout.with_row(&key, value.borrow(), |key, value| {
+                    if let Some(limit) = $key_bytes_max(self.place) {
+                        let checked = self.layout.values.check_length(key, limit);
+                        checked.map_err(|error| Error::wrap(ErrorKind::InvalidInput, error))?;
+                    }
+                    self.place.note_table_write(&self.layout.table, true);
+                    self.place.put_expiring(key, value, expiry);
+                    Ok(())
+                })?;
                 Ok(self)
             }
 

@@ -33,11 +33,13 @@ pub enum Codec {
 /// [`decode`] for one type.
 pub(super) type Decoder<V> = fn(&[u8]) -> Result<V, String>;
 
-/// Encodes a value that reads back unchanged. An error continues a sentence about the value.
+/// Encodes a value that reads back unchanged. The result may take over the empty `buffer`. An error
+/// continues a sentence about the value.
 pub(super) fn encode<V: Serialize>(
     codec: Codec,
     value: &V,
     decoder: Option<Decoder<V>>,
+    mut buffer: Vec<u8>,
 ) -> Result<Vec<u8>, String> {
     let read_back = |bytes: &[u8]| decoder.map(|decode| decode(bytes)).transpose();
     match codec {
@@ -62,7 +64,8 @@ pub(super) fn encode<V: Serialize>(
             Ok(bytes)
         }
         Codec::Postcard => {
-            let bytes = postcard::to_extend(value, vec![POSTCARD])
+            buffer.push(POSTCARD);
+            let bytes = postcard::to_extend(value, buffer)
                 .map_err(|error| format!("cannot be written as postcard: {error}"))?;
             read_back(&bytes).map_err(|why| format!("needs `Codec::Json` to be read back: {why}"))?;
             Ok(bytes)

@@ -201,11 +201,22 @@ impl<K: TableKey, V: Serialize> TableDefinition<K, V> {
     /// For `pentad-any`: encodes the value for the stored key `key`.
     #[doc(hidden)]
     pub fn write_value(self, key: &[u8], value: &V) -> Result<Vec<u8>> {
+        self.write_value_with(Vec::new(), key, value)
+    }
+
+    /// The same, and may reuse the memory of `buffer`.
+    #[doc(hidden)]
+    pub fn write_value_with(self, mut buffer: Vec<u8>, key: &[u8], value: &V) -> Result<Vec<u8>> {
         self.check_length(key, crate::KEY_BYTES_MAX)?;
+        buffer.clear();
         if let Some((as_bytes, _)) = self.raw {
-            return Ok([&[RAW], as_bytes(value)].concat());
+            let bytes = as_bytes(value);
+            buffer.reserve_exact(1 + bytes.len());
+            buffer.push(RAW);
+            buffer.extend_from_slice(bytes);
+            return Ok(buffer);
         }
-        encode(self.codec, value, self.decoder).map_err(|why| {
+        encode(self.codec, value, self.decoder, buffer).map_err(|why| {
             Error::new(ErrorKind::InvalidInput, format!("the value for {} {why}", self.describe(key)))
         })
     }

@@ -142,6 +142,10 @@ impl Rest {
 
     /// Moves the end that reads in this direction.
     pub(super) fn set(&mut self, bound: Bound<Vec<u8>>, direction: Direction) {
+        // The new bound replaces the last key of this end, so that key needs no copy.
+        if let Some(loan) = &mut self.loan {
+            loan.last.take_if(|(end, _)| *end == direction);
+        }
         *self.end(direction) = Some(bound);
     }
 
