@@ -31,9 +31,6 @@ pub(crate) enum Command {
     /// One workload with transactions on one store
     #[command(hide = true)]
     Application(ApplicationArguments),
-    /// The writer that the headline kills
-    #[command(hide = true)]
-    Overwrite(OverwriteArguments),
     /// One node, as the program starts itself for it
     #[cfg(feature = "cluster")]
     #[command(hide = true)]
@@ -63,7 +60,7 @@ pub(crate) struct NodeArguments {
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("workloads_of_hours").multiple(true).args(["long", "workloads", "sizes", "shapes", "memory_part"]))]
 pub(crate) struct RunArguments {
-    /// Only these groups: engines, application, methods, simd-r-drive, exoware, zlayer, snapshots, crash, node,
+    /// Only these groups: engines, application, methods, simd-r-drive, exoware, zlayer, snapshots, node,
     /// etcd, d-engine, redis. Only on request: paths, random, tenfold, transactions, tables, steady, features, limits.
     /// In most groups, GROUP/TEXT chooses the rows whose names contain TEXT
     #[arg(long, value_delimiter = ',', value_name = "GROUPS", conflicts_with = "workloads_of_hours")]
@@ -139,15 +136,6 @@ pub(crate) struct ApplicationArguments {
     pub(crate) group: Group,
     /// Only the load, and the rows whose names contain one of these texts
     pub(crate) only: Vec<String>,
-}
-
-/// Arguments of the process that overwrites a store until it is killed.
-#[derive(Debug, Args)]
-pub(crate) struct OverwriteArguments {
-    #[arg(long)]
-    pub(crate) directory: PathBuf,
-    pub(crate) rows: u64,
-    pub(crate) pass: u32,
 }
 
 /// Arguments of the process that runs one stage.

@@ -49,7 +49,6 @@ fn perform(arguments: &Arguments) -> Result<()> {
         Some(Command::ServedDirectory { directory }) => cluster::serve_directory(directory),
         Some(Command::Application(run)) => application::perform(run),
         Some(Command::Pairs(pairs)) => headline::run_pairs(pairs),
-        Some(Command::Overwrite(overwrite)) => headline::overwrite_until_killed(overwrite),
         None if arguments.run.is_long() => long::perform(&arguments.run),
         None => headline::perform(&arguments.run),
     }

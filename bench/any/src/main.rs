@@ -5,8 +5,8 @@
 
 use std::time::Instant;
 
+use pentad_any::Store;
 use pentad_any::prelude::*;
-use pentad_any::{Batch, Durability, Store};
 use pentad_bench_publish::Publication;
 use pentad_bench_results::{Spread, table};
 use pentad_engine as engine;
@@ -15,6 +15,7 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 type Key = [u8; 16];
 
 const ROWS: u64 = 500_000;
+const BATCH_ROWS: usize = 100_000;
 const PASSES: usize = 99;
 const VALUE: [u8; 100] = [7; 100];
 
@@ -23,23 +24,19 @@ enum Work {
     Get,
     Range(usize),
     Reverse(usize),
-    Batch { rows: usize, is_durable: bool },
 }
 
 /// The name, the call, and the number of keys in one pass.
-const WORKLOADS: [(&str, Work, usize); 7] = [
+const WORKLOADS: [(&str, Work, usize); 4] = [
     ("get", Work::Get, 200_000),
     ("range of 10", Work::Range(10), 20_000),
     ("range of 100", Work::Range(100), 5_000),
     ("range of 100, descending", Work::Reverse(100), 5_000),
-    ("batch of 10", Work::Batch { rows: 10, is_durable: true }, 2_000),
-    ("batch of 1,000", Work::Batch { rows: 1_000, is_durable: true }, 30_000),
-    ("batch of 1,000 without a sync", Work::Batch { rows: 1_000, is_durable: false }, 30_000),
 ];
 
 /// The same lines for each handle. Returns a sum of the bytes that it has read.
 macro_rules! run {
-    ($store:ident, $batch:ident, $work:expr, $keys:expr $(, $await:tt)?) => {{
+    ($store:ident, $work:expr, $keys:expr $(, $await:tt)?) => {{
         let mut sum = 0;
         match $work {
             Work::Get => {
@@ -65,28 +62,20 @@ macro_rules! run {
                     }
                 }
             }
-            Work::Batch { rows, is_durable } => {
-                for keys in $keys.chunks(rows) {
-                    let mut batch = $batch(is_durable);
-                    keys.iter().for_each(|key| _ = batch.put(key, &VALUE[..]));
-                    sum += u64::from($store.commit(batch)$(.$await)??.applied);
-                }
-            }
         }
         Ok(sum)
     }};
 }
 
-fn engine_batch(is_durable: bool) -> engine::Batch {
-    let mut batch = engine::Batch::new();
-    batch.durability(if is_durable { engine::Durability::Disk } else { engine::Durability::Os });
-    batch
-}
-
-fn any_batch(is_durable: bool) -> Batch {
-    let mut batch = Batch::new();
-    batch.durability = if is_durable { Durability::Durable } else { Durability::Deferred };
-    batch
+fn load(store: &engine::Store, keys: &[Key]) -> Result<()> {
+    for keys in keys.chunks(BATCH_ROWS) {
+        let mut batch = engine::Batch::new();
+        for key in keys {
+            batch.put(key, &VALUE[..]);
+        }
+        store.commit(batch)?;
+    }
+    Ok(())
 }
 
 fn key_of(row: u64) -> Key {
@@ -115,13 +104,13 @@ fn measure() -> Result<String> {
         (blocking.to_async(), tokio::runtime::Builder::new_current_thread().build()?);
     let run = |handle, work, keys: &[Key]| -> Result<u64> {
         match handle {
-            0 => run!(engine, engine_batch, work, keys),
-            1 => run!(blocking, any_batch, work, keys),
-            _ => runtime.block_on(async { run!(asynchronous, any_batch, work, keys, await) }),
+            0 => run!(engine, work, keys),
+            1 => run!(blocking, work, keys),
+            _ => runtime.block_on(async { run!(asynchronous, work, keys, await) }),
         }
     };
     let mut keys = Vec::from_iter((0..ROWS).map(key_of));
-    run(0, Work::Batch { rows: 100_000, is_durable: true }, &keys)?;
+    load(engine, &keys)?;
     keys.sort_by_key(|key| engine::key_hash(key));
     let mut lines = Vec::new();
     for (name, work, count) in WORKLOADS {

@@ -1,4 +1,4 @@
-//! Every method of the five traits on `LocalBackend`, beside the engine's own call with the same result.
+//! The methods of the five traits on `LocalBackend`, beside the engine's own call with the same result.
 //!
 //! The engine's call returns its `Value` where the trait returns `Bytes`, and copies where the trait returns a
 //! vector. Both sides read the same store. They write to two stores with the same rows.
@@ -189,9 +189,6 @@ async fn durable_writes(p: &mut Pairs, b: &LocalBackend, s: &Store) -> Fallible 
         |_| disk.prune_batch_log(cutoff(0)).map(drop), t.prune(Sequence(cutoff(1))).map(drop));
     pair!(p, "`write_stream`", p.rows.fresh(100, 1), |c| b.write_stream(c.key(), &mut c.value()).await.map(drop),
         staged(s, c.value()).and_then(|stream| Ok(s.put(c.key(), stream).map(drop)?)));
-    pair!(p, "`write_stream_with_key_hash`", p.rows.fresh(100, 1),
-        |c| b.write_stream_with_key_hash(c.hash(), &mut c.value()).await.map(drop),
-        staged(s, c.value()).and_then(|stream| Ok(commit(s, |it| it.put_hashed(c.hash(), stream)).map(drop)?)));
     Ok(())
 }
 

@@ -8,12 +8,11 @@
 //! | `page`, `chart`, `publish` | the tables, the chart, and their places in the documentation |
 //! | `pairs`, `calls` | two calls that alternate in one task, and their arguments |
 //! | `methods`, `origins`, `snapshots`, `features` | the groups that use such pairs |
-//! | `engines`, `application`, `limits`, `crash` | the groups that start a process for each store |
+//! | `engines`, `application`, `limits` | the groups that start a process for each store |
 
 mod application;
 mod calls;
 mod chart;
-mod crash;
 mod engines;
 mod features;
 mod limits;
@@ -25,7 +24,6 @@ mod publish;
 mod session;
 mod snapshots;
 
-pub(crate) use crash::perform as overwrite_until_killed;
 pub(crate) use pairs::perform as run_pairs;
 #[cfg(feature = "cluster")]
 pub(crate) use session::Pass;

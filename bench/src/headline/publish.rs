@@ -98,16 +98,16 @@ mod tests {
         let mut older = report(3);
         older.machine.commit = "older".to_owned();
         let mut failed = report(3);
-        failed.results.note("crash", FAILED);
+        failed.results.note("node", FAILED);
         for passes in [0, 3] {
             check_plan(&report(3), "tested", &["etcd"], passes).unwrap();
             assert!(refusal(&report(2), passes).contains("fewer than 3 passes"));
             assert!(refusal(&Report { quick: true, ..report(3) }, passes).contains("--quick"));
             assert!(refusal(&busy, passes).contains("a busy machine"));
             assert!(refusal(&older, passes).contains("a changed tree"));
-            assert!(refusal(&failed, passes).contains("--rows crash"));
+            assert!(refusal(&failed, passes).contains("--rows node"));
         }
-        check_plan(&failed, "tested", &["crash"], 3).unwrap();
+        check_plan(&failed, "tested", &["node"], 3).unwrap();
     }
 
     #[test]

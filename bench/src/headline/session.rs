@@ -10,7 +10,7 @@ use clap::ValueEnum;
 use pentad_bench_results::Sample;
 
 use super::page::LAYOUT;
-use super::{application, crash, engines, limits, publish};
+use super::{application, engines, limits, publish};
 use crate::arguments::RunArguments;
 use crate::engines::EngineKind;
 use crate::error::{Error, Result};
@@ -41,7 +41,6 @@ pub(crate) enum Group {
     Features,
     Limits,
     Snapshots,
-    Crash,
     Node,
     Etcd,
     DEngine,
@@ -105,7 +104,6 @@ impl Group {
             Self::Features => "features",
             Self::Limits => "limits",
             Self::Snapshots => "snapshots",
-            Self::Crash => "crash",
             Self::Node => "node",
             Self::Etcd => "etcd",
             Self::DEngine => "d-engine",
@@ -167,7 +165,6 @@ impl Pass<'_> {
                 application::run(self, group, only)?;
             }
             Group::Limits => limits::run(self)?,
-            Group::Crash => crash::run(self)?,
             #[cfg(feature = "cluster")]
             Group::Node | Group::Etcd | Group::DEngine => crate::cluster::headline(self, group)?,
             #[cfg(feature = "cluster")]
@@ -272,7 +269,7 @@ mod tests {
 
     #[test]
     fn rows_choose_groups_and_an_unknown_group_is_named() {
-        assert_eq!(chosen(&[]).unwrap().len(), 12);
+        assert_eq!(chosen(&[]).unwrap().len(), 11);
         let rows = ["etcd", "methods/read", "methods/set"].map(str::to_owned);
         assert_eq!(chosen(&rows).unwrap(), [(Group::Methods, vec!["read", "set"]), (Group::Etcd, vec![""])]);
         let error = chosen(&["lmdb".to_owned()]).unwrap_err().to_string();
