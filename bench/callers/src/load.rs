@@ -24,6 +24,8 @@ pub enum Operation {
     Swap,
     /// One key is read, linearizable.
     Linearizable,
+    /// One key is read under the leader's lease.
+    Lease,
 }
 
 /// An operation, and the way in which callers request it.

@@ -86,6 +86,7 @@ async fn ask(
         Operation::Put => return Ok(api.put(key, value).await?),
         Operation::Increment | Operation::Swap => return Err("only Pentad takes this load".into()),
         Operation::Linearizable => api.get_linearizable(key).await?,
+        Operation::Lease => api.get_lease(key).await?,
     };
     Ok(check(found.as_deref())?)
 }

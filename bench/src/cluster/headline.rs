@@ -53,6 +53,8 @@ const D_ENGINE: &[Case] = &[
     (UNSYNCED, "put over the network", Row::PUT, Way::Client),
     (READS, "embedded linearizable read", Row::LINEARIZABLE, Way::Embedded),
     (READS, "linearizable read over the network", Row::LINEARIZABLE, Way::Client),
+    (READS, "embedded lease read", Row::LEASE, Way::Embedded),
+    (READS, "lease read over the network", Row::LEASE, Way::Client),
 ];
 
 /// Measures one of the three groups.

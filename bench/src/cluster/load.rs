@@ -29,6 +29,7 @@ pub(super) async fn ask(
             swapped.map_err(failed("compare and swap"))?.then(|| value.clone())
         }
         Operation::Linearizable => api.get_linearizable(key).await.map_err(failed("get"))?,
+        Operation::Lease => api.get_lease(key).await.map_err(failed("get by lease"))?,
     };
     check(got.as_deref())
 }

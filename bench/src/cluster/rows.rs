@@ -15,6 +15,7 @@ impl Row {
     pub(super) const INCREMENT: Self = Self { operation: Operation::Increment, ..Self::PUT };
     pub(super) const SWAP: Self = Self { operation: Operation::Swap, ..Self::PUT };
     pub(super) const LINEARIZABLE: Self = Self { operation: Operation::Linearizable, ..Self::PUT };
+    pub(super) const LEASE: Self = Self { operation: Operation::Lease, ..Self::PUT };
 
     pub(super) fn load(self, millis: u64) -> Load {
         Load { operation: self.operation, callers: self.callers, value_bytes: VALUE_BYTES, millis }
