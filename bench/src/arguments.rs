@@ -60,8 +60,8 @@ pub(crate) struct NodeArguments {
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("workloads_of_hours").multiple(true).args(["long", "workloads", "sizes", "shapes", "memory_part"]))]
 pub(crate) struct RunArguments {
-    /// Only these groups: engines, application, methods, simd-r-drive, exoware, zlayer, snapshots, node,
-    /// etcd, d-engine, redis. Only on request: paths, random, tenfold, transactions, tables, steady, features, limits.
+    /// Only these groups: engines, application, methods, simd-r-drive, exoware, zlayer, snapshots, node, etcd,
+    /// d-engine, redis. Only on request: paths, random, tenfold, urls, transactions, tables, steady, features, limits.
     /// In most groups, GROUP/TEXT chooses the rows whose names contain TEXT
     #[arg(long, value_delimiter = ',', value_name = "GROUPS", conflicts_with = "workloads_of_hours")]
     pub(crate) rows: Vec<String>,

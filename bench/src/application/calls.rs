@@ -6,7 +6,7 @@ use pentad_bench_results::Heading;
 use super::keys::KeyKind;
 use super::run::Run;
 use super::stores::StoreResult;
-use crate::data::{Keys, Random, Values};
+use crate::data::{Keys, Random, Sum, Values};
 use crate::engines::Direction;
 
 pub(super) const ROWS: u64 = 1_000_000;
@@ -29,6 +29,8 @@ const APPEND: Heading = Heading("transaction: append to a prefix", AtLeast(1.2))
 const LISTS_AND_PUTS: Heading = Heading("19 lists, then a put", AtLeast(1.0));
 const QUEUE: Heading = Heading("queue: a put, then a pop", AtLeast(1.2));
 const UPSERTS: Heading = Heading("upserts in one large transaction", AtLeast(1.0));
+const SETTLED_LIST: Heading = Heading("list a prefix, settled", AtLeast(1.0));
+const SETTLED_SCAN: Heading = Heading("whole scan, settled", AtLeast(1.3));
 
 pub(super) fn run(run: &mut Run<'_>, kind: &KeyKind, rows: u64, calls: u64) -> StoreResult {
     let mut application =
@@ -47,7 +49,7 @@ pub(super) fn run(run: &mut Run<'_>, kind: &KeyKind, rows: u64, calls: u64) -> S
         engine.checkpoint()?;
         run.index_size("in a checkpoint, at the end", engine.stats().checkpoint_bytes, engine.len());
     }
-    Ok(())
+    application.read_settled(run)
 }
 
 struct Application<'a> {
@@ -94,7 +96,8 @@ impl Application<'_> {
         })?;
 
         let keys = self.loaded_keys(self.calls);
-        run.row(self.if_tenfold(LIST, 0.9), self.calls, |sum| {
+        let goal = if matches!(self.kind, KeyKind::Urls) { 0.6 } else { 0.9 };
+        run.row(self.if_tenfold(LIST, goal), self.calls, |sum| {
             keys.iter().try_for_each(|key| store.list(self.kind.prefix(key), LIST_ROWS_MAX, sum))
         })?;
 
@@ -188,6 +191,25 @@ impl Application<'_> {
                 Ok(())
             })
         })
+    }
+
+    /// Lists and scans again, once the store is idle and warm.
+    fn read_settled(&mut self, run: &mut Run<'_>) -> StoreResult {
+        if !run.is_chosen(SETTLED_LIST) && !run.is_chosen(SETTLED_SCAN) {
+            return Ok(());
+        }
+        let store = run.store;
+        run.settle()?;
+        let rows = store.len()?;
+        // This scan fills the caches, and Pentad verifies the values that its sort has moved.
+        store.list(b"", usize::MAX, &mut Sum::default())?;
+
+        let keys = self.loaded_keys(self.calls);
+        run.row(self.if_tenfold(SETTLED_LIST, 0.9), self.calls, |sum| {
+            keys.iter().try_for_each(|key| store.list(self.kind.prefix(key), LIST_ROWS_MAX, sum))
+        })?;
+
+        run.row(self.if_tenfold(SETTLED_SCAN, 0.9), rows, |sum| store.list(b"", usize::MAX, sum))
     }
 
     fn loaded_key(&mut self) -> Vec<u8> {

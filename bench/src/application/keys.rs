@@ -17,6 +17,10 @@ const PATH_BYTES_MAX: usize = 480;
 const RANDOM_BYTES: usize = 16;
 /// About 15 of a million random keys share this many bytes.
 const RANDOM_PREFIX_BYTES: usize = 2;
+const PAGES_PER_DIRECTORY: u64 = 10;
+const SITES: u64 = 10_000;
+/// The parts of a URL. Their lengths differ, so the keys' lengths do too.
+const WORDS: [&str; 8] = ["art", "news", "river", "garden", "market", "science", "mountain", "photography"];
 
 pub(super) enum KeyKind {
     /// `tenant/007/user/…/order/00000012`. The prefix names a user.
@@ -24,6 +28,8 @@ pub(super) enum KeyKind {
     /// These paths, repeated below `host/0000`, `host/0001` and so on. The prefix names a directory.
     Paths(Vec<Vec<u8>>),
     Random,
+    /// `https://www.river-417.example/garden/…/news-market-3.html`. The prefix names a directory of a site.
+    Urls,
 }
 
 impl KeyKind {
@@ -72,12 +78,13 @@ impl KeyKind {
                 [host.as_bytes(), &paths[(number % count) as usize]].concat()
             }
             Self::Random => random_bytes::<RANDOM_BYTES>(number).to_vec(),
+            Self::Urls => url(number, rows).into_bytes(),
         }
     }
 
     pub(super) fn prefix<'k>(&self, key: &'k [u8]) -> &'k [u8] {
         match self {
-            Self::Parts | Self::Paths(_) => {
+            Self::Parts | Self::Paths(_) | Self::Urls => {
                 &key[..=key.iter().rposition(|byte| *byte == b'/').expect("these keys have a slash")]
             }
             Self::Random => &key[..RANDOM_PREFIX_BYTES],
@@ -88,12 +95,26 @@ impl KeyKind {
     pub(super) fn sibling(&self, key: &[u8], serial: u64) -> Vec<u8> {
         let prefix = self.prefix(key);
         match self {
-            Self::Parts | Self::Paths(_) => {
+            Self::Parts | Self::Paths(_) | Self::Urls => {
                 [prefix, format!("{:08}", ORDERS_PER_USER + serial).as_bytes()].concat()
             }
             Self::Random => [prefix, &random_bytes::<RANDOM_BYTES>(!serial)[prefix.len()..]].concat(),
         }
     }
+}
+
+/// Consecutive numbers lie on different sites, as in a crawl.
+fn url(number: u64, rows: u64) -> String {
+    let directories = rows / PAGES_PER_DIRECTORY;
+    let directory = scramble(number % directories);
+    let page = number / directories;
+    let site = directory % SITES;
+    let word = |seed: u64| WORDS[scramble(seed) as usize % WORDS.len()];
+    let host = word(site);
+    let section = word(directory);
+    let first = word(number);
+    let second = word(!number);
+    format!("https://www.{host}-{site}.example/{section}/{directory:016x}/{first}-{second}-{page}.html")
 }
 
 /// Different numbers give different bytes. `N` is a multiple of 8.

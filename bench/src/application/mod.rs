@@ -2,7 +2,8 @@
 //! benchmark, typed [`tables`] and a [`steady`] load. A [`run`] measures one of them on one of the [`stores`], in a
 //! process of its own.
 //!
-//! Invariant: the rows follow each other without a warm-up. Only the steady load first waits for background work.
+//! Invariant: the rows follow each other without a warm-up. Only the steady load and the settled rows wait for
+//! background work.
 
 mod calls;
 mod keys;

@@ -3,6 +3,7 @@
 //! Invariant: each row reports a sum of the bytes that it has read. A last scan sums the effects of all writes.
 
 use std::fs;
+use std::time::Duration;
 
 use pentad_bench_results::{Goal, Heading, Sample, Unit};
 
@@ -13,11 +14,17 @@ use crate::arguments::ApplicationArguments;
 use crate::data::Sum;
 use crate::error::{During, Error, Result};
 use crate::headline::Group;
-use crate::measure::Meter;
+use crate::measure::{Meter, flush, wait_for_rest_within};
 use crate::outcome::Outcome;
 
 /// The heading of the sizes of Pentad's index.
 pub(crate) const INDEX: &str = "index";
+
+/// Pentad begins to sort its rows after two quiet seconds, so a shorter rest would end before that work.
+const REST: Duration = Duration::from_secs(4);
+/// A store of `--quick` is too small for a sort.
+const QUICK_REST: Duration = Duration::from_millis(400);
+const BACKGROUND_WORK_MAX: Duration = Duration::from_secs(600);
 
 /// Measures a group, and prints its outcome.
 pub(crate) fn perform(arguments: &ApplicationArguments) -> Result<()> {
@@ -56,6 +63,7 @@ fn measure_plain_keys(arguments: &ApplicationArguments, divisor: u64) -> StoreRe
         Group::Paths => calls::run(&mut run, &KeyKind::paths_below(&arguments.paths)?, rows, calls)?,
         Group::Random => calls::run(&mut run, &KeyKind::Random, rows, calls)?,
         Group::Tenfold => calls::run(&mut run, &KeyKind::Parts, 10 * rows, calls)?,
+        Group::Urls => calls::run(&mut run, &KeyKind::Urls, 10 * rows, calls)?,
         Group::Transactions => transactions::run(&mut run, transactions::ROWS / divisor)?,
         _ => return Err("this group has a process of another kind".into()),
     }
@@ -70,6 +78,17 @@ pub(super) struct Run<'r, S: ?Sized = dyn Store> {
     pub(super) store: &'r S,
     arguments: &'r ApplicationArguments,
     outcome: Outcome,
+}
+
+impl Run<'_> {
+    /// Waits until the store's files are on the disk and its threads rest. Fails if they never do.
+    pub(super) fn settle(&self) -> StoreResult {
+        self.store.write_out()?;
+        flush(&self.arguments.directory)?;
+        let rest = if self.arguments.quick { QUICK_REST } else { REST };
+        wait_for_rest_within(rest, BACKGROUND_WORK_MAX)?;
+        Ok(())
+    }
 }
 
 impl<S: ?Sized> Run<'_, S> {
@@ -124,8 +143,9 @@ mod tests {
     #[test]
     fn all_stores_give_the_same_answers_in_each_row() {
         for (group, only, rows) in [
-            (Group::Application, "", 12),
-            (Group::Paths, "list", 4),
+            (Group::Application, "", 14),
+            (Group::Paths, "list", 5),
+            (Group::Urls, "list a prefix", 4),
             (Group::Random, "append", 2),
             (Group::Transactions, "", 13),
             (Group::Tables, "", 5),
@@ -138,7 +158,7 @@ mod tests {
                 let directory = tempfile::tempdir().unwrap();
                 let arguments = ApplicationArguments {
                     directory: directory.path().to_owned(),
-                    quick: false,
+                    quick: true,
                     paths: concat!(env!("CARGO_MANIFEST_DIR"), "/src").into(),
                     engine,
                     group,

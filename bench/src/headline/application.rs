@@ -16,7 +16,8 @@ const SPACE_BYTES: u64 = 10 << 30;
 
 pub(super) fn run(pass: &mut Pass<'_>, group: Group, only: &[&str]) -> Result<()> {
     let arguments = pass.arguments;
-    if matches!(group, Group::Tenfold | Group::Transactions | Group::Steady) && !arguments.quick {
+    if matches!(group, Group::Tenfold | Group::Urls | Group::Transactions | Group::Steady) && !arguments.quick
+    {
         check_space(pass.directory, SPACE_BYTES)?;
     }
     let mut kinds = arguments.engines()?;

@@ -35,6 +35,7 @@ pub(crate) enum Group {
     Paths,
     Random,
     Tenfold,
+    Urls,
     Transactions,
     Tables,
     Steady,
@@ -53,7 +54,7 @@ impl Group {
         match self {
             Self::Features | Self::Limits => Some("docs/benchmarks/store.md"),
             Self::Application | Self::Tables | Self::Steady => Some("docs/benchmarks/embedded.md"),
-            Self::Engines | Self::Paths | Self::Random | Self::Tenfold | Self::Transactions => {
+            Self::Engines | Self::Paths | Self::Random | Self::Tenfold | Self::Urls | Self::Transactions => {
                 Some("bench/figures.md")
             }
             Self::DEngine => Some("docs/benchmarks.md"),
@@ -78,6 +79,7 @@ impl Group {
             Self::Paths
                 | Self::Random
                 | Self::Tenfold
+                | Self::Urls
                 | Self::Transactions
                 | Self::Tables
                 | Self::Steady
@@ -98,6 +100,7 @@ impl Group {
             Self::Paths => "paths",
             Self::Random => "random",
             Self::Tenfold => "tenfold",
+            Self::Urls => "urls",
             Self::Transactions => "transactions",
             Self::Tables => "tables",
             Self::Steady => "steady",
@@ -159,6 +162,7 @@ impl Pass<'_> {
             | Group::Paths
             | Group::Random
             | Group::Tenfold
+            | Group::Urls
             | Group::Transactions
             | Group::Tables
             | Group::Steady => {

@@ -82,12 +82,23 @@ pub(crate) fn wait_until_idle() -> Result<Duration> {
 
 /// Waits until the other threads have rested for `rest`. Returns how long they worked.
 pub(crate) fn wait_for_rest(rest: Duration) -> Result<Duration> {
-    let (begun, look, mut worked) = (Instant::now(), rest / 8, Duration::ZERO);
+    wait_for_rest_within(rest, Duration::MAX)
+}
+
+/// Waits like [`wait_for_rest`], but fails if the other threads work for longer than `work_max`.
+pub(crate) fn wait_for_rest_within(rest: Duration, work_max: Duration) -> Result<Duration> {
+    let begun = Instant::now();
+    let look = rest / 8;
+    let mut worked = Duration::ZERO;
     while begun.elapsed() < worked + rest {
         let (traffic, meter) = (Traffic::so_far()?, Meter::start()?);
         std::thread::sleep(look);
         if meter.stop()?.cpu > look / 10 || Traffic::so_far()? != traffic || waits_for_disk()? {
             worked = begun.elapsed();
+        }
+        if worked > work_max {
+            let reason = format!("its threads still work after {work_max:?}");
+            return Err(Error::System { what: "the store does not settle", reason });
         }
     }
     Ok(worked)
@@ -126,9 +137,26 @@ fn duration(time: TimeVal) -> Duration {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
     use std::time::Duration;
 
-    use super::{Meter, cpu_time};
+    use super::{Meter, cpu_time, wait_for_rest_within};
+
+    #[test]
+    fn a_thread_that_never_rests_fails_the_wait() {
+        let is_done = AtomicBool::new(false);
+        let waited = std::thread::scope(|scope| {
+            scope.spawn(|| {
+                while !is_done.load(Ordering::Relaxed) {
+                    std::hint::spin_loop();
+                }
+            });
+            let waited = wait_for_rest_within(Duration::from_secs(4), Duration::from_millis(100));
+            is_done.store(true, Ordering::Relaxed);
+            waited
+        });
+        assert!(waited.unwrap_err().to_string().contains("does not settle"));
+    }
 
     #[test]
     fn work_counts_on_both_clocks_and_sleep_on_one() {
