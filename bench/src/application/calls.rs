@@ -12,7 +12,7 @@ use crate::engines::Direction;
 pub(super) const ROWS: u64 = 1_000_000;
 /// Each row makes one, two or four times this many calls.
 pub(super) const CALLS: u64 = 50_000;
-const VALUE_BYTES: usize = 120;
+pub(super) const VALUE_BYTES: usize = 120;
 const BATCH_ROWS: usize = 1_000;
 const LIST_ROWS_MAX: usize = 20;
 

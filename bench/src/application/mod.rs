@@ -1,12 +1,13 @@
-//! The workloads that need transactions: an application's [`calls`], the large [`transactions`] of redb's
-//! benchmark, typed [`tables`] and a [`steady`] load. A [`run`] measures one of them on one of the [`stores`], in a
-//! process of its own.
+//! The workloads that need transactions: an application's [`calls`] and [`puts`], the large [`transactions`] of
+//! redb's benchmark, typed [`tables`] and a [`steady`] load. A [`run`] measures one of them on one of the [`stores`],
+//! in a process of its own.
 //!
 //! Invariant: the rows follow each other without a warm-up. Only the steady load and the settled rows wait for
 //! background work.
 
 mod calls;
 mod keys;
+mod puts;
 mod run;
 mod steady;
 mod stores;

@@ -8,8 +8,8 @@ use std::time::Duration;
 use pentad_bench_results::{Goal, Heading, Sample, Unit};
 
 use super::keys::KeyKind;
-use super::stores::{self, Store, StoreResult};
-use super::{calls, steady, tables, transactions};
+use super::stores::{self, Setup, Store, StoreResult};
+use super::{calls, puts, steady, tables, transactions};
 use crate::arguments::ApplicationArguments;
 use crate::data::Sum;
 use crate::error::{During, Error, Result};
@@ -38,8 +38,28 @@ fn measure(arguments: &ApplicationArguments, divisor: u64) -> StoreResult<Outcom
     match arguments.group {
         Group::Steady => steady::measure(arguments.engine, &arguments.directory, divisor),
         Group::Tables => measure_tables(arguments, divisor),
+        Group::Application => {
+            let outcome = measure_plain_keys(arguments, divisor)?;
+            add_puts(arguments, divisor, outcome)
+        }
         _ => measure_plain_keys(arguments, divisor),
     }
+}
+
+/// Measures the chosen rows of [`puts`], each in a directory of its own.
+fn add_puts(arguments: &ApplicationArguments, divisor: u64, mut outcome: Outcome) -> StoreResult<Outcome> {
+    for row in puts::ROWS.iter().filter(|row| is_chosen(arguments, row.heading)) {
+        let directory = tempfile::tempdir_in(&arguments.directory)?;
+        let store = stores::open(arguments.engine, directory.path(), row.setup)?;
+        let mut run = Run { store: &*store, arguments, outcome };
+        row.run(&mut run, divisor)?;
+        outcome = run.outcome;
+    }
+    Ok(outcome)
+}
+
+fn is_chosen(arguments: &ApplicationArguments, Heading(name, _): Heading) -> bool {
+    arguments.only.is_empty() || arguments.only.iter().any(|text| name.contains(text))
 }
 
 fn measure_tables(arguments: &ApplicationArguments, divisor: u64) -> StoreResult<Outcome> {
@@ -54,7 +74,8 @@ fn measure_tables(arguments: &ApplicationArguments, divisor: u64) -> StoreResult
 
 fn measure_plain_keys(arguments: &ApplicationArguments, divisor: u64) -> StoreResult<Outcome> {
     let group = arguments.group;
-    let store = stores::open(arguments.engine, &arguments.directory, group == Group::Transactions)?;
+    let setup = if group == Group::Transactions { Setup::Durable } else { Setup::Unsynced };
+    let store = stores::open(arguments.engine, &arguments.directory, setup)?;
     let mut run = Run { store: &*store, arguments, outcome: Outcome::default() };
     let rows = calls::ROWS / divisor;
     let calls = calls::CALLS / divisor;
@@ -81,10 +102,15 @@ pub(super) struct Run<'r, S: ?Sized = dyn Store> {
 }
 
 impl Run<'_> {
+    /// Puts all earlier writes to this file system on the disk, so that no later row pays for them.
+    pub(super) fn flush(&self) -> StoreResult {
+        self.store.write_out()?;
+        Ok(flush(&self.arguments.directory)?)
+    }
+
     /// Waits until the store's files are on the disk and its threads rest. Fails if they never do.
     pub(super) fn settle(&self) -> StoreResult {
-        self.store.write_out()?;
-        flush(&self.arguments.directory)?;
+        self.flush()?;
         let rest = if self.arguments.quick { QUICK_REST } else { REST };
         wait_for_rest_within(rest, BACKGROUND_WORK_MAX)?;
         Ok(())
@@ -93,9 +119,8 @@ impl Run<'_> {
 
 impl<S: ?Sized> Run<'_, S> {
     /// Whether `--rows` chooses a row.
-    pub(super) fn is_chosen(&self, Heading(name, _): Heading) -> bool {
-        let only = &self.arguments.only;
-        only.is_empty() || only.iter().any(|text| name.contains(text))
+    pub(super) fn is_chosen(&self, row: Heading) -> bool {
+        is_chosen(self.arguments, row)
     }
 
     /// Measures a row if it is chosen.
@@ -143,7 +168,7 @@ mod tests {
     #[test]
     fn all_stores_give_the_same_answers_in_each_row() {
         for (group, only, rows) in [
-            (Group::Application, "", 14),
+            (Group::Application, "", 16),
             (Group::Paths, "list", 5),
             (Group::Urls, "list a prefix", 4),
             (Group::Random, "append", 2),

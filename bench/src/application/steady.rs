@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use self::schedule::Schedule;
 use super::keys::{KeyKind, ORDERS_PER_USER};
-use super::stores::{self, Store, StoreResult};
+use super::stores::{self, Setup, Store, StoreResult};
 use crate::data::{Keys, Random, Sum, Values};
 use crate::engines::EngineKind;
 use crate::headline::Group;
@@ -38,7 +38,7 @@ pub(super) fn measure(kind: EngineKind, directory: &Path, divisor: u64) -> Store
     let mut reads = Schedule::new(workload.read_keys.len(), duration);
 
     let memory = Memory::watch()?;
-    let store = &*stores::open(kind, directory, false)?;
+    let store = &*stores::open(kind, directory, Setup::Unsynced)?;
     workload.load(store)?;
     store.write_out()?;
     wait_for_rest(Duration::from_secs(1))?;
@@ -199,7 +199,7 @@ mod tests {
         let workload = Workload::new(10_000);
         for kind in EngineKind::TRANSACTIONAL.into_iter().filter(|kind| kind.is_built_in()) {
             let directory = tempfile::tempdir().unwrap();
-            let store = &*stores::open(kind, directory.path(), false).unwrap();
+            let store = &*stores::open(kind, directory.path(), Setup::Unsynced).unwrap();
             workload.load(store).unwrap();
             store.write_out().unwrap();
             let value_bytes = (workload.keys.len() * VALUE_BYTES) as u64;

@@ -20,16 +20,27 @@ pub(super) type StoreResult<T = ()> = Result<T, Box<dyn std::error::Error + Send
 pub(super) const CACHE_BYTES: u64 = 4 << 30;
 pub(super) const NO_ROW: &str = "a row is missing";
 
-/// Creates a store. Its commits are synced only if `is_durable`.
-pub(super) fn open(kind: EngineKind, directory: &Path, is_durable: bool) -> StoreResult<Box<dyn Store>> {
+/// The writes that a store is set up for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Setup {
+    Unsynced,
+    /// Each commit is synced.
+    Durable,
+    /// No commit is synced. fjall and RocksDB keep the values in blob files, as their authors advise.
+    LargeValues,
+}
+
+/// Creates a store.
+pub(super) fn open(kind: EngineKind, directory: &Path, setup: Setup) -> StoreResult<Box<dyn Store>> {
+    let is_durable = setup == Setup::Durable;
     Ok(match kind {
         EngineKind::Pentad => Box::new(pentad::open_any(directory, is_durable)?),
         EngineKind::Engine => Box::new(pentad::open_engine(directory, is_durable)?),
         EngineKind::Lmdb => Box::new(lmdb::open(directory, is_durable)?),
         EngineKind::Redb => Box::new(redb::open(directory, is_durable)?),
-        EngineKind::Fjall => Box::new(fjall::open(directory, is_durable)?),
+        EngineKind::Fjall => Box::new(fjall::open(directory, setup)?),
         #[cfg(feature = "rocksdb")]
-        EngineKind::RocksDb => Box::new(rocksdb::open(directory, is_durable)?),
+        EngineKind::RocksDb => Box::new(rocksdb::open(directory, setup)?),
         _ => return Err("this store has no adapter for transactions".into()),
     })
 }

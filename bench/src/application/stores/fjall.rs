@@ -6,11 +6,11 @@ use std::ops::Bound;
 use std::path::Path;
 
 use fjall::{
-    Guard, KeyspaceCreateOptions, PersistMode, Readable, SingleWriterTxDatabase, SingleWriterTxKeyspace,
-    SingleWriterWriteTx,
+    Guard, KeyspaceCreateOptions, KvSeparationOptions, PersistMode, Readable, SingleWriterTxDatabase,
+    SingleWriterTxKeyspace, SingleWriterWriteTx,
 };
 
-use super::{CACHE_BYTES, NO_ROW, Snapshot, Store, StoreResult, Transaction, add_rows};
+use super::{CACHE_BYTES, NO_ROW, Setup, Snapshot, Store, StoreResult, Transaction, add_rows};
 use crate::data::Sum;
 use crate::engines::Direction;
 
@@ -26,10 +26,12 @@ struct Table<'t, T> {
     rows: &'t SingleWriterTxKeyspace,
 }
 
-pub(super) fn open(directory: &Path, is_durable: bool) -> StoreResult<Fjall> {
+pub(super) fn open(directory: &Path, setup: Setup) -> StoreResult<Fjall> {
     let database = SingleWriterTxDatabase::builder(directory).cache_size(CACHE_BYTES).open()?;
-    let rows = database.keyspace("rows", KeyspaceCreateOptions::default)?;
-    Ok(Fjall { database, rows, mode: if is_durable { PersistMode::SyncData } else { PersistMode::Buffer } })
+    let blobs = (setup == Setup::LargeValues).then(KvSeparationOptions::default);
+    let rows = database.keyspace("rows", || KeyspaceCreateOptions::default().with_kv_separation(blobs))?;
+    let mode = if setup == Setup::Durable { PersistMode::SyncData } else { PersistMode::Buffer };
+    Ok(Fjall { database, rows, mode })
 }
 
 impl Store for Fjall {

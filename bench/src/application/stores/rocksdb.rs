@@ -10,7 +10,7 @@ use rocksdb::{
     SnapshotWithThreadMode, WriteOptions,
 };
 
-use super::{CACHE_BYTES, NO_ROW, Snapshot, Store, StoreResult, Transaction};
+use super::{CACHE_BYTES, NO_ROW, Setup, Snapshot, Store, StoreResult, Transaction};
 use crate::data::Sum;
 use crate::engines::Direction;
 
@@ -19,7 +19,7 @@ pub(super) struct RocksDb {
     writes: WriteOptions,
 }
 
-pub(super) fn open(directory: &Path, is_durable: bool) -> StoreResult<RocksDb> {
+pub(super) fn open(directory: &Path, setup: Setup) -> StoreResult<RocksDb> {
     let mut blocks = BlockBasedOptions::default();
     blocks.set_block_cache(&Cache::new_lru_cache(CACHE_BYTES.try_into()?));
     blocks.set_bloom_filter(10.0, false);
@@ -28,8 +28,9 @@ pub(super) fn open(directory: &Path, is_durable: bool) -> StoreResult<RocksDb> {
     options.increase_parallelism(std::thread::available_parallelism()?.get().try_into()?);
     options.set_compression_type(DBCompressionType::None);
     options.set_block_based_table_factory(&blocks);
+    options.set_enable_blob_files(setup == Setup::LargeValues);
     let mut writes = WriteOptions::default();
-    writes.set_sync(is_durable);
+    writes.set_sync(setup == Setup::Durable);
     Ok(RocksDb { database: OptimisticTransactionDB::open(&options, directory)?, writes })
 }
 
