@@ -22,8 +22,8 @@ const FEATURES: &str = "cluster,origins";
 /// What to run. `cargo xtask bench -- --help` has more.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
-    /// Only these groups: engines, application, methods, simd-r-drive, exoware, zlayer, snapshots, crash, node,
-    /// etcd, d-engine, redis. Only on request: paths, random, tenfold, transactions, tables, steady, features, limits.
+    /// Only these groups: engines, application, methods, simd-r-drive, exoware, zlayer, snapshots, node,
+    /// etcd, d-engine, redis. Only on request: paths, random, tenfold, urls, transactions, tables, steady, features, limits.
     /// In most groups, GROUP/TEXT chooses the rows whose names contain TEXT
     #[arg(long, value_name = "GROUPS")]
     rows: Option<String>,
