@@ -48,16 +48,25 @@ pub struct ServerBuilder {
     http: Option<String>,
     advertise: Option<String>,
     security: Security,
-    threads: usize,
+    threads: Option<usize>,
 }
 
 impl Server {
     /// The options of a new server.
     pub fn builder() -> ServerBuilder {
-        let threads = std::thread::available_parallelism().map_or(2, usize::from).clamp(2, 8);
-        let (listen, limits, http, advertise, security) = Default::default();
-        ServerBuilder { listen, limits, http, advertise, security, threads }
+        ServerBuilder {
+            listen: None,
+            limits: Limits::default(),
+            http: None,
+            advertise: None,
+            security: Security::default(),
+            threads: None,
+        }
     }
+}
+
+fn processors() -> usize {
+    std::thread::available_parallelism().map_or(2, usize::from)
 }
 
 impl ServerBuilder {
@@ -139,9 +148,10 @@ impl ServerBuilder {
         self
     }
 
-    /// The number of threads of the server's runtime. Default: one for each processor, 2 to 8.
+    /// The number of threads of the server's runtime. Default: one for each processor, 2 to 8. With at most two
+    /// processors, the server of a directory has one thread.
     pub fn threads(mut self, threads: usize) -> Self {
-        self.threads = threads.max(1);
+        self.threads = Some(threads.max(1));
         self
     }
 
@@ -154,7 +164,12 @@ impl ServerBuilder {
     ///   unusable, or the keyspace is a namespace or cannot apply a repeated write once;
     /// - `Locked`: the store has a server already, or another writer leads it and overrides its options;
     /// - `Io`: a port cannot be opened.
-    pub fn start(self, keyspace: Arc<dyn Keyspace>) -> pentad_keyspace::Result<Server> {
+    pub fn start(mut self, keyspace: Arc<dyn Keyspace>) -> pentad_keyspace::Result<Server> {
+        // The store commits and merges on the other processor. A second worker would be woken for most requests, and
+        // compete with those threads.
+        if keyspace.files().is_some() && processors() <= 2 {
+            self.threads.get_or_insert(1);
+        }
         let lock = keyspace.files().map(Files::lock_for_server).transpose()?;
         let check = || match keyspace.name() {
             "" if keyspace.applies_requests_once() => Ok(lock),
@@ -211,7 +226,8 @@ impl ServerBuilder {
                 .map_err(Failure::invalid)?;
         }
         let bound = [&listener, &http].map(|listener| listener.as_ref()?.local_addr().ok());
-        let (mut threads, runtime) = Threads::start(self.threads)?;
+        let thread_count = self.threads.unwrap_or_else(|| processors().clamp(2, 8));
+        let (mut threads, runtime) = Threads::start(thread_count)?;
         let host =
             Host::new(runtime.clone(), Peers::new(credentials, bound[0].map(|it| it.ip())), self.limits);
         let serve = || {
