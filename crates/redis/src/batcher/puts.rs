@@ -19,6 +19,7 @@ use super::{Job, Step};
 use crate::arguments::integer;
 use crate::commands::blind_set;
 use crate::databases::Context;
+use crate::pubsub::Events;
 use crate::reply::{INTEGER_BYTES_MAX, Reply};
 
 /// A command that puts one key.
@@ -97,13 +98,17 @@ pub(super) async fn answer(context: &Context, jobs: &mut [Job]) -> Result<bool> 
         return Ok(true);
     }
     let running = context.shared.journal.begin();
-    let outcome = match draft.commit(&*context.selected, view).await {
+    let selected = context.selected.name();
+    // The events are encoded while the store syncs, so the replies do not wait for that.
+    let (outcome, events) = tokio::join!(biased; draft.commit(&*context.selected, view), async {
+        Events::of(events_of(jobs, selected).iter().copied())
+    });
+    let outcome = match outcome {
         Err(error) if error.kind() == ErrorKind::Conflict => return Ok(false),
         outcome => outcome?,
     };
     if let Some(sequence) = outcome.sequence {
-        let selected = context.selected.name();
-        running.record(sequence, selected, events_of(jobs, selected).iter().copied());
+        running.record(sequence, selected, events);
     }
     Ok(outcome.applied)
 }

@@ -15,7 +15,7 @@ use pentad_server::Guest;
 use super::database::Database;
 use super::empty::Empty;
 use crate::peers::Request;
-use crate::pubsub::Message;
+use crate::pubsub::{Events, Message};
 use crate::scripts::Interpreter;
 use crate::server::Shared;
 
@@ -176,7 +176,8 @@ impl Attempt {
             Ok(outcome) => {
                 if let Some(sequence) = outcome.sequence {
                     for (namespace, events) in &events {
-                        running.record(sequence, namespace, events.iter().map(|(name, key)| (*name, key)));
+                        let events = Events::of(events.iter().map(|(name, key)| (*name, key)));
+                        running.record(sequence, namespace, events);
                     }
                 }
                 Ok(true)

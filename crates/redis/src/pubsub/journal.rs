@@ -98,20 +98,25 @@ impl Journal {
     }
 }
 
-impl Running<'_> {
-    /// Records the events of the commit in one namespace.
-    pub(crate) fn record<'e>(
-        &self,
-        sequence: u64,
-        namespace: &str,
-        events: impl Iterator<Item = (&'static str, &'e Bytes)> + Clone,
-    ) {
+/// The events of a commit in one namespace, encoded as in a [`Record`].
+pub(crate) struct Events(Bytes);
+
+impl Events {
+    /// Encodes the name and the key of each event.
+    pub(crate) fn of<'e>(events: impl Iterator<Item = (&'static str, &'e Bytes)> + Clone) -> Self {
         let mut encoded =
             Vec::with_capacity(events.clone().map(|(name, key)| 8 + name.len() + key.len()).sum());
         for part in events.flat_map(|(name, key)| [name.as_bytes(), key]) {
             encoded.extend(u32::try_from(part.len()).expect("a key is shorter than 4 GiB").to_be_bytes());
             encoded.extend_from_slice(part);
         }
+        Self(encoded.into())
+    }
+}
+
+impl Running<'_> {
+    /// Records the events of the commit in one namespace.
+    pub(crate) fn record(&self, sequence: u64, namespace: &str, Events(encoded): Events) {
         // A node of the tree is about half full.
         let cost = |namespace: &str, events: &[u8]| {
             2 * size_of::<(u64, String, Bytes)>() + namespace.len() + events.len()
@@ -124,7 +129,7 @@ impl Running<'_> {
                 state.evicted = state.evicted.max(sequence);
             }
             state.bytes += cost(namespace, &encoded);
-            state.records.insert((sequence, namespace.to_owned()), encoded.into());
+            state.records.insert((sequence, namespace.to_owned()), encoded);
             false
         });
     }
@@ -147,13 +152,13 @@ mod tests {
         let (journal, wanted) = (Journal::default(), Wanted { namespace: String::new(), sequences: vec![1] });
         let (running, mut lookup) = (journal.begin(), Box::pin(journal.find(&wanted)));
         assert!(lookup.as_mut().now_or_never().is_none());
-        running.record(1, "", [("incrby", &"k".into())].into_iter());
+        running.record(1, "", Events::of([("incrby", &"k".into())].into_iter()));
         let later = journal.begin();
         drop(running);
         let answer = lookup.now_or_never().unwrap();
         assert_eq!(Vec::from_iter(answer.records[0].events()), [(&b"incrby"[..], &b"k"[..])]);
-        later.record(2, "", [("set", &vec![0; BYTES_MAX].into())].into_iter());
-        later.record(3, "", std::iter::empty());
+        later.record(2, "", Events::of([("set", &vec![0; BYTES_MAX].into())].into_iter()));
+        later.record(3, "", Events::of(std::iter::empty()));
         drop(later);
         assert!(journal.find(&wanted).now_or_never().unwrap().is_partial);
     }

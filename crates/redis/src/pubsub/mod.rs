@@ -13,6 +13,6 @@ mod mailbox;
 mod notifier;
 
 pub(crate) use channels::{Channels, Message, Subscription, is_about};
-pub(crate) use journal::{Journal, Record, Wanted};
+pub(crate) use journal::{Events, Journal, Record, Wanted};
 pub(crate) use mailbox::Mailbox;
 pub(crate) use notifier::Notifier;
