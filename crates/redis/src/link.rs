@@ -123,6 +123,10 @@ impl Link {
     /// Makes room for `wanted_bytes` in all, and `free_bytes` more. Replaces a buffer that is far too large.
     fn fit_input(&mut self, wanted_bytes: usize, free_bytes: usize) {
         let bytes = wanted_bytes.max(self.received.len()) + free_bytes;
+        if self.received.is_empty() {
+            // Each request then arrives at the start of the buffer, which is still in the processor's cache.
+            _ = self.received.try_reclaim(self.allocated_bytes);
+        }
         let is_oversized = self.allocated_bytes > KEPT_BYTES_MAX.max(2 * bytes);
         if is_oversized || !self.received.try_reclaim(bytes - self.received.len()) {
             self.allocated_bytes = bytes + READ_BYTES;
