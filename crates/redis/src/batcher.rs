@@ -12,8 +12,8 @@
 mod gets;
 mod job;
 mod puts;
+mod queue;
 
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -23,20 +23,17 @@ use pentad_keyspace::{Consistency, Error, ErrorKind, Result};
 use pentad_protocol::keyspace::lock_waiters::is_turned_away;
 use pentad_server::Guest;
 use pentad_server::accounts::{Account, off_workers};
-use tokio::sync::{Mutex, MutexGuard, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
-use tokio::time::{Instant, sleep};
 
 pub(crate) use self::job::{Deferral, Job, Step, Watched};
+use self::queue::Queue;
 use crate::commands::{Access, perform};
 use crate::databases::{Attempt, Context, ScriptTime};
 use crate::invocation::Invocation;
-use crate::refusal::{Refusal, overloaded, text_of};
+use crate::refusal::{Refusal, text_of};
 use crate::reply::Reply;
 use crate::scripts::{self, Interpreter};
 use crate::server::Shared;
 
-/// The capacity of the job queue; further connections wait.
-const WAITING_MAX: usize = 1_024;
 /// How long a job waits in the queue, or for a lock. Its client may have left long before.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(10);
 /// The limit on the commands of a batch. A larger job runs alone.
@@ -45,24 +42,14 @@ pub(crate) const BATCH_BYTES_MAX: usize = 2 << 20;
 const VALUE_BYTES_MAX: usize = 16 << 20;
 /// The same limit for one MULTI block or script, which cannot be split.
 const BLOCK_BYTES_MAX: usize = 256 << 20;
-/// After this time the next batch begins, because this one may wait for a turn.
-const EXCLUSIVE_TIME_MAX: Duration = Duration::from_millis(500);
-/// The most such slow batches of a queue.
-const SLOW_BATCHES_MAX: usize = 8;
 /// How long the scripts of a job may run in a batch. The reads of a bucket need more time.
 const SCRIPT_TIME_MAX: Duration = Duration::from_millis(50);
 const BUCKET_SCRIPT_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// A job, the time when it joined the queue, and its way back.
-type Waiting = (Job, Instant, oneshot::Sender<Job>);
-
-/// The queue of a token and a namespace.
+/// Runs the jobs of a token and a namespace.
 pub(crate) struct Batcher {
-    waiting: mpsc::Sender<Waiting>,
+    queue: Queue,
     context: Arc<Context>,
-    /// Locked while a batch runs. The value says whether the last batch of the queue had several jobs.
-    is_busy: Arc<Mutex<bool>>,
-    slow: Arc<Semaphore>,
 }
 
 impl Batcher {
@@ -80,123 +67,27 @@ impl Batcher {
             interpreter: Interpreter::default(),
             slow_interpreter: Interpreter::default(),
         });
-        let (waiting, jobs) = mpsc::channel(WAITING_MAX);
-        let (is_busy, slow) = (Arc::default(), Arc::new(Semaphore::new(SLOW_BATCHES_MAX)));
-        tokio::spawn(work(jobs, Arc::clone(&context), Arc::clone(&is_busy), Arc::clone(&slow)));
-        Self { waiting, context, is_busy, slow }
+        Self { queue: Queue::start(Arc::clone(&context)), context }
     }
 
-    /// Runs a job, and returns it with its replies. Only a job that may write waits in the queue.
-    pub(crate) async fn answer(&self, mut job: Job) -> Job {
-        let is_large = job.bytes() > BATCH_BYTES_MAX;
+    /// Gives a job its replies, or defers it. Only a job that may write waits in the queue.
+    pub(crate) async fn answer(&self, job: &mut Job) {
+        let bytes = job.bytes();
+        let is_large = bytes > BATCH_BYTES_MAX;
         let lists_keys = job.commands().any(|invocation| invocation.command.name == "keys");
         if is_large || lists_keys || job.runs_alone {
             job.runs_alone = true;
-            off_workers(|| is_large, Box::pin(execute(&self.context, std::slice::from_mut(&mut job)))).await;
-            return job;
+            return off_workers(|| is_large, self.execute_alone(job)).await;
         }
-        // The futures of these paths are boxed, or each caller would copy them for the jobs of the queue too.
         if job.is_read_only() {
-            Box::pin(execute(&self.context, std::slice::from_mut(&mut job))).await;
-            return job;
+            return self.execute_alone(job).await;
         }
-        // A lone write runs in the task of its connection, which saves two wakeups.
-        if let Some(idle) = self.is_busy.try_lock().ok().filter(|is_busy| !**is_busy) {
-            Box::pin(self.write_alone(&mut job, idle)).await;
-            return job;
-        }
-        let count = job.steps.len();
-        let (done, answer) = oneshot::channel();
-        if self.waiting.send((job, Instant::now(), done)).await.is_ok()
-            && let Ok(job) = answer.await
-        {
-            return job;
-        }
-        let error = Error::new(ErrorKind::Other, "the node is shutting down").with_unknown_outcome(true);
-        Job { replies: vec![Reply::Error(text_of(&error)); count], ..Job::default() }
+        self.queue.answer(job, bytes).await;
     }
 
-    /// Runs a job as a batch. `idle` holds the next batch back, unless this one is slow.
-    async fn write_alone(&self, job: &mut Job, idle: MutexGuard<'_, bool>) {
-        let mut running = pin!(execute(&self.context, std::slice::from_mut(job)));
-        if let Some(_permit) = until_slow(&mut running, &self.slow).await {
-            drop(idle);
-            running.await;
-        }
-    }
-}
-
-/// Runs a batch. Returns a permit if the batch is not done, and should go on beside the next one.
-async fn until_slow(
-    running: impl Future<Output = ()>,
-    slow: &Arc<Semaphore>,
-) -> Option<OwnedSemaphorePermit> {
-    let permit = async {
-        sleep(EXCLUSIVE_TIME_MAX).await;
-        Arc::clone(slow).acquire_owned().await
-    };
-    tokio::select! {
-        biased;
-        () = running => None,
-        Ok(permit) = permit => Some(permit),
-    }
-}
-
-async fn work(
-    mut jobs: mpsc::Receiver<Waiting>,
-    context: Arc<Context>,
-    is_busy: Arc<Mutex<bool>>,
-    slow: Arc<Semaphore>,
-) {
-    let mut next = None;
-    loop {
-        if next.is_none() {
-            next = jobs.recv().await;
-        }
-        let Some((mut job, queued_at, done)) = next.take() else { return };
-        let mut is_busy = is_busy.lock().await;
-        if queued_at.elapsed() > WAIT_MAX {
-            job.fail(&overloaded("the command has waited too long for earlier writes; nothing was written"));
-            drop(done.send(job));
-            continue;
-        }
-        let (mut bytes, mut batch, mut waiting) = (job.bytes(), vec![job], vec![done]);
-        while let Ok((mut job, queued_at, done)) = jobs.try_recv() {
-            bytes += job.bytes();
-            if bytes > BATCH_BYTES_MAX {
-                next = Some((job, queued_at, done));
-                break;
-            }
-            // The commit counts against the rate of the token only once, and this job makes no other call.
-            if job.is_blind()
-                && let Err(error) = context.caller.may_call()
-            {
-                job.fail(&error);
-                drop(done.send(job));
-                continue;
-            }
-            batch.push(job);
-            waiting.push(done);
-        }
-        *is_busy = batch.len() > 1;
-        let context = Arc::clone(&context);
-        let mut running = Box::pin(async move {
-            execute(&context, &mut batch).await;
-            for (done, job) in waiting.into_iter().zip(batch) {
-                // The connection may have ended.
-                drop(done.send(job));
-            }
-        });
-        if let Some(permit) = until_slow(&mut running, &slow).await {
-            tokio::spawn(async move {
-                running.await;
-                drop(permit);
-            });
-        }
-        if *is_busy {
-            // The connections send their replies first, and requests that have arrived join the next batch.
-            tokio::task::yield_now().await;
-        }
+    /// The future is boxed, or each caller would copy it for the jobs of the queue too.
+    fn execute_alone(&self, job: &mut Job) -> impl Future<Output = ()> {
+        Box::pin(execute(&self.context, std::slice::from_mut(job)))
     }
 }
 

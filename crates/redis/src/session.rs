@@ -6,7 +6,7 @@
 //! 2. Commands and `MULTI` blocks that arrive together form a job. A block after `WATCH`, or with a command
 //!    that has no key, is a job of its own. A job that only reads runs at once, on one view. A job of plain
 //!    `GET` commands needs no transaction (`batcher/gets.rs`), and a single one no view either.
-//! 3. A job that may write joins the queue of its token and database (`batcher`). All waiting jobs share one
+//! 3. A job that may write joins the queue of its token and database (`batcher/queue.rs`). All waiting jobs share one
 //!    transaction, and so one commit. If they hold only plain `SET` commands and increments, they need no
 //!    transaction (`batcher/puts.rs`). A lone job skips the queue. After half a second the next
 //!    batch begins beside a slow one; up to eight slow batches run at once.
@@ -59,7 +59,7 @@ const GROUP_MAX: usize = 1_000;
 const MESSAGE_BYTES_MAX: usize = 8 << 10;
 /// After a group of this size, the connection lets the other tasks of its thread run.
 const YIELDING_GROUP_MIN: usize = 64;
-/// A connection keeps the list of a group with up to this many steps for the next one.
+/// A connection keeps the lists of a group with up to this many steps for the next one.
 const KEPT_STEPS_MAX: usize = 32;
 /// The approximate memory of a watched key or a subscription, without its name.
 const ENTRY_BYTES: usize = 512;
@@ -69,6 +69,8 @@ const ENTRY_BYTES: usize = 512;
 struct Group {
     messages: Vec<Message>,
     steps: Vec<Step>,
+    /// An empty list, which the next job fills.
+    replies: Vec<Reply>,
 }
 
 /// The state of a connection.
@@ -166,6 +168,7 @@ impl Session {
             link.deliver(&self.mailbox, self.version).await?;
             if group.steps.capacity() > KEPT_STEPS_MAX {
                 group.steps = Vec::new();
+                group.replies = Vec::new();
             }
             link.flush().await?;
             if self.has_ended {
@@ -309,32 +312,40 @@ impl Session {
 
     /// Executes the commands that wait, and sends their replies.
     async fn settle(&mut self, group: &mut Group, link: &mut Link) -> io::Result<()> {
-        let Group { messages, steps } = group;
+        let Group { messages, steps, replies } = group;
         if !messages.is_empty() {
-            let call = self.gateway.account().begin_call("publish", messages.len() as u64);
-            let replies = Box::pin(self.publish(std::mem::take(messages))).await;
-            drop(call);
-            link.send(&replies, self.version).await?;
+            Box::pin(self.settle_messages(std::mem::take(messages), link)).await?;
         }
         while !steps.is_empty() {
             let known = steps.iter().map_while(|step| match step {
                 Step::Answered(reply) => Some(reply.clone()),
                 Step::Command(_) | Step::Block(..) => None,
             });
-            let mut replies = Vec::from_iter(known);
+            replies.extend(known);
             if replies.is_empty() {
-                Job { steps: *steps, replies, .. } = self.run_job(std::mem::take(steps), link).await;
+                let mut job = Job::new(std::mem::take(steps));
+                job.replies = std::mem::take(replies);
+                self.run_job(&mut job, link).await;
+                *steps = job.steps;
+                *replies = job.replies;
             }
             steps.drain(..replies.len().min(steps.len()));
-            link.send(&replies, self.version).await?;
+            link.send(replies, self.version).await?;
+            replies.clear();
         }
         Ok(())
     }
 
-    /// Runs steps until at least the first has its reply. The link gets the reservation for the replies.
-    async fn run_job(&mut self, steps: Vec<Step>, link: &mut Link) -> Job {
+    async fn settle_messages(&self, messages: Vec<Message>, link: &mut Link) -> io::Result<()> {
+        let call = self.gateway.account().begin_call("publish", messages.len() as u64);
+        let replies = self.publish(messages).await;
+        drop(call);
+        link.send(&replies, self.version).await
+    }
+
+    /// Runs a job until at least its first step has a reply. The link gets the reservation for the replies.
+    async fn run_job(&mut self, job: &mut Job, link: &mut Link) {
         let account = Arc::clone(self.gateway.account());
-        let mut job = Job::new(steps);
         let _call = account.begin_call(job.name(), 0);
         while job.replies.is_empty() {
             job.memory = Some(account.reservation());
@@ -344,37 +355,35 @@ impl Session {
                     Err(failure) => job.fail(&failure.into()),
                 },
                 Some(Deferral::SlowScript) => job.runs_alone = true,
-                Some(Deferral::Lock) => job = Box::pin(self.run_after_lock(job, link)).await,
-                None => job = self.batcher().answer(job).await,
+                Some(Deferral::Lock) => Box::pin(self.run_after_lock(job, link)).await,
+                None => self.batcher().answer(job).await,
             }
         }
         account.activity().calls += job.replies.len() as u64;
         if let Some(memory) = job.memory.take() {
             link.reply_memory = memory;
         }
-        job
     }
 
     /// Repeats a job until no lock turns it away. The waiting room bounds the memory of all such jobs.
-    async fn run_after_lock(&mut self, mut job: Job, link: &mut Link) -> Job {
+    async fn run_after_lock(&mut self, job: &mut Job, link: &mut Link) {
         let shared = Arc::clone(&self.shared);
         let deadline = tokio::time::Instant::now() + WAIT_MAX;
         let mut seat = None;
-        while shared.waiting_room.wait::<TokioTimers>(&mut seat, &job, deadline).await {
+        while shared.waiting_room.wait::<TokioTimers>(&mut seat, &*job, deadline).await {
             // Its client has given up, and may write newer values on another connection.
             if link.has_input_ended() {
                 self.has_ended = true;
                 job.fail(&overloaded("the connection was closed behind a lock; nothing was written"));
-                return job;
+                return;
             }
-            job = self.batcher().answer(job).await;
+            self.batcher().answer(job).await;
             let is_locked = job.deferral.take_if(|deferral| matches!(deferral, Deferral::Lock)).is_some();
             if !is_locked || !job.replies.is_empty() {
-                return job;
+                return;
             }
         }
         job.fail(&overloaded(TURNED_AWAY));
-        job
     }
 
     /// The queue for the token and the namespace of this connection.

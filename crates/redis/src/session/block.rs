@@ -14,7 +14,7 @@ use futures_util::TryStreamExt as _;
 use pentad_keyspace::{Consistency, ErrorKind, Lookup, Result};
 
 use super::{Session, entry_bytes};
-use crate::batcher::{Step, Watched, block_bytes_max};
+use crate::batcher::{Job, Step, Watched, block_bytes_max};
 use crate::commands::Access;
 use crate::invocation::Invocation;
 use crate::link::Link;
@@ -119,8 +119,11 @@ impl Session {
                 Err(error) => return Err(error.into()),
             }
         }
-        let steps = vec![Step::Block(block.on_keys, watched)];
-        let mut on_keys = match self.run_job(steps, link).await.replies.remove(0) {
+        let mut job = Job::new(vec![Step::Block(block.on_keys, watched)]);
+        self.run_job(&mut job, link).await;
+        let reply = job.replies.remove(0);
+        drop(job);
+        let mut on_keys = match reply {
             Reply::Array(replies) => replies.into_iter(),
             failure => return Ok(failure),
         };
