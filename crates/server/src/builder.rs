@@ -276,3 +276,25 @@ impl ServerBuilder {
         Ok(bound.to_string())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use pentad_local_backend::LocalBackend;
+
+    use super::*;
+
+    fn workers_of_directory(builder: ServerBuilder) -> usize {
+        let directory = tempfile::tempdir().unwrap();
+        let store = LocalBackend::open(directory.path()).unwrap();
+        let server = builder.start(store.keyspace()).unwrap();
+        let workers = server.host().runtime.metrics().num_workers();
+        pentad_keyspace::wait(server.shutdown());
+        workers
+    }
+
+    #[test]
+    fn a_directory_on_two_processors_has_one_worker_unless_more_are_asked_for() {
+        assert_eq!(workers_of_directory(Server::builder()) == 1, processors() <= 2);
+        assert_eq!(workers_of_directory(Server::builder().threads(3)), 3);
+    }
+}
