@@ -4,8 +4,8 @@
 //! The writer asks for the file some time before its segment is full, and a task prepares it under a temporary name. If the
 //! task is late, the writer creates a file itself.
 //!
-//! Invariants: only the speed depends on this module. An unused file is removed when the writer begins another segment,
-//! becomes idle, or closes the log.
+//! Invariants: the temporary name belongs to the ready file, or to none. An unused file is removed when the writer begins
+//! another segment, becomes idle, or closes the log.
 
 use std::io;
 use std::path::Path;
@@ -19,6 +19,8 @@ use crate::format::names;
 #[derive(Debug, Default)]
 pub(crate) struct NextFile {
     state: Mutex<State>,
+    /// Held throughout [`Self::prepare`]. A second caller could otherwise give the name to another file.
+    preparing: Mutex<()>,
     /// Fires at each request.
     pub(crate) is_requested: Trigger,
 }
@@ -54,6 +56,7 @@ impl NextFile {
 
     /// Creates a requested file. After a failure the writer creates one itself, and reports any error then.
     pub(crate) fn prepare(&self, disk: &dyn Disk, dir: &Path) {
+        let _preparing = self.preparing.lock().unwrap_or_else(PoisonError::into_inner);
         let mut state = self.state();
         let State::Requested { length } = *state else { return };
         *state = State::Preparing;
