@@ -213,7 +213,7 @@ impl Store {
         let state = self.state();
         let maintenance = &state.0.maintenance;
         let segments: u64 = state.log.segments.all().iter().map(|segment| segment.end()).sum();
-        let catalogs = names::CATALOGS.len() as u64 * state.log.catalog.current().encoded_length();
+        let catalogs = names::CATALOGS.len() as u64 * state.log.catalog.summary().encoded_length;
         let checkpoint = maintenance.checkpoints.current().map_or(0, |(bytes, _)| bytes);
         let obsolete = maintenance.obsolete_bytes.load(Ordering::Relaxed);
         segments + obsolete + catalogs + checkpoint + identity::LENGTH as u64 + state.log.reserve.bytes()

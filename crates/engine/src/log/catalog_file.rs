@@ -21,7 +21,7 @@ use crate::env::{Access, Disk, uninterrupted};
 use crate::error::{Error, Result};
 use crate::format::catalog::{Catalog, SegmentRecord};
 use crate::format::names;
-use crate::numbers::SegmentId;
+use crate::numbers::{SegmentId, Sequence};
 use crate::planted::{Bug, planted};
 
 /// The catalog of an open store.
@@ -30,10 +30,25 @@ pub(crate) struct CatalogFile {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     current: Mutex<Catalog>,
+    /// Follows `current`, whose lock is held while the disk syncs an update.
+    summary: Mutex<Summary>,
     pending: Mutex<Pending>,
     written_generation: AtomicU64,
     /// Set once a writer admits readers.
     pub(crate) publisher: OnceLock<Arc<Publisher>>,
+}
+
+/// What the statistics need from the current catalog.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Summary {
+    pub(crate) encoded_length: u64,
+    pub(crate) history: Sequence,
+}
+
+impl Summary {
+    fn of(catalog: &Catalog) -> Self {
+        Self { encoded_length: catalog.encoded_length(), history: catalog.history }
+    }
 }
 
 /// The difference between the segments in use and the segments that the disk lists.
@@ -152,6 +167,7 @@ impl CatalogFile {
             disk,
             dir,
             written_generation: catalog.generation.into(),
+            summary: Mutex::new(Summary::of(&catalog)),
             current: Mutex::new(catalog),
             pending: Mutex::default(),
             publisher: OnceLock::new(),
@@ -180,6 +196,22 @@ impl CatalogFile {
         self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// It never waits for an update.
+    pub(crate) fn summary(&self) -> Summary {
+        *self.summary.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn summarize(&self, current: &Catalog) {
+        *self.summary.lock().unwrap_or_else(PoisonError::into_inner) = Summary::of(current);
+    }
+
+    /// Takes over a catalog that another process has written.
+    pub(crate) fn follow(&self, catalog: Catalog) {
+        let mut current = self.current();
+        self.summarize(&catalog);
+        *current = catalog;
+    }
+
     /// The last generation that this writer has written. It never waits for an update.
     #[inline]
     pub(crate) fn written_generation(&self) -> u64 {
@@ -202,6 +234,7 @@ impl CatalogFile {
         let mut pending = self.pending();
         let mut listed = pending.undo(current.clone()).segments;
         change(&mut current);
+        self.summarize(&current);
         let ids = |records: &[SegmentRecord]| records.iter().map(|record| record.id).collect::<BTreeSet<_>>();
         let in_use = ids(&current.segments);
         pending.unlisted = &in_use - &ids(&listed);
@@ -236,6 +269,7 @@ impl CatalogFile {
         next.generation += 1;
         replace(&*self.disk, &self.dir, &on_disk(next.clone()))?;
         self.written_generation.store(next.generation, Ordering::Release);
+        self.summarize(&next);
         *current = next;
         Ok(())
     }

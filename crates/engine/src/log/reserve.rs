@@ -77,6 +77,9 @@ pub(crate) struct Reserve {
     held: Mutex<Allocation>,
     /// A copy of [`Allocation::bytes`]. Relaxed: it serves only the statistics.
     reported_bytes: AtomicU64,
+    /// After a refused put: the available bytes with which it would have fitted. A quota shows only here. Relaxed: it
+    /// changes under the lock, and only the statistics read it without.
+    refused_below: AtomicU64,
     /// Whether the disk was nearly full at the last measurement. Relaxed: it only chooses the form of a delete.
     is_nearly_full: AtomicBool,
     /// Whether the reserve was whole at its last check, and nothing has been released or refused since. It changes
@@ -93,9 +96,7 @@ struct Allocation {
     peak_bytes: u64,
     /// Whether this process has allocated its blocks. In a copied store the file may be sparse.
     is_allocated: bool,
-    /// After a refused put: the available bytes with which it would have fitted. A quota shows only here.
-    refused_below: u64,
-    /// The length of that put if the disk refused it in spite of its free bytes; otherwise 0.
+    /// The length of the last refused put if the disk refused it in spite of its free bytes; otherwise 0.
     over_quota_bytes: u64,
     /// The number of open loans, during which the reserve does not grow.
     loans: u32,
@@ -128,7 +129,6 @@ impl Reserve {
             bytes,
             peak_bytes: bytes,
             is_allocated: false,
-            refused_below: 0,
             over_quota_bytes: 0,
             loans: 0,
         });
@@ -142,6 +142,7 @@ impl Reserve {
             segments: Arc::clone(segments),
             held,
             reported_bytes: bytes.into(),
+            refused_below: AtomicU64::new(0),
             is_nearly_full: AtomicBool::new(false),
             is_whole: AtomicBool::new(false),
             is_kept_small: false,
@@ -159,6 +160,7 @@ impl Reserve {
         let found = Self::open(&self.disk, &self.dir, self.kind, self.segment_bytes, &self.segments);
         std::mem::swap(&mut *self.held(), &mut *found.held());
         self.is_whole.store(false, Ordering::Relaxed);
+        self.set_refused_below(0);
         self.reported_bytes.store(found.bytes(), Ordering::Relaxed);
     }
 
@@ -172,17 +174,25 @@ impl Reserve {
         self.reported_bytes.store(bytes, Ordering::Relaxed);
     }
 
+    fn refused_below(&self) -> u64 {
+        self.refused_below.load(Ordering::Relaxed)
+    }
+
+    fn set_refused_below(&self, bytes: u64) {
+        self.refused_below.store(bytes, Ordering::Relaxed);
+    }
+
     /// The free space on the disk; `None` if unknown, which counts as enough.
     pub(crate) fn free_bytes(&self) -> Option<u64> {
         self.disk.free_bytes(&self.dir).ok().flatten()
     }
 
-    /// Measures the disk. Another process may be the writer, so this reads the length of the file.
+    /// Measures the disk. Another process may be the writer, so this reads the length of the file. It takes no lock, and
+    /// so waits for no sync.
     pub(crate) fn disk_space(&self) -> DiskSpace {
-        let held = self.held();
-        let usage = self.usage(length_of(&*self.disk, &self.path).unwrap_or(held.bytes));
+        let usage = self.usage(length_of(&*self.disk, &self.path).unwrap_or(self.bytes()));
         let kept_bytes = usage.scarce_reserve_bytes();
-        let needed = held.refused_below.max(kept_bytes + usage.catalog_change_bytes());
+        let needed = self.refused_below().max(kept_bytes + usage.catalog_change_bytes());
         let free_bytes = usage.free_bytes.map(|_| usage.available_bytes());
         DiskSpace { free_bytes, kept_bytes, is_full: usage.available_bytes() < needed }
     }
@@ -275,13 +285,13 @@ impl Reserve {
         let (usage, is_short) = self.take(held);
         // The free bytes do not show a raised quota, so this tries whether the refused put would fit now.
         let trial_bytes = align_up(held.over_quota_bytes, PAGE_BYTES).max(RELEASE_BYTES_MIN);
-        let is_in_doubt = held.over_quota_bytes > 0 && usage.available_bytes() < held.refused_below;
+        let is_in_doubt = held.over_quota_bytes > 0 && usage.available_bytes() < self.refused_below();
         let has_space = usage.free_bytes.is_some_and(|free| free >= 2 * trial_bytes);
         let length = held.bytes;
         if is_in_doubt && has_space && !is_short && self.extend(length + trial_bytes, held).is_ok() {
             self.set_bytes(held, length + trial_bytes);
             if self.shrink_to(held, length).is_ok() {
-                held.refused_below = 0;
+                self.set_refused_below(0);
             }
         }
     }
@@ -297,7 +307,7 @@ impl Reserve {
         usage.longest_bytes = usage.longest_bytes.max(segment_bytes);
         let kept_bytes = usage.scarce_reserve_bytes();
         if !is_short && usage.available_bytes() >= kept_bytes + bytes {
-            held.refused_below = 0;
+            self.set_refused_below(0);
             return Ok(());
         }
         Err(self.refusal(kept_bytes))
@@ -468,10 +478,10 @@ impl Reserve {
         }
         let needed = usage.scarce_reserve_bytes() + bytes;
         if usage.available_bytes() < needed {
-            held.refused_below = needed;
+            self.set_refused_below(needed);
             held.over_quota_bytes = 0;
         } else {
-            held.refused_below = usage.available_bytes().saturating_add(bytes.max(PAGE_BYTES));
+            self.set_refused_below(usage.available_bytes().saturating_add(bytes.max(PAGE_BYTES)));
             held.over_quota_bytes = bytes.max(PAGE_BYTES);
         }
     }
@@ -505,7 +515,7 @@ impl Reserve {
     /// disk is too full for the whole reserve.
     fn take(&self, held: &mut Allocation) -> (Usage, bool) {
         let (usage, is_short) = self.resize(held);
-        let is_whole = !is_short && held.loans == 0 && held.refused_below == 0;
+        let is_whole = !is_short && held.loans == 0 && self.refused_below() == 0;
         self.is_whole.store(is_whole, Ordering::Relaxed);
         (usage, is_short)
     }

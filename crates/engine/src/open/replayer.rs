@@ -207,7 +207,7 @@ impl Replayer {
         let listed: BTreeSet<_> = catalog.segments.iter().map(|record| record.id).collect();
         self.is_outdated |= !segments.now().all().map(|segment| segment.id).eq(listed);
         self.catalog_generation = catalog.generation;
-        *state.log.catalog.current() = catalog;
+        state.log.catalog.follow(catalog);
         Ok(())
     }
 

@@ -112,7 +112,7 @@ impl StoreState {
     pub(crate) fn oldest_on_disk(&self) -> Option<Sequence> {
         let newest = self.published.sequence();
         // A catalog from before the history records none.
-        let recorded = Some(self.log.catalog.current().history).filter(|history| history.0 > 0);
+        let recorded = Some(self.log.catalog.summary().history).filter(|history| history.0 > 0);
         let oldest = recorded.map_or(newest, |history| history.max(self.batches.oldest_or_next()));
         (newest.0 > 0).then_some(oldest.min(newest))
     }

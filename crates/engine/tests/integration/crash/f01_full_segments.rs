@@ -280,3 +280,36 @@ fn a_put_without_a_sync_waits_neither_for_a_seal_nor_for_a_checkpoint() {
     until("the seals", || listed_segments(&disk) == 4);
     assert!(prefix_in(&on(&disk.crash_exact(512, &mut |_| false)).open(STORE).unwrap()) >= 9);
 }
+
+/// A server asks for them on the thread that serves its clients.
+#[test]
+fn f35_the_statistics_wait_for_no_sync_of_the_catalog_or_the_reserve() {
+    for name in ["catalog.0.new", "reserve"] {
+        let gate = Arc::new(Gate::default());
+        let hook = {
+            let gate = Arc::clone(&gate);
+            move |op, path: &Path| {
+                if op == Op::Sync && path.ends_with(name) {
+                    gate.pass();
+                }
+            }
+        };
+        let environment =
+            Environment { disk: Arc::new(HookedDisk::new(SimDisk::new(1), hook)), ..Environment::real() };
+        let store = small().segment_bytes(1 << 20).environment(environment).open(STORE).unwrap();
+        gate.set(true);
+        thread::scope(|scope| {
+            // Each of these puts needs a new segment, and lets the reserve grow.
+            scope.spawn(|| {
+                for key in ["first", "second", "third"] {
+                    store.put(key, vec![7; 2 << 20]).unwrap();
+                }
+            });
+            finishes_before(&gate, || {
+                until("the sync", || gate.has_held_up.load(Ordering::Relaxed));
+                assert!(store.stats().disk_bytes > 0);
+                assert!(!store.disk_space().is_full);
+            });
+        });
+    }
+}
