@@ -10,7 +10,6 @@ use std::fmt::Debug;
 use std::io;
 
 use super::segment::Segment;
-use super::stored_checksum::stored_checksum;
 use crate::env::{File, StoreMap};
 use crate::format::bytes::{leading_zeros, length_u64};
 use crate::format::checksum::{BufferedHasher, Nonce, finish_salted};
@@ -410,9 +409,4 @@ impl<S: Source> FrameReader<S> {
 
 fn changed() -> io::Error {
     io::Error::other("the bytes changed after they were verified")
-}
-
-/// Whether the checksum of a chunk equals the one in the table.
-pub(crate) fn chunk_is_valid(chunk: &[u8], table: &[u8], index: usize) -> bool {
-    table.get(index * 4..index * 4 + 4) == Some(&stored_checksum(chunk).to_le_bytes()[..])
 }

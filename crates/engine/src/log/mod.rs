@@ -41,6 +41,5 @@ pub(crate) mod reserve;
 pub(crate) mod sealing;
 pub(crate) mod segment;
 pub(crate) mod segment_table;
-mod stored_checksum;
 pub(crate) mod writer;
 mod zero_fill;

@@ -3,15 +3,16 @@
 //! Invariant: no byte is returned before it has been verified since the store was opened, unless
 //! [`VerifyReads`] says otherwise.
 
+mod stored_checksum;
+
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
+use self::stored_checksum::stored_checksum;
 use super::frame_lookup::sequence_at;
-use super::frame_reader::chunk_is_valid;
 use super::segment::Segment;
 use super::segment::verified_values::SHORT_BYTES;
-use super::stored_checksum::stored_checksum;
 use crate::compression;
 use crate::env::lock::OnceLock;
 use crate::env::{StoreMap, will_read_now, will_read_value};
@@ -139,6 +140,11 @@ fn verify(segment: &Segment, bytes: &[u8], checksum: u32, part: Range<u64>) -> b
         segment.verified_values().insert(part);
     }
     holds
+}
+
+/// Whether the checksum of a chunk equals the one in the table.
+fn chunk_is_valid(chunk: &[u8], table: &[u8], index: usize) -> bool {
+    table.get(index * 4..index * 4 + 4) == Some(&stored_checksum(chunk).to_le_bytes()[..])
 }
 
 /// Requests all pages of a long value from the disk at once. Page faults would read them one by one.

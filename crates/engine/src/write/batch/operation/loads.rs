@@ -1,0 +1,111 @@
+//! Batches of many puts: fills them from slices of rows, and prepares them for a commit without an evaluation.
+
+use super::{COPIED_BORROWED_MAX, Contents, Operation};
+use crate::env::{BURST, prefetch_bytes};
+use crate::format::keyspace::Keyspace;
+use crate::write::batch::Expiry;
+
+/// How many rows ahead a value is prefetched, and how many cache lines of it. The cache miss then overlaps
+/// with the copying of the rows before it.
+const ROWS_AHEAD: usize = 8;
+const LINES_AHEAD: usize = 3;
+
+impl Contents {
+    /// Whether every operation puts a value from the memory of the batch under a key, or switches the keyspace.
+    #[inline]
+    pub(crate) fn has_only_plain_puts(&self) -> bool {
+        self.summary.plain_puts + self.summary.keyspace_switches == self.operations.len()
+    }
+
+    /// The same for puts under a hash.
+    #[inline]
+    pub(crate) fn has_only_plain_hash_puts(&self) -> bool {
+        self.summary.plain_hash_puts + self.summary.keyspace_switches == self.operations.len()
+    }
+
+    /// The full keys of the puts in namespaces, end to end. Empty unless [`Self::prepare_full_keys`] has made them.
+    #[inline]
+    pub(crate) fn full_keys(&self) -> &[u8] {
+        &self.full_keys
+    }
+
+    /// Spares the group leader an allocation for each key of plain puts. The first operation is in `keyspace`. No
+    /// operation may be added afterwards.
+    #[inline]
+    pub(crate) fn prepare_full_keys(&mut self, keyspace: Keyspace) {
+        if (!keyspace.is_own() || self.summary.keyspace_switches > 0) && self.has_only_plain_puts() {
+            self.make_full_keys(keyspace);
+        }
+    }
+
+    fn make_full_keys(&mut self, mut keyspace: Keyspace) {
+        let Self { buffer, full_keys, operations, .. } = self;
+        full_keys.clear();
+        for operation in operations {
+            match operation {
+                Operation::Enter(place) => keyspace = place.keyspace,
+                Operation::Put { key, .. } if !keyspace.is_own() => {
+                    full_keys.extend_from_slice(&keyspace.number().to_be_bytes());
+                    full_keys.extend_from_slice(&buffer[key.start..key.start + key.length]);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    pub(in crate::write::batch) fn put_all<K: AsRef<[u8]>, V: AsRef<[u8]>>(&mut self, rows: &[(K, V)]) {
+        let copied = |value: &V| Some(value.as_ref().len()).filter(|length| *length <= COPIED_BORROWED_MAX);
+        self.reserve_bytes(
+            rows.iter().map(|(key, value)| key.as_ref().len() + copied(value).unwrap_or(0)).sum(),
+        );
+        self.operations.reserve(rows.len());
+        for (at, (key, value)) in rows.iter().enumerate() {
+            prefetch_values(rows, at);
+            match copied(value) {
+                Some(_) => self.put_copied(key.as_ref(), value.as_ref(), Expiry::Never),
+                None => self.put(key.as_ref(), value.as_ref().into(), Expiry::Never),
+            }
+        }
+    }
+
+    pub(in crate::write::batch) fn put_all_hashed(&mut self, rows: &[(u64, &[u8])]) {
+        let lengths = rows.iter().map(|(_, value)| value.len());
+        self.reserve(rows.len(), lengths.filter(|length| *length <= COPIED_BORROWED_MAX).sum());
+        for (at, &(hash, value)) in rows.iter().enumerate() {
+            prefetch_values(rows, at);
+            self.put_hash(hash, value.into());
+        }
+    }
+}
+
+/// Prefetches the values of some rows after the one at `at`.
+#[cfg_attr(optimized, inline(always))]
+fn prefetch_values<K, V: AsRef<[u8]>>(rows: &[(K, V)], at: usize) {
+    if at.is_multiple_of(BURST) {
+        for (_, value) in rows.iter().skip(at + ROWS_AHEAD).take(BURST) {
+            prefetch_bytes::<LINES_AHEAD>(value.as_ref());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{COPIED_BORROWED_MAX, Contents, Expiry, ROWS_AHEAD};
+
+    #[test]
+    fn put_all_equals_one_put_per_row() {
+        // Counts around the prefetch distance, with copied and uncopied values, and with a repeated key.
+        for count in [0, 1, ROWS_AHEAD, ROWS_AHEAD + 1, 3 * ROWS_AHEAD] {
+            let value = |at: usize| vec![7; if at == 5 { COPIED_BORROWED_MAX + 1 } else { 40 * at }];
+            let rows: Vec<(String, Vec<u8>)> =
+                (0..count).map(|at| (format!("k{}", at % 9), value(at))).collect();
+            let (mut together, mut one_by_one) = (Contents::default(), Contents::default());
+            together.put_all(&rows);
+            for (key, value) in &rows {
+                one_by_one.put(key.as_bytes(), value.as_slice().into(), Expiry::Never);
+            }
+            assert_eq!(together.operations.len(), count);
+            assert_eq!(format!("{together:?}"), format!("{one_by_one:?}"));
+        }
+    }
+}
