@@ -41,7 +41,10 @@ impl AlignedWriter {
             return Ok(());
         }
         while !bytes.is_empty() {
-            let step_bytes = self.short_step_bytes.filter(|_| self.start < SHORT_BYTES).unwrap_or(STEP_BYTES);
+            let step_bytes = match self.short_step_bytes {
+                Some(short_step_bytes) if self.start < SHORT_BYTES => short_step_bytes,
+                _ => STEP_BYTES,
+            };
             let step = usize::try_from(step_bytes - self.start % step_bytes).expect("a step is short");
             let free = step - self.buffer.len();
             let part;

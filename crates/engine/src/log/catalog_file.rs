@@ -38,7 +38,7 @@ pub(crate) struct CatalogFile {
     pub(crate) publisher: OnceLock<Arc<Publisher>>,
 }
 
-/// What the statistics need from the current catalog.
+/// The statistics read this copy of two facts about the current catalog.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Summary {
     pub(crate) encoded_length: u64,

@@ -99,7 +99,8 @@ mod tests {
             let value = |at: usize| vec![7; if at == 5 { COPIED_BORROWED_MAX + 1 } else { 40 * at }];
             let rows: Vec<(String, Vec<u8>)> =
                 (0..count).map(|at| (format!("k{}", at % 9), value(at))).collect();
-            let (mut together, mut one_by_one) = (Contents::default(), Contents::default());
+            let mut together = Contents::default();
+            let mut one_by_one = Contents::default();
             together.put_all(&rows);
             for (key, value) in &rows {
                 one_by_one.put(key.as_bytes(), value.as_slice().into(), Expiry::Never);
