@@ -108,11 +108,13 @@ impl Committer {
                 if may_repeat {
                     group.revisions.push(revision.unwrap_or_else(|| KeyRevision::first(header.sequence)));
                 }
-                let entry = match linking.filter(|_| plan.has_shared) {
-                    Some(linking) => linking.entry(item, revision),
-                    None => item.entry_with(revision),
+                // With one call for both cases, the usual entry would pass through memory.
+                let position = match linking {
+                    Some(linking) if plan.has_shared => {
+                        frames.append(&mut frame, &linking.entry(item, revision))
+                    }
+                    _ => frames.append(&mut frame, &item.entry_with(revision)),
                 };
-                let position = frames.append(&mut frame, &entry);
                 let segment = &writer.active.segment;
                 let version = Version {
                     address: segment.address(position.start),
@@ -126,7 +128,9 @@ impl Committer {
                     group.streams.push(segment);
                 }
                 let before = before.map(|before| before.version);
-                changes.push(Change { before, ..Change::new(name, version, (commit, ordinal)) });
+                let change = || Change { before, ..Change::new(name, version, (commit, ordinal)) };
+                // `push` would build the change on the stack, and stall when it copies it.
+                changes.extend(std::iter::once_with(change));
             }
             frames.close(&mut frame);
             let tail = writer.active.segment.log_offset(frames.position());

@@ -54,12 +54,22 @@ pub(crate) struct Plan<'g> {
 }
 
 impl<'g> Plan<'g> {
+    /// Adds an item, and counts its bytes.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn take(&mut self, item: Item<'g>, alignment: u64) {
-        let entry = item.entry();
-        self.bytes += entry.content_bytes();
-        self.bytes_max += entry.bytes_max(alignment);
-        self.items.push(item);
+        self.take_with(|| item, alignment);
+    }
+
+    /// Adds the item that `make` builds in place. The copy of a fresh item from the stack would stall.
+    #[cfg_attr(optimized, inline(always))]
+    pub(super) fn take_with(&mut self, make: impl FnOnce() -> Item<'g>, alignment: u64) {
+        self.items.extend(std::iter::once_with(|| {
+            let item = make();
+            let entry = item.entry();
+            self.bytes += entry.content_bytes();
+            self.bytes_max += entry.bytes_max(alignment);
+            item
+        }));
     }
 
     /// Lowers `bytes_max` of a large commit, whose unused space would otherwise not fit into a segment.

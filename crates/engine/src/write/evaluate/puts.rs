@@ -42,12 +42,13 @@ impl<'g> Evaluation<'g> {
                         Content::Bytes(value) => value,
                         Content::Held(_) => unreachable!("the summary counts the plain puts"),
                     };
-                    let key = ItemKey::hash(self.keyspace, *hash);
-                    let hash = self.keyspace.mixed(*hash);
-                    plan.take(
-                        Item { key, hash, value: ItemValue::Borrowed(value), deadline: None },
-                        alignment,
-                    );
+                    let item = || Item {
+                        key: ItemKey::hash(self.keyspace, *hash),
+                        hash: self.keyspace.mixed(*hash),
+                        value: ItemValue::Borrowed(value),
+                        deadline: None,
+                    };
+                    plan.take_with(item, alignment);
                     continue;
                 }
                 Operation::Enter(place) => {
@@ -58,16 +59,16 @@ impl<'g> Evaluation<'g> {
             };
             let key = contents.bytes(*key);
             let hash = self.keyspace.hash(key);
-            let value = ItemValue::Borrowed(value);
             let deadline = self.deadline(*expiry);
+            let item_with = |key| Item { key, hash, value: ItemValue::Borrowed(value), deadline };
             if self.keyspace.is_own() {
-                plan.take(Item { key: ItemKey::Key(key), hash, value, deadline }, alignment);
+                plan.take_with(|| item_with(ItemKey::Key(key)), alignment);
                 continue;
             }
             match full_keys.split_off(..Keyspace::BYTES + key.len()) {
-                Some(full) => plan.take(Item { key: ItemKey::Named(full), hash, value, deadline }, alignment),
+                Some(full) => plan.take_with(|| item_with(ItemKey::Named(full)), alignment),
                 // The batch comes from another process, or from the log of a cluster.
-                None => self.add(plan, self.item(key, value, deadline)),
+                None => self.add(plan, self.item(key, ItemValue::Borrowed(value), deadline)),
             }
         }
         // The check before the queue has not counted the numbers of the namespaces.
