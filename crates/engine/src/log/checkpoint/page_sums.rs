@@ -80,8 +80,9 @@ impl PageSums {
 
     /// Takes a long value. Its inner pages hold no key, so they need no checksum.
     pub(crate) fn append_ends(&mut self, offset: u64, value: &[u8]) {
-        let first = value.len().min(index(PAGE));
-        let last = value.len().saturating_sub(index(PAGE)).max(first);
+        let end = offset + value.len() as u64;
+        let first = value.len().min(index(offset.next_multiple_of(PAGE) - offset));
+        let last = value.len().saturating_sub(index(end % PAGE)).max(first);
         self.append(offset, &value[..first]);
         self.append(offset + last as u64, &value[last..]);
     }
