@@ -1,4 +1,4 @@
-//! Gets, scans and puts of `pentad-any` with one feature, beside the same calls on plain keys.
+//! Loads, gets, scans and puts of `pentad-any` with one feature, beside the same calls on plain keys.
 //!
 //! Invariant: each comparison has two new stores with the same rows, so a feature cannot slow the plain side down.
 
@@ -9,7 +9,7 @@ use std::time::Duration;
 use pentad_any::{Bytes, Durability, Event, Options, Store, TableDefinition, WatchFilter};
 use pentad_bench_results::{Goal, Heading};
 
-use super::calls::Calls;
+use super::calls::{Call, Calls};
 use super::pairs::{Fallible, Pairs, pair};
 use crate::data::Sum;
 use crate::measure::wait_for_rest;
@@ -40,7 +40,7 @@ pub(super) fn run(pairs: &mut Pairs) -> Fallible {
         (Feature::Table, "in a table"),
         (Feature::Watch, "beside a watch of other keys"),
     ] {
-        let names = ["get", "scan of 1,000", "put"].map(|call| format!("{call}, {label}"));
+        let names = ["get", "scan of 1,000", "put", "load of 1,000"].map(|call| format!("{call}, {label}"));
         if !names.iter().any(|name| pairs.wants(name)) {
             continue;
         }
@@ -57,7 +57,7 @@ pub(super) fn run(pairs: &mut Pairs) -> Fallible {
 }
 
 #[rustfmt::skip]
-fn compare(pairs: &mut Pairs, [get, scan, put]: &[String; 3], ours: &Side, plain: &Side) -> Fallible {
+fn compare(pairs: &mut Pairs, [get, scan, put, load]: &[String; 4], ours: &Side, plain: &Side) -> Fallible {
     // This also warms both stores up.
     check_same_rows(ours, plain)?;
     wait_for_rest(Duration::from_millis(400))?;
@@ -66,6 +66,7 @@ fn compare(pairs: &mut Pairs, [get, scan, put]: &[String; 3], ours: &Side, plain
         |call| ours.scan(call.key(), SCAN_ROWS), plain.scan(call.key(), SCAN_ROWS));
     pair!(pairs, put, pairs.rows.stored(50_000, 1),
         |call| ours.put(call.key(), &call.value()[1..]), plain.put(call.key(), &call.value()[1..]));
+    pair!(pairs, load, pairs.rows.fresh(500, 1_000), |call| ours.put_all(call), plain.put_all(call));
     check_same_rows(ours, plain)
 }
 
@@ -102,21 +103,28 @@ impl Side {
         if feature == Feature::Namespace {
             store = store.namespace("tenant")?.into_store();
         }
+        let side = Self { store, feature };
         for call in load.all() {
-            let mut transaction = store.begin_write()?;
-            for &(key, value) in call.pairs() {
-                if feature == Feature::Table {
-                    transaction.table(TABLE).put_ref(key.try_into()?, value)?;
-                } else if feature == Feature::Deadlines {
-                    transaction.put_expiring(key, value, TIME_TO_LIVE);
-                } else {
-                    transaction.put(key, value);
-                }
-            }
-            transaction.commit()?;
+            side.put_all(call)?;
         }
-        store.sync()?;
-        Ok(Self { store, feature })
+        side.store.sync()?;
+        Ok(side)
+    }
+
+    /// Puts the rows of a call in one transaction.
+    fn put_all(&self, call: Call<'_>) -> Fallible {
+        let mut transaction = self.store.begin_write()?;
+        for &(key, value) in call.pairs() {
+            if self.feature == Feature::Table {
+                transaction.table(TABLE).put_ref(key.try_into()?, value)?;
+            } else if self.feature == Feature::Deadlines {
+                transaction.put_expiring(key, value, TIME_TO_LIVE);
+            } else {
+                transaction.put(key, value);
+            }
+        }
+        transaction.commit()?;
+        Ok(())
     }
 
     fn get(&self, key: &[u8]) -> Fallible<Bytes> {
