@@ -251,33 +251,46 @@ impl LiveKeys {
 
     fn apply_expiring(&mut self, changes: Vec<(Deadline, Transition)>, next_deadline: Option<Timestamp>) {
         let mut added = std::mem::take(&mut self.added);
-        for (deadline, transition) in changes {
-            let growth = match transition {
-                Transition::Added { size } => size.cast_signed(),
-                Transition::Removed { size, .. } => size.cast_signed().wrapping_neg(),
-            };
-            self.sizes.add_expiring(deadline.keyspace, deadline.at, growth);
-            let keys = match transition {
-                Transition::Added { .. } => {
-                    added.push(deadline.words());
-                    1
-                }
-                Transition::Removed { .. } if self.remove_deadline(deadline, &mut added) => -1,
-                // A missing deadline was reaped, so its key has already left the count. From now on the garbage
-                // queue counts the bytes of the version.
-                Transition::Removed { bytes, .. } => {
-                    let [at, hash, keyspace] = deadline.words();
-                    if self.expired.remove([at, hash, keyspace, bytes]) {
-                        self.expired_bytes -= bytes;
+        added.reserve(changes.len());
+        // The keys of a load share their keyspace and their deadline, so they change the sums together.
+        for alike in
+            changes.chunk_by(|(one, _), (next, _)| one.at == next.at && one.keyspace == next.keyspace)
+        {
+            let mut keys = 0;
+            let mut growth = 0_i64;
+            for &(deadline, transition) in alike {
+                match transition {
+                    Transition::Added { size } => {
+                        added.push(deadline.words());
+                        keys += 1;
+                        growth = growth.saturating_add_unsigned(size);
                     }
-                    0
+                    Transition::Removed { size, bytes } => {
+                        if self.remove_deadline(deadline, &mut added) {
+                            keys -= 1;
+                        } else {
+                            self.release_expired(deadline, bytes);
+                        }
+                        growth = growth.saturating_sub_unsigned(size);
+                    }
                 }
-            };
-            self.counts.apply(deadline.keyspace, Step::Expiring(keys), next_deadline);
+            }
+            let (Deadline { at, keyspace, .. }, _) = alike[0];
+            self.sizes.add_expiring(keyspace, at, growth);
+            self.counts.apply(keyspace, Step::Expiring(keys), next_deadline);
         }
         self.deadlines.insert_all(&mut added);
         added.shrink_to(KEPT_ADDED_MAX);
         self.added = added;
+    }
+
+    /// Forgets a reaped version that a commit replaces. Its key has already left the count, and the garbage queue counts
+    /// its bytes from now on.
+    fn release_expired(&mut self, deadline: Deadline, bytes: u64) {
+        let [at, hash, keyspace] = deadline.words();
+        if self.expired.remove([at, hash, keyspace, bytes]) {
+            self.expired_bytes -= bytes;
+        }
     }
 
     /// Removes a deadline that is in the set, or that the same group has `added`.

@@ -85,9 +85,9 @@ impl<const N: usize> Multiset<N> {
             return;
         }
         // The items of a commit usually have one deadline, and then differ in their second word.
-        items.sort_unstable_by_key(|item| {
-            item.iter().take(2).fold(0, |key, word| key << 64 | u128::from(*word))
-        });
+        if items.iter().all(|item| item[0] == items[0][0]) {
+            items.sort_unstable_by_key(|item| item.get(1).copied());
+        }
         if !items.is_sorted() {
             items.sort_unstable();
         }
