@@ -17,7 +17,7 @@ use super::backlog::Backlog;
 use super::next_file::NextFile;
 use super::throttle::Throttle;
 use crate::env::lock::RwLock;
-use crate::env::{File, Trigger, uninterrupted};
+use crate::env::{File, Trigger, memory_limit, uninterrupted};
 use crate::error::Error;
 use crate::format::catalog::{Catalog, Sealed, SegmentRecord};
 use crate::format::names;
@@ -70,7 +70,7 @@ impl Sealer {
         Self {
             sealing,
             backlog: Backlog::new(),
-            throttle: Throttle::new(segment_bytes, sealing == Sealing::InBackground),
+            throttle: Throttle::new(segment_bytes, memory_limit(), sealing == Sealing::InBackground),
             next_file: NextFile::default(),
             is_stopped: RwLock::new(false),
             is_due: Trigger::default(),

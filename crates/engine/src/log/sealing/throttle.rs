@@ -1,8 +1,8 @@
 //! Slows a writer down while the disk cannot keep up with it, in many short pauses.
 //!
-//! The first four full segments cost nothing. From there on, each byte costs a pause that grows with the backlog: at six
-//! segments it equals the time that the disk needs for the byte. So the backlog settles where the writer is as fast as
-//! the disk. At eight segments, the writer waits for a seal.
+//! The first four to eight full segments cost nothing, depending on the memory of the machine. From there on, each byte
+//! costs a pause that grows with the backlog: after two more segments it equals the time that the disk needs for the byte.
+//! So the backlog settles where the writer is as fast as the disk. After another two, the writer waits for a seal.
 //!
 //! All numbers are relaxed, because they only choose the length of a pause.
 
@@ -12,8 +12,14 @@ use std::time::Duration;
 
 use crate::env::Clock;
 
-const FREE_SEGMENTS: u64 = 4;
-const SEGMENTS_MAX: u64 = 8;
+const FREE_SEGMENTS_MIN: u64 = 4;
+/// A sync, and an open after a kill, must write the whole backlog. So more memory does not allow more segments.
+const FREE_SEGMENTS_MAX: u64 = 8;
+/// Between these limits, the free segments take one part in this many of the memory. Linux slows writers down itself
+/// when over a tenth of the memory is dirty.
+const MEMORY_DIVISOR: u64 = 32;
+/// The segments that may follow the free ones.
+const SLOWED_SEGMENTS: u64 = 4;
 /// Shorter pauses add up, because a sleep takes about this long anyway.
 const PAUSE_NS_MIN: u64 = 500_000;
 /// After this time, a pause checks whether the disk has caught up.
@@ -25,6 +31,7 @@ pub(in crate::log) struct Throttle {
     segment_bytes: u64,
     /// The writer pauses while the backlog is longer.
     free_bytes: u64,
+    backlog_bytes_max: u64,
     backlog_bytes: AtomicU64,
     /// The recent time for the seal of a usual segment.
     seal_ns: AtomicU64,
@@ -36,10 +43,13 @@ pub(in crate::log) struct Throttle {
 
 impl Throttle {
     /// Without a task that seals meanwhile, a pause would be useless.
-    pub(super) fn new(segment_bytes: u64, has_task: bool) -> Self {
+    pub(super) fn new(segment_bytes: u64, memory_bytes: u64, has_task: bool) -> Self {
+        let fitting_segments = if has_task { memory_bytes / MEMORY_DIVISOR / segment_bytes } else { 0 };
+        let free_segments = fitting_segments.clamp(FREE_SEGMENTS_MIN, FREE_SEGMENTS_MAX);
         Self {
             segment_bytes,
-            free_bytes: if has_task { FREE_SEGMENTS * segment_bytes } else { u64::MAX },
+            free_bytes: if has_task { free_segments * segment_bytes } else { u64::MAX },
+            backlog_bytes_max: (free_segments + SLOWED_SEGMENTS) * segment_bytes,
             backlog_bytes: AtomicU64::new(0),
             seal_ns: AtomicU64::new(0),
             seal_start_ns: AtomicU64::new(NO_SEAL),
@@ -52,7 +62,7 @@ impl Throttle {
     }
 
     pub(super) fn is_backlog_full(&self) -> bool {
-        self.backlog_bytes.load(Relaxed) >= SEGMENTS_MAX * self.segment_bytes
+        self.backlog_bytes.load(Relaxed) >= self.backlog_bytes_max
     }
 
     #[inline]
@@ -99,7 +109,7 @@ impl Throttle {
         let seal_ns = u128::from(self.seal_ns.load(Relaxed).max(current_ns));
         let segment_bytes = u128::from(self.segment_bytes);
         let disk_ns = seal_ns * u128::from(bytes) / segment_bytes;
-        let excess_bytes = self.excess_bytes().min((SEGMENTS_MAX - FREE_SEGMENTS) * self.segment_bytes);
+        let excess_bytes = self.excess_bytes().min(SLOWED_SEGMENTS * self.segment_bytes);
         let pause_ns = disk_ns * u128::from(excess_bytes) / (2 * segment_bytes);
         let debt_ns = self.debt_ns.load(Relaxed).saturating_add(u64::try_from(pause_ns).unwrap_or(u64::MAX));
         self.debt_ns.store(debt_ns, Relaxed);
@@ -134,9 +144,9 @@ mod tests {
     const SEAL_TIME: Duration = Duration::from_millis(640);
 
     /// The pause in milliseconds after a write of 1 MiB, for which the disk needs 10.
-    fn pause_ms(full_segments: u64) -> u64 {
+    fn pause_ms(full_segments: u64, memory_gib: u64) -> u64 {
         let clock = SimClock::new(1);
-        let throttle = Throttle::new(SEGMENT_BYTES, true);
+        let throttle = Throttle::new(SEGMENT_BYTES, memory_gib << 30, true);
         throttle.add_to_backlog((full_segments + 1) * SEGMENT_BYTES);
         let seal = || {
             clock.sleep(SEAL_TIME);
@@ -154,6 +164,13 @@ mod tests {
 
     #[test]
     fn the_pause_grows_evenly_with_the_backlog_and_has_a_limit() {
-        assert_eq!([0, 4, 5, 6, 7, 8, 100].map(pause_ms), [0, 0, 5, 10, 15, 20, 20]);
+        assert_eq!([0, 4, 5, 6, 7, 8, 100].map(|segments| pause_ms(segments, 1)), [0, 0, 5, 10, 15, 20, 20]);
+    }
+
+    #[test]
+    fn more_memory_allows_a_longer_burst_up_to_a_limit() {
+        let free_segments =
+            |memory_gib| (1..).take_while(|segments| pause_ms(*segments, memory_gib) == 0).count();
+        assert_eq!([1, 8, 12, 16, 1024].map(free_segments), [4, 4, 6, 8, 8]);
     }
 }
