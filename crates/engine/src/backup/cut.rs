@@ -19,8 +19,9 @@ use crate::format::identity::Identity;
 use crate::format::names;
 use crate::format::range::RANGES;
 use crate::format::segment_header::{self, SegmentHeader, SegmentKind};
+use crate::log::frame_entry::FrameEntry;
 use crate::log::frame_reader::{FileSource, FrameReader, FrameStatus, VerifyDepth};
-use crate::log::frame_writer::{FrameEntry, FrameWriter};
+use crate::log::frame_writer::FrameWriter;
 use crate::numbers::{FrameNumber, LogOffset, SegmentId, Sequence, Timestamp};
 
 /// A cut that reads the log of the new store, segment by segment.

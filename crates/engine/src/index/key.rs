@@ -7,7 +7,7 @@ use super::entries::Rank;
 use super::version::Version;
 use crate::format::entry::Subject;
 use crate::format::space::Space;
-use crate::log::frame_writer::OwnedSubject;
+use crate::log::frame_entry::OwnedSubject;
 
 /// A key with its space and its hash.
 #[derive(Clone, Copy, Debug)]

@@ -8,7 +8,7 @@
 //! | --- | --- |
 //! | find, lock and create a store | [`directory`], [`create`], [`closed_store`] |
 //! | record the segments and the features in use | [`catalog_file`], [`feature_flags`] |
-//! | append | [`writer`], [`active_segment`], [`zero_fill`], [`frame_writer`], [`aligned_writer`] |
+//! | append | [`writer`], [`active_segment`], [`zero_fill`], [`frame_entry`], [`frame_writer`], [`aligned_writer`] |
 //! | begin the next segment without a sync | [`sealing`] |
 //! | let other processes read | [`head`], [`publisher`] |
 //! | replace a paused leader | [`leadership`] |
@@ -29,6 +29,7 @@ pub(crate) mod commit_search;
 pub(crate) mod create;
 pub(crate) mod directory;
 pub(crate) mod feature_flags;
+pub(crate) mod frame_entry;
 pub(crate) mod frame_lookup;
 pub(crate) mod frame_reader;
 pub(crate) mod frame_writer;

@@ -11,7 +11,7 @@ use crate::error::{Error, Result};
 use crate::format::entry::{EntryHead, Layout, Subject};
 use crate::format::keyspace::Keyspace;
 use crate::format::range::{DELETED_KEYS, DeletedKeys};
-use crate::log::frame_writer::OwnedSubject;
+use crate::log::frame_entry::OwnedSubject;
 use crate::log::payload::PayloadRef;
 use crate::log::segment::Segment;
 use crate::options::VerifyReads;

@@ -31,7 +31,7 @@ use crate::format::keyspace::{Keyspace, key_hash};
 use crate::format::range::KeySpan;
 use crate::index::{IndexKey, View};
 use crate::likely::likely_ok;
-use crate::log::frame_writer::PayloadBytes;
+use crate::log::frame_entry::PayloadBytes;
 use crate::log::writer::LogContext;
 use crate::numbers::{Sequence, Timestamp};
 use crate::state::store_state::StoreState;

@@ -11,7 +11,7 @@ use crate::format::entry::{KeyRevision, Subject};
 use crate::format::keyspace::Keyspace;
 use crate::format::space::Space;
 use crate::index::{IndexKey, KeyBuffer, VersionKind, size_in};
-use crate::log::frame_writer::{FrameEntry, FrameValue, OwnedValue, PayloadBytes};
+use crate::log::frame_entry::{FrameEntry, FrameValue, OwnedValue, PayloadBytes};
 use crate::numbers::{SegmentId, Timestamp};
 use crate::record_log::share::SharedValue;
 

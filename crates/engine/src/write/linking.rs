@@ -22,7 +22,7 @@ use crate::format::segment_header::{SegmentHeader, SegmentKind};
 use crate::format::{checksum, names, segment_header};
 use crate::log::create::discard;
 use crate::log::feature_flags::Feature;
-use crate::log::frame_writer::{FrameEntry, FrameValue};
+use crate::log::frame_entry::{FrameEntry, FrameValue};
 use crate::log::segment::Segment;
 use crate::log::writer::{LogWriter, WriteFailure, WritePurpose};
 use crate::planted::{Bug, planted};

@@ -12,7 +12,7 @@ use crate::format::address::Address;
 use crate::format::checksum;
 use crate::format::entry::{EntryHead, Place, Subject};
 use crate::format::segment_header::SegmentKind;
-use crate::log::frame_writer::{OwnedEntry, OwnedSubject, OwnedValue, PayloadBytes};
+use crate::log::frame_entry::{OwnedEntry, OwnedSubject, OwnedValue, PayloadBytes};
 use crate::log::payload::{Encoding, LONG_BYTES};
 use crate::maintenance::tasks::Maintenance;
 use crate::numbers::SegmentId;

@@ -20,7 +20,7 @@ use crate::format::keyspace::Bounds;
 use crate::format::segment_header;
 use crate::format::space::Space;
 use crate::index::{IndexKey, KeyBuffer, Version};
-use crate::log::frame_writer::OwnedEntry;
+use crate::log::frame_entry::OwnedEntry;
 use crate::log::segment::Segment;
 use crate::maintenance::rate_limiter::RateLimiter;
 use crate::maintenance::tasks::Maintenance;

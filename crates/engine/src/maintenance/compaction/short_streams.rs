@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 
 use crate::format::entry::{EntryHead, Place};
 use crate::format::segment_header::SegmentKind;
-use crate::log::frame_writer::OwnedSubject;
+use crate::log::frame_entry::OwnedSubject;
 use crate::log::payload::PayloadRef;
 use crate::log::segment::Segment;
 use crate::maintenance::tasks::Maintenance;

@@ -11,7 +11,7 @@ use crate::format::entry::Subject;
 use crate::format::keyspace::key_hash;
 use crate::format::space::Space;
 use crate::index::{IndexKey, KeyBuffer, Version};
-use crate::log::frame_writer::OwnedSubject;
+use crate::log::frame_entry::OwnedSubject;
 use crate::log::payload::PayloadRef;
 use crate::numbers::{SegmentId, Sequence, Timestamp};
 use crate::options::VerifyReads;

@@ -9,7 +9,7 @@ use crate::compression::Compression;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::keyspace::Keyspace;
 use crate::format::limits::{BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX};
-use crate::log::frame_writer::{FrameEntry, FrameValue, PayloadBytes};
+use crate::log::frame_entry::{FrameEntry, FrameValue, PayloadBytes};
 use crate::numbers::{Sequence, Timestamp};
 use crate::write::batch::Batch;
 use crate::write::item::{Item, ItemValue};

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::{Evaluation, Plan};
 use crate::error::{Error, ErrorKind, Result};
-use crate::log::frame_writer::PayloadBytes;
+use crate::log::frame_entry::PayloadBytes;
 use crate::log::leadership::Permit;
 use crate::options::{COPIED_STREAM_BYTES_MAX, SHORT_STREAM_BYTES_MAX};
 use crate::write::batch::StreamRules;

@@ -8,7 +8,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::format::limits::VALUE_BYTES_MAX;
 use crate::format::range::DELETED_KEYS;
 use crate::format::space::Space;
-use crate::log::frame_writer::PayloadBytes;
+use crate::log::frame_entry::PayloadBytes;
 use crate::state::namespaces::dropped_entry;
 use crate::state::undo;
 use crate::write::batch::{Batch, Outcome, SystemValue};

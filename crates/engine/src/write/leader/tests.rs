@@ -118,7 +118,7 @@ fn a_value_that_holds_the_last_handle_of_the_store_closes_it_when_it_is_let_go()
 /// The largest commit has addresses for its entries, unless they are padded to cache lines.
 #[test]
 fn f14_a_group_that_no_segment_could_address_is_refused() {
-    use crate::log::frame_writer::FrameEntry;
+    use crate::log::frame_entry::FrameEntry;
     use crate::{Alignment, BATCH_BYTES_MAX, COMMIT_OPERATIONS_MAX};
 
     for (alignment, fits) in [(Alignment::Compact, true), (Alignment::CacheLine, false)] {
