@@ -15,7 +15,7 @@ use std::cmp::Ordering;
 use std::hint::select_unpredictable;
 use std::ops::Range;
 
-use crate::index::ordered::run::{KeyDecoder, Keys, Missing, Source, Sources, Target, is_long};
+use crate::index::ordered::run::{KeyDecoder, Keys, Missing, Source, Sources, Target, is_long, shared};
 
 /// If a run has this many times the records of all other sources, a seek for their next key saves comparisons.
 const STREAK_RATIO: usize = 8;
@@ -294,6 +294,19 @@ impl MergingIterator {
     ) -> Result<(), (Missing, Slice)> {
         let mut tied = count_tied(&self.order);
         let mut column = self.order[0].column();
+        if tied == 2 {
+            // One comparison of two keys costs less than a rank for each of their equal columns.
+            let key = self.key();
+            let other = self.heads[self.order[1].head()].decoder.key();
+            let equal_bytes = shared(key, other);
+            if equal_bytes == key.len().max(other.len()) && !is_long(key) {
+                self.taken = 2;
+                older.push(self.take_key(1, sources));
+                return Ok(());
+            }
+            let equal_columns = equal_bytes.saturating_sub(self.prefix_len) / COLUMN_BYTES;
+            column = column.max(equal_columns.saturating_sub(1));
+        }
         // Tied keys that end within their column are equal.
         while tied > 1 && self.key().len() >= self.prefix_len + (column + 1) * COLUMN_BYTES {
             column += 1;
