@@ -133,7 +133,7 @@ impl Source {
 #[cfg(feature = "directory")]
 #[inline(always)]
 pub(super) fn of_engine(rows: &mut pentad_engine::Range, reverse: bool) -> Option<Item> {
-    Some(rows.next_bytes(reverse)?.map_err(keyspace_error))
+    rows.next_bytes(reverse, keyspace_error)
 }
 
 /// With both directions in one function, the compiler inlines less of the engine's path.

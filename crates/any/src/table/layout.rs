@@ -141,12 +141,19 @@ impl<K: TableKey, V> Layout<K, V> {
         }
     }
 
+    #[inline]
     pub(super) fn read_key(&self, key: &[u8]) -> Result<K::Read> {
         let mut rest = key.get(self.table.name.len() + 1 + self.head.len()..).unwrap_or_default();
-        K::read(&mut rest, true).filter(|_| rest.is_empty()).ok_or_else(|| {
-            let text = format!("{} is not a key of the table {:?}", escape_key(key), self.table.name);
-            Error::new(ErrorKind::WrongType, text)
-        })
+        match K::read(&mut rest, true) {
+            Some(read) if rest.is_empty() => Ok(read),
+            _ => Err(self.wrong_key(key)),
+        }
+    }
+
+    #[cold]
+    fn wrong_key(&self, key: &[u8]) -> Error {
+        let text = format!("{} is not a key of the table {:?}", escape_key(key), self.table.name);
+        Error::new(ErrorKind::WrongType, text)
     }
 }
 

@@ -4,7 +4,7 @@ use std::fmt;
 use std::future::poll_fn;
 use std::ops::RangeBounds;
 use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 
 use futures_util::Stream;
 use pentad_engine::TableKey;
@@ -82,17 +82,36 @@ struct BlockingRows<K, V> {
     layout: Layout<K, V>,
 }
 
+impl<K: TableKey, V: DeserializeOwned> BlockingRows<K, V> {
+    #[inline(always)]
+    fn next_from(&mut self, is_back: bool) -> Option<Result<(K::Read, V)>> {
+        // Most rows are ready, and need no waker.
+        match self.layout.poll_row(&mut self.rows, is_back, &mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(row) => row,
+            Poll::Pending => self.wait_for_row(is_back),
+        }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn wait_for_row(&mut self, is_back: bool) -> Option<Result<(K::Read, V)>> {
+        wait(poll_fn(|context| self.layout.poll_row(&mut self.rows, is_back, context)))
+    }
+}
+
 impl<K: TableKey, V: DeserializeOwned> Iterator for BlockingRows<K, V> {
     type Item = Result<(K::Read, V)>;
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
-        wait(poll_fn(|context| self.layout.poll_row(&mut self.rows, false, context)))
+        self.next_from(false)
     }
 }
 
 impl<K: TableKey, V: DeserializeOwned> DoubleEndedIterator for BlockingRows<K, V> {
+    #[inline]
     fn next_back(&mut self) -> Option<Self::Item> {
-        wait(poll_fn(|context| self.layout.poll_row(&mut self.rows, true, context)))
+        self.next_from(true)
     }
 }
 

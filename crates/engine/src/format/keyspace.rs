@@ -68,7 +68,7 @@ impl Keyspace {
     }
 
     /// The hash under which the index finds a key.
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn hash(self, key: &[u8]) -> u64 {
         self.mixed(key_hash(key))
     }
@@ -81,7 +81,8 @@ impl Keyspace {
     /// The key in a full key.
     #[inline]
     pub(crate) fn strip(self, full: &[u8]) -> &[u8] {
-        if self.is_own() { full } else { full.get(Self::BYTES..).unwrap_or_default() }
+        let start = if self.is_own() { 0 } else { Self::BYTES };
+        &full[start.min(full.len())..]
     }
 
     /// The bounds of full keys for bounds of keys.

@@ -34,8 +34,8 @@ struct EngineRows(Range);
 
 impl DirectRows for EngineRows {
     fn next_from(&mut self, end: End) -> Option<Result<Row>> {
-        let row = self.0.next_bytes(end == End::Back)?;
-        Some(row.map(|(key, value)| Row { key, value: Some(value), deadline: None }).map_err(keyspace_error))
+        let row = self.0.next_bytes(end == End::Back, keyspace_error)?;
+        Some(row.map(|(key, value)| Row { key, value: Some(value), deadline: None }))
     }
 
     fn seek_past(&mut self, gap: &Span, end: End) {

@@ -159,10 +159,41 @@ impl Rest {
 #[cfg_attr(optimized, inline(always))]
 fn exclude(end: &mut Option<Bound<Vec<u8>>>, key: &[u8]) {
     if let Some(Bound::Excluded(passed)) = end {
-        passed.clear();
-        passed.extend_from_slice(key);
+        overwrite(passed, key);
     } else {
         std::hint::cold_path();
         *end = Some(Bound::Excluded(key.to_vec()));
+    }
+}
+
+/// Neighbouring keys often have one length. A short one then needs no call, which would cost more than its copy.
+#[cfg_attr(optimized, inline(always))]
+fn overwrite(passed: &mut Vec<u8>, key: &[u8]) {
+    const HALF_BYTES: usize = 16;
+    if passed.len() == key.len() && (HALF_BYTES..=2 * HALF_BYTES).contains(&key.len()) {
+        let passed = passed.as_mut_slice();
+        let second_half = key.len() - HALF_BYTES;
+        passed[..HALF_BYTES].copy_from_slice(&key[..HALF_BYTES]);
+        passed[second_half..].copy_from_slice(&key[second_half..]);
+    } else {
+        passed.clear();
+        passed.extend_from_slice(key);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::overwrite;
+
+    #[test]
+    fn a_key_of_any_length_replaces_the_last_one_whole() {
+        for length in 0..40 {
+            let key = Vec::from_iter(0..length);
+            for last_length in 0..40 {
+                let mut passed = vec![u8::MAX; last_length];
+                overwrite(&mut passed, &key);
+                assert_eq!(passed, key);
+            }
+        }
     }
 }
