@@ -101,7 +101,7 @@ impl<E: Entries> Index<E> {
     /// tombstone.
     #[cfg_attr(optimized, inline(always))]
     fn place(&self, change: &Change<'_>) -> Option<Version> {
-        let Change { space, key, hash, version, before, .. } = *change;
+        let Change { space, key, hash, version, before, slot, .. } = *change;
         if before.is_none()
             && !self.buckets.may_have(hash)
             && self.slots.insert_if_unmatched(hash, version.address)
@@ -110,8 +110,10 @@ impl<E: Entries> Index<E> {
         }
         // If the hash index still holds the resolved address, that slot belongs to this key, and the hash has
         // no collision bucket.
-        let known = before.filter(|before| self.slots.replace(hash, before.address, version.address));
-        let before = known.or_else(|| self.place_by_lookup(change, space, key, hash));
+        let before = match before {
+            Some(known) if self.slots.replace_at(slot, hash, known.address, version.address) => before,
+            _ => self.place_by_lookup(change, space, key, hash),
+        };
         before.filter(|before| !before.is_tombstone())
     }
 

@@ -4,6 +4,8 @@
 //! only the keys in collision buckets.
 
 use super::entries::Rank;
+use super::hash::SlotHint;
+use super::resolve::PreviousVersion;
 use super::version::Version;
 use crate::format::entry::Subject;
 use crate::format::space::Space;
@@ -60,6 +62,8 @@ pub(crate) struct Change<'a> {
     /// The previous version, as [`Index::resolve`](super::Index::resolve) found it. If it is missing or
     /// stale, the index only pays for another lookup.
     pub(crate) before: Option<Version>,
+    /// The slot of the previous version in the hash index.
+    pub(super) slot: SlotHint,
     /// Whether a later change of the same commit replaces it, so that no view sees it. [`Repeats`](super::Repeats)
     /// sets this.
     pub(crate) is_hidden: bool,
@@ -69,7 +73,15 @@ impl<'a> Change<'a> {
     /// A change whose previous version is not known.
     #[inline]
     pub(crate) fn new(IndexKey { space, key, hash }: IndexKey<'a>, version: Version, rank: Rank) -> Self {
-        Self { space, key, hash, version, rank, before: None, is_hidden: false }
+        Self { space, key, hash, version, rank, before: None, slot: SlotHint::NONE, is_hidden: false }
+    }
+
+    /// This change with its previous version.
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn after(self, previous: Option<PreviousVersion>) -> Self {
+        let before = previous.map(|previous| previous.version);
+        let slot = previous.map_or(SlotHint::NONE, |previous| previous.slot);
+        Self { before, slot, ..self }
     }
 
     #[inline]

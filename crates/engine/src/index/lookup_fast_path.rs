@@ -7,7 +7,7 @@
 //! damage, long values, hash-only entries, a split in progress, and collision buckets.
 
 use super::entries::{Entries, Entry, LogReader};
-use super::hash::{PendingProbe, Probe};
+use super::hash::{PendingProbe, Probe, SlotHint};
 use super::state::Index;
 use crate::format::address::Address;
 use crate::format::keyspace::Keyspace;
@@ -76,6 +76,8 @@ pub(crate) struct PendingLookup<'i> {
     hash: u64,
     started: Option<PendingProbe<'i>>,
     first: Probe,
+    /// The slot of `first`. Only the lookups of a writer set it.
+    pub(super) slot: SlotHint,
 }
 
 impl PendingLookup<'_> {
@@ -88,8 +90,9 @@ impl PendingLookup<'_> {
 
 impl Default for PendingLookup<'_> {
     /// A placeholder that belongs to no key.
+    #[inline]
     fn default() -> Self {
-        Self { hash: 0, started: None, first: Probe::Unsure }
+        Self { hash: 0, started: None, first: Probe::Unsure, slot: SlotHint::NONE }
     }
 }
 
@@ -147,13 +150,13 @@ impl<E: Entries> Index<E> {
     /// many keys before the next step, so that their cache misses overlap.
     #[inline]
     pub(crate) fn begin(&self, hash: u64) -> PendingLookup<'_> {
-        PendingLookup { hash, started: Some(self.slots.start_ahead(hash)), first: Probe::Unsure }
+        PendingLookup { hash, started: Some(self.slots.start_ahead(hash)), ..PendingLookup::default() }
     }
 
     /// The same for a key that may well be absent. Its lookup passes every full line.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn begin_for_write(&self, hash: u64) -> PendingLookup<'_> {
-        PendingLookup { hash, started: Some(self.slots.start_for_write(hash)), first: Probe::Unsure }
+        PendingLookup { hash, started: Some(self.slots.start_for_write(hash)), ..PendingLookup::default() }
     }
 
     /// The second step: prefetches the entry.
@@ -168,8 +171,11 @@ impl<E: Entries> Index<E> {
     /// The same for a caller that needs no value.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn prefetch_key(&self, pending: &mut PendingLookup<'_>, reader: &mut impl LogReader) {
-        pending.first = pending.started.map_or(Probe::Unsure, |started| self.slots.first_from(&started));
-        if let Probe::At(address) = pending.first {
+        let Some(started) = &pending.started else { return };
+        let (first, slot) = self.slots.first_with_hint(started);
+        pending.first = first;
+        pending.slot = slot;
+        if let Probe::At(address) = first {
             reader.fetch_key(address);
         }
     }
@@ -177,11 +183,11 @@ impl<E: Entries> Index<E> {
     /// Both steps at once, for a single key.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn look_up_key(&self, hash: u64, reader: &mut impl LogReader) -> PendingLookup<'_> {
-        let first = self.slots.first(hash);
+        let (first, slot) = self.slots.first_with_hint(&self.slots.start(hash));
         if let Probe::At(address) = first {
             reader.fetch_key(address);
         }
-        PendingLookup { hash, started: None, first }
+        PendingLookup { hash, started: None, first, slot }
     }
 
     /// The third step: compares the key.

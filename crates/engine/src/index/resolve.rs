@@ -13,6 +13,7 @@ mod repeats;
 
 pub(crate) use self::repeats::Repeats;
 use super::entries::{Entries, Entry, LogReader};
+use super::hash::SlotHint;
 use super::key::{Change, IndexKey};
 use super::lookup::DanglingAddresses;
 use super::lookup_fast_path::{Newest, PendingLookup, UserKey};
@@ -27,12 +28,14 @@ pub(crate) struct PreviousVersion {
     pub(crate) version: Version,
     /// The key revision, if its entry records it.
     pub(crate) revision: Option<KeyRevision>,
+    /// Its slot in the hash index.
+    pub(crate) slot: SlotHint,
 }
 
 impl PreviousVersion {
     #[inline]
     fn of(address: Address, entry: &Entry<'_>) -> Self {
-        Self { version: Version::of(address, entry), revision: entry.revision }
+        Self { version: Version::of(address, entry), revision: entry.revision, slot: SlotHint::NONE }
     }
 }
 
@@ -81,7 +84,9 @@ impl<'i, E: Entries, L: LogReader, H: Iterator<Item = u64>> Resolver<'i, E, L, H
         };
         match self.index.finish(lookup, key, &self.reader) {
             Newest::Absent => None,
-            Newest::Plain(address, entry) => Some(PreviousVersion::of(address, &entry)),
+            Newest::Plain(address, entry) => {
+                Some(PreviousVersion { slot: lookup.slot, ..PreviousVersion::of(address, &entry) })
+            }
             Newest::Unsure => self.index.previous_slow_path(name),
         }
     }
@@ -147,7 +152,7 @@ impl<E: Entries> Index<E> {
         for at in 0..changes.len() {
             let (earlier, rest) = changes.split_at_mut(at);
             let change = &mut rest[0];
-            change.before = resolver.previous(&change.name()).map(|before| before.version);
+            *change = change.after(resolver.previous(&change.name()));
             repeats.note(&change.name(), change.rank.0, earlier);
         }
     }

@@ -246,7 +246,9 @@ impl<'a> FrameWriter<'a> {
         let start = self.position();
         let value = entry.inline_value();
         let chunk_sums = chunk_sums(value);
-        let checksum = if chunk_sums.is_empty() {
+        let checksum = if value.is_empty() {
+            0
+        } else if chunk_sums.is_empty() {
             checksum::plain(value)
         } else {
             let lengths = value.chunks(CHUNK_SIZE).map(|chunk| chunk.len() as u64);

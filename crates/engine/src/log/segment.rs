@@ -319,6 +319,7 @@ impl Segment {
     }
 
     /// The checksums of its pages. Without them, reads verify whole frames.
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn page_sums(&self) -> MutexGuard<'_, PageSums> {
         let load =
             || Mutex::new(self.sections.as_ref().and_then(SegmentSections::page_sums).unwrap_or_default());

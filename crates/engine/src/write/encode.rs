@@ -127,10 +127,7 @@ impl Committer {
                 if let ItemValue::External { segment, .. } = item.value {
                     group.streams.push(segment);
                 }
-                let before = before.map(|before| before.version);
-                let change = || Change { before, ..Change::new(name, version, (commit, ordinal)) };
-                // `push` would build the change on the stack, and stall when it copies it.
-                changes.extend(std::iter::once_with(change));
+                changes.push(Change::new(name, version, (commit, ordinal)).after(before));
             }
             frames.close(&mut frame);
             let tail = writer.active.segment.log_offset(frames.position());

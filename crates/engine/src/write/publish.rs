@@ -6,7 +6,7 @@
 
 use super::committer::Committer;
 use super::encode::Encoded;
-use super::evaluate::RangeDelete;
+use super::evaluate::{Plan, RangeDelete};
 use super::item::{Item, ItemKey, ItemValue};
 use super::planted;
 use super::step::Step;
@@ -47,7 +47,11 @@ impl Committer {
         }
         if !changes.is_empty() {
             for (step, written) in steps.iter().filter(|step| step.is_written()).zip(written) {
-                self.note_ranges(step, segment.log_offset(written.offset));
+                if let Some(plan) = step.plan()
+                    && !plan.ranges.is_empty()
+                {
+                    self.note_ranges(plan, segment.log_offset(written.offset));
+                }
             }
             state.index.apply(changes, &mut |version| dead.note(version));
         }
@@ -96,8 +100,7 @@ impl Committer {
 
     /// Makes the index hide the keys that a commit deletes with range tombstones. The commit's frame starts
     /// at `offset`.
-    fn note_ranges(&self, step: &Step<'_>, offset: LogOffset) {
-        let Some(plan) = step.plan() else { return };
+    fn note_ranges(&self, plan: &Plan<'_>, offset: LogOffset) {
         for RangeDelete { key, losses, .. } in &plan.ranges {
             // The losses omit expired keys. After a put of such a key, nothing could find its size any more.
             self.state.note_expiries_at(plan.time);

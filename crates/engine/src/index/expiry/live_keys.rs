@@ -236,7 +236,11 @@ impl LiveKeys {
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn apply_deltas(&mut self, commit: Sequence, deltas: Deltas) {
         self.last_commit = self.last_commit.max(commit);
-        deltas.growth().for_each(|(keyspace, bytes)| self.sizes.add(keyspace, bytes));
+        if deltas.growth.is_some() {
+            for (keyspace, bytes) in deltas.growth() {
+                self.sizes.add(keyspace, bytes);
+            }
+        }
         if deltas.plain.is_none() && deltas.expiring.is_empty() {
             return;
         }

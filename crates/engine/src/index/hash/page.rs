@@ -61,6 +61,34 @@ pub(super) struct SlotPosition {
     pub(super) slot: usize,
 }
 
+/// The slot in which a lookup has found an entry, counted over all pages. The entry may have left it since.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SlotHint(u32);
+
+impl SlotHint {
+    /// Names no slot.
+    pub(crate) const NONE: Self = Self(u32::MAX);
+
+    /// The slots after the first four billion get no hint, so that a hint fits into the padding of a change.
+    #[inline]
+    pub(super) fn new(page: u64, position: SlotPosition) -> Self {
+        let number = page * PAGE_SLOTS + (position.line * LINE_SLOTS + position.slot) as u64;
+        u32::try_from(number).map_or(Self::NONE, Self)
+    }
+
+    /// The number of the page, and the position in it.
+    #[inline]
+    pub(super) fn place(self) -> Option<(u64, SlotPosition)> {
+        if self.0 == Self::NONE.0 {
+            return None;
+        }
+        let number = u64::from(self.0);
+        let in_page = usize::try_from(number % PAGE_SLOTS).ok()?;
+        let position = SlotPosition { line: in_page / LINE_SLOTS, slot: in_page % LINE_SLOTS };
+        Some((number / PAGE_SLOTS, position))
+    }
+}
+
 /// The home line of a hash.
 #[inline]
 pub(super) fn home(mixed: Mixed) -> usize {
@@ -112,10 +140,17 @@ pub(super) trait Lines {
     /// The address of the first entry from a home line on that matches a fingerprint.
     #[cfg_attr(optimized, inline(always))]
     fn first(&self, home: usize, fingerprint: Fingerprint) -> Option<Address> {
+        self.first_with_position(home, fingerprint).map(|(address, _)| address)
+    }
+
+    /// The result of [`Self::first`], and the slot that holds it.
+    #[cfg_attr(optimized, inline(always))]
+    fn first_with_position(&self, home: usize, fingerprint: Fingerprint) -> Option<(Address, SlotPosition)> {
         for distance in 0..LINES {
-            let words = self.line(after(home, distance));
+            let line = after(home, distance);
+            let words = self.line(line);
             if let Some(slot) = fingerprint.among(&words).next() {
-                return Some(words[slot % LINE_SLOTS].address());
+                return Some((words[slot % LINE_SLOTS].address(), SlotPosition { line, slot }));
             }
             if !is_closed(&words) {
                 break;
@@ -184,6 +219,11 @@ impl Page {
     #[inline]
     pub(super) fn prefetch(&self, line: usize) {
         prefetch(&self.0[line]);
+    }
+
+    #[inline]
+    pub(super) fn load(&self, position: SlotPosition) -> Slot {
+        Slot(self.0[position.line].0[position.slot].load(Ordering::Acquire))
     }
 
     #[inline]

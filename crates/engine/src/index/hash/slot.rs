@@ -155,6 +155,12 @@ impl Slot {
         Self((fingerprint.0 << FINGERPRINT_SHIFT) | (self.0 & !FINGERPRINT_MASK))
     }
 
+    /// This entry with another address.
+    #[inline]
+    pub(super) fn with_address(self, address: Address) -> Self {
+        Self((self.0 & !ADDRESS_MASK) | address.get())
+    }
+
     /// The same entry at another distance from its home.
     pub(super) fn at_distance(self, distance: usize) -> Self {
         Self::new(Fingerprint(self.0 >> FINGERPRINT_SHIFT), distance, self.address())

@@ -8,7 +8,8 @@ mod checkpoint;
 use super::directory::{Directory, PAGES_MAX};
 use super::freeze::Freeze;
 use super::page::{
-    LAST, LINE_SLOTS, LINES, Lines, PAGE_SLOTS, Page, SlotPosition, after, first_free, home, is_closed,
+    LAST, LINE_SLOTS, LINES, Lines, PAGE_SLOTS, Page, SlotHint, SlotPosition, after, first_free, home,
+    is_closed,
 };
 use super::secret::{Mixed, Secret};
 use super::slot::{Fingerprint, Slot};
@@ -198,6 +199,23 @@ impl SlotTable {
         true
     }
 
+    /// Like [`Self::replace`], but needs no search if the entry is still in the slot of `hint`.
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn replace_at(&self, hint: SlotHint, hash: u64, from: Address, to: Address) -> bool {
+        if let Some((number, position)) = hint.place()
+            && let Some(page) = self.directory.in_memory(number)
+        {
+            // The writer sees each address in at most one slot.
+            let slot = page.load(position);
+            if slot.is_entry() && slot.address() == from {
+                self.store((number, page), position, slot.with_address(to));
+                return true;
+            }
+        }
+        std::hint::cold_path();
+        self.replace(hash, from, to)
+    }
+
     /// Removes the entry at an address. Returns whether it was found. Does not read the log.
     pub(crate) fn remove(&self, hash: u64, address: Address) -> bool {
         let mixed = self.secret.mix(hash);
@@ -298,8 +316,9 @@ impl SlotTable {
         started
     }
 
+    /// Starts [`Self::first`].
     #[cfg_attr(optimized, inline(always))]
-    fn start(&self, hash: u64) -> PendingProbe<'_> {
+    pub(crate) fn start(&self, hash: u64) -> PendingProbe<'_> {
         let mixed = self.secret.mix(hash);
         let state = self.state();
         let place = state.place(mixed);
@@ -309,22 +328,30 @@ impl SlotTable {
     /// Finishes a started [`Self::first`].
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn first_from(&self, started: &PendingProbe<'_>) -> Probe {
+        let (first, _) = self.first_with_hint(started);
+        first
+    }
+
+    /// Finishes a started [`Self::first`], and also returns the hint for [`Self::replace_at`].
+    #[cfg_attr(optimized, inline(always))]
+    pub(crate) fn first_with_hint(&self, started: &PendingProbe<'_>) -> (Probe, SlotHint) {
         let PendingProbe { mixed, state, place, in_memory } = *started;
         if place.is_rewritten {
             std::hint::cold_path();
-            return Probe::Unsure;
+            return (Probe::Unsure, SlotHint::NONE);
         }
-        let (home, fingerprint) = (home(mixed), Fingerprint::new(mixed, place.consumed));
-        let first = match in_memory {
-            Some(page) => page.first(home, fingerprint),
-            None => self.first_mapped(place.page, home, fingerprint),
-        };
-        match first {
-            Some(address) => Probe::At(address),
-            // A miss counts only if no split happened meanwhile.
-            None if self.state() == state => Probe::Absent,
-            None => Probe::Unsure,
+        let home = home(mixed);
+        let fingerprint = Fingerprint::new(mixed, place.consumed);
+        if let Some(page) = in_memory {
+            if let Some((address, position)) = page.first_with_position(home, fingerprint) {
+                return (Probe::At(address), SlotHint::new(place.page, position));
+            }
+        } else if let Some(address) = self.first_mapped(place.page, home, fingerprint) {
+            return (Probe::At(address), SlotHint::NONE);
         }
+        // A miss counts only if no split happened meanwhile.
+        let miss = if self.state() == state { Probe::Absent } else { Probe::Unsure };
+        (miss, SlotHint::NONE)
     }
 
     /// How many entries there are.

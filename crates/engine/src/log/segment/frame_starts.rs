@@ -92,11 +92,14 @@ impl FrameStarts {
     }
 
     /// Notes that a frame starts at `offset`. Must be called in order.
-    #[inline]
+    #[cfg_attr(optimized, inline(always))]
     pub(crate) fn note(&self, offset: u64) {
-        if offset < self.next_due.load(Ordering::Relaxed) {
-            return;
+        if offset >= self.next_due.load(Ordering::Relaxed) {
+            self.remember(offset);
         }
+    }
+
+    fn remember(&self, offset: u64) {
         let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
         let due = known.starts.last().map_or(0, |last| bytes(*last) + SPACING);
         // A start that does not fit into 32 bits is reached from the last one that does.

@@ -57,19 +57,21 @@ impl<'g> Plan<'g> {
     /// Adds an item, and counts its bytes.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn take(&mut self, item: Item<'g>, alignment: u64) {
-        self.take_with(|| item, alignment);
+        let entry = item.entry();
+        self.bytes += entry.content_bytes();
+        self.bytes_max += entry.bytes_max(alignment);
+        self.items.push(item);
     }
 
     /// Adds the item that `make` builds in place. The copy of a fresh item from the stack would stall.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn take_with(&mut self, make: impl FnOnce() -> Item<'g>, alignment: u64) {
-        self.items.extend(std::iter::once_with(|| {
-            let item = make();
-            let entry = item.entry();
-            self.bytes += entry.content_bytes();
-            self.bytes_max += entry.bytes_max(alignment);
-            item
-        }));
+        // After this loop the compiler knows that the push cannot grow the vector.
+        while self.items.len() == self.items.capacity() {
+            std::hint::cold_path();
+            self.items.reserve(1);
+        }
+        self.take(make(), alignment);
     }
 
     /// Lowers `bytes_max` of a large commit, whose unused space would otherwise not fit into a segment.

@@ -148,3 +148,25 @@ fn f25_a_caller_that_panics_in_a_split_leaves_the_table_as_it_was() {
     assert_all_found(&table, &hashes);
     check(&table, &by_address(&hashes));
 }
+
+#[test]
+fn a_stale_hint_changes_no_other_entry() {
+    let table = SlotTable::new(1);
+    let hashes: Vec<u64> = (0..300).map(spread).collect();
+    insert(&table, &hashes);
+    let hints = Vec::from_iter(hashes.iter().map(|hash| table.first_with_hint(&table.start(*hash)).1));
+    // The split moves half of the entries, and the removals leave empty and deleted slots.
+    let before = by_address(&hashes);
+    grow_to(&table, 2, |address| before[&address.get()]);
+    let mut expected = HashMap::new();
+    for ((hash, hint), number) in hashes.iter().zip(hints).zip(1..) {
+        let is_kept = number % 3 != 1;
+        if is_kept {
+            expected.insert(number + 1000, *hash);
+        } else {
+            assert!(table.remove(*hash, Address::new(number)));
+        }
+        assert_eq!(table.replace_at(hint, *hash, Address::new(number), Address::new(number + 1000)), is_kept);
+    }
+    check(&table, &expected);
+}
