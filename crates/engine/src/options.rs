@@ -8,6 +8,7 @@ use std::io::Write as _;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
+pub(crate) use self::size_bound::BoundConversion;
 pub use self::size_bound::SizeBound;
 use crate::compression::Compression;
 use crate::env::Environment;
@@ -57,8 +58,8 @@ pub enum Durability {
 /// | all segments, if every run deletes a range | The deleted entries, plus twice the live data and the batch log. Beyond that, one open reads the whole log, and that run compacts. |
 ///
 /// An undo ends below 1 GiB of free space, which is sixteen times `segment_bytes`. A store with a limit in
-/// `history_bytes` protects no undo, and neither does a server of version 0.1.1; the command cannot see either
-/// through a server. The default retention also ends an undo after 4,000 runs that did not close the store. A
+/// `history_bytes` protects no undo, and neither does a server of version 0.1.1.
+/// The default retention also ends an undo after 4,000 runs that did not close the store. A
 /// retention in commits counts those of the undo, one for each 1,000 keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -69,7 +70,7 @@ pub enum Retention {
     Commits(u64),
     /// The commits of this last span of store time.
     Age(Duration),
-    /// The commits in this many bytes at the end of the log. Their replaced and deleted streams have the same limit.
+    /// The commits that end in the last so many bytes of the log. Their replaced and deleted streams have the same limit.
     /// For a day after a range delete, the limit grows by the deleted data, so that an undo fits.
     Bytes(u64),
     /// The commits in the last 64 MiB of the log, or in a quarter of the size of the live data if that is
@@ -106,6 +107,8 @@ pub struct Options {
     pub(crate) history_bytes: Option<u64>,
     pub(crate) whole_history: bool,
     pub(crate) size_bound: Option<SizeBound>,
+    /// A repair passes this on to the new store.
+    pub(crate) bound_conversion: Option<BoundConversion>,
     pub(crate) checks_size: bool,
     pub(crate) count_overhead: bool,
     pub(crate) snapshots_max: u64,
@@ -143,6 +146,7 @@ pub(crate) const COPIED_STREAM_BYTES_MAX: u64 = 32 << 20;
 pub(crate) enum Warning {
     SharedFolder,
     Alignment,
+    ConvertedBound,
 }
 
 impl Default for Options {
@@ -163,6 +167,7 @@ impl Options {
             history_bytes: None,
             whole_history: false,
             size_bound: None,
+            bound_conversion: None,
             checks_size: true,
             count_overhead: false,
             snapshots_max: 65_536,
@@ -311,8 +316,9 @@ impl Options {
         self
     }
 
-    /// Gets the warnings of an open: for a writer in a shared folder, and for an [alignment](Options::alignment)
-    /// that the store lacks. By default, a process prints the first warning of each kind to its standard error.
+    /// Gets the warnings of an open: for a writer in a shared folder, for a converted [size bound](Options::size_bound),
+    /// and for an [alignment](Options::alignment) that the store lacks.
+    /// By default, a process prints the first warning of each kind to its standard error.
     pub fn on_warning(mut self, warn: fn(&str)) -> Self {
         self.on_warning = Some(warn);
         self

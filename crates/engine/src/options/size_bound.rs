@@ -178,9 +178,26 @@ impl SizeBound {
     }
 }
 
+/// A bound of version 0.1.1, which counted compressed bytes, and the bound that has the same effect now.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct BoundConversion {
+    pub(crate) former_bytes: u64,
+    pub(crate) bytes: u64,
+}
+
+impl BoundConversion {
+    /// Any other bound than the former one stays as it is.
+    pub(crate) fn apply(self, bound: SizeBound) -> SizeBound {
+        if bound.bytes == self.former_bytes { SizeBound { bytes: self.bytes, ..bound } } else { bound }
+    }
+}
+
 impl Options {
     /// Bounds the size of the live entries. The store records the bound as it records the retention, and
     /// [`SizeBound::NONE`] removes it. Default: the recorded bound, or none.
+    ///
+    /// Version 0.1.1 counted compressed bytes, so the first open of its compressed store raises the bound, and
+    /// [warns](Options::on_warning). The former number then stands for the raised bound, until you state a third one.
     ///
     /// A bound below 512 MiB also lowers the defaults of [`Options::segment_bytes`] and [`Options::checkpoint_bytes`]
     /// to an eighth of it, or 1 MiB if that is more. The automatic retention is a quarter of a bound below 256 MiB.

@@ -79,8 +79,9 @@ impl Handle {
         if options.history_bytes.is_some() && options.history_bytes != recorded.history_bytes() {
             names.push("`history_bytes`");
         }
-        if options.size_bound.is_some_and(|wanted| wanted != recorded.size_bound().unwrap_or(SizeBound::NONE))
-        {
+        let bound = recorded.size_bound().unwrap_or(SizeBound::NONE);
+        let own = generation.store.committer.settings();
+        if options.size_bound.is_some_and(|wanted| own.converted(wanted) != own.converted(bound)) {
             names.push("size bound");
         }
         let epoch = generation.word(Word::Epoch);

@@ -3,6 +3,8 @@
 //! Invariant: an open without a setting of its own drops nothing that the remembered setting keeps. If the
 //! entry of a setting is unreadable, the store keeps everything.
 
+mod bound_conversion;
+
 use std::sync::PoisonError;
 use std::time::Duration;
 
@@ -11,7 +13,7 @@ use super::committer::Committer;
 use super::job::Job;
 use crate::compression::Compression;
 use crate::error::{Error, ErrorKind, Result};
-use crate::options::{Durability, Options, Retention, SizeBound};
+use crate::options::{BoundConversion, Durability, Options, Retention, SizeBound, Warning};
 use crate::read::system_entries::SETTINGS;
 use crate::state::size::Size;
 use crate::state::store_state::StoreState;
@@ -29,6 +31,9 @@ pub(crate) struct Settings {
     clock_offset: Recorded,
     size_bound: Recorded,
     compression: Recorded,
+    bound_conversion: Recorded,
+    /// The conversion that this open applies. The log may not have it yet.
+    applied_conversion: Option<BoundConversion>,
 }
 
 /// The entry of one setting.
@@ -41,7 +46,8 @@ enum Recorded {
 }
 
 impl Settings {
-    const NAMES: [&str; 5] = ["retention", "history-bytes", "clock-offset", "size-bound", "compression"];
+    const NAMES: [&str; 6] =
+        ["retention", "history-bytes", "clock-offset", "size-bound", "compression", "bound-conversion"];
 
     fn entries(&mut self) -> impl Iterator<Item = (Vec<u8>, &mut Recorded)> {
         let keys = Self::NAMES.map(|name| [SETTINGS, name.as_bytes()].concat());
@@ -51,6 +57,7 @@ impl Settings {
             &mut self.clock_offset,
             &mut self.size_bound,
             &mut self.compression,
+            &mut self.bound_conversion,
         ])
     }
 
@@ -69,6 +76,11 @@ impl Settings {
         if let Recorded::Value(words) = self.size_bound { Some(SizeBound::decode(words)) } else { None }
     }
 
+    /// The bound for which a stated one stands.
+    pub(crate) fn converted(&self, bound: SizeBound) -> SizeBound {
+        self.applied_conversion.map_or(bound, |conversion| conversion.apply(bound))
+    }
+
     /// The remembered compression, if it is readable. LZ4 stands in for the codecs of later versions.
     pub(crate) fn compression(&self) -> Option<Compression> {
         let Recorded::Value([codec, _]) = self.compression else { return None };
@@ -80,7 +92,8 @@ impl Settings {
         Options {
             retention: options.retention.or(self.retention()),
             history_bytes: options.history_bytes.or(self.history_bytes()),
-            size_bound: options.size_bound.or(self.size_bound()),
+            size_bound: options.size_bound.or(self.size_bound()).map(|bound| self.converted(bound)),
+            bound_conversion: self.applied_conversion,
             compression: options.compression.or(self.compression()),
             ..options.clone()
         }
@@ -133,12 +146,16 @@ impl StoreState {
         self.retention = options.retention.unwrap_or(unknown).into();
         let unknown = (settings.history_bytes == Recorded::Unreadable).then_some(u64::MAX);
         self.history_bytes = options.history_bytes.or(unknown);
-        self.size = Size::new(options.size_bound, self.options.checks_size);
         self.compression = options.compression.unwrap_or_default();
         self.resume_clock_offset(match settings.clock_offset {
             Recorded::Value([ns, since_ns]) => ClockOffset { ns, since_ns },
             Recorded::Absent | Recorded::Unreadable => ClockOffset::default(),
         });
+        // A conversion measures the live entries, so it needs the time.
+        settings.applied_conversion =
+            options.size_bound.and_then(|bound| self.bound_conversion(&settings, bound));
+        self.size =
+            Size::new(options.size_bound.map(|bound| settings.converted(bound)), self.options.checks_size);
         settings
     }
 
@@ -188,18 +205,35 @@ impl Committer {
         let mut settings = self.settings.lock().unwrap_or_else(PoisonError::into_inner);
         let offset = state.follow_wall_clock();
         let knows_offset = state.environment.clock.drives_store_time() || offset.is_permanent();
+        let conversion = settings.applied_conversion;
+        let bound = if conversion.is_some() { state.size.bound } else { state.options.size_bound };
+        let conversion_words = match conversion {
+            Some(conversion) => Some([conversion.former_bytes, conversion.bytes]),
+            // This entry marks a bound that needs no conversion.
+            None if bound.is_some() && bound != Some(settings.size_bound().unwrap_or(SizeBound::NONE)) => {
+                Some([0, 0])
+            }
+            None => None,
+        };
         let wanted = [
             state.options.retention.map(encode_retention),
             state.options.history_bytes.map(|bytes| [bytes, 0]),
             knows_offset.then_some([offset.ns, offset.since_ns]),
-            state.options.size_bound.map(SizeBound::encode),
+            bound.map(SizeBound::encode),
             state.options.compression.map(|codec| [(codec != Compression::None).into(), 0]),
+            conversion_words,
         ];
         // A store with the default retention and a right clock needs no entry.
         let default =
             Some(state.options.default_retention).filter(|default| *default == Retention::Automatic);
-        let implied =
-            [default.map(encode_retention), None, Some([0, 0]), Some(SizeBound::NONE.encode()), Some([0, 0])];
+        let implied = [
+            default.map(encode_retention),
+            None,
+            Some([0, 0]),
+            Some(SizeBound::NONE.encode()),
+            Some([0, 0]),
+            None,
+        ];
         let (mut next, mut batch) = (*settings, Batch::new());
         for (((key, recorded), wanted), implied) in next.entries().zip(wanted).zip(implied) {
             let Some(words) = wanted.filter(|_| *recorded != Recorded::Absent || wanted != implied) else {
@@ -212,6 +246,17 @@ impl Committer {
         if !batch.is_empty() {
             batch.durability(Durability::Disk);
             self.run(Job::Commit(Box::new(batch)))?;
+            if let Some(BoundConversion { former_bytes, bytes }) = conversion
+                && bytes > former_bytes
+                && settings.bound_conversion != next.bound_conversion
+            {
+                let text = format!(
+                    "the size bound of {} is now {bytes} bytes instead of {former_bytes}, because the size no longer \
+                     depends on compression; state the new number from now on",
+                    state.dir.display()
+                );
+                state.options.warn(Warning::ConvertedBound, &text);
+            }
             *settings = next;
         }
         Ok(())

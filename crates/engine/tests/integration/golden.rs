@@ -11,6 +11,7 @@
 )]
 
 mod backups;
+mod bounded;
 mod compressed;
 mod dictionary;
 mod histories;

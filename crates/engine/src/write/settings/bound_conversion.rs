@@ -1,0 +1,71 @@
+//! Converts the size bound of a compressed store of version 0.1.1, which counted values after their compression.
+//!
+//! Invariant: an upgrade evicts and refuses nothing, also if the program states its former bound at every open.
+
+use std::ops::{Bound, ControlFlow};
+
+use super::{Recorded, Settings};
+use crate::format::identity::Features;
+use crate::format::keyspace::Keyspace;
+use crate::index::Direction;
+use crate::options::{BoundConversion, SizeBound};
+use crate::state::store_state::StoreState;
+
+/// A few entries say little about those that will fill the store. So a bound grows at most by this multiple of the
+/// bytes that compression has saved so far.
+const EXTRAPOLATION_MAX: u64 = 16;
+
+impl StoreState {
+    /// The conversion that applies to `wanted`, which is the stated bound or else the recorded one.
+    pub(super) fn bound_conversion(&self, settings: &Settings, wanted: SizeBound) -> Option<BoundConversion> {
+        let conversion = match settings.bound_conversion {
+            Recorded::Value([former_bytes, bytes]) => BoundConversion { former_bytes, bytes },
+            _ if self.is_former_bound(settings, wanted) => self.convert(wanted.bytes()),
+            _ => self.options.bound_conversion?,
+        };
+        let applies = [conversion.former_bytes, conversion.bytes].contains(&wanted.bytes());
+        applies.then_some(conversion)
+    }
+
+    /// Only version 0.1.1 has recorded a bound, and compressed without recording that.
+    fn is_former_bound(&self, settings: &Settings, wanted: SizeBound) -> bool {
+        let compressed = Features::COMPRESSED_VALUES | Features::DICTIONARIES;
+        self.log.identity.features.incompatible & compressed != 0
+            && settings.compression == Recorded::Absent
+            && wanted != SizeBound::NONE
+            && settings.size_bound().is_some_and(|bound| bound.bytes() == wanted.bytes())
+    }
+
+    /// The entries take the same share of the new bound as they took of the former one.
+    fn convert(&self, former_bytes: u64) -> BoundConversion {
+        let stored = self.former_size_bytes().max(1);
+        let saved = self.size_bytes().saturating_sub(stored);
+        let filled = former_bytes.min(stored.saturating_mul(EXTRAPOLATION_MAX));
+        let growth = u128::from(saved) * u128::from(filled) / u128::from(stored);
+        let bytes = former_bytes.saturating_add(u64::try_from(growth).unwrap_or(u64::MAX));
+        BoundConversion { former_bytes, bytes }
+    }
+
+    /// The live entries as they are stored. The counts of the segments would include dropped namespaces.
+    fn former_size_bytes(&self) -> u64 {
+        let view = self.view();
+        let mut keyspaces = vec![Keyspace::OWN];
+        for name in self.namespaces.names() {
+            // Only the search for an unknown name can fail.
+            if let Ok(Some(keyspace)) = self.namespaces.find(&name) {
+                keyspaces.push(keyspace);
+            }
+        }
+        let mut bytes = self.stream_bytes(|_| true);
+        for keyspace in keyspaces {
+            let (lower, upper) = keyspace.bounds((Bound::Unbounded, Bound::Unbounded));
+            let bounds = (lower.as_ref().map(Vec::as_slice), upper.as_ref().map(Vec::as_slice));
+            self.index.scan(keyspace.keys(), bounds, view, Direction::Forward, |_, entry| {
+                bytes += entry.bytes;
+                ControlFlow::Continue(())
+            });
+            self.index.scan_hash_only(keyspace, view, |version| bytes += version.bytes);
+        }
+        bytes
+    }
+}
