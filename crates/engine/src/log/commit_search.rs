@@ -34,6 +34,11 @@ impl CommitLocation {
         self.offset + self.header.frame_length()
     }
 
+    /// The end of its frame in the log.
+    pub(crate) fn log_end(&self) -> LogOffset {
+        LogOffset(self.log_offset.0 + self.header.frame_length())
+    }
+
     /// Checks that the keys of the commit are valid, which the header does not prove.
     ///
     /// # Errors

@@ -289,6 +289,7 @@ pub(super) fn load(
         receipts: Default::default(),
         batches,
         log_holds: Default::default(),
+        watch_window: Default::default(),
         time,
         replayed: ReplayedHistory::new(history, begin),
         // `load_settings` decides these five.

@@ -274,6 +274,7 @@ impl Replayer {
         if let Some((time, start, end)) = self.group.extent.take() {
             if state.wakeups.has_watches() {
                 state.index.reap(time);
+                state.watch_window.note_write(end.0 - start.0);
             }
             self.group.entries = 0;
             let tail = self.group.builder.take_tail();

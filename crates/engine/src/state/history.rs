@@ -17,8 +17,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::retention::WATCHED_BYTES;
 use super::store_state::StoreState;
+use super::watch_window::WATCHED_BYTES;
 use crate::error::{Error, ErrorKind, Result};
 use crate::index::View;
 use crate::numbers::{LogOffset, Sequence, Timestamp};
@@ -142,7 +142,7 @@ impl StoreState {
         let begin_max = window.map_or(Sequence(u64::MAX), |window| window.first);
         let first = first.min(begin_max);
         let mut begin = retained.max(first);
-        if begin >= begin_max {
+        if begin >= begin_max || self.tolerates_surplus(surplus) {
             surplus = 0;
         }
         if first > before {
@@ -153,9 +153,7 @@ impl StoreState {
             return Ok(());
         }
         if surplus > 0 {
-            // If replaced versions do not account for the surplus, expired ones do. They can go only at the
-            // time of a later commit.
-            begin = begin.max(self.index.due_for(surplus).unwrap_or(newest).next().min(begin_max));
+            begin = begin.max(self.begin_without(surplus, newest).min(begin_max));
             if self.history_bytes.is_some() {
                 self.replayed.forget_before(begin);
             }
@@ -181,6 +179,31 @@ impl StoreState {
             None => self.end_history_at(newest),
         }
         Ok(())
+    }
+
+    /// The commit with which the history must begin to lose `surplus` bytes. Watches keep the commit that crosses the
+    /// limit, so they get its previous values however long those are.
+    fn begin_without(&self, surplus: u64, newest: Sequence) -> Sequence {
+        match self.index.due_for(surplus) {
+            Some(crossing) if self.wakeups.has_watches() => {
+                let tolerated = if crossing <= self.pins.history_begin() { surplus } else { 0 };
+                self.watch_window.tolerated_surplus.store(tolerated, Ordering::Relaxed);
+                crossing
+            }
+            Some(crossing) => crossing.next(),
+            // Expired versions account for the surplus. They can go only at the time of a later commit.
+            None => newest.next(),
+        }
+    }
+
+    /// Whether the surplus is still about that of the commit that stays for the watches. The search for that commit
+    /// visits all its versions, so not every later commit may repeat it.
+    fn tolerates_surplus(&self, surplus: u64) -> bool {
+        if surplus == 0 || !self.wakeups.has_watches() {
+            return false;
+        }
+        let tolerated = self.watch_window.tolerated_surplus.load(Ordering::Relaxed);
+        surplus.abs_diff(tolerated) < tolerated / LAG_DIVISOR
     }
 
     /// The first sequence that stays readable on disk if everything after the oldest snapshot is removed.

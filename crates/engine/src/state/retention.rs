@@ -1,8 +1,8 @@
 //! Moves the retention watermark as the retention option says.
 //!
-//! Invariant: the retention watermark never passes a commit inside the window. With a window of bytes, it may
-//! lag by 1/64 of the window, so that old pages of the log are read only now and then, and not at every
-//! commit. It lags by up to a segment where the values lie in linked segments.
+//! Invariant: the retention watermark never passes a commit that ends inside the window, however long that commit is.
+//! With a window of bytes, it may lag by 1/64 of the window, so that old pages of the log are read only now and then, and
+//! not at every commit. It lags by up to a segment where the values lie in linked segments.
 
 use std::sync::PoisonError;
 
@@ -17,9 +17,6 @@ use crate::options::Retention;
 /// [`Retention::Automatic`] retains this many bytes, or a quarter of the live bytes if that is more. So a
 /// small store has a useful batch log too.
 const AUTOMATIC_BYTES_MIN: u64 = 64 << 20;
-/// While there is a watch, at least this many bytes at the end of the log are retained, whatever the option
-/// says. So a watch that roughly keeps up never loses commits.
-pub(crate) const WATCHED_BYTES: u64 = 16 << 20;
 /// The retention watermark may lag by the window divided by this, so that not every commit reads the log.
 const LAG_DIVISOR: u64 = 64;
 /// How many commits to visit one by one before a binary search begins. A short move needs no search.
@@ -87,7 +84,7 @@ impl StoreState {
             oldest = self.find_commit(oldest.header.sequence.next(), None).ok()??;
         }
         let is_watched = self.wakeups.has_watches()
-            && oldest.log_offset >= self.window_start(self.published.tail(), WATCHED_BYTES);
+            && oldest.log_end() > self.window_start(self.published.tail(), self.watched_bytes());
         let deadline = oldest.header.time.0.checked_add(u64::try_from(age.as_nanos()).ok()?)?;
         (!is_watched).then_some(Timestamp(deadline))
     }
@@ -96,8 +93,7 @@ impl StoreState {
     pub(crate) fn retention_bytes(&self) -> Option<u64> {
         let retention = *self.retention.lock().unwrap_or_else(PoisonError::into_inner);
         let window = match retention {
-            Retention::Bytes(bytes) if self.wakeups.has_watches() => Some(bytes.max(WATCHED_BYTES)),
-            Retention::Bytes(bytes) => Some(bytes),
+            Retention::Bytes(bytes) => Some(bytes.max(self.watched_bytes())),
             Retention::Automatic => Some(self.automatic_bytes()),
             Retention::All | Retention::Commits(_) | Retention::Age(_) => None,
         };
@@ -122,20 +118,24 @@ impl StoreState {
 
     /// The batch log of a small bounded store must not dwarf its entries.
     fn automatic_bytes_min(&self) -> u64 {
-        let Some(bound) = self.size.bound else { return AUTOMATIC_BYTES_MIN };
-        let watched_bytes = if self.wakeups.has_watches() { WATCHED_BYTES } else { 0 };
-        (bound.bytes() / 4).clamp(watched_bytes, AUTOMATIC_BYTES_MIN)
+        let share_of_bound = self.size.bound.map_or(u64::MAX, |bound| bound.bytes() / 4);
+        share_of_bound.min(AUTOMATIC_BYTES_MIN).max(self.watched_bytes())
+    }
+
+    /// The bytes at the end of the log that stay for the watches.
+    fn watched_bytes(&self) -> u64 {
+        if self.wakeups.has_watches() { self.watch_window.bytes() } else { 0 }
     }
 
     fn drop_outside_window(&self, retention: Retention, tail: LogOffset) -> Result<()> {
-        let is_watched = self.wakeups.has_watches();
-        let watched_bytes = if is_watched { WATCHED_BYTES } else { 0 };
+        let watched_bytes = self.watched_bytes();
+        let is_watched = watched_bytes > 0;
         let watched = if is_watched { self.window_start(tail, watched_bytes) } else { tail };
         match retention {
             Retention::All => Ok(()),
             Retention::Commits(count) if is_watched => {
                 let first = Sequence(self.batches.next().0.saturating_sub(count));
-                self.drop_while(|commit| commit.header.sequence < first && commit.log_offset < watched)
+                self.drop_while(|commit| commit.header.sequence < first && commit.log_end() <= watched)
             }
             Retention::Commits(count) => {
                 self.batches.keep_newest(count);
@@ -150,7 +150,7 @@ impl StoreState {
                 let ns = u64::try_from(age.as_nanos()).unwrap_or(u64::MAX);
                 let since = Timestamp(self.time.now().0.saturating_sub(ns));
                 self.drop_while(|commit| {
-                    commit.header.time < since && (!is_watched || commit.log_offset < watched)
+                    commit.header.time < since && (!is_watched || commit.log_end() <= watched)
                 })
             }
         }
@@ -179,7 +179,7 @@ impl StoreState {
             return Ok(());
         }
         let from = self.window_start(tail, window);
-        self.drop_while(|commit| commit.log_offset < from)
+        self.drop_while(|commit| commit.log_end() <= from)
     }
 
     /// The bytes of the linked segments of the log, from a log segment on.

@@ -44,6 +44,7 @@ impl Committer {
         if state.wakeups.has_watches() {
             // Reports pending expiries before this group writes their keys again.
             state.index.reap(writer.state.time);
+            state.watch_window.note_write(*bytes);
         }
         if !changes.is_empty() {
             for (step, written) in steps.iter().filter(|step| step.is_written()).zip(written) {
