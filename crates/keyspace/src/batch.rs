@@ -350,6 +350,7 @@ impl Batch {
 
     /// Drops a namespace with its contents. If it existed, it counts as one in [`Outcome::deleted`].
     pub fn drop_namespace(&mut self, name: &str) -> &mut Self {
+        self.tables.get_or_insert_default().drops_namespace = true;
         self.push(Step::DropNamespace(name.to_owned()))
     }
 

@@ -3,7 +3,11 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use crate::batch::{Batch, Step};
+use bytes::Bytes;
+use futures_util::TryStreamExt as _;
+
+use crate::batch::{Batch, Outcome, Step};
+use crate::{Consistency, ErrorKind, KeyRange, Keyspace, Result, Scan};
 
 /// The namespace that records the key types of all tables of a store.
 pub const CATALOG: &str = "pentad-tables";
@@ -32,6 +36,60 @@ pub fn is_catalog_record(key: &[u8], value: &[u8]) -> bool {
     let Some((_, [table @ .., 0])) = split_catalog_key(key) else { return false };
     let is_table = !table.is_empty() && !table.contains(&0) && str::from_utf8(table).is_ok();
     is_table && (1..=KEY_TYPE_BYTES_MAX).contains(&value.len()) && value.iter().all(u8::is_ascii_graphic)
+}
+
+/// The records of the tables in the namespaces that a batch drops. They would keep the names of those namespaces.
+#[derive(Debug)]
+pub struct DroppedRecords {
+    pub keys: BTreeSet<Bytes>,
+}
+
+impl DroppedRecords {
+    /// Finds the records, and appends their deletes to `batch`.
+    pub async fn delete_in(batch: &mut Batch, keyspace: &dyn Keyspace) -> Result<Self> {
+        let mut keys = BTreeSet::new();
+        for step in &batch.steps {
+            let Step::DropNamespace(name) = step else { continue };
+            if name == CATALOG {
+                return Ok(Self { keys: BTreeSet::new() });
+            }
+            match records_of(keyspace, name).await {
+                Ok(records) => keys.extend(records),
+                // The drop must also work for a token that cannot read, on an older server, and in a damaged store.
+                Err(error)
+                    if matches!(
+                        error.kind(),
+                        ErrorKind::PermissionDenied | ErrorKind::Unsupported | ErrorKind::Damaged
+                    ) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        if !keys.is_empty() {
+            batch.in_namespace(CATALOG);
+        }
+        for key in &keys {
+            batch.delete(key);
+        }
+        Ok(Self { keys })
+    }
+
+    /// The outcome of the batch without those deletes.
+    pub fn hide_in(&self, mut outcome: Outcome) -> Outcome {
+        outcome.deleted = outcome.deleted.saturating_sub(self.keys.len() as u64);
+        outcome.previous.truncate(outcome.previous.len().saturating_sub(self.keys.len()));
+        outcome
+    }
+}
+
+async fn records_of(keyspace: &dyn Keyspace, namespace: &str) -> Result<Vec<Bytes>> {
+    // The main keyspace cannot be dropped.
+    if namespace.is_empty() {
+        return Ok(Vec::new());
+    }
+    let Some(catalog) = keyspace.namespace(CATALOG, false).await? else { return Ok(Vec::new()) };
+    let scan = Scan::keys(KeyRange::prefix(catalog_key(namespace, b"")));
+    let (_, rows) = catalog.scan(scan, Consistency::Linearizable).await?;
+    rows.map_ok(|row| row.key).try_collect().await
 }
 
 /// A table, as a program has opened it.
@@ -67,6 +125,7 @@ pub(crate) struct BatchWrites {
     /// The namespace after the first `steps_seen` steps.
     namespace: Option<String>,
     steps_seen: usize,
+    pub(crate) drops_namespace: bool,
 }
 
 #[doc(hidden)]
@@ -85,6 +144,12 @@ impl Batch {
         }
         noted.steps_seen = self.steps.len();
         noted.writes.insert(TableWrite { namespace: noted.namespace.clone(), table: table.clone(), is_put });
+    }
+
+    /// Whether the commit needs [`DroppedRecords`].
+    #[inline]
+    pub fn drops_namespace(&self) -> bool {
+        self.tables.as_ref().is_some_and(|noted| noted.drops_namespace)
     }
 
     pub fn take_table_writes(&mut self) -> Option<BTreeSet<TableWrite>> {

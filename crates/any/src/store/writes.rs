@@ -53,6 +53,10 @@ with_blocking!(
             #[cfg(feature = "tables")]
             let mut batch = batch;
             #[cfg(feature = "tables")]
+            if batch.drops_namespace() {
+                return futures_util::FutureExt::boxed(self.commit_drops(batch)).await;
+            }
+            #[cfg(feature = "tables")]
             if let Some(writes) = batch.take_table_writes() {
                 // Boxed, so that other commits do not move a large future.
                 return futures_util::FutureExt::boxed(self.commit_to_tables(batch, writes)).await;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, ready};
 use futures_util::{FutureExt as _, StreamExt as _, TryFutureExt as _, TryStreamExt as _};
-use pentad_keyspace::tables::{TableId, TableWrite};
+use pentad_keyspace::tables::{DroppedRecords, TableId, TableWrite};
 use pentad_keyspace::turns::{Claim, Cut};
 use pentad_keyspace::{At, Batch, Bytes, ErrorKind, Items, KeyRange, Outcome, Result, Row, Scan, View};
 
@@ -127,6 +127,19 @@ impl AsyncStore {
         let check = ReadCheck::if_needed(&self.shared, self.keyspace().name(), table, u64::MAX)?;
         let keyspace = Arc::clone(self.keyspace());
         Some(async move { check.run(keyspace.view(At::NOW).await?, None).await }.boxed())
+    }
+
+    /// Commits a batch that drops namespaces, and deletes the records of their tables with it.
+    pub(crate) async fn commit_drops(&self, mut batch: Batch) -> Result<Outcome> {
+        let keyspace = self.keyspace();
+        let records = DroppedRecords::delete_in(&mut batch, &**keyspace).await?;
+        let writes = batch.take_table_writes().unwrap_or_default();
+        let result = self.commit_to_tables(batch, writes).await;
+        let sequence = result.as_ref().ok().and_then(|outcome| outcome.sequence);
+        for key in &records.keys {
+            self.shared.catalog.forget(key, sequence.unwrap_or_else(|| keyspace.sequence_seen()));
+        }
+        Ok(records.hide_in(result?))
     }
 
     /// Commits a batch that changes tables.

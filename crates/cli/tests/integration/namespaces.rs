@@ -72,3 +72,20 @@ fn f03_a_namespace_with_a_corrupt_registration_is_reported_and_repaired() {
         sandbox.pentad_on("new", &["--namespace", "recovered-2", "get", "k"]).output().unwrap().into();
     assert_eq!((ran.code, ran.text()), (0, "in lost"));
 }
+
+/// The records of their tables kept the names of dropped namespaces.
+#[test]
+fn f44_an_export_names_no_dropped_namespace() {
+    let sandbox = Sandbox::new();
+    for name in ["gone-now", "gone-earlier", "kept"] {
+        sandbox.done(&["put", "--namespace", name, "--table=t", "--key-type=i8", "5", "1"]);
+    }
+    sandbox.done(&["namespaces", "--drop=gone-now"]);
+    // The engine leaves the record behind, as the command of version 0.1.2 did.
+    pentad_engine::Store::open(sandbox.path("store")).unwrap().drop_namespace("gone-earlier").unwrap();
+    let rows = sandbox.done(&["export", "-", "--format=jsonl", "--all-namespaces"]).json();
+    assert_eq!(rows.iter().filter(|row| row["namespace"] == "pentad-tables").count(), 1, "{rows:?}");
+
+    assert_eq!(sandbox.run(&["namespaces", "--drop=gone-earlier"]).code, 1);
+    assert_eq!(sandbox.done(&["scan", "--count", "--namespace=pentad-tables"]).text(), "1\n");
+}

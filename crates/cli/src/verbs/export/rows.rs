@@ -4,7 +4,8 @@ use std::borrow::Cow;
 use std::io::Write;
 
 use pentad_engine::Timestamp;
-use pentad_keyspace::{Bytes, Lookup, Namespaces, Row, Scan, Values, escape_key, wait};
+use pentad_keyspace::tables::{CATALOG, split_catalog_key};
+use pentad_keyspace::{Bytes, ErrorKind, Lookup, Namespaces, Row, Scan, Values, escape_key, wait};
 
 use super::target::Target;
 use crate::args::ExportArgs;
@@ -117,6 +118,9 @@ impl Export<'_> {
                     continue;
                 }
             };
+            if namespace == Some(CATALOG) && is_of_dropped_namespace(place, &key)? {
+                continue;
+            }
             let (key, value) = match self.table {
                 Some(table) => table.exported(&key, value).map_err(|why| refused(&key, why))?,
                 None => (key, value),
@@ -134,6 +138,16 @@ impl Export<'_> {
             self.progress.add(bytes);
         }
         self.exported.count_unnamed(place, listed)
+    }
+}
+
+/// Versions before 0.1.3 and `pentad-engine` leave the records of tables behind when they drop a namespace.
+fn is_of_dropped_namespace(place: &Place, record: &[u8]) -> Result<bool> {
+    let Some((namespace, _)) = split_catalog_key(record) else { return Ok(false) };
+    match wait(place.held()?.namespace(namespace)) {
+        // The export has reported the damaged list of namespaces.
+        Err(error) if error.kind() == ErrorKind::Damaged => Ok(false),
+        found => Ok(found?.is_none()),
     }
 }
 
