@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures_util::TryStreamExt as _;
+use pentad_keyspace::files::check_not_held;
+use pentad_keyspace::tables::DroppedRecords;
 use pentad_keyspace::turns::holding;
 use pentad_keyspace::{
     At, Batch as Contents, Consistency, ErrorKind, Expect, KeyRange, Outcome, Scan, WatchFilter, WatchRequest,
@@ -364,7 +366,12 @@ impl Store {
     /// Drops a namespace with all its keys, and returns whether it existed.
     #[pyo3(signature = (name, /))]
     fn drop_namespace(&self, py: Python<'_>, name: &str) -> PyResult<bool> {
-        Ok(self.write(py, |batch| batch.drop_namespace(name))?.deleted > 0)
+        let mut contents = Contents::new();
+        contents.drop_namespace(name);
+        py.detach(|| {
+            let records = wait(DroppedRecords::delete_in(&mut contents, &**self.handle.store()?.keyspace()))?;
+            Ok(records.hide_in(self.handle.commit(contents)?).deleted > 0)
+        })
     }
 
     /// The typed tables of Rust programs that have rows in this namespace: each name with its key type, such as
@@ -478,7 +485,9 @@ impl Store {
             let store = self.handle.store()?.to_blocking();
             return self.handle.explain(py.detach(|| wait_on_thread(move || store.compact())));
         };
-        self.handle.explain(run_long(py, progress, |on_progress| store.compact_with(on_progress))).map(drop)
+        let done =
+            self.handle.explain(run_long(py, progress, |on_progress| store.compact_with(on_progress)))?;
+        check_not_held(done.damaged_segments, done.held_back_segments).map_err(of_keyspace)
     }
 
     /// Reads everything and verifies the checksums. Returns one description for each damaged region; an empty

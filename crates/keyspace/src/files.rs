@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::error::Result;
+use crate::error::{Error, ErrorKind, Result};
 use crate::keyspace::{Consistency, Keyspace};
 use crate::range::KeyRange;
 use crate::watch::{Watch, WatchRequest};
@@ -40,6 +40,9 @@ pub trait Files: Send + Sync {
 
     /// Fails if the store is read-only, closed or poisoned.
     fn check_writable(&self) -> Result<()>;
+
+    /// The setting that ends the undo of a range delete early, in words. It never waits.
+    fn undo_limit(&self) -> Option<String>;
 
     /// Measures the disk.
     fn disk_space(&self) -> DiskSpace;
@@ -150,6 +153,18 @@ pub struct Compacted {
     pub entries: u64,
     pub damaged_segments: u64,
     pub held_back_segments: u64,
+}
+
+/// The reason for segments that a compaction has held back although it found no damage.
+pub const HELD_FOR_BACKUP: &str = "a continuous backup keeps the log that it has not copied yet; try again after its \
+    next round. Deleted entries stay in the files until then. A server keeps that log for an hour after a backup has stopped";
+
+/// Fails if a compaction has left segments to a continuous backup.
+pub fn check_not_held(damaged_segments: u64, held_back_segments: u64) -> Result<()> {
+    if damaged_segments > 0 || held_back_segments == 0 {
+        return Ok(());
+    }
+    Err(Error::new(ErrorKind::Unavailable, format!("the compaction is incomplete: {HELD_FOR_BACKUP}")))
 }
 
 #[derive(Debug)]

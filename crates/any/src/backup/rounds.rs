@@ -155,6 +155,9 @@ impl Rounds {
         let mut target = self.target.take().map_or_else(|| self.open_target(), Ok)?;
         let result = self.round(&mut *target, must_check);
         if let Err(error) = &result {
+            if let Err(error) = self.source.announce_interval(None) {
+                self.warn(error);
+            }
             self.saved = None;
             self.needs_reload = true;
             if error.kind() == ErrorKind::DiskFull {
@@ -282,6 +285,7 @@ impl Rounds {
         };
         let asked = std::time::SystemTime::now();
         let Loan { record, owner, former_owners, sender } = self.source.lend(target, &mut progress)?;
+        self.source.announce_interval(Some(options.interval))?;
         let record = engine::Backups::backdate(&record, asked, begun.elapsed()).map_err(keyspace_error)?;
         let position = BackupPosition::of_record(&record).map_err(keyspace_error)?;
         if !self.is_preparing_base

@@ -4,6 +4,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use pentad_engine::replica::{ArrivingBackup, BackupPosition, BackupSource, LentBackup, MissingPart};
 use pentad_engine::{self as engine, BackupReport, Backups};
@@ -21,6 +22,11 @@ pub(super) trait Source: Send {
 
     /// Lets the store compact the log that is durable in the target.
     fn release_before(&mut self, saved: BackupPosition) -> Result<()>;
+
+    /// Tells the store the time between rounds, or `None` while they fail. A server sees that by itself.
+    fn announce_interval(&self, _interval: Option<Duration>) -> Result<()> {
+        Ok(())
+    }
 
     /// Whether the store compacts nothing during a loan.
     fn delays_compaction(&self) -> bool;
@@ -157,6 +163,10 @@ impl Source for PathSource {
         self.directory.release_before(saved).map_err(keyspace_error)
     }
 
+    fn announce_interval(&self, interval: Option<Duration>) -> Result<()> {
+        self.directory.announce_interval(interval).map_err(keyspace_error)
+    }
+
     fn delays_compaction(&self) -> bool {
         false
     }
@@ -207,6 +217,10 @@ impl Source for EmbeddedSource {
     fn release_before(&mut self, saved: BackupPosition) -> Result<()> {
         self.hold.copied_segment = saved.segment;
         self.beside.as_mut().map_or(Ok(()), |beside| beside.release_before(saved))
+    }
+
+    fn announce_interval(&self, interval: Option<Duration>) -> Result<()> {
+        self.beside.as_ref().map_or(Ok(()), |beside| beside.announce_interval(interval))
     }
 
     fn delays_compaction(&self) -> bool {

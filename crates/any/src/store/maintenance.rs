@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 
 use pentad_keyspace::Consistency::Linearizable;
+use pentad_keyspace::files::check_not_held;
 use pentad_keyspace::{Error, ErrorKind, Result, escape_key};
 
 use crate::backup::Origin;
@@ -44,6 +45,9 @@ with_blocking!(
 impl Store {
     /// Frees the space of overwritten and deleted entries now. The store also does that by itself. Retained commits
     /// stay, so call `prune(u64::MAX)` first to free everything.
+    ///
+    /// It waits up to half a minute for a continuous backup that still needs the pruned commits. If the backup is
+    /// slower, it compacts the rest and fails with [`ErrorKind::Unavailable`].
     pub fn compact(&self) -> Result<()> {
         #[cfg(feature = "cluster")]
         if let Origin::Cluster { client, is_read_only } = &self.0.origin {
@@ -52,10 +56,12 @@ impl Store {
             }
             return on_each_node(client, async |address| {
                 let request = crate::client::wire::CompactRequest { catch_up: true };
-                all_compacted(client.cluster().compact(address, request, |_| {}).await?.damaged_segments)
+                let done = client.cluster().compact(address, request, |_| {}).await?;
+                all_compacted(done.damaged_segments, done.held_back_segments)
             });
         }
-        all_compacted(self.keyspace().compact_online(&mut |_, _| ControlFlow::Continue(()))?.damaged_segments)
+        let done = self.keyspace().compact_online(&mut |_, _| ControlFlow::Continue(()))?;
+        all_compacted(done.damaged_segments, done.held_back_segments)
     }
 
     /// Reads everything, and checks every checksum. Fails with [`ErrorKind::Damaged`], and names the first damage.
@@ -98,7 +104,8 @@ impl AsyncStore {
     }
 }
 
-fn all_compacted(damaged_segments: u64) -> Result<()> {
+fn all_compacted(damaged_segments: u64, held_back_segments: u64) -> Result<()> {
+    check_not_held(damaged_segments, held_back_segments)?;
     if damaged_segments == 0 {
         return Ok(());
     }

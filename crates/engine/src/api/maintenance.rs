@@ -25,6 +25,9 @@ impl Store {
     /// Compaction needs free space for a copy of the live data. If the disk has less, it works in steps of
     /// about one segment, and rewrites only as much as frees space.
     ///
+    /// It waits up to half a minute for a continuous backup to copy the end of those segments.
+    /// [`CompactReport::held_back_segments`] counts the segments that the backup still keeps.
+    ///
     /// # Errors
     ///
     /// When the disk fails, or has no space for the next step. The finished steps stay, and no entry changes.

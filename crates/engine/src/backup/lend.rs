@@ -112,12 +112,6 @@ impl Store {
     pub fn hold_log(&self, backup: &str, copied: u64) -> bool {
         self.state().hold_log(backup, SegmentId(copied))
     }
-
-    /// Whether the compactions of this process leave some log alone only because a continuous backup lacks it.
-    #[doc(hidden)]
-    pub fn waits_for_backup(&self) -> bool {
-        self.state().waits_for_backup()
-    }
 }
 
 impl LentBackup {

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use super::lend::{BackupPosition, LentBackup};
 use super::point::BackupPoint;
@@ -27,6 +28,7 @@ use crate::open::follow::PinnedStore;
 use crate::open::load::find_and_hold;
 use crate::open::observe::observe;
 use crate::options::Options;
+use crate::state::log_holds::FREQUENT_INTERVAL_MAX;
 
 /// A directory whose log a continuous backup follows.
 #[derive(Debug)]
@@ -114,6 +116,17 @@ impl BackupSource {
         self.flags.raise(Flag::Backup(segment))?;
         let earlier = std::mem::replace(&mut self.held, BTreeSet::from([segment]));
         earlier.into_iter().try_for_each(|earlier| self.lower_unless_needed(earlier))
+    }
+
+    /// Tells the writer the time between rounds, or `None` while they fail. A requested compaction waits for a round
+    /// that comes soon.
+    #[doc(hidden)]
+    pub fn announce_interval(&self, interval: Option<Duration>) -> Result<()> {
+        if interval.is_some_and(|interval| interval <= FREQUENT_INTERVAL_MAX) {
+            self.flags.raise(Flag::FrequentBackup)
+        } else {
+            self.flags.lower(Flag::FrequentBackup)
+        }
     }
 
     fn check_in_place(&self) -> Result<()> {

@@ -134,6 +134,8 @@ pub(crate) enum Flag {
     Server,
     /// It wanted to share the store, but the directory takes no socket.
     NoSocket,
+    /// It is a backup whose next round comes within seconds.
+    FrequentBackup,
     /// It may open this segment by its name.
     Pin(SegmentId),
     /// It is a backup that has yet to copy the log from this segment on.
@@ -156,6 +158,7 @@ impl From<Flag> for u64 {
             Flag::Recovering => 8,
             Flag::Server => 9,
             Flag::NoSocket => 10,
+            Flag::FrequentBackup => 11,
             Flag::Epoch(epoch) => (3 << 60) + epoch % (1 << 32),
             Flag::Lock(epoch) => (3 << 60) + (1 << 32) + epoch % (1 << 32),
             Flag::Pin(segment) => 64 + segment.0 % (1 << 61),

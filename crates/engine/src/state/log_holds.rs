@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::PoisonError;
+use std::time::Duration;
 
 use super::store_state::StoreState;
 use crate::env::lock::{Mutex, MutexGuard};
@@ -18,6 +19,8 @@ use crate::numbers::SegmentId;
 const HELD_BYTES_MAX: u64 = 4 << 30;
 /// A lease ends an hour after its last renewal.
 const LEASE_NS: u64 = 3_600 * 1_000_000_000;
+/// A requested compaction waits for a backup with at most this time between its rounds. The default is ten seconds.
+pub(crate) const FREQUENT_INTERVAL_MAX: Duration = Duration::from_secs(12);
 
 /// The leases, by the name of their backup.
 #[derive(Debug, Default)]
@@ -27,13 +30,13 @@ pub(crate) struct LogHolds(Mutex<BTreeMap<String, Lease>>);
 struct Lease {
     segment: SegmentId,
     /// In monotonic time.
-    end_ns: u64,
+    renewed_ns: u64,
 }
 
 impl StoreState {
     fn leases(&self) -> MutexGuard<'_, BTreeMap<String, Lease>> {
         let mut leases = self.log_holds.0.lock().unwrap_or_else(PoisonError::into_inner);
-        leases.retain(|_, lease| lease.end_ns > self.environment.clock.monotonic_ns());
+        leases.retain(|_, lease| lease.renewed_ns + LEASE_NS > self.environment.clock.monotonic_ns());
         leases
     }
 
@@ -46,8 +49,8 @@ impl StoreState {
         let earlier = leases.get(backup).map(|lease| lease.segment);
         let active = table.logs().last().map(|log| log.id);
         if let Some(segment) = [Some(copied), earlier, active].into_iter().flatten().find(is_listed) {
-            let end_ns = self.environment.clock.monotonic_ns() + LEASE_NS;
-            leases.insert(backup.to_owned(), Lease { segment, end_ns });
+            let renewed_ns = self.environment.clock.monotonic_ns();
+            leases.insert(backup.to_owned(), Lease { segment, renewed_ns });
         }
         is_listed(&copied)
     }
@@ -55,12 +58,7 @@ impl StoreState {
     /// Whether compaction must leave this log segment, and so all later ones, to a backup.
     pub(crate) fn is_held_for_backup(&self, segment: &Segment) -> bool {
         let is_leased = self.leases().values().any(|lease| lease.segment == segment.id);
-        // If the test fails, the backup reports a gap at worst.
-        let is_flagged =
-            self.log.catalog.publisher.get().is_some_and(|publisher| {
-                publisher.flags.is_raised(Flag::Backup(segment.id)).unwrap_or(false)
-            });
-        if !is_leased && !is_flagged {
+        if !is_leased && !self.has_flag(Flag::Backup(segment.id)) {
             return false;
         }
         let table = self.log.segments.held();
@@ -68,6 +66,23 @@ impl StoreState {
         let held_bytes: u64 = held.map(|log| log.disk_bytes() + table.stream_bytes(log)).sum();
         held_bytes
             <= self.log.reserve.free_bytes().map_or(HELD_BYTES_MAX, |free| HELD_BYTES_MAX.min(free / 2))
+    }
+
+    /// If the test fails, the backup reports a gap at worst.
+    fn has_flag(&self, flag: Flag) -> bool {
+        self.log
+            .catalog
+            .publisher
+            .get()
+            .is_some_and(|publisher| publisher.flags.is_raised(flag).unwrap_or(false))
+    }
+
+    /// Whether a backup is likely to move its hold within seconds.
+    pub(crate) fn expects_backup_round(&self) -> bool {
+        let now_ns = self.environment.clock.monotonic_ns();
+        let age = |lease: &Lease| Duration::from_nanos(now_ns.saturating_sub(lease.renewed_ns));
+        self.has_flag(Flag::FrequentBackup)
+            || self.leases().values().any(|lease| age(lease) <= FREQUENT_INTERVAL_MAX)
     }
 
     /// Whether a hold keeps a segment that has left the batch log.

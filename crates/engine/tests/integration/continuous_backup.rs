@@ -328,8 +328,7 @@ fn f37_a_source_holds_the_whole_log_until_its_first_round() {
         store.put("key", vec![1; 2000]).unwrap();
     }
     let mut source = open();
-    store.compact().unwrap();
-    assert!(store.waits_for_backup());
+    assert!(store.compact().unwrap().held_back_segments > 0);
     assert_eq!(round(&source.lend().unwrap(), &backups, &options, DAY).unwrap(), None);
 }
 

@@ -68,6 +68,10 @@ impl Files for Directory {
         })
     }
 
+    fn undo_limit(&self) -> Option<String> {
+        self.store.undo_limit()
+    }
+
     fn measure_size(&self) -> Result<()> {
         self.store.size_bytes().map(drop).map_err(keyspace_error)
     }

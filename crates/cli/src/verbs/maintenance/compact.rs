@@ -4,6 +4,7 @@ use std::path::Path;
 
 use pentad_client::wire::CompactRequest;
 use pentad_engine::{CompactReport, ErrorKind};
+use pentad_keyspace::files::HELD_FOR_BACKUP;
 use serde_json::json;
 
 use super::verify::REPLACE_REPLICA;
@@ -40,10 +41,10 @@ pub(crate) fn run(global: &Global, arguments: &CompactArgs) -> Result<()> {
             ErrorKind::Cancelled => Failure::Interrupted.after("the store is unchanged".to_owned()),
             _ => error.into(),
         })?;
-        Ok((pruned, report, store.waits_for_backup()))
+        Ok((pruned, report))
     });
-    let (pruned, report, waits_for_backup) = done?;
-    let printed = print(global, None, &report, pruned, waits_for_backup);
+    let (pruned, report) = done?;
+    let printed = print(global, None, &report, pruned);
     match report.damaged_segments {
         0 => printed,
         segments => Err(not_compacted(path, segments, report.held_back_segments)),
@@ -69,7 +70,7 @@ fn compact_nodes(global: &Global, nodes: &Nodes<'_>, prune: bool) -> Result<()> 
             damaged_segments: done.damaged_segments,
             held_back_segments: done.held_back_segments,
         };
-        let printed = print(global, Some(address), &report, pruned, false);
+        let printed = print(global, Some(address), &report, pruned);
         match report.damaged_segments {
             0 => printed,
             segments => Err(Failure::Damage(format!(
@@ -81,13 +82,7 @@ fn compact_nodes(global: &Global, nodes: &Nodes<'_>, prune: bool) -> Result<()> 
 }
 
 /// Prints the report of a directory, or of the node at an address.
-fn print(
-    global: &Global,
-    node: Option<&str>,
-    report: &CompactReport,
-    pruned: u64,
-    waits_for_backup: bool,
-) -> Result<()> {
+fn print(global: &Global, node: Option<&str>, report: &CompactReport, pruned: u64) -> Result<()> {
     let mut output = Output::new();
     if global.json {
         let mut object = json!({
@@ -106,16 +101,23 @@ fn print(
         output.json(&object)?;
     } else {
         let node = node.map_or(String::new(), |node| format!("{node}: "));
-        output.line(&format!("{node}{}", summary(report, waits_for_backup)))?;
+        output.line(&format!("{node}{}", summary(report)))?;
     }
-    output.finish()
+    let printed = output.finish();
+    if is_held_for_backup(report) && (global.json || report.segments_before > 0) {
+        let segments = human::counted(report.held_back_segments, "segment", "segments");
+        warn(&format!("{segments} not compacted: {HELD_FOR_BACKUP}"));
+    }
+    printed
 }
 
-fn summary(report: &CompactReport, waits_for_backup: bool) -> String {
-    if report.segments_before == 0 && waits_for_backup {
-        let text = "nothing to compact: a continuous backup keeps the log that it has not copied yet; try again \
-             after its next round";
-        return text.to_owned();
+fn is_held_for_backup(report: &CompactReport) -> bool {
+    report.damaged_segments == 0 && report.held_back_segments > 0
+}
+
+fn summary(report: &CompactReport) -> String {
+    if report.segments_before == 0 && is_held_for_backup(report) {
+        return format!("nothing to compact: {HELD_FOR_BACKUP}");
     }
     if report.segments_before == 0 {
         // Without this text, zeros would look like a failure after a large delete.
@@ -153,7 +155,7 @@ mod tests {
 
     #[test]
     fn a_compaction_that_had_nothing_to_do_says_why() {
-        assert!(summary(&CompactReport::default(), false).starts_with("nothing to compact: "));
+        assert!(summary(&CompactReport::default()).starts_with("nothing to compact: "));
         let report = CompactReport {
             segments_before: 2,
             segments_after: 1,
@@ -162,10 +164,7 @@ mod tests {
             entries: 1,
             ..CompactReport::default()
         };
-        assert_eq!(
-            summary(&report, false),
-            "compacted 2 segments into 1: 1.0 KiB instead of 4.0 KiB, 1 entry kept"
-        );
+        assert_eq!(summary(&report), "compacted 2 segments into 1: 1.0 KiB instead of 4.0 KiB, 1 entry kept");
     }
 
     #[test]

@@ -10,6 +10,7 @@
 //! 4. [`swap`] replaces the inputs by the output, in the catalog and in the index.
 //!
 //! If the disk has no space for a copy of all inputs, [`stepwise`] repeats these steps for a few segments at a time.
+//! A requested compaction begins with a [`backup_wait`].
 //!
 //! A sort is a compaction that restores key order instead of freeing space. [`locality`] finds the segments
 //! that make range scans slow. [`sort`] rewrites them with an external merge sort, which reads each
@@ -21,6 +22,7 @@
 //! In memory, a compaction needs 32 bytes per kept entry, 16 per moved entry, and about 6 per entry of an
 //! input from the log.
 
+mod backup_wait;
 mod copy;
 mod dictionaries;
 mod full;

@@ -46,6 +46,7 @@ pub struct CompactReport {
     /// Segments that were skipped because a value in them fails its checksum.
     pub damaged_segments: u64,
     /// Log segments that were skipped because they follow a damaged one. The log must have no gap.
+    /// Without damage, the log segments that stay for a continuous backup. They may hold deleted entries.
     pub held_back_segments: u64,
 }
 
@@ -65,7 +66,12 @@ impl Maintenance {
         self.state.lifecycle.check_writable()?;
         self.give_up_undo()?;
         self.sweep_receipts();
-        self.run_exclusively(None, || self.compact_whole(limiter))
+        let held_segments = self.wait_for_backup(limiter)?;
+        let mut report = self.run_exclusively(None, || self.compact_whole(limiter))?;
+        if report.damaged_segments == 0 {
+            report.held_back_segments = held_segments;
+        }
+        Ok(report)
     }
 
     /// Compacts the most profitable segments until the garbage is within `limit`.
