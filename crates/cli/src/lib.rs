@@ -14,6 +14,7 @@ mod bucket;
 mod command;
 mod decode;
 mod error;
+mod evictions;
 mod exit;
 mod formats;
 #[cfg(feature = "fuzz")]

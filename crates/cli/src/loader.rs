@@ -17,6 +17,7 @@ use pentad_keyspace::{Batch, Content, Durability, Expiry, Outcome};
 use serde_json::json;
 
 use crate::error::{Failure, Result};
+use crate::evictions::Evictions;
 use crate::interrupt;
 use crate::output::{Output, warn};
 use crate::payload::stage;
@@ -70,6 +71,8 @@ pub(crate) struct Loaded {
     pub(crate) last: Option<u64>,
     /// The position of the last durable entry.
     pub(crate) through: Option<Position>,
+    /// Whether the store may have evicted entries meanwhile.
+    pub(crate) may_have_evicted: bool,
 }
 
 /// Collects entries and commits them.
@@ -90,6 +93,7 @@ pub(crate) struct Loader<'a> {
     /// Entries of a failed commit whose outcome is unknown.
     uncertain: u64,
     last_flush: Instant,
+    evictions: Evictions,
 }
 
 impl<'a> Loader<'a> {
@@ -109,6 +113,7 @@ impl<'a> Loader<'a> {
             committed: Loaded::default(),
             unsynced_batches: 0,
             uncertain: 0,
+            evictions: Evictions::of(into),
             last_flush: Instant::now(),
         }
     }
@@ -216,11 +221,15 @@ impl<'a> Loader<'a> {
     /// failure gains a description of the imported entries.
     pub(crate) fn finish<T>(mut self, fed: Result<T>) -> Result<(Loaded, T)> {
         let failure = match fed.and_then(|fed| self.settle().and_then(|()| self.compress()).map(|()| fed)) {
-            Ok(fed) => return Ok((self.durable, fed)),
+            Ok(fed) => {
+                self.durable.may_have_evicted = self.evictions.report(self.into);
+                return Ok((self.durable, fed));
+            }
             Err(failure) => failure,
         };
         // If a store has failed, the batch is dropped. Earlier ones may still become durable.
         let settled = if matches!(failure, Failure::Store(_)) { self.sync() } else { self.settle() };
+        self.evictions.report(self.into);
         let state = match settled {
             // A closed pipe of acknowledgements has been noticed already.
             Ok(()) | Err(Failure::ClosedPipe) => self.state(),

@@ -7,6 +7,8 @@ use std::ops::Deref;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
+use pentad_client::Client;
+use pentad_client::wire::complete::StatusResponse;
 use pentad_engine::Store;
 use pentad_keyspace::{
     At, Blocking, Bytes, Consistency, ErrorKind, Items, KeyRange, Keyspace, Lookup, Row, Scan, Status, View,
@@ -23,6 +25,8 @@ pub(crate) struct Place {
     pub(crate) shown: String,
     /// The same keyspace in the engine, if it is in a directory.
     pub(crate) store: Option<Store>,
+    /// The connection, if the place is behind a server.
+    pub(crate) client: Option<Client>,
     /// Whether it is a directory that had no commit when the verb began.
     pub(crate) was_new: bool,
     /// The keys that an export or a copy takes.
@@ -49,6 +53,7 @@ impl Place {
             keyspace,
             shown,
             store,
+            client: None,
             was_new,
             range: KeyRange::ALL,
             dropped_name: None,
@@ -104,6 +109,7 @@ impl Place {
         };
         let store = self.store.as_ref().map(|store| store.find_namespace(name)).transpose()?.flatten();
         let mut part = Self::new(keyspace, self.shown.clone(), store, self.at).limited_to(self.range.clone());
+        part.client.clone_from(&self.client);
         if let Some(view) = self.view.get() {
             part.view = wait(view.namespace(name))?.ok_or_else(absent)?.into();
         } else if is_past {
@@ -145,6 +151,13 @@ impl Place {
     /// The current size of the keyspace, at the consistency level that the user chose.
     pub(crate) fn extent(&self) -> Result<Status> {
         Ok(wait(self.status(self.consistency()))?)
+    }
+
+    /// The status of the server that takes the writes; `None` without a server.
+    pub(crate) fn server_status(&self) -> Result<Option<StatusResponse>> {
+        let Some(client) = &self.client else { return Ok(None) };
+        let status = wait(client.drive(client.cluster().status_of_leader()));
+        Ok(Some(status.map_err(pentad_keyspace::Error::from)?))
     }
 
     /// The failure for a missing key or namespace.

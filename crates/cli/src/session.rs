@@ -145,8 +145,9 @@ impl<'a> Session<'a> {
                 Address::Cluster(endpoints) => endpoints.join(","),
                 Address::Bucket(url) => url.clone(),
             };
-            let place =
+            let mut place =
                 Place::new(Arc::clone(opened.keyspace()), shown, opened.as_engine().cloned(), self.at);
+            place.client = opened.as_client().cloned();
             place.needs(matches!(self.at, At::Now(_)) || place.capabilities().history, "--at")?;
             match self.namespace {
                 Some(name) => work(&place.part(name, access == Access::Create)?),

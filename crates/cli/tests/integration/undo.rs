@@ -1,5 +1,7 @@
 //! The command that a range delete names really undoes it, when a shell runs it.
 
+use std::time::Duration;
+
 use pentad_engine::{Options, Retention};
 
 use crate::both::Both;
@@ -141,4 +143,35 @@ fn f41_the_drop_of_an_empty_namespace_can_be_undone_twice() {
     let dropped = sandbox.done(&["namespaces", "--drop=n"]).errors;
     paste(&sandbox, &dropped);
     paste(&sandbox, &dropped);
+}
+
+/// Each delete promised a day, also in a store that retained its commits for minutes.
+#[cfg(target_os = "linux")]
+#[test]
+fn f44_a_delete_promises_a_day_only_if_the_retention_allows_it() {
+    use crate::follow::{done, serve};
+
+    for (retention, is_promised) in [
+        (Retention::Automatic, true),
+        (Retention::All, true),
+        (Retention::Age(Duration::from_secs(86_400)), true),
+        (Retention::Age(Duration::from_secs(86_399)), false),
+        (Retention::Commits(2), false),
+        (Retention::Bytes(1 << 20), true),
+        (Retention::Bytes(10_000), false),
+    ] {
+        let sandbox = Sandbox::new();
+        let check = |store: &str| {
+            done(&sandbox, store, "put a 1");
+            let messages = done(&sandbox, store, "del --prefix=a").errors;
+            assert_eq!(messages.contains("for a day"), is_promised, "{retention:?}: {messages}");
+            assert_eq!(messages.contains("retains only"), !is_promised, "{retention:?}: {messages}");
+            paste(&sandbox, &messages);
+            assert_eq!(done(&sandbox, store, "get a").text(), "1");
+        };
+        Options::new().retention(retention).open(sandbox.path("store")).unwrap();
+        check("store");
+        let (_server, url) = serve(&sandbox, "store", &["--standalone"]);
+        check(&url);
+    }
 }

@@ -77,6 +77,12 @@ impl<'c> Cluster<'c> {
         status(link).await.1
     }
 
+    /// The complete status of the leader, or of another node if the leader is out of reach.
+    #[doc(hidden)]
+    pub async fn status_of_leader(self) -> Result<complete::StatusResponse, Failure> {
+        status(self.client.inner.known_nodes.leader_or_next()).await.1
+    }
+
     /// The ids that the cluster had before its recoveries, according to the nodes that respond. Its backups
     /// continue in a directory of any of these.
     pub async fn former_ids(self) -> Vec<[u8; 16]> {

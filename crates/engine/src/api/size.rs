@@ -42,6 +42,16 @@ impl Store {
         Some(state.live_bytes().saturating_sub(state.index.held_bytes()) + state.stream_bytes(|_| true))
     }
 
+    /// For the command: the evictions since the open. `None` while another process leads the store, and so evicts.
+    #[doc(hidden)]
+    pub fn own_evictions(&self) -> Option<u64> {
+        let state = self.state();
+        if state.lifecycle.is_read_only() {
+            return None;
+        }
+        Some(state.size.evicted_entries.load(Ordering::Relaxed))
+    }
+
     /// For servers: the state at the last measurement; `None` without a bound. It never waits.
     #[doc(hidden)]
     pub fn size_status(&self) -> Option<SizeStatus> {

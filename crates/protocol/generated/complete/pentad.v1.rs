@@ -2311,6 +2311,13 @@ pub struct StatusResponse {
     /// Whether the data is in a bucket, which has no older states and no estimates.
     #[prost(bool, tag = "43")]
     pub serves_bucket: bool,
+    /// The entries that this node has evicted since it opened its store; absent if the store does not evict, and 0 for a
+    /// token that does not cover all keys.
+    #[prost(uint64, optional, tag = "44")]
+    pub evicted_entries: ::core::option::Option<u64>,
+    /// The setting that ends the undo of a range delete early, in words; empty if there is none, and absent if unknown.
+    #[prost(string, optional, tag = "45")]
+    pub undo_limit: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// The members.
 #[derive(Clone, PartialEq, ::prost::Message)]

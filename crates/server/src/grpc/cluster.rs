@@ -17,12 +17,23 @@ use crate::peers::MESSAGE_BYTES_MAX;
 /// Maximum bytes of a request to the services `Cluster` and `Maintenance`.
 pub(super) const ADMIN_BYTES_MAX: usize = 1 << 20;
 
+/// The status with the facts about the store that only a remote command needs.
+fn status(guest: &Guest) -> pentad_protocol::wire::complete::StatusResponse {
+    let mut status = guest.complete_status();
+    status.evicted_entries = guest.size().filter(|size| size.evicts).map(|size| size.evicted_entries);
+    // A node has no store before it joins a cluster.
+    if let Ok(source) = guest.service.backend.current()
+        && let Some(files) = source.keyspace.files()
+    {
+        status.undo_limit = Some(files.undo_limit().unwrap_or_default());
+    }
+    status
+}
+
 pub async fn answer_cluster(guest: Guest, request: http::Request<Body>) -> http::Response<Body> {
     let backend = Arc::clone(&guest.service.backend);
     match request.uri().path().trim_start_matches("/pentad.v1.Cluster/") {
-        "Status" => {
-            unary(request, |_: StatusRequest| async { Ok::<_, Failure>(guest.complete_status()) }).await
-        }
+        "Status" => unary(request, |_: StatusRequest| async { Ok::<_, Failure>(status(&guest)) }).await,
         "Members" => {
             unary(request, |_: MembersRequest| async { backend.members().await.map(|it| it.0) }).await
         }

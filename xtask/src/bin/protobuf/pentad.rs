@@ -54,7 +54,10 @@ const OF_COMPLETE: Additions = &[
     ("Peer", &["Relay"]),
     ("Replies", &[]),
     ("Reply", &["view", "turn"]),
-    ("StatusResponse", &["health", "why_no_commits", "former_cluster_ids", "serves_bucket"]),
+    (
+        "StatusResponse",
+        &["health", "why_no_commits", "former_cluster_ids", "serves_bucket", "evicted_entries", "undo_limit"],
+    ),
     ("VoteRequest", &["transfer_from"]),
     ("WatchWithinRequest", &["in_pieces"]),
     ("Write", &["merges_hashes"]),

@@ -16,7 +16,7 @@ use super::{copy_entries, key_types};
 use crate::args::{AsOf, CopyArgs, Global, Reading};
 use crate::error::{Failure, Result};
 use crate::interrupt;
-use crate::loader::Loader;
+use crate::loader::{Loaded, Loader};
 use crate::output::{Output, warn};
 use crate::place::Place;
 use crate::progress::Progress;
@@ -138,7 +138,7 @@ pub(crate) fn copy_store(from: &Place, target: &Session<'_>, is_whole: bool, for
         let mut copied = Copied { entries, bytes, namespaces, ..Copied::default() };
         for (name, part, entries, prehashed) in parts {
             let into = name.map_or_else(|| Ok(into.clone()), |name| into.part(name, false))?;
-            copied.found += count(&part, &into, entries, force)?;
+            copied.found += count(&part, &into, entries, force, &loaded)?;
             copied.prehashed += prehashed;
         }
         if let Some(example) = leased.iter().min() {
@@ -200,7 +200,7 @@ fn check_target(from: &Place, into: &Place, is_whole: bool, force: bool) -> Resu
 }
 
 /// The entries of `into`. Fails unless they are the `copied` ones that have not expired, or more after `force`.
-fn count(from: &Place, into: &Place, copied: u64, force: bool) -> Result<u64> {
+fn count(from: &Place, into: &Place, copied: u64, force: bool, loaded: &Loaded) -> Result<u64> {
     let found = into.extent()?.entries;
     let mut expired = 0;
     if found < copied {
@@ -216,8 +216,13 @@ fn count(from: &Place, into: &Place, copied: u64, force: bool) -> Result<u64> {
         "" => String::new(),
         name => format!(" in the namespace {}", escape_key(name.as_bytes())),
     };
+    let cause = if found < copied && loaded.may_have_evicted {
+        "it evicts entries at its size bound, so raise that"
+    } else {
+        "does another client write to it?"
+    };
     Err(Failure::Incomplete(format!(
-        "{} has {}{within} after a copy of {}; does another client write to it?",
+        "{} has {}{within} after a copy of {}; {cause}",
         into.shown,
         counted(found, "entry", "entries"),
         human::count(copied)
@@ -254,7 +259,7 @@ mod tests {
             later.always().at(pentad_engine::Timestamp(store.now().0 + 1_000 * 1_000_000_000));
             store.commit(later).unwrap();
         }
-        let counts = || [false, true].map(|force| count(&from, &into, 2, force).ok());
+        let counts = || [false, true].map(|force| count(&from, &into, 2, force, &Loaded::default()).ok());
         assert_eq!(counts(), [None, None]);
         put(&into, "lasting", 3_600);
         assert_eq!(counts(), [Some(1), Some(1)]);

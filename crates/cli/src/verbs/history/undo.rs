@@ -19,6 +19,7 @@ use self::changes::each_commit;
 use self::restorer::{CHUNK_KEYS, Counts, Restorer, each_row};
 use crate::args::{Global, UndoArgs};
 use crate::error::{Failure, Result};
+use crate::evictions::Evictions;
 use crate::interrupt;
 use crate::output::{Output, warn};
 use crate::place::Place;
@@ -50,14 +51,10 @@ pub(crate) fn run(global: &Global, arguments: &UndoArgs) -> Result<()> {
     let mut counts = Counts::default();
     let undone = session.open(Access::Write, |root| {
         let undo = Undo { root, commit, prefix, progress: Progress::new("restoring", None) };
+        let evictions = Evictions::of(root);
         let restored = undo.restore_all(global.namespace(), &mut counts);
         undo.progress.clear();
-        if let Some(evicted @ 1..) = root.store.as_ref().map(|store| store.stats().evicted_entries) {
-            warn(&format!(
-                "the store has evicted {} to stay within its bound",
-                counted(evicted, "entry", "entries")
-            ));
-        }
+        evictions.report(root);
         let synced = wait(root.sync());
         restored.and(synced.map_err(Failure::from))
     });

@@ -5,7 +5,7 @@
 
 use std::ffi::OsString;
 
-use pentad_engine::Sequence;
+use pentad_engine::{Sequence, Store};
 use pentad_keyspace::{Address, Blocking, Consistency, ErrorKind, KeyRange, Outcome, Scan, escape_key, wait};
 
 use crate::args::{Global, UNDO_RULE};
@@ -73,6 +73,8 @@ pub(super) struct Undo {
 /// Whether the store has the deleted entries.
 enum Outlook {
     Kept,
+    /// They may go before the end of the day, for this reason.
+    Brief(String),
     /// The next compaction may drop them.
     Unprotected,
     Gone,
@@ -88,9 +90,7 @@ impl Undo {
         let commit = outcome.sequence?;
         let mut prefix = None;
         let outlook = match &place.store {
-            Some(store) if store.keeps_undo_of(Sequence(commit)) => Ok(Outlook::Kept),
-            Some(store) if store.stats().oldest_on_disk < Some(Sequence(commit)) => Ok(Outlook::Unprotected),
-            Some(_) => Ok(Outlook::Gone),
+            Some(store) => Ok(outlook_of_directory(store, Sequence(commit))),
             None if place.capabilities().history => {
                 let mut read = try_read(place, KeyRange::ALL);
                 if read.as_ref().is_err_and(Failure::is_denied) {
@@ -111,6 +111,9 @@ impl Undo {
             Ok(Outlook::Kept) => format!(
                 "{UNDO_RULE}\npentad: to undo the delete while commit {commit} is retained, run:\n  {line}"
             ),
+            Ok(Outlook::Brief(reason)) => {
+                format!("there is no lasting undo, because {reason}; to undo the delete now, run:\n  {line}")
+            }
             Ok(Outlook::Unprotected) => format!(
                 "there is no lasting undo, because the disk has less than 1 GiB free or the history has a limit; \
                  until the next compaction, you can run:\n  {line}"
@@ -122,9 +125,7 @@ impl Undo {
                 "only a backup can undo the delete: a bucket keeps no older commits".to_owned()
             }
             Err(failure) if failure.is_denied() => {
-                format!(
-                    "{UNDO_RULE}\npentad: to undo the delete, run this with a token that may also read:\n  {line}"
-                )
+                format!("to undo the delete, run this with a token that may also read:\n  {line}")
             }
             Err(failure) => {
                 format!(
@@ -164,6 +165,16 @@ fn try_read(place: &Place, range: KeyRange) -> Result<()> {
     }
 }
 
+fn outlook_of_directory(store: &Store, commit: Sequence) -> Outlook {
+    if store.keeps_undo_of(commit) {
+        store.undo_limit().map_or(Outlook::Kept, Outlook::Brief)
+    } else if store.stats().oldest_on_disk < Some(commit) {
+        Outlook::Unprotected
+    } else {
+        Outlook::Gone
+    }
+}
+
 fn outlook_of_server(place: &Place, commit: u64) -> Result<Outlook> {
     let status = match wait(place.status(place.consistency())) {
         // The commit has dropped the namespace through which the server could be asked.
@@ -175,7 +186,14 @@ fn outlook_of_server(place: &Place, commit: u64) -> Result<Outlook> {
     };
     let is_gone =
         status.oldest_view >= Some(commit) || status.oldest_commit.is_none_or(|oldest| oldest > commit);
-    Ok(if is_gone { Outlook::Gone } else { Outlook::Kept })
+    if is_gone {
+        return Ok(Outlook::Gone);
+    }
+    Ok(match place.server_status()?.and_then(|status| status.undo_limit) {
+        Some(limit) if limit.is_empty() => Outlook::Kept,
+        Some(limit) => Outlook::Brief(limit),
+        None => Outlook::Brief("this server is too old to promise one".to_owned()),
+    })
 }
 
 fn common_prefix(ranges: &[KeyRange]) -> Vec<u8> {

@@ -3,6 +3,8 @@
 mod alignment;
 mod columns;
 pub(crate) mod copy;
+#[cfg(target_os = "linux")]
+mod evictions;
 mod exports;
 mod gzip;
 #[cfg(unix)]
