@@ -15,7 +15,7 @@ use pentad_any::{BackupOptions, Backups, Bytes, ErrorKind, RestorePoint, Store};
 use crate::site::{Place, Site};
 
 /// After the first round, only a flush runs one.
-fn on_demand() -> BackupOptions {
+pub(crate) fn on_demand() -> BackupOptions {
     BackupOptions::new().interval(Duration::from_secs(1_800))
 }
 

@@ -22,6 +22,7 @@ mod events;
 mod processes;
 mod promises;
 mod run;
+mod thresholds;
 mod undo;
 
 use std::collections::BTreeSet;

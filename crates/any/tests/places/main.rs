@@ -11,6 +11,8 @@
 //! | `locks.rs` | exclusive transactions beside waiters, evictions and changes of the leader |
 //! | `asynchronous.rs` | the asynchronous handle, typed tables and backups |
 //! | `backups.rs` | continuous backups, and targets that lose, change and refuse objects |
+//! | `erasure.rs` | secrets beside a continuous backup, and the names of dropped namespaces |
+//! | `large_commits.rs` | watches of commits that are longer than the retention |
 //! | `cursors.rs` | random moves of cursors, and what they keep open |
 //! | `handles.rs` | options, maintenance and exclusive transactions |
 //! | `ports.rs` | the habits of programs that come from redb |
@@ -39,8 +41,10 @@ mod codecs;
 mod combinations;
 mod conformance;
 mod cursors;
+mod erasure;
 mod exports;
 mod handles;
+mod large_commits;
 mod listings;
 mod locks;
 #[cfg(feature = "object")]

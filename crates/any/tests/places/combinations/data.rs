@@ -112,9 +112,9 @@ impl Run {
         self.note_large_write();
     }
 
-    /// Puts a stream at one of the limits or just above it, and reads it back from some position.
+    /// Puts a stream just below, at or just above one of the limits, and reads it back from some position.
     fn put_stream(&mut self, key: &str, limits: &[usize]) {
-        let length = self.random.pick(limits) + self.random.index(2);
+        let length = (self.random.pick(limits) + self.random.index(3)).saturating_sub(1);
         let mut value = self.random.bytes(1000).repeat(length.div_ceil(1000));
         value.truncate(length);
         let store = self.store();

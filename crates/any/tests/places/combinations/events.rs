@@ -6,11 +6,12 @@ use std::{fs, thread};
 
 use pentad_any::{Batch, ErrorKind, KeyRange, Store, WatchFilter, WatchRequest};
 use pentad_engine::env::{Disk as _, RealDisk};
-use pentad_testkit::{PATIENCE, until};
+use pentad_testkit::until;
 
 use super::data::rows;
 use super::promises::NAMESPACES;
 use super::run::{Plan, Run};
+use crate::large_commits::next_commit;
 use crate::setup::BOUND_BYTES;
 
 pub(super) struct Event {
@@ -26,6 +27,8 @@ pub(super) static EVENTS: &[Event] = &[
     Event { name: "undo", suits: Plan::has_engine, happen: Run::undo_all },
     Event { name: "overwrites", suits: |_| true, happen: Run::overwrite },
     Event { name: "stream", suits: |_| true, happen: Run::put_streams },
+    Event { name: "commit at a threshold", suits: |_| true, happen: Run::commit_at_threshold },
+    Event { name: "scan at a threshold", suits: |_| true, happen: Run::scan_at_threshold },
     Event { name: "expiry", suits: |_| true, happen: Run::expire },
     Event { name: "watch", suits: Plan::has_engine, happen: Run::watch },
     Event { name: "overflow", suits: |plan| plan.setup.has("size_bound"), happen: Run::overflow },
@@ -145,10 +148,7 @@ impl Run {
             let commit = thread::scope(|scope| {
                 let store = self.store();
                 scope.spawn(move || store.put("price", "new").unwrap());
-                until("the watch reports a commit", || match watch.next_timeout(PATIENCE).unwrap() {
-                    Some(pentad_any::Event::Commit(commit)) => Some(commit),
-                    _ => None,
-                })
+                next_commit(&mut watch)
             });
             assert_eq!(commit.changes[0].previous.as_deref(), Some(&b"old"[..]));
         }
@@ -171,6 +171,9 @@ impl Run {
             let mut batch = Batch::new();
             batch.put(format!("ballast:{number}"), &value);
             self.commit(batch);
+        }
+        if self.counted_overhead_max() == 0 {
+            self.fill_to_the_last_byte("ballast:rest");
         }
         self.check();
         let beyond = self.store().put("ballast:last", value.repeat(2));
