@@ -50,13 +50,19 @@ impl<E: Entries> Index<E> {
         self.live_keys().counts.total()
     }
 
-    /// The same without the keys of some keyspaces.
-    pub(crate) fn total_len_without(&self, omitted: &[Keyspace]) -> u64 {
-        self.live_keys().counts.total_without(omitted)
+    /// The number of keys in all keyspaces that were not dropped. It may include expired keys.
+    pub(crate) fn total_len_without_dropped(&self) -> u64 {
+        self.live_keys().counts.total_without_dropped()
     }
 
-    /// Reads the sizes of the live entries. They include dropped namespaces until their sweep, and expired keys until
-    /// they are reaped.
+    /// Takes a namespace out of the totals. Its entries stay until its sweep.
+    pub(crate) fn mark_dropped(&self, keyspace: Keyspace) {
+        let mut live_keys = self.live_keys();
+        live_keys.counts.mark_dropped(keyspace);
+        live_keys.sizes.mark_dropped(keyspace);
+    }
+
+    /// Reads the sizes of the live entries. They include expired keys until they are reaped.
     pub(crate) fn with_sizes<T>(&self, read: impl FnOnce(&Sizes) -> T) -> T {
         // Another thread may be in the middle of reaping.
         let _writer = self.writer();

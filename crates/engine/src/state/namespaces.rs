@@ -11,7 +11,7 @@
 //! - If a registration was lost, no number is assigned and no name is reported as absent. `open::namespaces`
 //!   detects this.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::PoisonError;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -45,7 +45,12 @@ struct State {
     by_name: BTreeMap<String, Keyspace>,
     /// The names by number.
     names: BTreeMap<Keyspace, String>,
-    dropped: BTreeMap<Keyspace, Dropped>,
+    /// The commit of each drop.
+    dropped: BTreeMap<Keyspace, Sequence>,
+    /// The drops whose entries may still be in the index.
+    unswept: BTreeSet<(Sequence, Keyspace)>,
+    /// Those of them that still count towards the size of the store.
+    undeducted: BTreeSet<(Sequence, Keyspace)>,
     /// The drops in their order. A name is missing after the sweep, and if the drop came before the open.
     drops: BTreeMap<(Sequence, Keyspace), Option<String>>,
     /// The highest number of which there was an entry at the open, if registrations may be missing.
@@ -70,13 +75,6 @@ impl State {
         self.by_name.insert(name.to_owned(), keyspace);
         self.names.insert(keyspace, name.to_owned());
     }
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Dropped {
-    by: Sequence,
-    /// Whether the index has dropped all its entries.
-    is_swept: bool,
 }
 
 /// The key of the system entry that registers a name.
@@ -127,7 +125,9 @@ impl Namespaces {
                 state.by_name.remove(name);
             }
             state.drops.insert((by, keyspace), name);
-            state.dropped.insert(keyspace, Dropped { by, is_swept: false });
+            state.dropped.insert(keyspace, by);
+            state.unswept.insert((by, keyspace));
+            state.undeducted.insert((by, keyspace));
         });
         self.any_dropped.store(true, Ordering::Release);
     }
@@ -149,7 +149,7 @@ impl Namespaces {
 
     #[cold]
     fn look_up_drop(&self, keyspace: Keyspace) -> Option<Sequence> {
-        self.read(|state| state.dropped.get(&keyspace).map(|dropped| dropped.by))
+        self.read(|state| state.dropped.get(&keyspace).copied())
     }
 
     /// The drops after `sequence` that may be of `name`, oldest first. The flag says whether that is certain.
@@ -230,18 +230,32 @@ impl Namespaces {
     /// The dropped namespaces that are still in the index, although no view from `oldest` on sees them.
     pub(crate) fn unswept(&self, oldest: Sequence) -> Vec<Keyspace> {
         self.read(|state| {
-            let is_seen_by_none = |one: &Dropped| one.by <= oldest || planted(Bug::NamespaceSweptTooEarly);
-            let due = state.dropped.iter().filter(|(_, one)| !one.is_swept && is_seen_by_none(one));
-            due.map(|(keyspace, _)| *keyspace).collect()
+            let is_seen_by_none = |by: Sequence| by <= oldest || planted(Bug::NamespaceSweptTooEarly);
+            let due = state.unswept.iter().take_while(|(by, _)| is_seen_by_none(*by));
+            due.map(|(_, keyspace)| *keyspace).collect()
         })
+    }
+
+    /// Calls `deduct` once for each unswept namespace that a commit up to `published` has dropped. Other callers wait
+    /// meanwhile.
+    pub(super) fn deduct_drops(&self, published: Sequence, deduct: impl Fn(Keyspace)) {
+        if self.read(|state| state.undeducted.is_empty()) {
+            return;
+        }
+        self.change(|state| {
+            for (_, keyspace) in state.undeducted.extract_if(.., |(by, _)| *by <= published) {
+                deduct(keyspace);
+            }
+        });
     }
 
     /// Records that the index has no entry of a dropped namespace any more.
     pub(crate) fn note_swept(&self, keyspace: Keyspace) {
         self.change(|state| {
-            if let Some(dropped) = state.dropped.get_mut(&keyspace) {
-                dropped.is_swept = true;
-                state.drops.insert((dropped.by, keyspace), None);
+            if let Some(&by) = state.dropped.get(&keyspace) {
+                state.unswept.remove(&(by, keyspace));
+                state.undeducted.remove(&(by, keyspace));
+                state.drops.insert((by, keyspace), None);
             }
         });
     }
@@ -249,13 +263,12 @@ impl Namespaces {
     /// Whether no view from `oldest` on can see the entries of a namespace.
     pub(crate) fn is_unreachable(&self, keyspace: Keyspace, oldest: Sequence) -> bool {
         self.any_dropped.load(Ordering::Acquire)
-            && self.read(|state| state.dropped.get(&keyspace).is_some_and(|dropped| dropped.by <= oldest))
+            && self.read(|state| state.dropped.get(&keyspace).is_some_and(|by| *by <= oldest))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Dropped;
     use super::{Keyspace, Sequence, State};
 
     #[test]
@@ -265,7 +278,7 @@ mod tests {
         assert_eq!(state.last(), Keyspace::OWN);
         state.register("registered", number(3));
         assert_eq!(state.last(), number(3));
-        state.dropped.insert(number(5), Dropped { by: Sequence(1), is_swept: true });
+        state.dropped.insert(number(5), Sequence(1));
         assert_eq!(state.last(), number(5));
         state.highest = Some(number(7));
         assert_eq!(state.last(), number(7), "the number of a namespace without a registration");

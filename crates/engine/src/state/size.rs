@@ -4,7 +4,7 @@
 //!
 //! Invariant: the same entries have the same size, whatever the options and the layout of the files.
 //!
-//! Lock order: the log writer, the budget, the other locks of this module, the locks of the index.
+//! Lock order: the log writer, the budget, the other locks of this module, the namespaces, the counts of the index.
 
 mod heads;
 pub(crate) mod oldest;
@@ -74,16 +74,20 @@ impl StoreState {
 
     /// The number of the entries that have a size.
     pub(crate) fn sized_entries(&self) -> u64 {
-        self.index.total_len_without(&self.namespaces.unswept(self.published.sequence()))
+        self.deduct_drops();
+        self.index.total_len_without_dropped()
+    }
+
+    /// Takes newly dropped namespaces out of the totals of the index.
+    fn deduct_drops(&self) {
+        self.namespaces.deduct_drops(self.published.sequence(), |keyspace| self.index.mark_dropped(keyspace));
     }
 
     /// Measures the size.
     pub(crate) fn size_bytes(&self) -> u64 {
         self.note_expiries();
-        let dropped = self.namespaces.unswept(self.published.sequence());
-        let bytes = self.index.with_sizes(|sizes| {
-            dropped.iter().fold(sizes.total(), |rest, keyspace| rest.saturating_sub(sizes.of(*keyspace)))
-        });
+        self.deduct_drops();
+        let bytes = self.index.with_sizes(|sizes| sizes.total());
         if self.size.bound.is_some_and(SizeBound::evicts) {
             self.size.measured_protected_bytes.store(self.protected_bytes(), Ordering::Relaxed);
         }

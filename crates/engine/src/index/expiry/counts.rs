@@ -39,6 +39,10 @@ pub(crate) struct KeyCounts {
     /// A namespace enters with its first key, and leaves with its sweep.
     named: HashMap<Keyspace, Counter>,
     total: u64,
+    /// The part of `total` that has a deadline.
+    total_expiring: u64,
+    /// The part of `total` in dropped namespaces.
+    total_dropped: u64,
     /// The commits that were published since the open; `None` during the open.
     published: Option<RangeInclusive<Sequence>>,
     /// The keyspaces whose status is not [`Status::Published`].
@@ -49,6 +53,7 @@ pub(crate) struct KeyCounts {
 struct Counter {
     count: Count,
     status: Status,
+    is_dropped: bool,
     /// The first commit that was published with this count.
     since: Sequence,
     /// The latest deadline that was reaped.
@@ -134,9 +139,22 @@ impl KeyCounts {
                 counter.saved.push(counter.validity(*published.end(), next_deadline));
             }
         }
-        self.total -= counter.count.live;
+        let before = counter.count;
         counter.apply(step);
-        self.total += counter.count.live;
+        self.total = self.total - before.live + counter.count.live;
+        self.total_expiring = self.total_expiring - before.expiring + counter.count.expiring;
+        if counter.is_dropped {
+            self.total_dropped = self.total_dropped - before.live + counter.count.live;
+        }
+    }
+
+    pub(crate) fn mark_dropped(&mut self, keyspace: Keyspace) {
+        if let Some(counter) = self.named.get_mut(&keyspace)
+            && !counter.is_dropped
+        {
+            counter.is_dropped = true;
+            self.total_dropped += counter.count.live;
+        }
     }
 
     /// Assigns the changes so far to the commit `sequence`, before a view can include it. `is_pinned` tells
@@ -164,8 +182,10 @@ impl KeyCounts {
 
     /// Forgets a swept namespace. Its count stays if damaged or unreaped keys remain.
     pub(crate) fn remove(&mut self, keyspace: Keyspace) {
-        if self.live(keyspace) == 0 {
-            self.named.remove(&keyspace);
+        if self.live(keyspace) == 0
+            && let Some(counter) = self.named.remove(&keyspace)
+        {
+            self.total_expiring -= counter.count.expiring;
         }
     }
 
@@ -181,12 +201,11 @@ impl KeyCounts {
 
     /// The live keys of all keyspaces that have a deadline.
     pub(crate) fn total_expiring(&self) -> u64 {
-        self.named.values().chain([&self.own]).map(|counter| counter.count.expiring).sum()
+        self.total_expiring
     }
 
-    pub(crate) fn total_without(&self, omitted: &[Keyspace]) -> u64 {
-        let counters = omitted.iter().filter_map(|keyspace| self.counter(*keyspace));
-        self.total.saturating_sub(counters.map(|counter| counter.count.live).sum())
+    pub(crate) fn total_without_dropped(&self) -> u64 {
+        self.total - self.total_dropped
     }
 
     /// The live keys that a view sees in a keyspace, if their number is known.

@@ -3,7 +3,7 @@
 //! Invariant: the newest version of a key counts unless it is a tombstone, lies in a deleted range, or has a deadline
 //! up to `expired_until`. The size of an entry depends only on its key and its value, so no compaction changes a sum.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::format::keyspace::Keyspace;
 use crate::format::space::Space;
@@ -31,6 +31,9 @@ pub(crate) struct Sizes {
     /// Apart from the map, because most commits change only this sum.
     own: u64,
     named: BTreeMap<Keyspace, u64>,
+    /// The dropped namespaces in `named`. A checkpoint omits them, because the log has their drops.
+    dropped: BTreeSet<Keyspace>,
+    /// Without the dropped namespaces.
     total: u64,
     /// The entries that expire up to this time have left the sums.
     pub(crate) expired_until: Timestamp,
@@ -51,7 +54,9 @@ impl Sizes {
         let sum = if keyspace.is_own() { &mut self.own } else { self.named.entry(keyspace).or_default() };
         let before = *sum;
         *sum = before.saturating_add_signed(bytes);
-        self.total = self.total.saturating_sub(before).saturating_add(*sum);
+        if keyspace.is_own() || !self.dropped.contains(&keyspace) {
+            self.total = self.total.saturating_sub(before).saturating_add(*sum);
+        }
     }
 
     /// The same for an entry with a deadline.
@@ -61,9 +66,21 @@ impl Sizes {
         }
     }
 
-    /// Forgets a dropped namespace.
+    /// Takes a namespace out of the total.
+    pub(crate) fn mark_dropped(&mut self, keyspace: Keyspace) {
+        if let Some(bytes) = self.named.get(&keyspace)
+            && self.dropped.insert(keyspace)
+        {
+            self.total = self.total.saturating_sub(*bytes);
+        }
+    }
+
+    /// Forgets a swept namespace.
     pub(crate) fn remove(&mut self, keyspace: Keyspace) {
-        self.total = self.total.saturating_sub(self.named.remove(&keyspace).unwrap_or(0));
+        let bytes = self.named.remove(&keyspace).unwrap_or(0);
+        if !self.dropped.remove(&keyspace) {
+            self.total = self.total.saturating_sub(bytes);
+        }
     }
 
     /// The section of a checkpoint.
@@ -74,7 +91,7 @@ impl Sizes {
 
     pub(crate) fn decode(pairs: &[[u64; 2]]) -> Option<Self> {
         let (&[time, own], named) = pairs.split_first()?;
-        let mut sizes = Self { own, named: BTreeMap::new(), total: own, expired_until: Timestamp(time) };
+        let mut sizes = Self { own, total: own, expired_until: Timestamp(time), ..Self::default() };
         for &[number, bytes] in named {
             sizes.add(Keyspace::numbered(number.try_into().ok()?)?, bytes.try_into().ok()?);
         }
