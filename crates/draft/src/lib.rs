@@ -31,6 +31,6 @@ pub use self::{
     log::{Change, Entry, HeldValue, Log, OwnValue, Value, Write},
     merge::{Merge, Source},
     reads::{Dependency, Keys, Reads},
-    spans::{End, encloses, intersection, prefix_span},
+    spans::{End, Spans, encloses, intersection, prefix_span},
     writes::{CountChange, Memory, Writes},
 };

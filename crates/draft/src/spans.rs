@@ -89,7 +89,7 @@ pub fn encloses(outer: &Span, inner: &Span) -> bool {
 
 /// Spans that do not touch, as their ends by their starts. A clone takes constant time.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Spans(RedBlackTreeMapSync<Cut, Cut>);
+pub struct Spans(RedBlackTreeMapSync<Cut, Cut>);
 
 impl Spans {
     #[inline]
@@ -125,7 +125,25 @@ impl Spans {
         spans.map(|span| intersection(span, outer)).take_while(|span| !span.is_empty())
     }
 
-    pub(crate) fn contains(&self, key: &[u8]) -> bool {
+    /// Adds a span. Returns its parts that are new, ascending.
+    pub fn cover(&mut self, span: Span) -> Vec<Span> {
+        let mut new_parts = Vec::new();
+        if span.is_empty() {
+            return new_parts;
+        }
+        let mut start = span.start.clone();
+        for known in self.within(&span) {
+            new_parts.push(start..known.start);
+            start = known.end;
+        }
+        new_parts.push(start..span.end.clone());
+        new_parts.retain(|part| !part.is_empty());
+        self.insert(span);
+        new_parts
+    }
+
+    /// Whether one of the spans has `key`.
+    pub fn contains(&self, key: &[u8]) -> bool {
         let cut = Cut::before(Bytes::copy_from_slice(key));
         self.last_up_to(Bound::Included(&cut)).is_some_and(|span| cut < span.end)
     }

@@ -57,22 +57,6 @@ impl KeySpan {
         self.upper.as_ref().is_some_and(|upper| *upper <= self.lower)
     }
 
-    /// Whether the span may share a key with a range in its space.
-    pub(crate) fn touches(&self, (lower, upper): (Bound<&[u8]>, Bound<&[u8]>)) -> bool {
-        let is_before = match lower {
-            Bound::Included(key) | Bound::Excluded(key) => {
-                self.upper.as_deref().is_some_and(|end| end <= key)
-            }
-            Bound::Unbounded => false,
-        };
-        let is_after = match upper {
-            Bound::Included(key) => key < &self.lower[..],
-            Bound::Excluded(key) => key <= &self.lower[..],
-            Bound::Unbounded => false,
-        };
-        !is_before && !is_after
-    }
-
     /// Whether the range contains a key.
     #[inline]
     pub(crate) fn holds(&self, space: Space, key: &[u8]) -> bool {

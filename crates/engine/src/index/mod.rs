@@ -65,7 +65,7 @@ pub(crate) use checkpoint::{FrozenIndex, IndexParts};
 pub(crate) use entries::{Entries, Entry, LogReader, Rank};
 pub use expiry::entry_size;
 pub(crate) use expiry::{Sizes, size_in};
-pub(crate) use gc::{DeletedTotals, RangeTombstone, RangeTombstoneSet};
+pub(crate) use gc::{DeletedTotals, RangeTombstone, RangeTombstoneSet, SpanSet};
 pub(crate) use hash::Probe;
 pub(crate) use hash::{BucketEntry, GroupBuilder, Groups, TableHeader};
 pub(crate) use key::{Change, IndexKey, KeyBuffer};

@@ -37,7 +37,7 @@ impl<E: Entries> Index<E> {
     ) {
         // Take the range tombstones before the runs: a sweep removes the hidden versions first, and then the
         // tombstone.
-        let range_deletes = self.range_tombstones().seen_by(space, view);
+        let range_deletes = self.range_tombstones().for_scan(space, (lower, upper), view);
         let (entries, reader) = (&self.entries, self.entries.reader());
         let (is_decided, last, reached) = (false, None, None);
         let mut live = LiveVisitor { entries, reader, view, range_deletes, visit, is_decided, last, reached };

@@ -298,7 +298,9 @@ impl<E: Entries> Index<E> {
     /// the sweep of the hash index finds its keys in the runs.
     pub(super) fn merge_filter_of(&self, space: Space) -> VisibilityFilter<'_, E> {
         let merge_filter = self.merge_filter(space);
-        let range_deletes = self.range_tombstones().swept().seen_by(space, merge_filter.oldest_snapshot);
+        let oldest = merge_filter.oldest_snapshot.sequence;
+        let range_deletes =
+            self.range_tombstones().swept().only(|one| one.span.space == space && one.id.0 <= oldest);
         VisibilityFilter { range_deletes, ..merge_filter }
     }
 

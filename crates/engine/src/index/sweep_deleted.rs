@@ -6,16 +6,17 @@
 //! - A range tombstone enters the list before its commit is published. When every view includes that commit,
 //!   the hidden versions leave the hash index, and then the runs. Finally the tombstone leaves the list.
 
+use std::collections::BTreeSet;
 use std::ops::{Bound, ControlFlow};
 
 use super::entries::Entries;
 use super::expiry::Deltas;
-use super::gc::{DeletedTotals, RangeTombstone, RangeTombstoneSet};
+use super::gc::{DeletedTotals, RangeTombstone, RangeTombstoneSet, SpanSet};
 use super::ordered::Direction;
 use super::state::Index;
 use super::version::{Extent, Version, View};
 use crate::format::keyspace::Keyspace;
-use crate::format::range::RangeId;
+use crate::format::range::{KeySpan, RangeId};
 use crate::format::space::Space;
 use crate::numbers::Sequence;
 use crate::planted::{NewerBug, planted};
@@ -81,7 +82,7 @@ impl<E: Entries> Index<E> {
     /// [`Index::apply`] next, which counts them together with the rest of the commit.
     pub(crate) fn delete_range(&self, tombstone: RangeTombstone, deleted: DeletedTotals) {
         let _writer = self.writer();
-        self.ranges.change(|list| list.push(RangeTombstone { bytes: deleted.bytes, ..tombstone }));
+        self.ranges.add([RangeTombstone { bytes: deleted.bytes, ..tombstone }]);
         self.ranges.deleted().add(deleted.deltas);
     }
 
@@ -105,13 +106,13 @@ impl<E: Entries> Index<E> {
         });
         let DeletedTotals { deltas, bytes, .. } = deleted;
         let _writer = self.writer();
-        self.ranges.change(|list| list.push(RangeTombstone { bytes, ..tombstone }));
+        self.ranges.add([RangeTombstone { bytes, ..tombstone }]);
         self.apply_deltas(Sequence(0), deltas);
     }
 
     /// Adds the range tombstones of a checkpoint. Its count of live keys already reflects them.
     pub(crate) fn restore_ranges(&self, tombstones: Vec<RangeTombstone>) {
-        self.ranges.change(|list| list.extend(tombstones));
+        self.ranges.add(tombstones);
     }
 
     /// Drops the versions that range tombstones hide from every view, and calls `dropped` for each. Returns
@@ -121,24 +122,25 @@ impl<E: Entries> Index<E> {
         &self,
         oldest_snapshot: View,
         dropped: &mut dyn FnMut(&Extent),
-    ) -> Vec<RangeId> {
+    ) -> BTreeSet<RangeId> {
         let oldest_snapshot = self.raise_oldest_snapshot(oldest_snapshot);
         let is_due = |one: &RangeTombstone| {
             one.id.0 <= oldest_snapshot.sequence || planted(NewerBug::RangeSweptTooEarly)
         };
-        let mut due: Vec<RangeTombstone> = self.range_tombstones().iter().cloned().collect();
-        due.retain(|one| !one.is_swept && is_due(one));
-        let mut over = Vec::new();
-        for tombstone in &due {
-            self.sweep_range(tombstone, dropped);
-            let _writer = self.writer();
-            self.ranges.change(|list| {
-                let swept = list.iter_mut().filter(|one| one.id == tombstone.id);
-                swept.for_each(|one| (one.is_swept, one.bytes) = (true, 0));
-            });
+        let due = self.range_tombstones().only(|one| !one.is_swept && is_due(one));
+        let mut over = BTreeSet::new();
+        if due.is_empty() {
+            return over;
         }
+        let mut visited = SpanSet::default();
+        for tombstone in due.iter() {
+            for span in visited.insert(&tombstone.span) {
+                self.sweep_range(&span, &due, dropped);
+            }
+        }
+        self.mark_swept(&due);
         for space in [Space::Keys, Space::Named] {
-            let of_space: Vec<RangeId> =
+            let of_space: BTreeSet<RangeId> =
                 due.iter().filter(|one| one.span.space == space).map(|one| one.id).collect();
             if of_space.is_empty() {
                 continue;
@@ -154,9 +156,19 @@ impl<E: Entries> Index<E> {
         over
     }
 
-    /// Removes the versions that a range tombstone hides from the hash index.
-    fn sweep_range(&self, tombstone: &RangeTombstone, dropped: &mut dyn FnMut(&Extent)) {
-        let span = &tombstone.span;
+    fn mark_swept(&self, swept: &RangeTombstoneSet) {
+        let ids = BTreeSet::from_iter(swept.iter().map(|one| one.id));
+        let _writer = self.writer();
+        self.ranges.change(|list| {
+            for tombstone in list.iter_mut().filter(|one| ids.contains(&one.id)) {
+                tombstone.is_swept = true;
+                tombstone.bytes = 0;
+            }
+        });
+    }
+
+    /// Removes the versions that the `due` tombstones hide in a range from the hash index.
+    fn sweep_range(&self, span: &KeySpan, due: &RangeTombstoneSet, dropped: &mut dyn FnMut(&Extent)) {
         let (lower, upper) = span.bounds();
         let mut after: Option<Vec<u8>> = None;
         loop {
@@ -172,11 +184,9 @@ impl<E: Entries> Index<E> {
             for key in &keys {
                 let hash = span.space.hash(key);
                 // Tombstones of single keys wait in the garbage queue.
-                let newest = self.newest(span.space, key, hash).filter(|newest| {
-                    newest.is_readable()
-                        && !newest.is_tombstone()
-                        && tombstone.deletes(span.space, key, newest.commit_position)
-                });
+                let newest = self
+                    .newest(span.space, key, hash)
+                    .filter(|newest| !newest.is_tombstone() && due.hides_from_any(span.space, key, newest));
                 if let Some(newest) = newest
                     && self.forget(hash, newest.address)
                 {
@@ -192,12 +202,14 @@ impl<E: Entries> Index<E> {
 
     /// The disk bytes hidden by range tombstones that not every view includes.
     pub(super) fn range_deleted_bytes(&self) -> u64 {
-        self.range_tombstones().iter().map(|one| one.bytes).sum()
+        self.range_tombstones().bytes()
     }
 
-    /// The range tombstones that still hide a version.
+    /// The range tombstones that still hide a version, ascending.
     pub(crate) fn range_ids(&self) -> Vec<RangeId> {
-        self.range_tombstones().iter().map(|one| one.id).collect()
+        let mut ids = Vec::from_iter(self.range_tombstones().iter().map(|one| one.id));
+        ids.sort_unstable();
+        ids
     }
 
     /// Takes the deltas of the range tombstones in the commits that are being applied.

@@ -6,6 +6,7 @@
 //!   segments existed when the last covered entry left the index and its garbage queue. Obsolete segments
 //!   count, because a crash brings them back.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 use super::tasks::Maintenance;
@@ -82,7 +83,8 @@ impl Maintenance {
         let mut batch = Batch::new();
         obsolete.iter().for_each(|tombstone| batch.contents.delete_system(&tombstone.key));
         self.committer.run(Job::Commit(Box::new(batch)))?;
-        tombstones.list().retain(|tombstone| obsolete.iter().all(|retired| retired.id != tombstone.id));
+        let retired = BTreeSet::from_iter(obsolete.iter().map(|tombstone| tombstone.id));
+        tombstones.list().retain(|tombstone| !retired.contains(&tombstone.id));
         Ok(())
     }
 

@@ -47,6 +47,7 @@ impl RangeLoader {
         if let Some(index) = checkpoint_index {
             let keys = ranges.read_keys(dir, index)?;
             ranges.covered = keys.iter().map(|range| range.id).collect();
+            let live_ranges = BTreeSet::from_iter(live_ranges);
             ranges.live_ranges = keys.into_iter().filter(|range| live_ranges.contains(&range.id)).collect();
         }
         Ok(ranges)

@@ -14,7 +14,7 @@ use super::step::Step;
 use crate::env::reserve_large;
 use crate::format::entry::KeyRevision;
 use crate::format::frame::{FrameHeader, FrameKind};
-use crate::index::{Change, CommitPosition, IndexKey, PreviousVersion, Repeats, Version};
+use crate::index::{Change, CommitPosition, IndexKey, PreviousVersion, Repeats, SpanSet, Version};
 use crate::log::feature_flags::Feature;
 use crate::log::frame_writer::FrameWriter;
 use crate::log::writer::LogWriter;
@@ -147,9 +147,10 @@ impl Committer {
         if tombstones.is_empty() && own.is_empty() {
             return None;
         }
+        let own = SpanSet::from_iter(own.iter().map(|range| &range.key.span));
         Some(move |name: &IndexKey<'_>, before: &PreviousVersion| {
             tombstones.hides_from_any(name.space, name.key, &before.version)
-                || own.iter().any(|range| range.key.span.holds(name.space, name.key))
+                || own.holds(name.space, name.key)
         })
     }
 }

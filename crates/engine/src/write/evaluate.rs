@@ -28,7 +28,6 @@ use super::stream::StreamFile;
 use crate::env::reserve_large;
 use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::format::keyspace::{Keyspace, key_hash};
-use crate::format::range::KeySpan;
 use crate::index::{IndexKey, View};
 use crate::likely::likely_ok;
 use crate::log::frame_writer::PayloadBytes;
@@ -38,6 +37,7 @@ use crate::state::store_state::StoreState;
 
 pub(crate) use self::plan::Plan;
 use self::plan::check_entries;
+use self::ranges::DeletedRanges;
 pub(crate) use self::ranges::RangeDelete;
 
 /// The evaluation of one group.
@@ -75,8 +75,8 @@ pub(crate) struct Evaluation<'g> {
     dropped: Vec<Keyspace>,
     /// Whether the group has a single commit. Only such a commit can delete a range with one entry.
     is_alone: bool,
-    /// The ranges that this commit has deleted in that way.
-    ranges: Vec<KeySpan>,
+    /// The ranges that the current commit has deleted.
+    ranges: Option<Box<DeletedRanges>>,
     /// The bytes of stored values that the group has asked for, and the limit on them.
     read_bytes: Cell<u64>,
     read_bytes_max: u64,
@@ -132,7 +132,7 @@ impl<'g> Evaluation<'g> {
             stream_rules: StreamRules::default(),
             dropped: Vec::new(),
             is_alone,
-            ranges: Vec::new(),
+            ranges: None,
             read_bytes: Cell::new(0),
             read_bytes_max: u64::MAX,
             may_defer: false,
@@ -187,7 +187,7 @@ impl<'g> Evaluation<'g> {
                 self.added = added;
                 self.streams.truncate(streams);
                 self.dropped.truncate(dropped);
-                self.ranges.clear();
+                self.ranges = None;
             }
         }
         match &batch.receipt {
@@ -274,6 +274,7 @@ impl<'g> Evaluation<'g> {
     #[inline(never)]
     fn plan_operations(&mut self, batch: &'g Batch, plan: &mut Plan<'g>) -> Result<()> {
         let contents = &batch.contents;
+        self.ranges = None;
         if let Some(overlay) = &mut self.overlay {
             overlay.reserve(self.keyspace, contents.summary.deletes);
         }

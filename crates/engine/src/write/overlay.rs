@@ -34,6 +34,8 @@ pub(crate) struct Overlay<'g> {
     /// Likewise the first `sorted` subjects in key order: those of `keys`, and those of `named`.
     in_order: [BTreeSet<Cow<'g, [u8]>>; 2],
     sorted: usize,
+    /// The live keys of `keys` and of `named` in order, from the first range delete on.
+    puts: Option<[BTreeSet<Cow<'g, [u8]>>; 2]>,
     /// The number of recorded changes. It gives each one its position in the group.
     changes: usize,
     undo: Vec<(PendingKey<'g>, Option<Pending<'g>>)>,
@@ -91,6 +93,18 @@ impl<'g> Overlay<'g> {
         keys.into_iter().flatten().map(|key| &**key).filter(|key| current.contains_key(*key))
     }
 
+    /// The keys of a range that the group has put and not deleted, ascending.
+    pub(crate) fn puts_between(&mut self, span: &KeySpan) -> impl Iterator<Item = &[u8]> {
+        let live_keys = |changes: &HashMap<Cow<'g, [u8]>, Pending<'g>>| {
+            let live = changes.iter().filter(|(_, pending)| matches!(pending, Pending::Live { .. }));
+            live.map(|(key, _)| key.clone()).collect()
+        };
+        let puts = self.puts.get_or_insert_with(|| [live_keys(&self.keys), live_keys(&self.named)]);
+        let puts = &puts[usize::from(span.space == Space::Named)];
+        let keys = (!span.is_empty()).then(|| puts.range::<[u8], _>(span.bounds()));
+        keys.into_iter().flatten().map(|key| &**key)
+    }
+
     /// Reserves capacity for `count` more keys of a keyspace.
     pub(crate) fn reserve(&mut self, keyspace: Keyspace, count: usize) {
         if keyspace.is_own() { &mut self.keys } else { &mut self.named }.reserve(count);
@@ -119,11 +133,27 @@ impl<'g> Overlay<'g> {
             // No later operation depends on system entries.
             ItemKey::System(_) | ItemKey::OwnSystem(_) => return,
         };
+        self.track_put(&owner, Some(&pending));
         let before = self.set(owner.clone(), pending);
         if before.is_none() {
             self.subjects.push((item.hash, owner.clone()));
         }
         self.undo.push((owner, before));
+    }
+
+    /// Updates `puts` for the new state of a subject.
+    #[inline]
+    fn track_put(&mut self, owner: &PendingKey<'g>, pending: Option<&Pending<'g>>) {
+        if let Some(puts) = &mut self.puts
+            && let PendingKey::Key(space, key) = owner
+        {
+            let puts = &mut puts[usize::from(*space == Space::Named)];
+            if matches!(pending, Some(Pending::Live { .. })) {
+                puts.insert(key.clone());
+            } else {
+                puts.remove(key);
+            }
+        }
     }
 
     fn set(&mut self, owner: PendingKey<'g>, pending: Pending<'g>) -> Option<Pending<'g>> {
@@ -142,6 +172,7 @@ impl<'g> Overlay<'g> {
     /// Undoes the changes of the current commit.
     pub(crate) fn roll_back(&mut self) {
         while let Some((owner, before)) = self.undo.pop() {
+            self.track_put(&owner, before.as_ref());
             match (before, owner) {
                 (Some(pending), owner) => drop(self.set(owner, pending)),
                 (None, PendingKey::Key(Space::Named, full)) => drop(self.named.remove(&full)),

@@ -6,10 +6,13 @@
 //! merge. The operations on the index are in [`collect_garbage`](crate::index::collect_garbage) and [`sweep_deleted`](crate::index::sweep_deleted).
 
 mod chunked_queue;
+mod interval_tree;
 mod queue;
 mod range_tombstones;
+mod span_set;
 #[cfg(all(test, not(loom)))]
 mod tests;
 
 pub(crate) use queue::{GarbageItem, GarbageQueue};
 pub(crate) use range_tombstones::{DeletedTotals, RangeTombstone, RangeTombstoneSet, RangeTombstones};
+pub(crate) use span_set::SpanSet;

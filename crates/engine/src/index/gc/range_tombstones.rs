@@ -5,11 +5,13 @@
 //! that it hides. So a reader takes the list first, and looks up versions afterwards. A key whose newest
 //! version is hidden does not count as live.
 
+use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
 
+use super::interval_tree::{Commits, IntervalTree, Search};
 use crate::env::lock::{Mutex, MutexGuard};
 use crate::format::range::{KeySpan, RangeId};
 use crate::format::space::Space;
@@ -35,22 +37,54 @@ impl RangeTombstone {
     pub(crate) fn deletes(&self, space: Space, key: &[u8], commit_position: CommitPosition) -> bool {
         self.before.includes(commit_position) && self.span.holds(space, key)
     }
+}
 
-    /// Whether a view includes its commit.
-    #[inline]
-    fn is_in(&self, view: View) -> bool {
-        self.id.0 <= view.sequence
+/// Trees of falling sizes, which merge like the digits of a binary counter (J. Bentley and J. Saxe, 1980). So a new
+/// list shares nearly everything with its predecessor.
+#[derive(Clone, Debug, Default)]
+struct List {
+    trees: Vec<IntervalTree>,
+    /// The sum of [`RangeTombstone::bytes`].
+    bytes: u64,
+    has_swept: bool,
+}
+
+impl List {
+    fn add(&mut self, tombstones: impl IntoIterator<Item = RangeTombstone>) {
+        let mut merged = Vec::new();
+        for tombstone in tombstones {
+            self.bytes += tombstone.bytes;
+            self.has_swept |= tombstone.is_swept;
+            merged.push(Arc::new(tombstone));
+        }
+        while let Some(tree) = self.trees.pop_if(|tree| tree.iter().len() <= merged.len()) {
+            merged.extend(tree.iter().cloned());
+        }
+        if !merged.is_empty() {
+            self.trees.push(IntervalTree::new(merged));
+        }
     }
 }
 
 /// A snapshot of the list of range tombstones.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct RangeTombstoneSet(Option<Arc<Vec<RangeTombstone>>>);
+pub(crate) struct RangeTombstoneSet(Option<Arc<List>>);
 
 impl RangeTombstoneSet {
     #[inline]
-    fn list(&self) -> &[RangeTombstone] {
-        self.0.as_ref().map_or(&[], |list| list)
+    fn trees(&self) -> &[IntervalTree] {
+        self.0.as_ref().map_or(&[], |list| &list.trees)
+    }
+
+    #[inline]
+    fn has(&self, search: Search<'_, impl Fn(&[u8]) -> bool, impl Fn(Commits) -> bool>) -> bool {
+        self.trees().iter().any(|tree| search.finds_in(tree))
+    }
+
+    /// Whether the range of a tombstone with an accepted commit contains a key.
+    #[inline]
+    fn covers(&self, space: Space, key: &[u8], accepts_commits: impl Fn(Commits) -> bool) -> bool {
+        self.has(Search { space, key, accepts_lower: |lower: &[u8]| lower <= key, accepts_commits })
     }
 
     /// Whether there are no range tombstones.
@@ -68,7 +102,9 @@ impl RangeTombstoneSet {
         commit_position: CommitPosition,
         view: View,
     ) -> bool {
-        self.list().iter().any(|one| one.is_in(view) && one.deletes(space, key, commit_position))
+        self.covers(space, key, |commits| {
+            commits.first <= view.sequence && commits.before.includes(commit_position)
+        })
     }
 
     /// Like [`Self::hides`]. An unreadable version is never hidden, because its key is unknown.
@@ -80,7 +116,7 @@ impl RangeTombstoneSet {
     /// Whether any range tombstone, published or not, deletes a version of this key.
     pub(crate) fn hides_from_any(&self, space: Space, key: &[u8], version: &Version) -> bool {
         version.is_readable()
-            && self.list().iter().any(|one| one.deletes(space, key, version.commit_position))
+            && self.covers(space, key, |commits| commits.before.includes(version.commit_position))
     }
 
     /// Whether a range tombstone that `view` does not include deletes a version of this key.
@@ -91,25 +127,64 @@ impl RangeTombstoneSet {
         commit_position: CommitPosition,
         view: View,
     ) -> bool {
-        let is_later = |one: &&RangeTombstone| !one.is_in(view);
-        self.list().iter().filter(is_later).any(|one| one.deletes(space, key, commit_position))
+        self.covers(space, key, |commits| {
+            commits.last > view.sequence && commits.before.includes(commit_position)
+        })
     }
 
-    /// The tombstones of a space whose commits a view includes.
-    pub(crate) fn seen_by(&self, space: Space, view: View) -> Self {
-        let is_seen = |one: &&RangeTombstone| one.span.space == space && one.is_in(view);
-        let seen: Vec<RangeTombstone> = self.list().iter().filter(is_seen).cloned().collect();
-        Self((!seen.is_empty()).then(|| Arc::new(seen)))
+    /// Whether a tombstone whose commit a view includes may share a key with a range.
+    #[inline]
+    pub(crate) fn touches(
+        &self,
+        space: Space,
+        (start, end): (Bound<&[u8]>, Bound<&[u8]>),
+        view: View,
+    ) -> bool {
+        let key = match start {
+            Bound::Included(key) | Bound::Excluded(key) => key,
+            Bound::Unbounded => &[],
+        };
+        let accepts_lower = |lower: &[u8]| match end {
+            Bound::Included(end) => lower <= end,
+            Bound::Excluded(end) => lower < end,
+            Bound::Unbounded => true,
+        };
+        let accepts_commits = |commits: Commits| commits.first <= view.sequence;
+        self.has(Search { space, key, accepts_lower, accepts_commits })
+    }
+
+    /// Whether a tombstone may cover a key that begins with `prefix`.
+    pub(crate) fn touches_prefix(&self, space: Space, prefix: &[u8]) -> bool {
+        let accepts_lower = |lower: &[u8]| lower <= prefix || lower.starts_with(prefix);
+        self.has(Search { space, key: prefix, accepts_lower, accepts_commits: |_| true })
+    }
+
+    /// The set for a scan: an empty one, unless a tombstone [touches](Self::touches) its range.
+    pub(crate) fn for_scan(self, space: Space, bounds: (Bound<&[u8]>, Bound<&[u8]>), view: View) -> Self {
+        if self.touches(space, bounds, view) { self } else { Self::default() }
     }
 
     /// The tombstones that were swept from the hash index.
     pub(crate) fn swept(&self) -> Self {
-        let swept: Vec<RangeTombstone> = self.list().iter().filter(|one| one.is_swept).cloned().collect();
-        Self((!swept.is_empty()).then(|| Arc::new(swept)))
+        let has_swept = self.0.as_ref().is_some_and(|list| list.has_swept);
+        if has_swept { self.only(|one| one.is_swept) } else { Self::default() }
     }
 
+    /// Copies the tombstones that `is_wanted` accepts.
+    pub(crate) fn only(&self, is_wanted: impl Fn(&RangeTombstone) -> bool) -> Self {
+        let mut list = List::default();
+        list.add(self.iter().filter(|one| is_wanted(one)).cloned());
+        Self((!list.trees.is_empty()).then(|| Arc::new(list)))
+    }
+
+    /// The sum of [`RangeTombstone::bytes`].
+    pub(crate) fn bytes(&self) -> u64 {
+        self.0.as_ref().map_or(0, |list| list.bytes)
+    }
+
+    /// The tombstones in no order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &RangeTombstone> {
-        self.list().iter()
+        self.trees().iter().flat_map(IntervalTree::iter).map(Arc::as_ref)
     }
 }
 
@@ -118,7 +193,7 @@ impl RangeTombstoneSet {
 pub(crate) struct RangeTombstones {
     /// Whether the list has an item. It spares most reads the load of the list.
     has_any: AtomicBool,
-    list: ArcSwap<Vec<RangeTombstone>>,
+    list: ArcSwap<List>,
     /// The deltas of the range tombstones in the commits that are being applied.
     deleted: Mutex<Deltas>,
 }
@@ -133,11 +208,24 @@ impl RangeTombstones {
         RangeTombstoneSet(Some(self.list.load_full()))
     }
 
-    /// Changes the list; one caller at a time.
+    /// Adds tombstones. Only one caller at a time may add or change.
+    pub(crate) fn add(&self, tombstones: impl IntoIterator<Item = RangeTombstone>) {
+        let mut list = List::clone(&self.list.load());
+        list.add(tombstones);
+        self.replace(list);
+    }
+
+    /// Changes the list, at a cost in proportion to its length.
     pub(crate) fn change(&self, change: impl FnOnce(&mut Vec<RangeTombstone>)) {
-        let mut list = Vec::clone(&self.list.load());
-        change(&mut list);
-        let has_any = !list.is_empty();
+        let mut tombstones = Vec::from_iter(self.now().iter().cloned());
+        change(&mut tombstones);
+        let mut list = List::default();
+        list.add(tombstones);
+        self.replace(list);
+    }
+
+    fn replace(&self, list: List) {
+        let has_any = !list.trees.is_empty();
         if has_any {
             self.list.store(Arc::new(list));
             self.has_any.store(true, Ordering::Release);

@@ -7,11 +7,11 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::merge::{MergeFilter, SeenBy};
-use super::run::{is_long, stored};
+use super::run::is_long;
 use crate::format::address::Address;
 use crate::format::space::Space;
 use crate::index::entries::{Entries, LogReader};
-use crate::index::gc::{RangeTombstone, RangeTombstoneSet};
+use crate::index::gc::RangeTombstoneSet;
 use crate::index::version::{CommitPosition, VersionKind, View};
 use crate::planted::{Bug, planted};
 
@@ -55,10 +55,8 @@ impl<E: Entries> VisibilityFilter<'_, E> {
     }
 
     fn is_range_deleted(&self, key: &[u8], address: Address) -> bool {
-        let may_cover = |RangeTombstone { span, .. }: &RangeTombstone| {
-            stored(&span.lower) <= key && span.upper.as_deref().is_none_or(|upper| key < upper)
-        };
-        if !self.range_deletes.iter().any(may_cover) {
+        // A run has only the beginning of a long key.
+        if !self.range_deletes.touches_prefix(self.space, key) {
             return false;
         }
         let hides =

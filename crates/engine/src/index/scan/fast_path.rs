@@ -52,10 +52,7 @@ impl<E: Entries> Index<E> {
         direction: Direction,
         expected_rows: usize,
     ) -> Option<NewestVersions> {
-        let tombstones = self.range_tombstones();
-        if !tombstones.is_empty()
-            && tombstones.seen_by(space, view).iter().any(|one| one.span.touches(bounds))
-        {
+        if self.range_tombstones().touches(space, bounds, view) {
             return None;
         }
         let cursor = self.ordered(space).live_cursor(&view, bounds, direction, &self.keys_of(space));

@@ -27,7 +27,7 @@ impl<E: Entries> Index<E> {
         direction: Direction,
         mut visit: impl FnMut(Address, &Entry<'_>) -> ControlFlow<()>,
     ) {
-        let range_deletes = self.range_tombstones().seen_by(space, view);
+        let range_deletes = self.range_tombstones().for_scan(space, bounds, view);
         let scan =
             RecordScan { space, view, sought: Sought::Rows, needs_exact_commits: !range_deletes.is_empty() };
         self.decide_keys(scan, bounds, direction, |row, entry| {

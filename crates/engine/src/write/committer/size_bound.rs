@@ -20,7 +20,7 @@ use std::sync::atomic::Ordering;
 
 use super::Committer;
 use crate::error::{Error, ErrorKind};
-use crate::index::{IndexKey, View};
+use crate::index::{IndexKey, SpanSet, View};
 use crate::options::{Durability, SizeBound};
 use crate::state::size::oldest::OldEntry;
 use crate::state::size::protected::is_exempt_entry;
@@ -176,6 +176,7 @@ impl StoreState {
         counts: impl Fn(&Item<'_>) -> bool,
     ) -> Growth {
         let last_items = plan.items.iter().map(|item| ((item.name().space, item.name().key), item));
+        let ranges = SpanSet::from_iter(plan.ranges.iter().map(|range| &range.key.span));
         let mut growth = Growth { added: 0, freed: 0 };
         for item in BTreeMap::from_iter(last_items).into_values() {
             let IndexKey { space, key, .. } = item.name();
@@ -184,7 +185,7 @@ impl StoreState {
             if !counts(item) || self.namespaces.has_name(keyspace, is_exempt) {
                 continue;
             }
-            let is_in_range = plan.ranges.iter().any(|range| range.key.span.holds(space, key));
+            let is_in_range = ranges.holds(space, key);
             let before = if is_in_range { 0 } else { self.published_size(item.name(), view) };
             let [before, after] = [before, item.size()].map(|size| with_overhead(size, overhead));
             growth.added += after.saturating_sub(before);

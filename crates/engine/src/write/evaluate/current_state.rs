@@ -109,7 +109,7 @@ impl<'g> Evaluation<'g> {
         }
         let mut key_buffer = KeyBuffer::default();
         let (space, key) = IndexKey::encode(subject, &mut key_buffer);
-        if self.ranges.iter().any(|range| range.holds(space, key)) {
+        if self.ranges.as_ref().is_some_and(|ranges| ranges.by_tombstone.holds(space, key)) {
             return None;
         }
         let version = self.state.index.find(space, key, hash, self.view)?;

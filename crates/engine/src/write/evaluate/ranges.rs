@@ -10,11 +10,12 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::format::address::Address;
 use crate::format::limits::BATCH_BYTES_MAX;
 use crate::format::range::{KeyList, KeySpan, RangeId, RangeKey};
-use crate::index::{CommitPosition, DeletedTotals, Direction, Entry, Version, View};
+use crate::index::{CommitPosition, DeletedTotals, Direction, Entry, SpanSet, Version, View};
 use crate::planted::{Bug, planted};
 use crate::state::undo::log_bytes;
 use crate::write::batch::{RangeCondition, Validation};
 use crate::write::item::ItemKey;
+use crate::write::overlay::Pending;
 
 /// A range that is deleted with one entry.
 #[derive(Debug)]
@@ -25,6 +26,14 @@ pub(crate) struct RangeDelete {
     pub(super) keys: Vec<u8>,
     /// The changes to the index's counts of keys and bytes.
     pub(crate) losses: RefCell<DeletedTotals>,
+}
+
+/// The ranges that one commit has deleted. Its later range deletes do not scan them again.
+#[derive(Debug, Default)]
+pub(super) struct DeletedRanges {
+    all: SpanSet,
+    /// The overlay does not have the keys of these.
+    pub(super) by_tombstone: SpanSet,
 }
 
 impl<'g> Evaluation<'g> {
@@ -45,7 +54,12 @@ impl<'g> Evaluation<'g> {
             };
         let mut keys: Vec<Bytes> = Vec::new();
         let mut size = 0;
-        let is_readable = self.each_between(&span, |_, entry| {
+        let new_parts = self.ranges.get_or_insert_default().all.insert(&span);
+        let is_readable = self.each_in(&new_parts, |_, entry| {
+            // Such a key gets no further entry, so it must not count towards the limit.
+            if matches!(self.pending(entry), Some(Pending::Deleted)) {
+                return ControlFlow::Continue(());
+            }
             keys.push(Bytes::copy_from_slice(entry.key));
             size += entry.size();
             // One key beyond the limit is enough to refuse the batch.
@@ -57,7 +71,7 @@ impl<'g> Evaluation<'g> {
             drop(keys);
             return self.delete_large_range(plan, span);
         }
-        keys.extend(self.own_between(&span));
+        keys.extend(self.puts_between(&span));
         plan.undo_bytes += log_bytes(keys.len() as u64, size);
         for key in keys {
             let hash = space.hash(&key);
@@ -72,10 +86,10 @@ impl<'g> Evaluation<'g> {
         let (space, keyspace) = (span.space, self.keyspace);
         let (mut list, mut losses) = (KeyList::default(), DeletedTotals::default());
         let position = u32::try_from(plan.items.len()).expect("a commit has fewer entries");
-        let own = self.own_between(&span);
-        let is_readable = self.each_between(&span, |address, entry| {
+        let new_parts = self.ranges.get_or_insert_default().by_tombstone.insert(&span);
+        let is_readable = self.each_in(&new_parts, |address, entry| {
             losses.note(space, entry.key, Version::of(address, entry));
-            if own.binary_search_by(|own| (**own).cmp(entry.key)).is_err() {
+            if self.pending(entry).is_none() {
                 plan.range_bytes += entry.key.len() as u64;
                 list.push(keyspace.strip(entry.key));
             }
@@ -90,7 +104,7 @@ impl<'g> Evaluation<'g> {
             );
             return Err(Error::new(ErrorKind::InvalidInput, text));
         }
-        for key in own {
+        for key in self.puts_between(&span) {
             let hash = space.hash(&key);
             self.delete(plan, ItemKey::Found(space, key), hash);
         }
@@ -100,32 +114,48 @@ impl<'g> Evaluation<'g> {
         if self.counts_keys {
             self.count_added(keyspace, -list.count().cast_signed());
         }
-        self.ranges.push(span.clone());
         let key = RangeKey { id: RangeId::default(), span };
         let keys = list.finish(keyspace, position);
         plan.ranges.push(RangeDelete { key, keys, losses: RefCell::new(losses) });
         Ok(())
     }
 
-    /// Visits the published entries of a range that this commit has not deleted with another range. Returns
-    /// `false` if an entry was unreadable.
-    fn each_between(
+    /// Visits the published entries of some ranges. Returns `false` if an entry was unreadable.
+    fn each_in(
         &self,
-        span: &KeySpan,
+        spans: &[KeySpan],
         mut visit: impl FnMut(Address, &Entry<'_>) -> ControlFlow<()>,
     ) -> bool {
         let mut is_readable = true;
-        self.state.index.scan(span.space, span.bounds(), self.view, Direction::Forward, |address, entry| {
-            if entry.is_damaged {
-                is_readable = false;
-                return ControlFlow::Break(());
+        let mut flow = ControlFlow::Continue(());
+        for span in spans {
+            self.state.index.scan(
+                span.space,
+                span.bounds(),
+                self.view,
+                Direction::Forward,
+                |address, entry| {
+                    is_readable = !entry.is_damaged;
+                    flow = if is_readable { visit(address, entry) } else { ControlFlow::Break(()) };
+                    flow
+                },
+            );
+            if flow.is_break() {
+                break;
             }
-            if self.ranges.iter().any(|range| range.holds(entry.space, entry.key)) {
-                return ControlFlow::Continue(());
-            }
-            visit(address, entry)
-        });
+        }
         is_readable
+    }
+
+    /// The group's change to the key of a published entry.
+    fn pending(&self, entry: &Entry<'_>) -> Option<&Pending<'g>> {
+        self.overlay.as_ref()?.get(entry.space.subject(entry.key))
+    }
+
+    /// The keys of a range that the group has put and not deleted, ascending.
+    fn puts_between(&mut self, span: &KeySpan) -> Vec<Bytes> {
+        let Some(overlay) = &mut self.overlay else { return Vec::new() };
+        overlay.puts_between(span).map(Bytes::copy_from_slice).collect()
     }
 
     /// Whether an entry that a pinned view sees between the bounds has reached its deadline.
@@ -157,7 +187,7 @@ impl<'g> Evaluation<'g> {
         let (mut live, mut holds) = (0, true);
         // The log is in commit order, so only the entry with the greatest offset needs a lookup of its commit.
         let (mut newest_offset, mut newest_key) = (None, Vec::new());
-        let is_readable = self.each_between(&span, |_, entry| {
+        let is_readable = self.each_in(std::slice::from_ref(&span), |_, entry| {
             if own.binary_search_by(|own| (**own).cmp(entry.key)).is_ok() {
                 return ControlFlow::Continue(());
             }

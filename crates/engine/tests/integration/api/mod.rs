@@ -15,6 +15,7 @@ mod in_memory;
 mod key_revisions;
 mod listing;
 mod namespaces;
+mod overlapping_ranges;
 mod range_tombstones;
 mod ranges;
 mod replayed_history;

@@ -26,9 +26,7 @@ mod stretches;
 pub(crate) use buffer::{BufferSize, WriteBuffer};
 pub(crate) use builder::{Record, RunBuilder, build_unsorted};
 pub(crate) use fences::partition;
-pub(crate) use front_coding::{
-    KEY_BYTES_MAX as LONG_KEY_BYTES, KeyDecoder, is_long, key_word, shared, stored,
-};
+pub(crate) use front_coding::{KEY_BYTES_MAX as LONG_KEY_BYTES, KeyDecoder, is_long, key_word, shared};
 pub(crate) use long_keys::{Keys, Missing, SpaceKeys};
 pub(crate) use seek::{Bounds, Target};
 pub(crate) use sort::sort_positions;
