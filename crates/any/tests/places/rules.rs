@@ -38,6 +38,7 @@ pub(crate) const ALL: &[(&str, Rule)] = rules![
     commits::operations_report_what_they_did,
     commits::a_refused_batch_writes_nothing,
     commits::a_batch_of_client_api_is_one_commit,
+    commits::overlapping_ranges_of_a_batch_delete_each_key_once,
     commits::one_batch_spans_namespaces,
     streams::an_aborted_stream_leaves_nothing,
     streams::a_stream_commits_with_its_transaction,

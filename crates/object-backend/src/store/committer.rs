@@ -140,13 +140,6 @@ impl Committer {
     async fn commit(&mut self, group: Vec<Submitted>) {
         let pending = |Submitted { space, batch, answer, .. }| Pending { space, batch, answer, result: None };
         let mut group: Vec<_> = group.into_iter().map(pending).collect();
-        if group
-            .iter()
-            .flat_map(|pending| &pending.batch.steps)
-            .any(|step| matches!(step, Step::DropNamespace(_)))
-        {
-            self.purge.get_or_insert_default();
-        }
         let written = self.write(&mut group).await;
         // The batches are dropped before the answers go out, because callers expect to have their buffers back.
         let answers: Vec<_> = group
@@ -198,9 +191,14 @@ impl Committer {
             writer.sweep(SWEPT_MAX + steps).await?;
             // More commits than the group adds, so that a log beyond its window becomes shorter.
             writer.retain(self.retention, 2 * group.len() as u64 + 32).await?;
+            let dropped = std::mem::take(&mut writer.dropped);
             let state = writer.seal()?;
             let write = InFlight::of(group.iter().flat_map(|pending| &pending.batch.steps));
-            return self.settle_as(write, rows, state, durability).await;
+            self.settle_as(write, rows, state, durability).await?;
+            for space in dropped {
+                Purge::add(&mut self.purge, space);
+            }
+            return Ok(());
         }
     }
 

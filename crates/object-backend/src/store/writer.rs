@@ -9,6 +9,7 @@ mod indexes;
 mod key_filter;
 mod lookups;
 mod namespaces;
+mod ranges;
 mod receipts;
 mod retention;
 mod values;
@@ -17,16 +18,16 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use pentad_keyspace::{Batch, Expiry, KeyRange, Outcome, Step, escape_key};
-use slatedb::{DbTransaction, IterationOrder};
+use pentad_keyspace::{Batch, Expiry, Outcome, Step, escape_key};
+use slatedb::DbTransaction;
 
 pub(super) use self::hashes::searched_hash;
 pub(super) use self::indexes::INDEXED_ROWS_MAX;
 pub(super) use self::key_filter::KeyFilter;
 pub(super) use self::lookups::STEPS_MAX;
 pub(super) use self::namespaces::Purge;
+use self::ranges::DeletedRanges;
 pub(super) use self::values::{INLINE_BYTES_MAX, PIECE_BYTES, piece_row};
-use super::batch::BATCH_OPERATIONS_MAX;
 use super::layout::{self, Entry, Indexes, NEVER, Owner, Position, Space, State, Stored};
 use super::log::{LogReader, LogWriter};
 use super::reading::{self, unread};
@@ -45,6 +46,8 @@ pub(super) struct Writer<'t> {
     now_ns: u64,
     /// How many rows were written or deleted.
     pub(super) written: u64,
+    /// The namespaces that its batches have dropped.
+    pub(super) dropped: Vec<Space>,
     prefetched: HashMap<Vec<u8>, Option<Bytes>>,
     /// The long values that the next steps replace and return, by id.
     previous: HashMap<u64, Bytes>,
@@ -65,6 +68,7 @@ struct Commit {
     space: Space,
     /// The namespaces that the batch has dropped so far.
     dropped: Vec<Space>,
+    ranges: HashMap<Space, DeletedRanges>,
     outcome: Outcome,
 }
 
@@ -89,6 +93,7 @@ impl<'t> Writer<'t> {
             state: State { time_ns: now_ns, ..state },
             now_ns,
             written: 0,
+            dropped: Vec::new(),
             prefetched: HashMap::new(),
             previous: HashMap::new(),
             log: LogReader::default(),
@@ -133,6 +138,7 @@ impl<'t> Writer<'t> {
             changed: batch.always,
             space: home,
             dropped: Vec::new(),
+            ranges: HashMap::new(),
             outcome: Outcome { applied: true, ..Outcome::default() },
         };
         for (at, (step, space)) in batch.steps.iter().zip(&spaces).enumerate() {
@@ -257,6 +263,9 @@ impl<'t> Writer<'t> {
             Entry { position, offset, created, versions, checksum, deadline_ns, value, is_referenced };
         if let Owner::Key(space, key) = owner {
             commit.log.put(*space, key, &entry);
+            if let Some(ranges) = commit.ranges.get_mut(space) {
+                ranges.note_put(key);
+            }
         }
         self.filter.add(owner);
         let row = owner.row();
@@ -311,40 +320,6 @@ impl<'t> Writer<'t> {
         commit.outcome.deleted += 1;
         commit.ordinal += 1;
         commit.changed = true;
-        Ok(())
-    }
-
-    async fn delete_range(&mut self, commit: &mut Commit, range: &KeyRange) -> Result<()> {
-        let Some(bounds) = reading::rows_of_keys(commit.space, range) else { return Ok(()) };
-        let mut found = reading::scan(self.rows, bounds, IterationOrder::Ascending, false).await?;
-        // The scan does not see the deletes below.
-        for earlier in (0..).step_by(STEPS_MAX) {
-            let mut owners = Vec::new();
-            let mut rows = Vec::new();
-            while owners.len() < STEPS_MAX
-                && let Some((key, row)) = reading::next(&mut found).await?
-            {
-                owners.push(commit.owner(&commit.space.parts(key)));
-                rows.push(row);
-            }
-            if earlier + owners.len() > BATCH_OPERATIONS_MAX {
-                let text = format!(
-                    "the range has more than {BATCH_OPERATIONS_MAX} keys; delete a part of it at a time"
-                );
-                return Err(Error::new(ErrorKind::InvalidInput, text));
-            }
-            self.prefetch_references(&rows).await?;
-            let is_last = owners.len() < STEPS_MAX;
-            for (owner, row) in owners.into_iter().zip(rows) {
-                let entry = Entry::from_bytes(row)?;
-                if entry.is_live(self.now_ns) {
-                    self.delete_entry(commit, owner, entry).await?;
-                }
-            }
-            if is_last {
-                break;
-            }
-        }
         Ok(())
     }
 

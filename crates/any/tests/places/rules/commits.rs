@@ -144,3 +144,20 @@ pub(super) fn one_batch_spans_namespaces(case: &Case) {
         assert_eq!(kind(root.namespace(&name)), Some(ErrorKind::InvalidInput));
     }
 }
+
+/// A batch does not scan a range twice, so it must remember the keys that it has put there since.
+pub(super) fn overlapping_ranges_of_a_batch_delete_each_key_once(case: &Case) {
+    let store = case.fresh("overlapping");
+    let mut batch = Batch::new();
+    for key in ["t/a", "t/b", "t/c", "t/d", "t/e", "t/f"] {
+        batch.put(key, "old");
+    }
+    store.commit(batch).unwrap();
+    let mut batch = Batch::new();
+    batch.delete_prefix("t/b").delete_range(KeyRange::new("t/d"..="t/e"));
+    batch.put("t/b", "new").put("t/e", "new").rename("t/f", "t/dd");
+    batch.delete_range(KeyRange::new("t/a".."t/e")).put("t/c", "new");
+    assert_eq!(store.commit(batch).unwrap().deleted, 7);
+    assert_eq!(store.get_many(&["t/c", "t/e"]).unwrap(), [Some("new".into()), Some("new".into())]);
+    assert_eq!(store.range(case.all()).count(), 2);
+}

@@ -7,6 +7,7 @@
 //! after its drop. The marker row of a dropped namespace stays until its last row is gone, so the next writer
 //! continues the removal.
 
+use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::atomic::Ordering;
 
@@ -22,10 +23,21 @@ use crate::store::reading::{self, beginning_with};
 /// The longest name of a namespace, in bytes.
 const NAME_BYTES_MAX: usize = 255;
 
-/// The progress of the removal of a dropped namespace. With it, a scan need not pass the rows that are deleted already.
+/// The progress of the removal of dropped namespaces. With it, no scan passes the rows that are deleted already.
 #[derive(Default)]
 pub(in crate::store) struct Purge {
+    /// The numbers of the namespaces that have a marker row.
+    numbers: BTreeSet<u64>,
+    /// Whether the markers of earlier writers have been read.
+    has_listed: bool,
     last: Option<(Space, Bytes)>,
+}
+
+impl Purge {
+    /// Adds a namespace after the commit of its drop. The purge is `None` if the earlier ones have ended.
+    pub(in crate::store) fn add(purge: &mut Option<Self>, space: Space) {
+        purge.get_or_insert_with(|| Self { has_listed: true, ..Self::default() }).numbers.insert(space.0);
+    }
 }
 
 fn missing(cause: impl std::fmt::Display) -> Error {
@@ -101,17 +113,23 @@ impl Writer<'_> {
         self.delete_row(&layout::numbered(layout::TOTAL, space.0))?;
         self.put_row(&layout::numbered(layout::GARBAGE, space.0), b"")?;
         commit.dropped.push(space);
+        self.dropped.push(space);
         commit.outcome.deleted += 1;
         commit.changed = true;
         Ok(())
     }
 
     /// Removes up to `count` entries of a dropped namespace. Returns `None` if no dropped namespace is left.
-    pub(in crate::store) async fn purge(&mut self, purge: Purge, count: usize) -> Result<Option<Purge>> {
-        let marks = beginning_with(vec![layout::GARBAGE]);
-        let mut marks = reading::scan(self.rows, marks, IterationOrder::Ascending, true).await?;
-        let Some((number, _)) = reading::next(&mut marks).await? else { return Ok(None) };
-        let space = Space(u64::from_be_bytes(Fields(number).array()?));
+    pub(in crate::store) async fn purge(&mut self, mut purge: Purge, count: usize) -> Result<Option<Purge>> {
+        if !purge.has_listed {
+            let marks = beginning_with(vec![layout::GARBAGE]);
+            let mut marks = reading::scan(self.rows, marks, IterationOrder::Ascending, true).await?;
+            while let Some((number, _)) = reading::next(&mut marks).await? {
+                purge.numbers.insert(u64::from_be_bytes(Fields(number).array()?));
+            }
+            purge.has_listed = true;
+        }
+        let Some(space) = purge.numbers.first().copied().map(Space) else { return Ok(None) };
         let mut bounds = beginning_with(layout::numbered(layout::WITHIN, space.0));
         if let Some((_, row)) = purge.last.filter(|(last, _)| *last == space) {
             bounds.0 = Bound::Excluded(row.into());
@@ -122,7 +140,9 @@ impl Writer<'_> {
         }
         if last.is_none() {
             self.delete_row(&layout::numbered(layout::GARBAGE, space.0))?;
+            purge.numbers.remove(&space.0);
         }
-        Ok(Some(Purge { last: last.map(|row| (space, row)) }))
+        purge.last = last.map(|row| (space, row));
+        Ok(Some(purge))
     }
 }
