@@ -8,11 +8,12 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::{PoisonError, RwLock, RwLockWriteGuard};
+use std::sync::{PoisonError, RwLock};
 
+use hashbrown::HashTable;
 use pentad_engine::env::coarse_uptime_ns;
 use pentad_keyspace::tables::{CATALOG, TableId, catalog_key};
-use pentad_keyspace::{Bytes, Error, ErrorKind, Expect, Lookup, Result, View};
+use pentad_keyspace::{Bytes, Error, ErrorKind, Expect, Lookup, Result, View, key_hash};
 
 use super::key_types::{agree, fits};
 
@@ -29,22 +30,43 @@ pub(crate) struct Catalog {
     tables: RwLock<BTreeMap<Vec<u8>, Vec<Accepted>>>,
     /// No earlier than the last record that this handle has written. An older view does not stand for the present.
     changed_at: AtomicU64,
-    /// Changes with `tables`. No other catalog has had the same number, except for 0 before its first answer.
+    /// Changes when `tables` loses a valid answer. No other catalog has had the same number, except for 0 before its
+    /// first answer.
     generation: AtomicU64,
 }
 
 /// A thread's copy of an answer, which it finds without a lock.
 struct Recent {
+    hash: u64,
+    /// Only compared, to find the outdated copies of a catalog.
+    catalog: *const Catalog,
     generation: u64,
     namespace: String,
     table: TableId,
     accepted: Accepted,
 }
 
-const RECENT_MAX: usize = 16;
-
 thread_local! {
-    static RECENT: RefCell<Vec<Recent>> = const { RefCell::new(Vec::new()) };
+    static RECENT: RefCell<HashTable<Recent>> = const { RefCell::new(HashTable::new()) };
+}
+
+impl Recent {
+    fn add_to(self, copies: &mut HashTable<Self>) {
+        let now_ns = coarse_uptime_ns();
+        let is_outdated = |other: &Self| {
+            other.accepted.until_ns <= now_ns
+                || (other.catalog == self.catalog && other.generation != self.generation)
+        };
+        if let Ok(predecessor) = copies.find_entry(self.hash, is_outdated) {
+            predecessor.remove();
+        }
+        if copies.len() == copies.capacity() {
+            copies.retain(|other| !is_outdated(other));
+            // As many calls as there are copies share the cost of the next sweep.
+            copies.reserve(copies.len(), |other| other.hash);
+        }
+        copies.insert_unique(self.hash, self, |other| other.hash);
+    }
 }
 
 /// The names of tables and types are usually the same constants, and that of the namespace is usually empty.
@@ -86,6 +108,13 @@ pub(super) struct Access<'a> {
 }
 
 impl Access<'_> {
+    #[inline]
+    fn hash(self, generation: u64) -> u64 {
+        let of_namespace = if self.namespace.is_empty() { 0 } else { key_hash(self.namespace.as_bytes()) };
+        // The factor keeps the copies of consecutive generations apart.
+        (key_hash(self.table.name.as_bytes()) ^ of_namespace.rotate_left(1)).wrapping_mul(2 * generation + 1)
+    }
+
     pub(super) fn catalog_key(self) -> Vec<u8> {
         let mut key = catalog_key(self.namespace, self.table.name.as_bytes());
         key.push(0);
@@ -118,7 +147,7 @@ impl Catalog {
                 && is_same(&recent.namespace, access.namespace)
                 && recent.accepted.covers(access, sequence)
         };
-        RECENT.try_with(|recent| recent.borrow().iter().any(covers)) == Ok(true)
+        RECENT.try_with(|recent| recent.borrow().find(access.hash(generation), covers).is_some()) == Ok(true)
             || self.look_up(access, sequence)
     }
 
@@ -131,26 +160,22 @@ impl Catalog {
         };
         let generation = self.generation.load(SeqCst);
         let copy = Recent {
+            hash: access.hash(generation),
+            catalog: self,
             generation,
             namespace: access.namespace.to_owned(),
             table: access.table.clone(),
             accepted,
         };
-        let keep = |recent: &RefCell<Vec<Recent>>| {
-            let mut recent = recent.borrow_mut();
-            recent.truncate(RECENT_MAX - 1);
-            recent.insert(0, copy);
-        };
         // A thread that is ending keeps no copies.
-        RECENT.try_with(keep).ok();
+        RECENT.try_with(|copies| copy.add_to(&mut copies.borrow_mut())).ok();
         true
     }
 
-    fn change(&self) -> RwLockWriteGuard<'_, BTreeMap<Vec<u8>, Vec<Accepted>>> {
+    /// The caller must hold the write lock of `tables`.
+    fn invalidate_copies(&self) {
         static GENERATIONS: AtomicU64 = AtomicU64::new(1);
-        let tables = self.tables.write().unwrap_or_else(PoisonError::into_inner);
         self.generation.store(GENERATIONS.fetch_add(1, SeqCst), SeqCst);
-        tables
     }
 
     /// Refuses another key type. If the commit must record this one, returns the present record.
@@ -199,7 +224,7 @@ impl Catalog {
     }
 
     fn remember(&self, access: Access<'_>, mut new: Accepted, is_current: bool) {
-        let mut tables = self.change();
+        let mut tables = self.tables.write().unwrap_or_else(PoisonError::into_inner);
         // Under the lock, so that `forget` either is seen here, or removes this answer.
         if is_current && *new.commits.end() >= self.changed_at.load(SeqCst) {
             new.commits = *new.commits.start()..=u64::MAX;
@@ -207,15 +232,26 @@ impl Catalog {
         if tables.len() >= TABLES_MAX {
             tables.clear();
         }
+        if tables.is_empty() {
+            self.invalidate_copies();
+        }
         let known = tables.entry(access.catalog_key()).or_default();
         // Each key type keeps one answer for the present, and one for an old view.
-        known.retain(|old| old.key_type != new.key_type || old.is_current() != new.is_current());
+        let is_replaced =
+            |old: &mut Accepted| old.key_type == new.key_type && old.is_current() == new.is_current();
+        for old in known.extract_if(.., is_replaced) {
+            if coarse_uptime_ns() < old.until_ns {
+                self.invalidate_copies();
+            }
+        }
         known.push(new);
     }
 
     /// Forgets the answers for the record `key`, which has changed no later than the commit `sequence`.
     pub(super) fn forget(&self, key: &[u8], sequence: u64) {
         self.changed_at.fetch_max(sequence, SeqCst);
-        self.change().remove(key);
+        let mut tables = self.tables.write().unwrap_or_else(PoisonError::into_inner);
+        self.invalidate_copies();
+        tables.remove(key);
     }
 }
