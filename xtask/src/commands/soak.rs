@@ -1,4 +1,5 @@
 //! Ages a store in each place. Each place gets a process of its own, whose wall clock follows a file.
+//! The test of growth also needs a process for each place, because it counts the work of all threads.
 
 use std::fs;
 
@@ -21,6 +22,9 @@ pub(crate) struct Arguments {
     /// Only this place
     #[arg(long, value_name = "P", value_parser = PLACES)]
     place: Option<String>,
+    /// Run only the test of growth, with piles of N and 10 N items; the short form has 100
+    #[arg(long, value_name = "N", conflicts_with = "minutes")]
+    pile: Option<u32>,
 }
 
 /// The short form.
@@ -45,5 +49,15 @@ pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<St
         fs::write(&path, "+0").map(|()| task).map_err(|source| Error::File { path, source })
     };
     let places = PLACES.into_iter().filter(|place| arguments.place.as_ref().is_none_or(|it| it == place));
-    test::run(places.map(task).collect::<Result<_>>()?)
+    let mut tasks = Vec::new();
+    for place in places {
+        let growth = tests.test(&["--nocapture", &format!("f44_a_{place}_")]);
+        if let Some(count) = arguments.pile {
+            tasks.push(growth.variable("PENTAD_PILE", &count.to_string()));
+        } else {
+            tasks.push(task(place)?);
+            tasks.push(growth);
+        }
+    }
+    test::run(tasks)
 }

@@ -2,7 +2,9 @@
 
 use std::net::SocketAddr;
 
-use pentad_etcd::wire::{DeleteRangeRequest, LeaseGrantRequest, LeaseTimeToLiveRequest, PutRequest};
+use pentad_etcd::wire::{
+    DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, PutRequest,
+};
 use pentad_etcd::wire::{kv_client::KvClient, lease_client::LeaseClient};
 use pentad_testkit::until;
 use tokio::runtime::Runtime;
@@ -40,12 +42,16 @@ impl Leases {
         client
     }
 
-    fn grant(&mut self, ttl: i64) -> i64 {
+    pub(crate) fn grant(&mut self, ttl: i64) -> i64 {
         let grant = || self.runtime.block_on(self.leases.lease_grant(LeaseGrantRequest { ttl, id: 0 }));
         until("a lease is granted", grant).into_inner().id
     }
 
-    fn put(&mut self, key: &str, lease: i64) -> tonic::Result<()> {
+    pub(crate) fn revoke(&mut self, id: i64) {
+        self.runtime.block_on(self.leases.lease_revoke(LeaseRevokeRequest { id })).unwrap();
+    }
+
+    pub(crate) fn put(&mut self, key: &str, lease: i64) -> tonic::Result<()> {
         let request = PutRequest { key: key.to_owned().into(), lease, ..Default::default() };
         self.runtime.block_on(self.kv.put(request)).map(drop)
     }

@@ -2,19 +2,14 @@
 //!
 //! Invariant: the number of rounds is fixed, and no measure is a time.
 
-use std::alloc::System;
 use std::collections::{BTreeMap, HashMap};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use std::{env, fs, thread};
 
-use cap::Cap;
-use pentad_testkit::PATIENCE;
-
-#[global_allocator]
-static HEAP: Cap<System> = Cap::new(System, usize::MAX);
+use crate::work::{HEAP, Meter};
 
 const GROWTH_MAX: f64 = 1.3;
 /// The work repeats after this many rounds. A tenth consists of whole cycles.
@@ -63,35 +58,6 @@ fn growth(first: &[u64], last: &[u64]) -> f64 {
     *ratios.select_nth_unstable_by((first.len() - 1) / 4, f64::total_cmp).1
 }
 
-/// The open `stat` files of the threads of this process.
-struct Threads(Vec<fs::File>);
-
-impl Threads {
-    fn list() -> Self {
-        // A thread may end meanwhile.
-        let open = |task: io::Result<fs::DirEntry>| fs::File::open(task.ok()?.path().join("stat")).ok();
-        Self(fs::read_dir("/proc/self/task").unwrap().filter_map(open).collect())
-    }
-
-    /// Waits until no other thread wants a processor or a disk, and returns the bytes allocated since the start.
-    /// So a call includes the work of the slowest replica, under any load. This function allocates nothing.
-    fn settle(&self) -> usize {
-        let is_busy = |file: &&fs::File| {
-            let mut line = [0; 64];
-            file.read_at(&mut line, 0).is_ok() && line.windows(3).any(|it| matches!(it, b") R" | b") D"))
-        };
-        let start = Instant::now();
-        loop {
-            let bytes = HEAP.total_allocated();
-            thread::sleep(Duration::from_millis(2));
-            if self.0.iter().filter(is_busy).count() <= 1 && HEAP.total_allocated() == bytes {
-                return bytes;
-            }
-            assert!(start.elapsed() < PATIENCE, "the background work never pauses");
-        }
-    }
-}
-
 impl Measures {
     pub(crate) fn record(&mut self, name: &str, value: u64) {
         // With its full capacity a series does not look like a leak.
@@ -101,18 +67,14 @@ impl Measures {
     /// Records the bytes that all threads allocate during a call. Background work only adds to them, so the
     /// cheapest of several calls counts.
     pub(crate) fn call(&mut self, name: &str, mut call: impl FnMut(u32)) {
-        let threads = Threads::list();
-        let costs = (0..3).map(|number| {
-            let before = threads.settle();
-            call(number);
-            (threads.settle() - before) as u64
-        });
+        let meter = Meter::new();
+        let costs = (0..3).map(|number| meter.count(|| call(number)).allocated_bytes());
         self.record(&format!("bytes allocated by {name}"), costs.min().unwrap());
     }
 
     /// Records the resources of this process.
     pub(crate) fn process(&mut self) {
-        Threads::list().settle();
+        Meter::new().settle();
         self.record("bytes on the heap", HEAP.allocated() as u64);
         for (name, list) in [("threads", "/proc/self/task"), ("file descriptors", "/proc/self/fd")] {
             self.record(name, fs::read_dir(list).unwrap().count() as u64);
@@ -122,11 +84,19 @@ impl Measures {
 
     /// Records the files below `directories`. Hard links count once.
     pub(crate) fn disk(&mut self, owner: &str, directories: &[PathBuf]) {
-        let mut sizes = HashMap::new();
-        directories.iter().for_each(|directory| add_sizes(directory, &mut sizes).unwrap());
+        let sizes = file_sizes(directories);
         self.record(&format!("bytes on the disk of {owner}"), sizes.values().sum());
         self.record(&format!("files of {owner}"), sizes.len() as u64);
     }
+}
+
+/// The bytes of the files below `directories`, by their inodes.
+pub(crate) fn file_sizes(directories: &[PathBuf]) -> HashMap<u64, u64> {
+    let mut sizes = HashMap::new();
+    for directory in directories {
+        add_sizes(directory, &mut sizes).unwrap();
+    }
+    sizes
 }
 
 fn add_sizes(path: &Path, by_inode: &mut HashMap<u64, u64>) -> io::Result<()> {
