@@ -57,7 +57,7 @@ struct Costs {
 
 fn cheapest(mut call: impl FnMut(u64)) -> Work {
     let meter = Meter::new();
-    (0..CALLS).map(|number| meter.count(|| call(number))).reduce(Work::least).unwrap()
+    (0..CALLS).map(|number| meter.count_until_return(|| call(number))).reduce(Work::least).unwrap()
 }
 
 fn measure(place: Place, pile: &Pile, fate: Fate, count: u64) -> Costs {
@@ -90,7 +90,7 @@ fn measure(place: Place, pile: &Pile, fate: Fate, count: u64) -> Costs {
     calls.push((Call::OneMore, cheapest(one_more)));
     calls.push((Call::Backup, cheapest(|_| site.back_up())));
     site.close();
-    calls.push((Call::Open, Meter::new().count(|| site.open())));
+    calls.push((Call::Open, Meter::new().count_until_return(|| site.open())));
     site.close();
     Costs { calls, files }
 }

@@ -68,11 +68,19 @@ impl Meter {
         }
     }
 
+    /// The work of a call, including the background work after it.
     pub(crate) fn count(&self, call: impl FnOnce()) -> Work {
+        self.count_until_return(|| {
+            call();
+            self.settle();
+        })
+    }
+
+    /// The work during a call. On a busy machine, timers would outweigh a short call during the wait after it.
+    pub(crate) fn count_until_return(&self, call: impl FnOnce()) -> Work {
         self.settle();
         let before = self.totals();
         call();
-        self.settle();
         let after = self.totals();
         Work(array::from_fn(|unit| after.0[unit] - before.0[unit]))
     }
