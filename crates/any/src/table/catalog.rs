@@ -3,7 +3,7 @@
 //! Invariants: a record is written in the commit of a row, so it takes no sequence. It binds only while its table has
 //! rows, so no delete needs to know of it. A refusal always comes from the store, and never from memory.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::atomic::AtomicU64;
@@ -48,9 +48,30 @@ struct Recent {
 
 thread_local! {
     static RECENT: RefCell<HashTable<Recent>> = const { RefCell::new(HashTable::new()) };
+    /// The bucket of the last copy that was found. Most calls use the same table again, and need no hash.
+    static LAST_FOUND: Cell<usize> = const { Cell::new(0) };
 }
 
 impl Recent {
+    #[inline(always)]
+    fn covers(&self, generation: u64, access: Access<'_>, sequence: u64) -> bool {
+        self.generation == generation
+            && is_same(&self.table.name, &access.table.name)
+            && is_same(&self.namespace, access.namespace)
+            && self.accepted.covers(access, sequence)
+    }
+
+    /// Whether this thread has a copy that covers an access.
+    #[inline(never)]
+    fn find(generation: u64, access: Access<'_>, sequence: u64) -> bool {
+        let covers = |copy: &Self| copy.covers(generation, access, sequence);
+        let found =
+            RECENT.try_with(|copies| copies.borrow().find_bucket_index(access.hash(generation), covers));
+        let Ok(Some(bucket)) = found else { return false };
+        LAST_FOUND.set(bucket);
+        true
+    }
+
     fn add_to(self, copies: &mut HashTable<Self>) {
         let now_ns = coarse_uptime_ns();
         let is_outdated = |other: &Self| {
@@ -141,13 +162,14 @@ impl Catalog {
     #[inline]
     pub(super) fn has_accepted(&self, access: Access<'_>, sequence: u64) -> bool {
         let generation = self.generation.load(SeqCst);
-        let covers = |recent: &Recent| {
-            recent.generation == generation
-                && is_same(&recent.table.name, &access.table.name)
-                && is_same(&recent.namespace, access.namespace)
-                && recent.accepted.covers(access, sequence)
+        let is_last = |copies: &RefCell<HashTable<Recent>>| {
+            copies
+                .borrow()
+                .get_bucket(LAST_FOUND.get())
+                .is_some_and(|last| last.covers(generation, access, sequence))
         };
-        RECENT.try_with(|recent| recent.borrow().find(access.hash(generation), covers).is_some()) == Ok(true)
+        RECENT.try_with(is_last) == Ok(true)
+            || Recent::find(generation, access, sequence)
             || self.look_up(access, sequence)
     }
 
