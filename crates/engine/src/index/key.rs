@@ -76,12 +76,10 @@ impl<'a> Change<'a> {
         Self { space, key, hash, version, rank, before: None, slot: SlotHint::NONE, is_hidden: false }
     }
 
-    /// This change with its previous version.
     #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn after(self, previous: Option<PreviousVersion>) -> Self {
-        let before = previous.map(|previous| previous.version);
-        let slot = previous.map_or(SlotHint::NONE, |previous| previous.slot);
-        Self { before, slot, ..self }
+    pub(crate) fn set_previous(&mut self, previous: Option<PreviousVersion>) {
+        self.before = previous.map(|previous| previous.version);
+        self.slot = previous.map_or(SlotHint::NONE, |previous| previous.slot);
     }
 
     #[inline]

@@ -152,7 +152,7 @@ impl<E: Entries> Index<E> {
         for at in 0..changes.len() {
             let (earlier, rest) = changes.split_at_mut(at);
             let change = &mut rest[0];
-            *change = change.after(resolver.previous(&change.name()));
+            change.set_previous(resolver.previous(&change.name()));
             repeats.note(&change.name(), change.rank.0, earlier);
         }
     }

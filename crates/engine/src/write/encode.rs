@@ -11,7 +11,7 @@ use super::item::ItemValue;
 use super::linking::Linking;
 use super::planted;
 use super::step::Step;
-use crate::env::reserve_large;
+use crate::env::{push_in_place, reserve_large};
 use crate::format::entry::KeyRevision;
 use crate::format::frame::{FrameHeader, FrameKind};
 use crate::index::{Change, CommitPosition, IndexKey, PreviousVersion, Repeats, SpanSet, Version};
@@ -127,7 +127,8 @@ impl Committer {
                 if let ItemValue::External { segment, .. } = item.value {
                     group.streams.push(segment);
                 }
-                changes.push(Change::new(name, version, (commit, ordinal)).after(before));
+                let change = push_in_place(changes, || Change::new(name, version, (commit, ordinal)));
+                change.set_previous(before);
             }
             frames.close(&mut frame);
             let tail = writer.active.segment.log_offset(frames.position());

@@ -21,6 +21,17 @@ pub(crate) fn reserve_large<T>(vector: &mut Vec<T>, additional: usize) {
     }
 }
 
+/// Pushes the element that `make` builds. A plain push builds it on the stack, and the copy from there stalls.
+#[cfg_attr(optimized, inline(always))]
+pub(crate) fn push_in_place<T>(vector: &mut Vec<T>, make: impl FnOnce() -> T) -> &mut T {
+    // After this loop the compiler knows that the push cannot grow the vector.
+    while vector.len() == vector.capacity() {
+        std::hint::cold_path();
+        vector.reserve(1);
+    }
+    vector.push_mut(make())
+}
+
 #[inline]
 fn advise<T>(vector: &Vec<T>) {
     let start = vector.as_ptr().addr();

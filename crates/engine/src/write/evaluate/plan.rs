@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::ranges::RangeDelete;
 use crate::compression::Compression;
+use crate::env::push_in_place;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::keyspace::Keyspace;
 use crate::format::limits::{BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX};
@@ -57,21 +58,15 @@ impl<'g> Plan<'g> {
     /// Adds an item, and counts its bytes.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn take(&mut self, item: Item<'g>, alignment: u64) {
-        let entry = item.entry();
-        self.bytes += entry.content_bytes();
-        self.bytes_max += entry.bytes_max(alignment);
-        self.items.push(item);
+        self.take_with(|| item, alignment);
     }
 
-    /// Adds the item that `make` builds in place. The copy of a fresh item from the stack would stall.
+    /// Adds the item that `make` builds in place, and counts its bytes.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn take_with(&mut self, make: impl FnOnce() -> Item<'g>, alignment: u64) {
-        // After this loop the compiler knows that the push cannot grow the vector.
-        while self.items.len() == self.items.capacity() {
-            std::hint::cold_path();
-            self.items.reserve(1);
-        }
-        self.take(make(), alignment);
+        let entry = push_in_place(&mut self.items, make).entry();
+        self.bytes += entry.content_bytes();
+        self.bytes_max += entry.bytes_max(alignment);
     }
 
     /// Lowers `bytes_max` of a large commit, whose unused space would otherwise not fit into a segment.
