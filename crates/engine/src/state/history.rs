@@ -17,8 +17,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use super::retention::watch_window::WATCHED_BYTES;
 use super::store_state::StoreState;
-use super::watch_window::WATCHED_BYTES;
 use crate::error::{Error, ErrorKind, Result};
 use crate::index::View;
 use crate::numbers::{LogOffset, Sequence, Timestamp};

@@ -4,6 +4,8 @@
 //! With a window of bytes, it may lag by 1/64 of the window, so that old pages of the log are read only now and then, and
 //! not at every commit. It lags by up to a segment where the values lie in linked segments.
 
+pub(crate) mod watch_window;
+
 use std::sync::PoisonError;
 
 use super::store_state::StoreState;

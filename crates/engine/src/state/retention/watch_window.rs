@@ -15,7 +15,7 @@ pub(crate) struct WatchWindow {
     /// The bytes of the writes after that one.
     later_bytes: AtomicU64,
     /// The surplus of the history when its first commit last had to stay for the watches, or 0.
-    pub(super) tolerated_surplus: AtomicU64,
+    pub(crate) tolerated_surplus: AtomicU64,
 }
 
 impl WatchWindow {
