@@ -88,6 +88,8 @@ pub struct ObjectOptions {
     pub(crate) refresh: Duration,
     /// Whether a reader refreshes at all.
     pub(crate) follows: bool,
+    /// Whether a server has the store. Its close must be quick, because a standby is waiting.
+    pub(crate) is_served: bool,
     pub(crate) create: bool,
     pub(crate) reclaim_after_first_load: bool,
     pub(crate) clock: Source,
@@ -133,6 +135,7 @@ impl Default for ObjectOptions {
             retention: None,
             refresh: Duration::from_secs(1),
             follows: true,
+            is_served: false,
             create: true,
             reclaim_after_first_load: false,
             clock: clock::of_the_machine(),

@@ -31,7 +31,8 @@ impl ObjectOptions {
     ///
     /// The URL is invalid, or there are no credentials for it.
     pub fn shared(&self, url: impl Into<String>) -> crate::Result<Arc<dyn SharedBucket>> {
-        let (url, options) = (url.into(), self.clone().durability(Durability::Disk));
+        let url = url.into();
+        let options = Self { durability: Durability::Disk, is_served: true, ..self.clone() };
         let location = Location::of_url(&url, self, self.create)?;
         Ok(Arc::new(Shared { url, options, threads: Threads::start(&location.name)?, location }))
     }

@@ -6,8 +6,8 @@
 //! Invariant: a check reads the boundary before it lists the folder, so a running collector is no damage.
 
 use futures_util::{TryStreamExt as _, future};
+use object_store::ObjectStoreExt as _;
 use object_store::path::Path;
-use object_store::{ObjectMeta, ObjectStoreExt as _};
 
 use super::layout::damaged;
 use crate::error::{BEHIND_BOUNDARY, Error, ErrorKind, Result};
@@ -84,7 +84,11 @@ impl Boundary {
         };
         let Some(boundary) = stored.max(cached) else { return Ok(()) };
         let listed = location.objects.list(Some(&location.prefix.clone().join(folder)));
-        if listed.try_any(|object| future::ready(id_of(&object) > Some(boundary))).await.map_err(failed)? {
+        if listed
+            .try_any(|object| future::ready(id_of(&object.location) > Some(boundary)))
+            .await
+            .map_err(failed)?
+        {
             return Ok(());
         }
         let remedy = if cached > stored { "it has changed since, so open the store again" } else { remedy };
@@ -92,6 +96,7 @@ impl Boundary {
     }
 }
 
-fn id_of(object: &ObjectMeta) -> Option<u64> {
-    object.location.filename()?.split_once('.')?.0.parse().ok()
+/// The number in the name of an object.
+pub(super) fn id_of(path: &Path) -> Option<u64> {
+    path.filename()?.split_once('.')?.0.parse().ok()
 }

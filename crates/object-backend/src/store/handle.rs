@@ -445,6 +445,8 @@ impl Store {
     /// Later calls through any handle fail. Values that were read remain valid. A second call returns the result
     /// of the first.
     ///
+    /// A writer waits until a running merge of tables ends or records its progress, which it does every ten seconds.
+    ///
     /// # Errors
     ///
     /// If something could not be written. Commits with [`Durability::Disk`](crate::Durability::Disk) are not affected.

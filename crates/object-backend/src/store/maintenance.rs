@@ -7,21 +7,25 @@
 //! clock that is ahead would expire the checkpoints of readers.
 
 use std::collections::HashSet;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use slatedb::admin::Admin;
 use slatedb::config::{
     CompactionWorkerOptions, CompactorOptions, CompressionCodec, FlushOptions, FlushType,
     GarbageCollectorDirectoryOptions, GarbageCollectorOptions, SizeTieredCompactionSchedulerOptions,
 };
 use slatedb::{CompactorBuilder, Db, DbStatus, GarbageCollectorBuilder, VersionedManifest};
+use slatedb_common::clock::SystemClock as _;
 use tokio::sync::{Mutex, watch};
 use tokio::time::{sleep, timeout};
 
 use super::boundary::Boundary;
 use super::compression::BoundedRatio;
 use super::layout::FORMAT;
+use super::merge_progress::MergeProgress;
 use super::scheduler::{Merge, Scheduler};
 use super::table_clock::TableClock;
 use super::watchdog::{RETRIES, Watchdog};
@@ -44,8 +48,11 @@ const UNUSED_AGE: Duration = Duration::from_secs(300);
 const COLLECTION_INTERVAL: Duration = Duration::from_secs(600);
 /// One of this many writers collects garbage at once, for stores that have only short-lived writers.
 const WRITERS_PER_COLLECTION: u64 = 16;
-/// How long a closing writer waits for running work. A later writer continues it.
+/// How long a closing writer waits for any running work. A later writer continues it.
 const GRACE: Duration = Duration::from_secs(2);
+/// How much longer it waits for a merge that neither ends nor records progress.
+const MERGE_WAIT_MAX: Duration = Duration::from_secs(300);
+const PROGRESS_POLL: Duration = Duration::from_millis(500);
 /// An open that takes longer may be waiting for a compaction.
 const SLOW_OPEN: Duration = Duration::from_secs(10);
 
@@ -55,6 +62,9 @@ pub(super) struct Maintenance {
     pub(super) watchdog: Watchdog,
     pub(super) clock: Arc<TableClock>,
     poll_interval: Duration,
+    waits_for_merges: bool,
+    /// The time of `clock` before this writer's first merge.
+    opened_ms: AtomicI64,
     codec: OnceLock<CompressionCodec>,
     db: OnceLock<Db>,
     compacting: Mutex<()>,
@@ -70,6 +80,9 @@ impl Maintenance {
             watchdog,
             clock: Arc::default(),
             poll_interval: options.refresh,
+            // A merge begins at a poll, so a short writer with rare polls leaves it alone.
+            waits_for_merges: !options.is_served && options.refresh <= GRACE,
+            opened_ms: AtomicI64::default(),
             codec: OnceLock::new(),
             db: OnceLock::new(),
             compacting: Mutex::default(),
@@ -96,6 +109,7 @@ impl Maintenance {
 
     /// Waits for `opening`, and starts the work on its database.
     pub(super) async fn start(self: &Arc<Self>, opening: impl Future<Output = Result<Db>>) -> Result<Db> {
+        self.opened_ms.store(self.clock.now().timestamp_millis(), Ordering::Relaxed);
         let mut opening = Box::pin(opening);
         let db = loop {
             if let Ok(opened) = timeout(SLOW_OPEN, &mut opening).await {
@@ -135,6 +149,9 @@ impl Maintenance {
             self.report(self.flush(db).await);
         }
         let closed = self.watchdog.call(&doing, db.close()).await;
+        if timeout(GRACE, self.idle()).await.is_err() && closed.is_ok() && self.waits_for_merges {
+            self.report(self.wait_for_merges().await);
+        }
         closed.and(self.stop().await)
     }
 
@@ -144,14 +161,40 @@ impl Maintenance {
         encrypted.mend_key().await
     }
 
-    async fn stop(&self) -> Result<()> {
-        let idle = || async { (self.compacting.lock().await, self.collecting.lock().await) };
-        let is_idle = timeout(GRACE, idle()).await.is_ok();
-        self.is_stopped.send_replace(true);
-        if !is_idle {
-            drop(self.watchdog.bound(&self.doing(), async { Ok(idle().await) }).await?);
+    /// Waits until neither a compactor nor a collector runs.
+    async fn idle(&self) {
+        let _compacting = self.compacting.lock().await;
+        let _collecting = self.collecting.lock().await;
+    }
+
+    /// Waits until the running merges have ended, or have recorded progress for the next writer.
+    async fn wait_for_merges(&self) -> Result<()> {
+        tokio::select! {
+            biased;
+            _compacting = self.compacting.lock() => Ok(()),
+            recorded = self.wait_for_progress() => recorded,
+            () = sleep(MERGE_WAIT_MAX) => {
+                let text = format!("{}: a merge is too slow, so a later writer repeats it", self.doing());
+                Err(Error::new(ErrorKind::Unavailable, text))
+            }
         }
-        Ok(())
+    }
+
+    async fn wait_for_progress(&self) -> Result<()> {
+        let admin = self.admin();
+        let mut progress = MergeProgress::new(self.opened_ms.load(Ordering::Relaxed));
+        loop {
+            let jobs = self.watchdog.call(&self.doing(), admin.read_compactions(None)).await?;
+            if jobs.is_some_and(|jobs| progress.may_interrupt(jobs.recent_compactions())) {
+                return Ok(());
+            }
+            sleep(PROGRESS_POLL).await;
+        }
+    }
+
+    async fn stop(&self) -> Result<()> {
+        self.is_stopped.send_replace(true);
+        self.watchdog.bound(&self.doing(), self.idle().map(Ok)).await
     }
 
     async fn stopped(&self) {

@@ -12,9 +12,9 @@
 //! | `stream.rs` | values that are longer than memory |
 //! | `open.rs`, `handle.rs`, `snapshot.rs` | opening, and the public interface |
 //! | `block_cache.rs`, `compression.rs` | the cache of blocks, and the limit on their compression |
-//! | `refresher.rs`, `replica.rs` | the states of a reader |
+//! | `refresher.rs`, `replica.rs`, `probe.rs` | the states of a reader |
 //! | `marker.rs`, `wal.rs`, `boundary.rs`, `table_clock.rs`, `watchdog.rs` | the checks for faults that SlateDB does not handle |
-//! | `maintenance.rs`, `scheduler.rs` | flushes, compaction and garbage collection |
+//! | `maintenance.rs`, `scheduler.rs`, `merge_progress.rs` | flushes, compaction and garbage collection |
 //! | `verify.rs`, `backups.rs` | the check and the copies of a whole store |
 
 mod backups;
@@ -31,7 +31,9 @@ mod listing;
 mod log;
 mod maintenance;
 mod marker;
+mod merge_progress;
 mod open;
+mod probe;
 mod queue;
 mod reading;
 mod refresher;

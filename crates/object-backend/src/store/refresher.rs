@@ -2,7 +2,7 @@
 //!
 //! Invariants: a replica is refreshed only while no view refers to it, so a view stays at one state. This
 //! task refreshes a spare replica and then makes it the visible one, so reads never wait for a periodic
-//! refresh. A request to catch up is answered by a refresh that began after it.
+//! refresh. A request to catch up is answered by a refresh that began after it; a probe replaces only periodic ones.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 
+use super::probe::Probe;
 use super::queue::{Answer, reply};
 use super::replica::{Opener, Replica};
 use super::source::Published;
@@ -38,13 +39,18 @@ pub(super) struct Refresher {
     /// The replicas that were visible before. Views may still refer to them.
     spares: Vec<Replica>,
     published: watch::Sender<Published>,
+    /// The id of the newest manifest that the last refresh has met.
+    manifest_id: u64,
+    /// `None` unless the last refresh has succeeded, and has met no new manifest.
+    probe: Option<Probe>,
 }
 
 impl Refresher {
     pub(super) async fn open(opener: Opener) -> Result<(Self, watch::Receiver<Published>)> {
         let visible = opener.open().await?;
         let (published, receiver) = watch::channel(visible.published());
-        Ok((Self { opener, visible, spares: Vec::new(), published }, receiver))
+        let manifest_id = visible.watchdog.manifest_id();
+        Ok((Self { opener, visible, spares: Vec::new(), published, manifest_id, probe: None }, receiver))
     }
 
     /// Refreshes on request and after every `interval`, until the store is closed or all handles are gone.
@@ -69,6 +75,12 @@ impl Refresher {
             if interval.is_none() && waiting.is_empty() {
                 continue;
             }
+            if waiting.is_empty()
+                && let Some(probe) = &self.probe
+                && !probe.is_refresh_due(&self.opener.location).await
+            {
+                continue;
+            }
             let refreshed = self.refresh().await;
             let failure = refreshed.clone().err();
             self.published.send_if_modified(|published| {
@@ -76,11 +88,14 @@ impl Refresher {
                 *published = Published { failure, ..self.visible.published() };
                 is_modified
             });
-            waiting.into_iter().for_each(|answer| reply(answer, refreshed.clone()));
+            for answer in waiting {
+                reply(answer, refreshed.clone());
+            }
         }
     }
 
     async fn refresh(&mut self) -> Result<()> {
+        self.probe = None;
         // A spare is closed before its checkpoint can expire.
         let idle_max = self.opener.options.checkpoint_lifetime / 3;
         let idle =
@@ -103,6 +118,12 @@ impl Refresher {
                 return Err(Error::new(ErrorKind::LimitExceeded, text));
             }
         };
+        // The replica may have met its newest manifest after the replay, so another refresh follows a new manifest.
+        let manifest_id = fresh.watchdog.manifest_id();
+        if manifest_id == self.manifest_id {
+            self.probe = Some(Probe::new(&self.opener.location, &fresh.wal, manifest_id));
+        }
+        self.manifest_id = manifest_id;
         // Views of an unchanged store share one replica.
         let (writes, seen) = (fresh.state.writes, self.visible.state.writes);
         if writes > seen || (writes == seen && self.visible.refreshed.elapsed() > VISIBLE_MAX) {

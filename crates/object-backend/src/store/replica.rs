@@ -88,7 +88,7 @@ impl Opener {
         let (ticks, requests) = mpsc::unbounded_channel();
         let clock =
             OnRequest { machine: DefaultSystemClock::new(), ticks: Ticks(Mutex::new((requests, None))) };
-        let rows = DbReader::builder(prefix.clone(), Arc::new(watchdog))
+        let rows = DbReader::builder(prefix.clone(), Arc::new(watchdog.clone()))
             .with_reader_mode(self.mode)
             .with_wal_reader(wal.clone())
             .with_system_clock(Arc::new(clock))
@@ -98,7 +98,7 @@ impl Opener {
             .await
             .map_err(|error| Error::slate(format!("cannot open {name} for reading"), &error))?;
         let (rows, name) = (Arc::new(rows), Arc::clone(name));
-        Replica { rows, wal, name, ticks, state: State::empty(), refreshed: Instant::now() }
+        Replica { rows, wal, watchdog, name, ticks, state: State::empty(), refreshed: Instant::now() }
             .with_state()
             .await
     }
@@ -107,6 +107,7 @@ impl Opener {
 pub(super) struct Replica {
     pub(super) rows: Arc<DbReader>,
     pub(super) wal: Arc<Wal>,
+    pub(super) watchdog: Watchdog,
     name: Arc<str>,
     ticks: mpsc::UnboundedSender<Tick>,
     pub(super) state: State,

@@ -21,7 +21,7 @@ use slatedb::object_store_tag::{ObjectStoreCallTag, TableStoreKind};
 use slatedb_common::retry::{NonRetryable, should_retry};
 use tokio::sync::watch;
 
-use super::boundary::Boundary;
+use super::boundary::{Boundary, id_of};
 use super::layout::damaged;
 use crate::encryption::UNAUTHENTIC;
 use crate::error::Error;
@@ -40,6 +40,7 @@ pub(super) struct Watchdog {
     /// The number of failures, and the last one.
     failures: watch::Sender<(u64, Option<Error>)>,
     boundaries: Arc<[BoundaryState; Boundary::ALL.len()]>,
+    manifest_id: Arc<AtomicU64>,
 }
 
 #[derive(Debug, Default)]
@@ -57,6 +58,7 @@ impl Watchdog {
             patience,
             failures: watch::Sender::default(),
             boundaries: Arc::default(),
+            manifest_id: Arc::default(),
         }
     }
 
@@ -106,6 +108,19 @@ impl Watchdog {
     pub(super) fn record(&self, error: Error) {
         tracing::debug!("{error}");
         self.failures.send_modify(|failures| *failures = (failures.0 + 1, Some(error)));
+    }
+
+    /// The id of the newest manifest that SlateDB has read or written. Its reader shows only that of its checkpoint.
+    pub(super) fn manifest_id(&self) -> u64 {
+        self.manifest_id.load(Ordering::Relaxed)
+    }
+
+    fn note_manifest(&self, path: &Path) {
+        if Boundary::MANIFESTS.applies_to(path)
+            && let Some(id) = id_of(path)
+        {
+            self.manifest_id.fetch_max(id, Ordering::Relaxed);
+        }
     }
 
     /// Counts a get of `path`, and fails if a boundary makes SlateDB read that object without end.
@@ -173,7 +188,9 @@ impl fmt::Display for Watchdog {
 #[async_trait]
 impl ObjectStore for Watchdog {
     async fn put_opts(&self, path: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
-        self.observe(self.location.objects.put_opts(path, payload, options).await)
+        let stored = self.observe(self.location.objects.put_opts(path, payload, options).await)?;
+        self.note_manifest(path);
+        Ok(stored)
     }
 
     async fn put_multipart_opts(
@@ -199,6 +216,7 @@ impl ObjectStore for Watchdog {
             return Box::pin(self.note_boundary(index, result)).await;
         }
         self.check_boundary(path).await?;
+        self.note_manifest(path);
         if let GetResultPayload::Stream(body) = result.payload {
             result.payload = GetResultPayload::Stream(self.observe_all(body));
         }

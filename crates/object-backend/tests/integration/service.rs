@@ -22,6 +22,8 @@ use pentad_object_backend::{self as backend, Batch, ObjectBackend, ObjectOptions
 const REFUSAL: &str = "403 Forbidden: <?xml version=\"1.0\"?>\n<Error><Code>AccessDenied</Code>\
                        <Message>Not today</Message><RequestId>7</RequestId></Error>";
 
+const LONG_READ_BYTES: u64 = 800_000;
+
 /// Runs once, before the first request that begins with the text.
 type Hook = (&'static str, Box<dyn FnOnce() + Send>);
 
@@ -37,6 +39,12 @@ pub(crate) struct Service {
     /// The gets that began while no other one was running.
     pub(crate) round_trips: AtomicUsize,
     pub(crate) read_bytes: AtomicU64,
+    /// Gets wait while this is set.
+    pub(crate) pauses_gets: AtomicBool,
+    pub(crate) long_read_delay_ms: AtomicU64,
+    /// Long reads take a minute once `read_bytes` has passed this number.
+    pub(crate) stalls_after_bytes: Mutex<Option<u64>>,
+    pub(crate) has_stalled: AtomicBool,
     conflicts: Mutex<(&'static str, Range<usize>)>,
     concurrent_gets: AtomicUsize,
     requests: Mutex<Vec<String>>,
@@ -68,6 +76,11 @@ impl Service {
     /// The objects that a kill of the writer would leave now.
     pub(crate) fn fork(&self) -> Arc<Self> {
         Arc::new(Self { objects: self.objects.fork(), ..Self::default() })
+    }
+
+    /// The same objects, with separate requests and faults.
+    pub(crate) fn connect(&self) -> Arc<Self> {
+        Arc::new(Self { objects: self.objects.clone(), ..Self::default() })
     }
 
     pub(crate) fn writer(self: &Arc<Self>) -> backend::Result<ObjectBackend> {
@@ -118,6 +131,18 @@ impl Service {
 
     pub(crate) fn lose(&self, path: &Path) {
         wait(self.objects.delete(path)).unwrap();
+    }
+
+    async fn delay_long_read(&self) {
+        let mut delay_ms = self.long_read_delay_ms.load(SeqCst);
+        let limit = *self.stalls_after_bytes.lock().unwrap();
+        if limit.is_some_and(|limit| self.read_bytes.load(SeqCst) > limit) {
+            self.has_stalled.store(true, SeqCst);
+            delay_ms = 60_000;
+        }
+        if delay_ms > 0 {
+            tokio::time::sleep(Duration::from_millis(delay_ms)).await;
+        }
     }
 
     fn request(&self, verb: &str, path: &Path) -> Result<()> {
@@ -184,8 +209,14 @@ impl ObjectStore for Service {
             }
         }
         self.concurrent_gets.fetch_sub(1, SeqCst);
+        while self.pauses_gets.load(SeqCst) {
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
         let found = self.objects.get_opts(path, options).await?;
         self.read_bytes.fetch_add(found.range.end - found.range.start, SeqCst);
+        if found.range.end - found.range.start >= LONG_READ_BYTES {
+            self.delay_long_read().await;
+        }
         Ok(found)
     }
 
