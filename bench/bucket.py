@@ -1,5 +1,6 @@
-"""Measures the bytes, requests and time of a store in a bucket. The only argument is the path of `pentad`.
+"""Measures the bytes, requests and time of a store in a bucket. The first argument is the path of `pentad`.
 
+With `--bill` after it, the script measures the monthly bill of servers instead.
 The example `bare_slatedb` of the same build does the same work without Pentad.
 The bucket is a SeaweedFS on this machine, behind a proxy that counts and delays requests.
 """
@@ -17,7 +18,7 @@ import time
 from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import chdir, contextmanager, suppress
+from contextlib import ExitStack, chdir, contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
@@ -32,11 +33,25 @@ ACCESS = {
     "AWS_ACCESS_KEY_ID": "key",
     "AWS_SECRET_ACCESS_KEY": "secret",
 }
-COUNTS: Counter[str] = Counter()
+# The requests and bytes at each port of the proxy.
+COUNTS: dict[int, Counter[str]] = {}
+COUNTING = threading.Lock()
+# Dollars for a million requests to S3 Standard in us-east-1. Deletes are free.
+PUT_PRICE, GET_PRICE = 5.0, 0.4
+# Manifests grow until the first checkpoints of compactions expire, after 15 minutes.
+WARM_UP_SECONDS = 900
+BILLED_SECONDS = 1_200
+WRITES_PER_SECOND = 10
 
 
 class _Proxy(BaseHTTPRequestHandler):
     protocol_version, disable_nagle_algorithm, latency = "HTTP/1.1", True, 0.0
+
+    def _kind(self) -> str:
+        if self.command == "DELETE" or "?delete" in self.path:
+            return "deletes"
+        # Services charge listings like puts.
+        return "gets" if self.command in ("GET", "HEAD") and "list-type" not in self.path else "puts"
 
     def _forward(self) -> None:
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
@@ -44,9 +59,8 @@ class _Proxy(BaseHTTPRequestHandler):
         service.request(self.command, self.path, body, dict(self.headers))
         answer = service.getresponse()
         data = answer.read()
-        # Services charge listings like puts.
-        is_get = self.command in ("GET", "HEAD") and "list-type" not in self.path
-        COUNTS.update({"gets" if is_get else "puts": 1, "up": len(body), "down": len(data)})
+        with COUNTING:
+            COUNTS[self.connection.getsockname()[1]].update({self._kind(): 1, "up": len(body), "down": len(data)})
         time.sleep(self.latency)
         self.send_response_only(answer.status)
         for name, value in {"Content-Length": str(len(data)), **answer.headers}.items():
@@ -59,12 +73,28 @@ class _Proxy(BaseHTTPRequestHandler):
     do_GET = do_HEAD = do_PUT = do_POST = do_DELETE = _forward  # noqa: N815
 
 
+def _start_proxy(port: int = 0) -> int:
+    ThreadingHTTPServer.request_queue_size = 128
+    proxy = ThreadingHTTPServer(("127.0.0.1", port), _Proxy)
+    COUNTS[proxy.server_port] = Counter()
+    threading.Thread(target=proxy.serve_forever, daemon=True).start()
+    return proxy.server_port
+
+
+def _take_counts(proxy: int) -> Counter[str]:
+    with COUNTING:
+        counts = COUNTS[proxy]
+        COUNTS[proxy] = Counter()
+    return counts
+
+
 @contextmanager
-def _running(line: str) -> Iterator[None]:
-    variables = {**ACCESS, "PATH": os.environ["PATH"]}
+def _running(line: str, proxy: int = PROXY) -> Iterator[None]:
+    variables = {**ACCESS, "AWS_ENDPOINT_URL": f"http://127.0.0.1:{proxy}", "PATH": os.environ["PATH"]}
     with subprocess.Popen(line.split(), env=variables, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as server:
         try:
             yield
+            assert server.poll() is None, f"`{line}` has ended"
         finally:
             server.kill()
 
@@ -125,9 +155,10 @@ def _requests() -> None:
         program(store := f"s3://bucket/{name}", "load", "sorted.tsv")
         counts: dict[str, list[int]] = {"put": [], "get": []}
         for verb, *value in [("put", "v"), ("get",)] * 16:
-            COUNTS.clear()
+            _take_counts(PROXY)
             program(store, verb, f"{random.randrange(ROWS):010}", *value)
-            counts[verb].append(COUNTS["gets"] + COUNTS["puts"])
+            sent = _take_counts(PROXY)
+            counts[verb].append(sent["gets"] + sent["puts"] + sent["deletes"])
         for verb, each in counts.items():
             _row(f"{name}: requests of a `{verb}`", f"{min(each)} to {max(each)}, mean {sum(each) / len(each):.0f}")
 
@@ -143,19 +174,6 @@ def _sets(count: int, interval: float = 0) -> None:
 
 def _served() -> None:
     time.sleep(10)
-    for load, writes in [("idle", 0), ("10 writes per second", 600)]:
-        COUNTS.clear()
-        start = time.monotonic()
-        _sets(writes, 0.1)
-        time.sleep(0 if writes else 30)
-        month = {
-            name: COUNTS[name] / (time.monotonic() - start) * 30 * 86_400 for name in ("puts", "gets", "up", "down")
-        }
-        requests = f"{month['puts'] / 1e6:.1f} million puts and listings, {month['gets'] / 1e6:.1f} million gets"
-        _row(
-            f"a month of one server, {load}",
-            f"{requests}; {month['up'] / 1e9:.0f} GB up, {month['down'] / 1e9:.0f} GB down",
-        )
     for latency_ms, clients in [(0, 1), (0, 64), (30, 1), (30, 64)]:
         _Proxy.latency, start = latency_ms / 1_000, time.monotonic()
         with ThreadPoolExecutor(clients) as pool:
@@ -177,17 +195,11 @@ def _make_bucket() -> None:
     raise TimeoutError("SeaweedFS does not start")
 
 
-def _main() -> None:
-    print("| work | result |\n| --- | --- |")
-    _write_rows("sorted.tsv", list(range(ROWS)))
-    _write_rows("shuffled.tsv", random.sample(range(ROWS), ROWS))
-    _write_rows("some.tsv", random.sample(range(ROWS), OVERWRITES))
-    _bytes_and_time("sorted")
-    _bytes_and_time("shuffled")
+@contextmanager
+def _bucket() -> Iterator[None]:
     for it in SOCKETS:
         it.close()
-    ThreadingHTTPServer.request_queue_size = 128
-    threading.Thread(target=ThreadingHTTPServer(("127.0.0.1", PROXY), _Proxy).serve_forever, daemon=True).start()
+    _start_proxy(PROXY)
     names = [f"{part}.port{kind}" for part in ("master", "volume", "filer", "s3") for kind in ("", ".grpc")]
     ports = " ".join(f"-{name}={port}" for name, port in zip(names, WEED_PORTS, strict=True))
     weed = (
@@ -195,11 +207,68 @@ def _main() -> None:
     )
     with _running(f"{weed} -volume.max=100 -master.volumeSizeLimitMB=64 {ports}"):
         _make_bucket()
+        yield
+
+
+def _serve(store: str) -> str:
+    return f"{PENTAD} serve --store {store} --insecure --listen 127.0.0.1:0"
+
+
+def _print_month(server: str, counts: Counter[str], seconds: float) -> None:
+    millions = {name: counts[name] / seconds * 30 * 86_400 / 1e6 for name in ("puts", "gets", "deletes", "up", "down")}
+    dollars = millions["puts"] * PUT_PRICE + millions["gets"] * GET_PRICE
+    requests = " | ".join(f"{millions[name]:.2f}" for name in ("puts", "gets", "deletes"))
+    _row(server, f"{requests} | {millions['up'] / 1e3:.1f} | {millions['down'] / 1e3:.1f} | ${dollars:.2f}")
+
+
+def _bill() -> None:
+    """Serves an idle and a busy store side by side, each with a writer and a standby."""
+    idle = "s3://bucket/idle"
+    busy = "s3://bucket/busy"
+    servers = {
+        "writer, idle": _serve(idle),
+        "standby, idle": _serve(idle),
+        f"writer, {WRITES_PER_SECOND} writes per second": f"{_serve(busy)} --redis 127.0.0.1:{REDIS}",
+        f"standby, {WRITES_PER_SECOND} writes per second": _serve(busy),
+    }
+    with _bucket(), ExitStack() as running:
+        for store, rows in [(idle, "some.tsv"), (busy, "sorted.tsv")]:
+            _pentad(store, "load", rows)
+            _pentad(store, "compact")
+        proxies = {name: _start_proxy() for name in servers}
+        for name, line in servers.items():
+            running.enter_context(_running(line, proxies[name]))
+            # The first server of a store becomes its writer.
+            time.sleep(5)
+        _sets(WARM_UP_SECONDS * WRITES_PER_SECOND, 1 / WRITES_PER_SECOND)
+        for proxy in proxies.values():
+            _take_counts(proxy)
+        start = time.monotonic()
+        _sets(BILLED_SECONDS * WRITES_PER_SECOND, 1 / WRITES_PER_SECOND)
+        seconds = time.monotonic() - start
+        print(f"A month, from {seconds:.0f} seconds. Requests are in millions.\n")
+        print("| server | puts and listings | gets | deletes | GB up | GB down | bill |")
+        print("| --- " * 7 + "|")
+        for name, proxy in proxies.items():
+            _print_month(name, _take_counts(proxy), seconds)
+
+
+def _main() -> None:
+    _write_rows("sorted.tsv", list(range(ROWS)))
+    _write_rows("some.tsv", random.sample(range(ROWS), OVERWRITES))
+    if sys.argv[2:] == ["--bill"]:
+        _bill()
+        return
+    print("| work | result |\n| --- | --- |")
+    _write_rows("shuffled.tsv", random.sample(range(ROWS), ROWS))
+    _bytes_and_time("sorted")
+    _bytes_and_time("shuffled")
+    with _bucket():
         _requests()
         store = "s3://bucket/Pentad"
-        # Otherwise the server may finish the compaction of the import within a measured minute.
+        # Otherwise the server may finish the compaction of the import during the measurement.
         _pentad(store, "compact")
-        with _running(f"{PENTAD} serve --store {store} --insecure --listen 127.0.0.1:0 --redis 127.0.0.1:{REDIS}"):
+        with _running(f"{_serve(store)} --redis 127.0.0.1:{REDIS}"):
             _served()
 
 
