@@ -36,8 +36,9 @@ use pentad_testkit::{PATIENCE, Process, skip, this_program, until_within};
 use self::run::{Plan, Run};
 
 /// Between them, these seeds draw every place, and a bucket with and without a key. The quick tests have no buckets.
+/// Seed 12 commits more than its retention.
 const SEEDS: &[u64] =
-    if cfg!(feature = "object") { &[0, 1, 2, 3, 4, 5, 6, 7, 11, 15] } else { &[0, 1, 2, 3] };
+    if cfg!(feature = "object") { &[0, 1, 2, 3, 4, 5, 6, 7, 11, 12, 15] } else { &[0, 1, 2, 3] };
 /// The runs mostly wait.
 const RUNS_AT_ONCE: usize = 3;
 /// Mounts a small disk at `$TMPDIR`, and runs the arguments.

@@ -44,7 +44,7 @@ impl Run {
         }
         let store = self.store();
         let mut watch = store.watch(WatchFilter::prefix(PREFIX), None).unwrap();
-        let sequence = store.commit(puts).unwrap().sequence.unwrap();
+        store.commit(puts.clone()).unwrap();
         let watched = next_commit(&mut watch).changes.into_iter().map(|change| change.value.unwrap().len());
         assert_eq!(watched.sum::<usize>(), length, "the watch has missed a part of the commit");
         drop(watch);
@@ -52,6 +52,8 @@ impl Run {
         assert_eq!(scanned.sum::<usize>(), length, "the scan has missed a part of the commit");
         // A server limits the length of an answer.
         if self.plan.is_directory() && self.plan.setup.retention() != Some(Retention::Commits(0)) {
+            // Once more, because the watch has lengthened the retention.
+            let sequence = store.commit(puts).unwrap().sequence.unwrap();
             let pairs = wait(store.keyspace().pairs(sequence)).unwrap();
             assert!(pairs.is_some(), "the batch log lacks the newest commit, of {length} bytes");
         }
