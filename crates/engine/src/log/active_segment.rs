@@ -5,13 +5,15 @@
 //!
 //! Invariant: no guarantee of durability rests on that helper.
 
+mod zero_fill;
+
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use self::zero_fill::ZeroFill;
 use super::sealing::sealer::Sealing;
 use super::segment::Segment;
 use super::writer::WriteFailure;
-use super::zero_fill::ZeroFill;
 use crate::env::{File, uninterrupted};
 use crate::error::{Error, is_full};
 use crate::planted::{Bug, inject};

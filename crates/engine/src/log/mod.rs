@@ -8,7 +8,7 @@
 //! | --- | --- |
 //! | find, lock and create a store | [`directory`], [`create`], [`closed_store`] |
 //! | record the segments and the features in use | [`catalog_file`], [`feature_flags`] |
-//! | append | [`writer`], [`active_segment`], [`zero_fill`], [`frame_entry`], [`frame_writer`], [`aligned_writer`] |
+//! | append | [`writer`], [`active_segment`], [`frame_entry`], [`frame_writer`], [`aligned_writer`] |
 //! | begin the next segment without a sync | [`sealing`] |
 //! | let other processes read | [`head`], [`publisher`] |
 //! | replace a paused leader | [`leadership`] |
@@ -43,4 +43,3 @@ pub(crate) mod sealing;
 pub(crate) mod segment;
 pub(crate) mod segment_table;
 pub(crate) mod writer;
-mod zero_fill;

@@ -11,7 +11,7 @@
 
 use std::ops::{Range, RangeInclusive};
 
-use super::writer::PAGE_BYTES;
+use crate::log::writer::PAGE_BYTES;
 
 /// The average length of a synced group for which zeros pay. Shorter groups seldom reach a new block. For longer
 /// ones, the zeros take as long as the marks.
