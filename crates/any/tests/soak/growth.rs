@@ -75,14 +75,14 @@ fn measure(place: Place, pile: &Pile, fate: Fate, count: u64) -> Costs {
         }
     });
     let mut calls = vec![(Call::Build, work)];
+    if place == Place::Bucket {
+        // Between two merges, a read passes more and more tables and dead rows.
+        site.store().compact().unwrap();
+    }
     if fate == Fate::Alive
         && let Some(read) = pile.read
     {
         calls.push((Call::ReadAll, cheapest(|_| read(&mut site, 0..count))));
-    }
-    if place == Place::Bucket {
-        // Between two merges, a read passes more and more tables and dead rows.
-        site.store().compact().unwrap();
     }
     let files = site.files();
     calls.extend(ordinary_calls(&site));
