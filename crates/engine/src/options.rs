@@ -109,6 +109,7 @@ pub struct Options {
     pub(crate) size_bound: Option<SizeBound>,
     /// A repair passes this on to the new store.
     pub(crate) bound_conversion: Option<BoundConversion>,
+    pub(crate) is_bound_literal: bool,
     pub(crate) checks_size: bool,
     pub(crate) count_overhead: bool,
     pub(crate) snapshots_max: u64,
@@ -147,6 +148,7 @@ pub(crate) enum Warning {
     SharedFolder,
     Alignment,
     ConvertedBound,
+    HeldLog,
 }
 
 impl Default for Options {
@@ -168,6 +170,7 @@ impl Options {
             whole_history: false,
             size_bound: None,
             bound_conversion: None,
+            is_bound_literal: false,
             checks_size: true,
             count_overhead: false,
             snapshots_max: 65_536,
@@ -319,6 +322,9 @@ impl Options {
     /// Gets the warnings of an open: for a writer in a shared folder, for a converted [size bound](Options::size_bound),
     /// and for an [alignment](Options::alignment) that the store lacks.
     /// By default, a process prints the first warning of each kind to its standard error.
+    ///
+    /// It also gets the warning of a [compaction](crate::Store::compact) that a backup has held back. By default, a
+    /// process prints that warning every time.
     pub fn on_warning(mut self, warn: fn(&str)) -> Self {
         self.on_warning = Some(warn);
         self
@@ -330,9 +336,10 @@ impl Options {
         if let Some(warn) = self.on_warning {
             return warn(text);
         }
+        let repeats = matches!(kind, Warning::HeldLog);
         let bit = 1 << kind as u8;
         let printed = PRINTED_KINDS.fetch_or(bit, Ordering::AcqRel);
-        if printed & bit == 0 {
+        if repeats || printed & bit == 0 {
             // A closed standard error must not fail an open.
             drop(writeln!(std::io::stderr(), "pentad: warning: {text}"));
         }

@@ -102,7 +102,7 @@ const NOT_DRAWN: &[(&str, &str)] = &[
     ("advertise credentials endpoint listen machine_credentials region", "says how to reach the place"),
     ("becomes_voter join moved new_cluster wait", "says how a node enters its cluster"),
     (
-        "admit_shared create follow interrupted_by read_only without_size_checks",
+        "admit_shared create follow interrupted_by literal_size_bound read_only without_size_checks",
         "is for readers, tools or nodes",
     ),
     ("clock environment threads timing", "suits the machine of the test"),

@@ -214,6 +214,13 @@ impl Options {
         self
     }
 
+    /// For the verb `bound`: like [`Options::size_bound`], but the number never stands for a converted bound.
+    #[doc(hidden)]
+    pub fn literal_size_bound(mut self, bound: SizeBound) -> Self {
+        self.is_bound_literal = true;
+        self.size_bound(bound)
+    }
+
     /// Counts the overhead of each entry on the disk towards an evicting bound: about 22 bytes, its key in the index, and
     /// 32 bytes for a deadline. A small store also keeps a smaller reserve while its disk has plenty of space. The files of
     /// an idle store then stay near the bound, however small its entries are.

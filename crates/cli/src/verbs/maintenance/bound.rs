@@ -42,14 +42,16 @@ pub(crate) fn run(global: &Global, arguments: &BoundArgs) -> Result<()> {
         None => session::files(global, global.options(), Access::Read, |store| {
             Ok((store.size_bound(), store.size_bytes()?))
         })?,
-        Some(bound) => session::files(global, global.options().size_bound(bound), Access::Create, |store| {
-            // Only the process that leads a shared store records settings.
-            store.check_options().map_err(|error| match error.kind() {
-                ErrorKind::Locked => Failure::Refused(RUNNING.to_owned()),
-                _ => error.into(),
-            })?;
-            Ok((store.size_bound(), store.size_bytes()?))
-        })?,
+        Some(bound) => {
+            session::files(global, global.options().literal_size_bound(bound), Access::Create, |store| {
+                // Only the process that leads a shared store records settings.
+                store.check_options().map_err(|error| match error.kind() {
+                    ErrorKind::Locked => Failure::Refused(RUNNING.to_owned()),
+                    _ => error.into(),
+                })?;
+                Ok((store.size_bound(), store.size_bytes()?))
+            })?
+        }
     };
     let mut output = Output::new();
     if global.json {

@@ -5,35 +5,68 @@
 use std::ops::{Bound, ControlFlow};
 
 use super::{Recorded, Settings};
+use crate::error::Result;
 use crate::format::identity::Features;
 use crate::format::keyspace::Keyspace;
 use crate::index::Direction;
+use crate::log::checkpoint::reader::{self, CheckpointFile};
 use crate::options::{BoundConversion, SizeBound};
 use crate::state::store_state::StoreState;
 
 /// A few entries say little about those that will fill the store. So a bound grows at most by this multiple of the
 /// bytes that compression has saved so far.
 const EXTRAPOLATION_MAX: u64 = 16;
+/// The checkpoints of version 0.1.1.
+const FORMER_CHECKPOINT_VERSION: u32 = 2;
 
 impl StoreState {
     /// The conversion that applies to `wanted`, which is the stated bound or else the recorded one.
     pub(super) fn bound_conversion(&self, settings: &Settings, wanted: SizeBound) -> Option<BoundConversion> {
+        let unchanged = BoundConversion { former_bytes: wanted.bytes(), bytes: wanted.bytes() };
         let conversion = match settings.bound_conversion {
             Recorded::Value([former_bytes, bytes]) => BoundConversion { former_bytes, bytes },
-            _ if self.is_former_bound(settings, wanted) => self.convert(wanted.bytes()),
-            _ => self.options.bound_conversion?,
+            _ if !self.may_be_former_bound(settings, wanted) => self.options.bound_conversion?,
+            // The store records this too, because the checkpoint may go.
+            _ if self.has_had_later_writer() => unchanged,
+            _ => self.convert(wanted.bytes()),
         };
+        if self.options.is_bound_literal && wanted.bytes() == conversion.former_bytes {
+            return Some(unchanged);
+        }
         let applies = [conversion.former_bytes, conversion.bytes].contains(&wanted.bytes());
         applies.then_some(conversion)
     }
 
     /// Only version 0.1.1 has recorded a bound, and compressed without recording that.
-    fn is_former_bound(&self, settings: &Settings, wanted: SizeBound) -> bool {
+    fn may_be_former_bound(&self, settings: &Settings, wanted: SizeBound) -> bool {
+        let Some(recorded) = settings.size_bound() else { return false };
         let compressed = Features::COMPRESSED_VALUES | Features::DICTIONARIES;
         self.log.identity.features.incompatible & compressed != 0
             && settings.compression == Recorded::Absent
-            && wanted != SizeBound::NONE
-            && settings.size_bound().is_some_and(|bound| bound.bytes() == wanted.bytes())
+            && ![recorded, wanted].contains(&SizeBound::NONE)
+            // Another number that holds all entries may have been raised for the upgrade.
+            && (recorded.bytes() == wanted.bytes() || self.size_bytes() > wanted.bytes())
+    }
+
+    /// Whether version 0.1.2 has applied the bound already. In doubt it has not, because a raised bound loses no data.
+    fn has_had_later_writer(&self) -> bool {
+        match self.newest_checkpoint_version() {
+            Ok(version) => version.is_some_and(|version| version > FORMER_CHECKPOINT_VERSION),
+            Err(error) => {
+                self.background_errors.record::<()>("reading the settings", Err(error));
+                false
+            }
+        }
+    }
+
+    fn newest_checkpoint_version(&self) -> Result<Option<u32>> {
+        let disk = &*self.environment.disk;
+        for (_, path) in reader::list(disk, &self.dir)? {
+            if let Some(file) = CheckpointFile::open(disk, &path, self.log.identity.store_id)? {
+                return Ok(Some(file.head.version));
+            }
+        }
+        Ok(None)
     }
 
     /// The entries take the same share of the new bound as they took of the former one.

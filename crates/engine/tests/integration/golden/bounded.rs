@@ -14,8 +14,8 @@ use super::histories::{START_NS, STORE, environment};
 const FORMER: SizeBound = SizeBound::evicting(2 << 20);
 const ROWS: u64 = 4000;
 
-fn on_image() -> Options {
-    let disk = SimDisk::from_image(0, &committed(2, "bounded"));
+fn on_image(name: &str) -> Options {
+    let disk = SimDisk::from_image(0, &committed(2, name));
     Options::new().environment(environment(&disk, &SimClock::new(START_NS)))
 }
 
@@ -36,7 +36,7 @@ fn put_one(options: &Options, path: &str) -> SizeBound {
 fn f44_an_upgrade_converts_the_size_bound_once_and_says_so() {
     static WARNINGS: AtomicU64 = AtomicU64::new(0);
     for first in 0..2 {
-        let plain = on_image().on_warning(|text| {
+        let plain = on_image("bounded").on_warning(|text| {
             assert!(text.contains("instead of 2097152"), "{text}");
             WARNINGS.fetch_add(1, Ordering::Relaxed);
         });
@@ -52,21 +52,64 @@ fn f44_an_upgrade_converts_the_size_bound_once_and_says_so() {
 
 #[test]
 fn f44_a_repair_keeps_the_converted_size_bound() {
-    let options = on_image();
+    let options = on_image("bounded");
     pentad_engine::repair(Path::new(STORE), Path::new("/new"), &options, &mut |_| ()).unwrap();
     put_one(&options.size_bound(FORMER), "/new");
 }
 
 #[test]
-fn f44_another_size_bound_is_not_converted() {
+fn f44_another_size_bound_that_holds_the_entries_is_not_converted() {
     for is_converted in [false, true] {
-        let options = on_image();
+        let options = on_image("bounded");
         if is_converted {
             put_one(&options, STORE);
         }
-        for bound in [SizeBound::refusing(3 << 20), FORMER] {
+        for bound in [SizeBound::refusing(6 << 20), FORMER] {
             assert_eq!(options.clone().size_bound(bound).open(STORE).unwrap().size_bound(), Some(bound));
             assert_eq!(options.open(STORE).unwrap().size_bound(), Some(bound));
+        }
+    }
+}
+
+/// A program that went from 2 MiB to 3 MiB with the upgrade evicted entries without a warning.
+#[test]
+fn f44_another_size_bound_below_the_size_is_converted() {
+    static WARNINGS: AtomicU64 = AtomicU64::new(0);
+    let options = on_image("bounded").size_bound(SizeBound::evicting(3 << 20)).on_warning(|text| {
+        assert!(text.contains("instead of 3145728"), "{text}");
+        WARNINGS.fetch_add(1, Ordering::Relaxed);
+    });
+    for _ in 0..2 {
+        let store = options.open(STORE).unwrap();
+        store.put("one", "more").unwrap();
+        assert_eq!(store.len(), ROWS + 1);
+        assert_eq!(WARNINGS.load(Ordering::Relaxed), 1);
+    }
+}
+
+/// The image is the same store after `bound 20MiB --evict` of commit `fd162db2`, which treats bounds as 0.1.2 does.
+/// The upgrade raised that bound again.
+#[test]
+fn f44_a_size_bound_that_a_later_version_has_applied_is_not_converted() {
+    let raised = Some(SizeBound::evicting(20 << 20));
+    let options = on_image("bounded-raised").on_warning(|text| panic!("{text}"));
+    assert_eq!(options.open_read_only(STORE).unwrap().size_bound(), raised);
+    pentad_engine::repair(Path::new(STORE), Path::new("/new"), &options, &mut |_| ()).unwrap();
+    for path in [STORE, STORE, "/new"] {
+        assert_eq!(options.open(path).unwrap().size_bound(), raised);
+    }
+}
+
+/// The verb `bound` could not set the former number again.
+#[test]
+fn f44_a_literal_size_bound_ends_the_conversion() {
+    for is_converted in [false, true] {
+        let plain = on_image("bounded");
+        if is_converted {
+            put_one(&plain, STORE);
+        }
+        for options in [plain.clone().literal_size_bound(FORMER), plain.clone().size_bound(FORMER), plain] {
+            assert_eq!(options.open(STORE).unwrap().size_bound(), Some(FORMER));
         }
     }
 }
