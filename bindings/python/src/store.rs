@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures_util::TryStreamExt as _;
-use pentad_keyspace::files::check_not_held;
 use pentad_keyspace::tables::DroppedRecords;
 use pentad_keyspace::turns::holding;
 use pentad_keyspace::{
@@ -478,16 +477,15 @@ impl Store {
     }
 
     /// Frees the disk space of deleted and overwritten entries. The store also does this automatically. Retained
-    /// commits stay, so call `prune` first to free everything. Only a directory reports `progress`.
+    /// commits stay, so call `prune` first to free everything. Only a directory reports `progress`. If a continuous
+    /// backup still keeps pruned commits, the call prints a warning to standard error.
     #[pyo3(signature = (*, progress=None))]
     fn compact(&self, py: Python<'_>, progress: Option<Py<PyAny>>) -> PyResult<()> {
         let Place::Directory(store) = self.handle.place()? else {
             let store = self.handle.store()?.to_blocking();
             return self.handle.explain(py.detach(|| wait_on_thread(move || store.compact())));
         };
-        let done =
-            self.handle.explain(run_long(py, progress, |on_progress| store.compact_with(on_progress)))?;
-        check_not_held(done.damaged_segments, done.held_back_segments).map_err(of_keyspace)
+        self.handle.explain(run_long(py, progress, |on_progress| store.compact_with(on_progress))).map(drop)
     }
 
     /// Reads everything and verifies the checksums. Returns one description for each damaged region; an empty

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::Result;
 use crate::keyspace::{Consistency, Keyspace};
 use crate::range::KeyRange;
 use crate::watch::{Watch, WatchRequest};
@@ -158,14 +158,6 @@ pub struct Compacted {
 /// The reason for segments that a compaction has held back although it found no damage.
 pub const HELD_FOR_BACKUP: &str = "a continuous backup keeps the log that it has not copied yet; try again after its \
     next round. Deleted entries stay in the files until then. A server keeps that log for an hour after a backup has stopped";
-
-/// Fails if a compaction has left segments to a continuous backup.
-pub fn check_not_held(damaged_segments: u64, held_back_segments: u64) -> Result<()> {
-    if damaged_segments > 0 || held_back_segments == 0 {
-        return Ok(());
-    }
-    Err(Error::new(ErrorKind::Unavailable, format!("the compaction is incomplete: {HELD_FOR_BACKUP}")))
-}
 
 #[derive(Debug)]
 pub struct Verified {

@@ -3,7 +3,6 @@
 use std::ops::ControlFlow;
 
 use pentad_keyspace::Consistency::Linearizable;
-use pentad_keyspace::files::check_not_held;
 use pentad_keyspace::{Error, ErrorKind, Result, escape_key};
 
 use crate::backup::Origin;
@@ -47,7 +46,8 @@ impl Store {
     /// stay, so call `prune(u64::MAX)` first to free everything.
     ///
     /// It waits up to half a minute for a continuous backup that still needs the pruned commits. If the backup is
-    /// slower, it compacts the rest and fails with [`ErrorKind::Unavailable`].
+    /// slower, it compacts the rest and prints a warning to standard error. For a directory, the engine's
+    /// `Options::on_warning` redirects that warning.
     pub fn compact(&self) -> Result<()> {
         #[cfg(feature = "cluster")]
         if let Origin::Cluster { client, is_read_only } = &self.0.origin {
@@ -57,11 +57,14 @@ impl Store {
             return on_each_node(client, async |address| {
                 let request = crate::client::wire::CompactRequest { catch_up: true };
                 let done = client.cluster().compact(address, request, |_| {}).await?;
-                all_compacted(done.damaged_segments, done.held_back_segments)
+                if done.damaged_segments == 0 && done.held_back_segments > 0 {
+                    warn_of_held_log(address);
+                }
+                all_compacted(done.damaged_segments)
             });
         }
         let done = self.keyspace().compact_online(&mut |_, _| ControlFlow::Continue(()))?;
-        all_compacted(done.damaged_segments, done.held_back_segments)
+        all_compacted(done.damaged_segments)
     }
 
     /// Reads everything, and checks every checksum. Fails with [`ErrorKind::Damaged`], and names the first damage.
@@ -104,8 +107,17 @@ impl AsyncStore {
     }
 }
 
-fn all_compacted(damaged_segments: u64, held_back_segments: u64) -> Result<()> {
-    check_not_held(damaged_segments, held_back_segments)?;
+/// The engine's own warning appears only on the server.
+#[cfg(feature = "cluster")]
+fn warn_of_held_log(address: &str) {
+    use std::io::Write as _;
+
+    let reason = pentad_keyspace::files::HELD_FOR_BACKUP;
+    // A closed standard error must not fail a compaction.
+    drop(writeln!(std::io::stderr(), "pentad: warning: the compaction of {address} is incomplete: {reason}"));
+}
+
+fn all_compacted(damaged_segments: u64) -> Result<()> {
     if damaged_segments == 0 {
         return Ok(());
     }

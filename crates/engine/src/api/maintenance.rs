@@ -13,7 +13,7 @@ use crate::maintenance::rate_limiter::RateLimiter;
 use crate::numbers::Sequence;
 use crate::open::follow::PinnedStore;
 use crate::open::verify::verify_closed;
-use crate::options::{Options, Retention};
+use crate::options::{Options, Retention, Warning};
 use crate::processes::handle::Route;
 use crate::processes::request::Command;
 use crate::progress::{Answer, Progress};
@@ -26,7 +26,8 @@ impl Store {
     /// about one segment, and rewrites only as much as frees space.
     ///
     /// It waits up to half a minute for a continuous backup to copy the end of those segments.
-    /// [`CompactReport::held_back_segments`] counts the segments that the backup still keeps.
+    /// [`CompactReport::held_back_segments`] counts the segments that the backup still keeps, and the store
+    /// [warns](Options::on_warning) of them.
     ///
     /// # Errors
     ///
@@ -43,6 +44,20 @@ impl Store {
     /// As [`Store::compact`]; [`ErrorKind::Cancelled`](crate::ErrorKind::Cancelled) when `progress` returned
     /// [`ControlFlow::Break`](std::ops::ControlFlow::Break), and then nothing has changed.
     pub fn compact_with<A: Answer>(&self, progress: &mut dyn FnMut(Progress) -> A) -> Result<CompactReport> {
+        let report = self.route_compaction(progress)?;
+        if report.damaged_segments == 0 && report.held_back_segments > 0 {
+            let state = self.state();
+            let text = format!(
+                "the compaction of {} is incomplete: a continuous backup keeps the log that it has not copied yet, \
+                 with its deleted entries; try again after its next round",
+                state.dir.display()
+            );
+            state.options.warn(Warning::HeldLog, &text);
+        }
+        Ok(report)
+    }
+
+    fn route_compaction<A: Answer>(&self, progress: &mut dyn FnMut(Progress) -> A) -> Result<CompactReport> {
         let Route::Local(store, _permit) = self.handle.route(&[])? else {
             return self.handle.command(&Command::Compact);
         };

@@ -57,9 +57,7 @@ impl Case {
 
     fn compact(&self) {
         self.store.prune(u64::MAX).unwrap();
-        // Unlike the handle, the engine does not fail if a continuous backup holds a part of the log.
-        let report = self.store.to_async().as_engine().unwrap().compact().unwrap();
-        assert_eq!(report.damaged_segments, 0);
+        self.store.compact().unwrap();
     }
 
     fn follow(&self) -> ContinuousBackup {

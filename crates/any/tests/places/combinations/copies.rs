@@ -116,7 +116,6 @@ impl Run {
             backup.stop().unwrap();
         });
         drop(backup);
-        self.end_holds_of_backups();
         self.restore(&backups);
     }
 
@@ -141,16 +140,7 @@ impl Run {
                 assert_eq!(restored.unwrap().get(&key).unwrap().unwrap(), number.to_string());
             }
         }
-        self.end_holds_of_backups();
         self.restore(&backups);
-    }
-
-    /// A node keeps its log for an hour after the last round of a backup, and a compaction would report that.
-    /// A directory is replaced by the restored store anyway.
-    fn end_holds_of_backups(&mut self) {
-        if !self.plan.has_directory() {
-            self.restart();
-        }
     }
 
     fn restore(&mut self, backups: &str) {

@@ -71,6 +71,9 @@ fn compact_nodes(global: &Global, nodes: &Nodes<'_>, prune: bool) -> Result<()> 
             held_back_segments: done.held_back_segments,
         };
         let printed = print(global, Some(address), &report, pruned);
+        if prune {
+            warn_of_raft_log(nodes, address)?;
+        }
         match report.damaged_segments {
             0 => printed,
             segments => Err(Failure::Damage(format!(
@@ -79,6 +82,23 @@ fn compact_nodes(global: &Global, nodes: &Nodes<'_>, prune: bool) -> Result<()> 
             ))),
         }
     })
+}
+
+/// Warns unless the Raft log of the node is empty.
+fn warn_of_raft_log(nodes: &Nodes<'_>, address: &str) -> Result<()> {
+    match nodes.wait("checking", async |client, _| client.cluster().status_of(address).await) {
+        // A server without Raft has no term.
+        Ok(status) if status.term == 0 || status.purged_index >= status.last_log_index => {}
+        Ok(_) => warn(&format!(
+            "{address}: deleted values may remain in the Raft log; to erase them, run the node with \
+             --log-entries-kept 0, and repeat this command"
+        )),
+        Err(Failure::Interrupted) => return Err(Failure::Interrupted),
+        Err(failure) => {
+            warn(&format!("{address}: cannot tell whether a Raft log keeps deleted values: {failure}"))
+        }
+    }
+    Ok(())
 }
 
 /// Prints the report of a directory, or of the node at an address.
@@ -104,7 +124,8 @@ fn print(global: &Global, node: Option<&str>, report: &CompactReport, pruned: u6
         output.line(&format!("{node}{}", summary(report)))?;
     }
     let printed = output.finish();
-    if is_held_for_backup(report) && (global.json || report.segments_before > 0) {
+    // For a directory, the engine has warned.
+    if node.is_some() && is_held_for_backup(report) && (global.json || report.segments_before > 0) {
         let segments = human::counted(report.held_back_segments, "segment", "segments");
         warn(&format!("{segments} not compacted: {HELD_FOR_BACKUP}"));
     }

@@ -48,6 +48,9 @@ fn f11_compact_frees_the_files_of_the_named_nodes_and_of_no_other() {
     let ran = Ran::from(pentad_at(&format!("{first},{second}"), &["compact", "--prune", "--json"]));
     assert_eq!(ran.code, 0, "{}", ran.errors);
     assert!(ran.errors.contains(&format!("not named there: {third}")), "{}", ran.errors);
+    // The command once reported plain success, although the old value was still on the disk.
+    let warning = format!("{first}: deleted values may remain in the Raft log");
+    assert!(ran.errors.contains(&warning), "{}", ran.errors);
     let reports = ran.json();
     assert_eq!(reports.iter().map(|report| &report["node"]).collect::<Vec<_>>(), [first, second]);
     assert!(reports.iter().all(|report| report["pruned_commits"] == 2 && report["segments_before"] != 0));
