@@ -193,6 +193,8 @@ impl AsyncStore {
 
     async fn open_namespace(&self, name: &str, create: bool) -> Result<Option<Self>> {
         let found = self.keyspace().namespace(name, create).await?.filter(|_| !name.is_empty());
+        #[cfg(feature = "tables")]
+        self.shared.catalog.forget_puts(name);
         Ok(found.map(|keyspace| Self {
             #[cfg(feature = "directory")]
             directory: directory(&*keyspace).cloned().map(Arc::new),

@@ -90,7 +90,8 @@ use crate::{
 /// - A record binds only while its table has rows. It stays after `drop_table`, and the next put may replace
 ///   it.
 /// - A handle trusts a check for 60 s, or for 1 s if the table has no record. So it notices another program's
-///   new type late.
+///   new type late. If another handle has dropped a namespace, open it again: puts may otherwise go without a record
+///   for that time.
 /// - A table from before 0.1.1 or from `pentad-engine` is unlisted and unchecked until its next put through
 ///   `pentad-any`.
 /// - Of two simultaneous first writers with different types, the second fails, unless its batch has a `request` id.

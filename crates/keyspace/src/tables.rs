@@ -39,19 +39,22 @@ pub fn is_catalog_record(key: &[u8], value: &[u8]) -> bool {
 }
 
 /// The records of the tables in the namespaces that a batch drops. They would keep the names of those namespaces.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct DroppedRecords {
     pub keys: BTreeSet<Bytes>,
 }
 
 impl DroppedRecords {
-    /// Finds the records, and appends their deletes to `batch`.
+    /// Finds the records, and appends their deletes to `batch`. They stay if the outcome could not tell their number.
     pub async fn delete_in(batch: &mut Batch, keyspace: &dyn Keyspace) -> Result<Self> {
+        if !can_count_records(batch) {
+            return Ok(Self::default());
+        }
         let mut keys = BTreeSet::new();
         for step in &batch.steps {
             let Step::DropNamespace(name) = step else { continue };
             if name == CATALOG {
-                return Ok(Self { keys: BTreeSet::new() });
+                return Ok(Self::default());
             }
             match records_of(keyspace, name).await {
                 Ok(records) => keys.extend(records),
@@ -65,7 +68,8 @@ impl DroppedRecords {
             }
         }
         if !keys.is_empty() {
-            batch.in_namespace(CATALOG);
+            // Another commit may delete a record first. The previous values show which ones this commit has deleted.
+            batch.in_namespace(CATALOG).with_previous();
         }
         for key in &keys {
             batch.delete(key);
@@ -75,10 +79,19 @@ impl DroppedRecords {
 
     /// The outcome of the batch without those deletes.
     pub fn hide_in(&self, mut outcome: Outcome) -> Outcome {
-        outcome.deleted = outcome.deleted.saturating_sub(self.keys.len() as u64);
-        outcome.previous.truncate(outcome.previous.len().saturating_sub(self.keys.len()));
+        let first_record = outcome.previous.len().saturating_sub(self.keys.len());
+        let records = outcome.previous.split_off(first_record);
+        let deleted_records = records.iter().flatten().count();
+        outcome.deleted = outcome.deleted.saturating_sub(deleted_records as u64);
         outcome
     }
+}
+
+/// The previous values of other writes may be too long for an outcome, so only the caller may ask for them. The repeat
+/// of a request would get the first outcome, but find no records.
+fn can_count_records(batch: &Batch) -> bool {
+    let drops = batch.steps.iter().filter(|step| matches!(step, Step::DropNamespace(_))).count();
+    batch.request.is_none() && (batch.previous || drops == batch.len())
 }
 
 async fn records_of(keyspace: &dyn Keyspace, namespace: &str) -> Result<Vec<Bytes>> {
@@ -87,7 +100,8 @@ async fn records_of(keyspace: &dyn Keyspace, namespace: &str) -> Result<Vec<Byte
         return Ok(Vec::new());
     }
     let Some(catalog) = keyspace.namespace(CATALOG, false).await? else { return Ok(Vec::new()) };
-    let scan = Scan::keys(KeyRange::prefix(catalog_key(namespace, b"")));
+    // With values, so that a damaged one fails here, and not in the commit.
+    let scan = Scan::new(KeyRange::prefix(catalog_key(namespace, b"")));
     let (_, rows) = catalog.scan(scan, Consistency::Linearizable).await?;
     rows.map_ok(|row| row.key).try_collect().await
 }

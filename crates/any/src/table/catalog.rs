@@ -1,7 +1,10 @@
 //! `Catalog`: compares the key type of a table with its record, and remembers the answers for a short time.
 //!
 //! Invariants: a record is written in the commit of a row, so it takes no sequence. It binds only while its table has
-//! rows, so no delete needs to know of it. A refusal always comes from the store, and never from memory.
+//! rows, so no delete of rows needs to know of it. A refusal always comes from the store, and never from memory.
+//!
+//! The drop of a namespace deletes its records, and other handles do not see that. So the first put after each open of a
+//! namespace reads its record again.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -267,6 +270,19 @@ impl Catalog {
             }
         }
         known.push(new);
+    }
+
+    /// Makes the next put to each table of `namespace` read its record. Reads need no record, so their answers stay.
+    pub(crate) fn forget_puts(&self, namespace: &str) {
+        let prefix = catalog_key(namespace, b"");
+        let mut tables = self.tables.write().unwrap_or_else(PoisonError::into_inner);
+        let of_namespace = tables.range_mut(prefix.clone()..).take_while(|(key, _)| key.starts_with(&prefix));
+        for accepted in of_namespace.flat_map(|(_, answers)| answers) {
+            if accepted.covers_puts {
+                accepted.covers_puts = false;
+                self.invalidate_copies();
+            }
+        }
     }
 
     /// Forgets the answers for the record `key`, which has changed no later than the commit `sequence`.

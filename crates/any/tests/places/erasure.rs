@@ -1,14 +1,26 @@
-//! F44: after a prune, a compaction that succeeds has erased the deleted data.
+//! F44: after a prune, a compaction erases the deleted data, or warns.
 
 use std::fs;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use pentad_any::{BackupOptions, Batch, ErrorKind, Store, TableDefinition};
+use pentad_keyspace::tables::DroppedRecords;
+use pentad_keyspace::wait;
+use pentad_local_backend::Directory;
 
 use crate::site::{Place, Site};
 
 const SECRET: &str = "OPEN-SESAME";
 const USERS: TableDefinition<u64, String> = TableDefinition::new("users");
+const PLACES: &[Place] = &[
+    Place::Directory,
+    Place::ServedDirectory,
+    Place::Client,
+    #[cfg(feature = "object")]
+    Place::Bucket,
+];
 
 fn assert_erased(mut site: Site) {
     site.stop();
@@ -42,36 +54,39 @@ fn f44_a_compaction_erases_a_secret_beside_a_continuous_backup() {
     }
 }
 
-/// The compaction reported success.
+/// The compaction was silent. It must not fail either, because programs compact beside slow backups.
 #[test]
 fn f44_a_compaction_names_the_backup_that_holds_a_secret() {
-    let site = Site::start(Place::Directory);
-    let store = site.database();
+    static WARNINGS: AtomicU64 = AtomicU64::new(0);
+    let mut site = Site::start(Place::Directory);
+    site.stop();
+    let options = pentad_engine::Options::new().on_warning(|text| {
+        if text.contains("a continuous backup keeps the log") {
+            WARNINGS.fetch_add(1, Ordering::Relaxed);
+        }
+    });
+    let store = Store::new(Arc::new(Directory::new(options.open(site.path()).unwrap())));
     let backups = tempfile::tempdir().unwrap();
     let backup = store.backup_continuously(backups.path(), &crate::backups::on_demand()).unwrap();
     backup.flush().unwrap();
     put_and_delete_secret(&store);
-    let error = store.compact().unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::Unavailable);
-    assert!(error.to_string().contains("continuous backup"), "{error}");
+    store.compact().unwrap();
+    assert_eq!(WARNINGS.load(Ordering::Relaxed), 1);
 
     backup.flush().unwrap();
     store.prune(u64::MAX).unwrap();
     store.compact().unwrap();
+    assert_eq!(WARNINGS.load(Ordering::Relaxed), 1);
     backup.stop().unwrap();
+    store.close().unwrap();
+    site.resume();
     assert_erased(site);
 }
 
 /// The records of its tables kept the name.
 #[test]
 fn f44_a_dropped_namespace_leaves_no_name_behind() {
-    for place in [
-        Place::Directory,
-        Place::ServedDirectory,
-        Place::Client,
-        #[cfg(feature = "object")]
-        Place::Bucket,
-    ] {
+    for &place in PLACES {
         let site = Site::start(place);
         let store = site.database();
         store.table(USERS).put(1, "Grace".to_owned()).unwrap();
@@ -95,4 +110,60 @@ fn f44_a_dropped_namespace_leaves_no_name_behind() {
             assert_erased(site);
         }
     }
+}
+
+/// The handle trusted the record that the drop had deleted, so the new table took keys of any type.
+#[test]
+fn f44_a_table_gets_a_new_record_after_another_handle_has_dropped_its_namespace() {
+    const SIGNED: TableDefinition<i64, String> = TableDefinition::new("users");
+    for is_created_by_other in [false, true] {
+        let store = Store::in_memory().unwrap();
+        let other = Store::new(Arc::clone(store.keyspace()));
+        let tenant = |store: &Store| store.namespace("acme").unwrap().into_store();
+        let dropped = tenant(&store);
+        for id in 0..3 {
+            dropped.table(USERS).put(id, "Ada".to_owned()).unwrap();
+        }
+        assert!(other.drop_namespace("acme").unwrap());
+        if is_created_by_other {
+            other.namespace("acme").unwrap();
+        }
+        tenant(&store).table(USERS).put(1, "Grace".to_owned()).unwrap();
+        assert_eq!(tenant(&other).table(SIGNED).first().unwrap_err().kind(), ErrorKind::WrongType);
+    }
+}
+
+/// The count lacked one for each record that another drop had deleted between the scan and the commit.
+#[test]
+fn f44_a_drop_counts_its_namespaces_beside_another_drop() {
+    for &place in PLACES {
+        let site = Site::start(place);
+        let store = site.database();
+        for name in ["x", "y"] {
+            store.namespace(name).unwrap().into_store().table(USERS).put(1, "Ada".to_owned()).unwrap();
+        }
+        let mut batch = Batch::new();
+        batch.drop_namespace("x").drop_namespace("y");
+        let records = wait(DroppedRecords::delete_in(&mut batch, &**store.keyspace())).unwrap();
+        assert!(store.drop_namespace("x").unwrap());
+        let outcome = records.hide_in(store.keyspace().commit_blocking(batch).unwrap());
+        assert_eq!(outcome.deleted, 1, "{place:?}");
+        assert!(outcome.previous.is_empty(), "{place:?}");
+        assert_eq!(store.namespace("pentad-tables").unwrap().len().unwrap(), 0, "{place:?}");
+    }
+}
+
+#[test]
+fn f44_a_drop_asks_for_no_previous_values_of_other_writes() {
+    let store = Store::in_memory().unwrap();
+    store.namespace("acme").unwrap().into_store().table(USERS).put(1, "Ada".to_owned()).unwrap();
+    store.put("token", SECRET).unwrap();
+    let mut batch = Batch::new();
+    batch.delete("token").drop_namespace("acme");
+    let outcome = store.commit(batch).unwrap();
+    assert_eq!(outcome.deleted, 2);
+    assert!(outcome.previous.is_empty());
+
+    assert!(!store.drop_namespace("acme").unwrap());
+    assert_eq!(store.namespace("pentad-tables").unwrap().len().unwrap(), 0);
 }
