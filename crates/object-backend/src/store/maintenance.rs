@@ -50,8 +50,9 @@ const COLLECTION_INTERVAL: Duration = Duration::from_secs(600);
 const WRITERS_PER_COLLECTION: u64 = 16;
 /// How long a closing writer waits for any running work. A later writer continues it.
 const GRACE: Duration = Duration::from_secs(2);
-/// How much longer it waits for a merge that neither ends nor records progress.
-const MERGE_WAIT_MAX: Duration = Duration::from_secs(300);
+/// How much longer it waits for a merge that neither ends nor records progress. If merges keep failing, every close
+/// waits this long.
+const MERGE_WAIT_MAX: Duration = Duration::from_secs(60).saturating_sub(GRACE);
 const PROGRESS_POLL: Duration = Duration::from_millis(500);
 /// An open that takes longer may be waiting for a compaction.
 const SLOW_OPEN: Duration = Duration::from_secs(10);

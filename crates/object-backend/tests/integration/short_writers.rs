@@ -67,3 +67,15 @@ fn the_next_writer_continues_a_merge_of_several_tables() {
         assert!(get(&*reader, &key.to_string()).unwrap() == value, "{key}");
     }
 }
+
+/// Every close waited five minutes for a merge that made no progress.
+#[test]
+fn a_close_leaves_a_stuck_merge_unfinished() {
+    let service = Service::new();
+    put_and_close(&service, 0..3, 900_000);
+    service.long_read_delay_ms.store(240_000, SeqCst);
+    if put_and_close(&service, 3..4, 1) < 900_000 {
+        merge_until(&service, || service.read_bytes.load(SeqCst) >= 900_000);
+    }
+    assert_eq!(service.paths("s/compacted").len(), 4);
+}
