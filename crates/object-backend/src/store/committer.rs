@@ -55,8 +55,7 @@ pub(super) struct Committer {
     pub(super) retention: Retention,
     pub(super) state: State,
     pub(super) published: watch::Sender<Published>,
-    /// `None` if no dropped namespace has rows left.
-    pub(super) purge: Option<Purge>,
+    pub(super) purge: Purge,
     /// When the last step of the build of the indexes began, if it has failed.
     pub(super) indexing_failed: Option<Instant>,
     /// Whether the close after a load deletes the replaced tables too.
@@ -94,7 +93,7 @@ impl Committer {
     pub(super) async fn run(mut self, mut requests: mpsc::UnboundedReceiver<Job>, mut queue: Queue) {
         let first_tail = self.state.tail;
         loop {
-            if !queue.receive(&mut requests, self.purge.is_none() && !self.is_indexing()).await {
+            if !queue.receive(&mut requests, !self.purge.is_due() && !self.is_indexing()).await {
                 return;
             }
             let mut steps = 0;
@@ -196,7 +195,7 @@ impl Committer {
             let write = InFlight::of(group.iter().flat_map(|pending| &pending.batch.steps));
             self.settle_as(write, rows, state, durability).await?;
             for space in dropped {
-                Purge::add(&mut self.purge, space);
+                self.purge.add(space);
             }
             return Ok(());
         }
@@ -356,19 +355,25 @@ impl Committer {
 
     /// Removes some rows of dropped namespaces. No view shows them, so the write need not be durable.
     async fn purge(&mut self) -> Result<()> {
-        let Some(purge) = self.purge.take() else { return Ok(()) };
+        if !self.purge.is_due() {
+            return Ok(());
+        }
+        let purge = std::mem::take(&mut self.purge);
         let rows = self.begin()?;
         let mut writer = Writer::new(&rows, &self.ids, &mut self.filter, self.state, self.state.time_ns);
-        let Some(rest) = writer.purge(purge, PURGED_MAX).await? else { return Ok(()) };
+        let Some(rest) = writer.purge(purge, PURGED_MAX).await? else {
+            self.purge = Purge::finished();
+            return Ok(());
+        };
         let state = writer.seal()?;
         self.settle(rows, state, Durability::Memory).await?;
-        self.purge = Some(rest);
+        self.purge = rest;
         Ok(())
     }
 
     /// Removes all expired entries and the rows of dropped namespaces. Always writes the counters.
     async fn sweep(&mut self) -> Result<()> {
-        while self.purge.is_some() {
+        while self.purge.is_due() {
             self.purge().await?;
         }
         let now_ns = self.clock.now_ns();

@@ -135,7 +135,7 @@ async fn writing_side(
         state,
         published: publisher,
         // Each namespace has taken an id.
-        purge: (state.next_id > 1).then(Purge::default),
+        purge: if state.next_id > 1 { Purge::resumed() } else { Purge::finished() },
         indexing_failed: None,
         reclaims_at_close: options.reclaim_after_first_load && state.sequence == 0,
         acknowledged_seq: 0,

@@ -9,6 +9,7 @@ use pentad_keyspace::{
     WatchRequest, wait, wait_for,
 };
 
+use crate::service::{Service, noise};
 use crate::stores::{Stores, commit, get};
 
 fn namespace(keyspace: &dyn Keyspace, name: &str) -> Arc<dyn Keyspace> {
@@ -103,4 +104,33 @@ fn f31_a_dropped_namespace_fails_its_handles_and_stays_whole_for_older_views() {
     assert_eq!(refusal(&*old, |batch| batch.put("k", "late")), ErrorKind::KeyNotFound);
     assert_eq!(wait(before.get(Lookup::Key(b"k"))).unwrap(), Some("old".into()));
     assert_eq!(get(&*own, "k"), None);
+}
+
+/// After a failed removal, the next drop removed only its own rows.
+#[test]
+fn the_next_drop_resumes_a_failed_removal_of_rows() {
+    const LENGTH: usize = 1000;
+    let service = Service::new();
+    let writer = service.writer().unwrap();
+    namespace(&*writer.keyspace(), "empty");
+    let mut batch = Batch::new();
+    for key in 0..1000 {
+        batch.put(key.to_string(), noise(key, LENGTH));
+    }
+    wait(namespace(&*writer.keyspace(), "full").commit(batch)).unwrap();
+    writer.close().unwrap();
+
+    let writer = service.writer().unwrap();
+    let own = writer.keyspace();
+    writer.store().prune(u64::MAX).unwrap();
+    let failing = Arc::clone(&service);
+    service.before("put s/wal", move || failing.refuse("get s/compacted"));
+    commit(&*own, |batch| batch.drop_namespace("full"));
+    // The writer attempts the removal before its next job.
+    writer.store().sync().unwrap();
+    service.recover();
+
+    commit(&*own, |batch| batch.drop_namespace("empty"));
+    let bytes = writer.store().compact().unwrap().bytes_after;
+    assert!(bytes < 300 * LENGTH as u64, "{bytes}");
 }

@@ -24,8 +24,11 @@ use crate::store::reading::{self, beginning_with};
 const NAME_BYTES_MAX: usize = 255;
 
 /// The progress of the removal of dropped namespaces. With it, no scan passes the rows that are deleted already.
+///
+/// A failure leaves the default, which waits for the next drop and then reads all markers again.
 #[derive(Default)]
 pub(in crate::store) struct Purge {
+    is_due: bool,
     /// The numbers of the namespaces that have a marker row.
     numbers: BTreeSet<u64>,
     /// Whether the markers of earlier writers have been read.
@@ -34,9 +37,24 @@ pub(in crate::store) struct Purge {
 }
 
 impl Purge {
-    /// Adds a namespace after the commit of its drop. The purge is `None` if the earlier ones have ended.
-    pub(in crate::store) fn add(purge: &mut Option<Self>, space: Space) {
-        purge.get_or_insert_with(|| Self { has_listed: true, ..Self::default() }).numbers.insert(space.0);
+    /// Looks for the markers of earlier writers.
+    pub(in crate::store) fn resumed() -> Self {
+        Self { is_due: true, ..Self::default() }
+    }
+
+    /// No marker is left.
+    pub(in crate::store) fn finished() -> Self {
+        Self { has_listed: true, ..Self::default() }
+    }
+
+    pub(in crate::store) fn is_due(&self) -> bool {
+        self.is_due
+    }
+
+    /// Adds a namespace after the commit of its drop.
+    pub(in crate::store) fn add(&mut self, space: Space) {
+        self.numbers.insert(space.0);
+        self.is_due = true;
     }
 }
 
