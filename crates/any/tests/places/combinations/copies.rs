@@ -89,22 +89,32 @@ impl Run {
     }
 
     pub(super) fn change_key(&mut self) {
-        self.with_changed_key(&self.site.address(), Self::backup);
+        // A writer that has noticed the change refuses to create a place with the old key.
+        let backups = self.new_path();
+        self.write_and_back_up(&backups);
+        self.with_changed_key(&self.site.address(), |run| {
+            run.write_and_back_up(&backups);
+            run.restore(&backups);
+        });
     }
 
     pub(super) fn backup(&mut self) {
         let backups = self.new_path();
         for _ in 0..2 {
-            self.program.advance(&self.store(), 10);
-            self.store().sync().unwrap();
-            // A bucket passes its own key on.
-            if self.plan.setup.has(ENCRYPTION) && self.plan.has_engine() {
-                self.administrator().backup_with(&backups, &self.backup_options()).unwrap();
-            } else {
-                self.administrator().backup(&backups).unwrap();
-            }
+            self.write_and_back_up(&backups);
         }
         self.restore(&backups);
+    }
+
+    fn write_and_back_up(&mut self, backups: &str) {
+        self.program.advance(&self.store(), 10);
+        self.store().sync().unwrap();
+        // A bucket passes its own key on.
+        if self.plan.setup.has(ENCRYPTION) && self.plan.has_engine() {
+            self.administrator().backup_with(backups, &self.backup_options()).unwrap();
+        } else {
+            self.administrator().backup(backups).unwrap();
+        }
     }
 
     pub(super) fn continuous_backup(&mut self) {

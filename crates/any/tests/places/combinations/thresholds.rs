@@ -44,7 +44,10 @@ impl Run {
         }
         let store = self.store();
         let mut watch = store.watch(WatchFilter::prefix(PREFIX), None).unwrap();
-        store.commit(puts.clone()).unwrap();
+        if let Err(error) = store.commit(puts.clone()) {
+            // On a busy machine, a long commit can outlast the deadline of a node. The watch must still get it.
+            assert!(error.kind() == ErrorKind::Unavailable && error.is_outcome_unknown(), "{error}");
+        }
         let watched = next_commit(&mut watch).changes.into_iter().map(|change| change.value.unwrap().len());
         assert_eq!(watched.sum::<usize>(), length, "the watch has missed a part of the commit");
         drop(watch);
