@@ -116,6 +116,24 @@ mod tests {
     use super::PageSums;
 
     #[test]
+    fn the_pages_around_a_long_value_get_checksums_wherever_it_begins_and_ends() {
+        let file: Vec<u8> = (0..=250).cycle().take(5 * 4096).collect();
+        for start in [4095, 4096, 4097] {
+            for end in [7000, 8191, 8192, 8193, 16_384] {
+                let mut sums = PageSums::default();
+                sums.append(128, &file[128..start]);
+                sums.append_ends(start as u64, &file[start..end]);
+                sums.append(end as u64, &file[end..]);
+                for (page, bytes) in file.chunks(4096).enumerate() {
+                    let is_inner = start <= page * 4096 && (page + 1) * 4096 <= end;
+                    let sum = crc32fast::hash(&bytes[if page == 0 { 128 } else { 0 }..]);
+                    assert_eq!(sums.get(page as u64), (!is_inner).then_some(sum), "{start}..{end}");
+                }
+            }
+        }
+    }
+
+    #[test]
     fn only_pages_that_were_seen_completely_get_a_checksum() {
         let file: Vec<u8> = (0..=250).cycle().take(40_000).collect();
         let mut sums = PageSums::default();
