@@ -131,7 +131,8 @@ impl<'a> FrameEntry<'a> {
     /// The first version of a key, without a deadline.
     #[inline]
     pub(crate) fn plain(key: &'a [u8], value: &'a [u8]) -> Self {
-        let (subject, value) = (Subject::Key(key), FrameValue::Inline(value));
+        let subject = Subject::Key(key);
+        let value = FrameValue::Inline(value);
         Self { subject, value, deadline: None, moved: None, revision: None }
     }
 
