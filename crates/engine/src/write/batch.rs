@@ -66,15 +66,16 @@ pub enum Expect {
     Unmodified(Sequence),
 }
 
-/// How streams count towards the length of a commit. All replicas must refuse the same commits.
+/// How streams and ranges count towards the limits of a commit. All replicas must refuse the same commits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum StreamRules {
+pub(crate) enum CountingRules {
     /// A moved stream counts only if it is short and has no file.
     #[default]
     Standalone,
     /// A short stream counts even if it has a file, because another replica may have packed it.
     Replica,
-    /// Like `Replica`, but a long stream keeps its file, and every moved value without a file counts, as in 0.1.2.
+    /// Like `Replica`, with the rules of 0.1.2. A long stream keeps its file, and every moved value without a file
+    /// counts. A range delete also counts the keys that the commit has already deleted one by one.
     BesideOlderReplicas,
 }
 
@@ -111,7 +112,7 @@ pub struct Batch {
     pub(crate) limits_ranges: bool,
     /// Whether the lower limit on operations applies in any store.
     limits_operations: bool,
-    pub(crate) stream_rules: StreamRules,
+    pub(crate) counting_rules: CountingRules,
     /// Whether the caller wants the previous values.
     pub(crate) previous: bool,
     /// The reads of a transaction, which must still hold at the commit.
@@ -426,14 +427,14 @@ impl Batch {
 
     /// For `pentad-cluster-backend`: counts moved streams by their lengths alone.
     #[doc(hidden)]
-    pub fn count_streams_as_replica(&mut self) {
-        self.stream_rules = StreamRules::Replica;
+    pub fn count_as_replica(&mut self) {
+        self.counting_rules = CountingRules::Replica;
     }
 
-    /// For `pentad-cluster-backend`: stores and counts long streams as version 0.1.2 does.
+    /// For `pentad-cluster-backend`: stores long streams, and counts them and ranges, as version 0.1.2 does.
     #[doc(hidden)]
-    pub fn keep_stream_files(&mut self) {
-        self.stream_rules = StreamRules::BesideOlderReplicas;
+    pub fn count_as_older_replica(&mut self) {
+        self.counting_rules = CountingRules::BesideOlderReplicas;
     }
 
     /// Takes a sequence and an entry in the batch log even if the batch changes nothing.

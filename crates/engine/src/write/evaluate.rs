@@ -20,7 +20,7 @@ use std::cell::Cell;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use super::batch::{Batch, Content, Contents, Expiry, Held, Operation, Span, StoreKeyspace, StreamRules};
+use super::batch::{Batch, Content, Contents, CountingRules, Expiry, Held, Operation, Span, StoreKeyspace};
 use super::committer::size_bound::Shortfall;
 use super::item::{Item, ItemKey, ItemValue};
 use super::overlay::Overlay;
@@ -70,7 +70,7 @@ pub(crate) struct Evaluation<'g> {
     /// The most entries of the current commit.
     entries_max: usize,
     /// The rules of the current batch.
-    stream_rules: StreamRules,
+    counting_rules: CountingRules,
     /// Namespaces that the group has dropped.
     dropped: Vec<Keyspace>,
     /// Whether the group has a single commit. Only such a commit can delete a range with one entry.
@@ -129,7 +129,7 @@ impl<'g> Evaluation<'g> {
             has_hash_only,
             merges_hashes: false,
             entries_max: 0,
-            stream_rules: StreamRules::default(),
+            counting_rules: CountingRules::default(),
             dropped: Vec::new(),
             is_alone,
             ranges: None,
@@ -170,7 +170,7 @@ impl<'g> Evaluation<'g> {
         self.view.time = self.time.max(batch.at.unwrap_or_default());
         self.entries_max = batch.operations_max(&self.state.options);
         self.merges_hashes = batch.merges_hashes && self.has_hash_only;
-        self.stream_rules = batch.stream_rules;
+        self.counting_rules = batch.counting_rules;
         let planned = self.try_plan(batch, plan);
         if planned.is_err() || !plan.applied {
             std::hint::cold_path();

@@ -17,8 +17,8 @@ use crate::command::{batch_of, convert_deadlines};
 use crate::error::Result;
 use crate::raft::types::Entry;
 
-/// From this level on, a node copies streams into its log.
-const COPIED_STREAMS_LEVEL: u32 = 4;
+/// From this level on, a node copies streams into its log, and counts each key of overlapping ranges once.
+const NEW_COUNTING_LEVEL: u32 = 4;
 
 impl Machine {
     pub(super) fn write(
@@ -57,7 +57,7 @@ impl Machine {
             // Older nodes cannot delete more keys, so all nodes refuse it.
             batch.limit_ranges();
         }
-        self.set_stream_rules(write, &mut batch).map_err(fatal)?;
+        self.set_counting_rules(write, &mut batch).map_err(fatal)?;
         let used = uploads::used_by(write).chain(staged).filter(|staged| !staged.keep);
         let used: BTreeSet<Bytes> = used.map(|staged| staged.upload.clone()).collect();
         used.iter().for_each(|id| self.uploads.remove(id, &mut batch));
@@ -92,23 +92,21 @@ impl Machine {
         }
     }
 
-    /// Makes this replica refuse the same long moves as the other members. The recorded level comes from the log, so
-    /// all replicas change the rules at the same entry.
-    fn set_stream_rules(&self, write: &wire::Write, batch: &mut Batch) -> Result<()> {
-        let moves = write
-            .kinds()
-            .any(|kind| matches!(kind, operation::Kind::Rename(_) | operation::Kind::SetExpiry(_)));
-        if !moves && uploads::used_by(write).next().is_none() {
+    /// Makes this replica refuse the same long moves and range deletes as the other members. The recorded level comes
+    /// from the log, so all replicas change the rules at the same entry.
+    fn set_counting_rules(&self, write: &wire::Write, batch: &mut Batch) -> Result<()> {
+        use operation::Kind::{DeleteRange, Rename, SetExpiry};
+        let reads_store = write.kinds().any(|kind| matches!(kind, Rename(_) | SetExpiry(_) | DeleteRange(_)));
+        if !reads_store && uploads::used_by(write).next().is_none() {
             return Ok(());
         }
         let known = known_level(&self.store)?;
         // A cluster of one records no level.
-        let may_have_older_member =
-            known.level < COPIED_STREAMS_LEVEL && self.membership().nodes().count() > 1;
+        let may_have_older_member = known.level < NEW_COUNTING_LEVEL && self.membership().nodes().count() > 1;
         if may_have_older_member {
-            batch.keep_stream_files();
+            batch.count_as_older_replica();
         } else {
-            batch.count_streams_as_replica();
+            batch.count_as_replica();
         }
         Ok(())
     }

@@ -42,7 +42,7 @@ impl Batch {
             keys_max,
             limits_ranges,
             // A shared store is never a replica.
-            stream_rules: _,
+            counting_rules: _,
             limits_operations: _,
             merges_hashes: _,
             previous,

@@ -41,7 +41,7 @@ impl Batch {
             keys_max,
             limits_ranges,
             limits_operations,
-            stream_rules,
+            counting_rules,
             previous,
             reads,
             has_distinct_keys,
@@ -56,7 +56,7 @@ impl Batch {
         }
         *durability = None;
         *keyspace = Default::default();
-        *stream_rules = Default::default();
+        *counting_rules = Default::default();
         *at = None;
         *keys_max = None;
         *deletes_live_since = None;

@@ -13,7 +13,7 @@ use crate::format::range::{KeyList, KeySpan, RangeId, RangeKey};
 use crate::index::{CommitPosition, DeletedTotals, Direction, Entry, SpanSet, Version, View};
 use crate::planted::{Bug, planted};
 use crate::state::undo::log_bytes;
-use crate::write::batch::{RangeCondition, Validation};
+use crate::write::batch::{CountingRules, RangeCondition, Validation};
 use crate::write::item::ItemKey;
 use crate::write::overlay::Pending;
 
@@ -54,20 +54,30 @@ impl<'g> Evaluation<'g> {
             };
         let mut keys: Vec<Bytes> = Vec::new();
         let mut size = 0;
+        let has_older_rules = self.counting_rules == CountingRules::BesideOlderReplicas;
         let new_parts = self.ranges.get_or_insert_default().all.insert(&span);
-        let is_readable = self.each_in(&new_parts, |_, entry| {
+        let parts = if has_older_rules { std::slice::from_ref(&span) } else { &new_parts };
+        // One key beyond the limit is enough to know that the keys do not fit.
+        let overflows = |keys: &[Bytes]| plan.items.len() + keys.len() > self.entries_max;
+        let is_readable = self.each_in(parts, |_, entry| {
             // Such a key gets no further entry, so it must not count towards the limit.
-            if matches!(self.pending(entry), Some(Pending::Deleted)) {
+            let is_deleted = if has_older_rules {
+                self.ranges.as_ref().is_some_and(|ranges| ranges.by_tombstone.holds(entry.space, entry.key))
+            } else {
+                matches!(self.pending(entry), Some(Pending::Deleted))
+            };
+            if is_deleted {
                 return ControlFlow::Continue(());
             }
             keys.push(Bytes::copy_from_slice(entry.key));
             size += entry.size();
-            // One key beyond the limit is enough to refuse the batch.
-            let is_enough = keys.len() >= enough || plan.items.len() + keys.len() > self.entries_max;
+            let is_enough = keys.len() >= enough || overflows(&keys);
             if is_enough { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
         self.state.check_readable(is_readable)?;
-        if keys.len() >= enough {
+        // Many small ranges can fill a commit. A tombstone takes no room in it.
+        let needs_tombstone = overflows(&keys) && enough < usize::MAX && !has_older_rules;
+        if keys.len() >= enough || needs_tombstone {
             drop(keys);
             return self.delete_large_range(plan, span);
         }

@@ -1,7 +1,7 @@
 //! Decides whether a commit copies a stream into its frame, or refers to the file of the stream.
 //!
 //! Invariant: on a replica, that choice never changes whether a commit applies, because replicas may choose
-//! differently. Beside replicas of version 0.1.2 there is no choice; see [`StreamRules`].
+//! differently. Beside replicas of version 0.1.2 there is no choice; see [`CountingRules`].
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::log::frame_entry::PayloadBytes;
 use crate::log::leadership::Permit;
 use crate::options::{COPIED_STREAM_BYTES_MAX, SHORT_STREAM_BYTES_MAX};
-use crate::write::batch::StreamRules;
+use crate::write::batch::CountingRules;
 use crate::write::item::ItemValue;
 use crate::write::stream::{FileWriter, Staged, StagedStream, StreamFile};
 
@@ -35,14 +35,14 @@ impl<'g> Evaluation<'g> {
             Staged::Short(short) => return Ok(ItemValue::Borrowed(&short.bytes)),
             Staged::File(file) => file,
         };
-        if file.length() <= SHORT_STREAM_BYTES_MAX && self.stream_rules != StreamRules::Standalone {
+        if file.length() <= SHORT_STREAM_BYTES_MAX && self.counting_rules != CountingRules::Standalone {
             // Another replica may hold this stream in memory, where it counts.
             plan.bytes += file.length();
         }
         let copied_bytes = plan.stream_bytes + file.length();
         let fits = copied_bytes <= 2 * self.state.options.copied_stream_bytes()
             && self.state.log.reserve.affords_copy(copied_bytes);
-        if file.is_durable() || !fits || self.stream_rules == StreamRules::BesideOlderReplicas {
+        if file.is_durable() || !fits || self.counting_rules == CountingRules::BesideOlderReplicas {
             return self.refer_to(Arc::clone(file));
         }
         plan.stream_bytes = copied_bytes;
@@ -59,11 +59,11 @@ impl<'g> Evaluation<'g> {
     /// record which of its values were streams, so this applies to all values of such a length.
     pub(super) fn moved_value(&mut self, plan: &mut Plan<'g>, value: ItemValue<'g>) -> Result<ItemValue<'g>> {
         if let ItemValue::External { length: length @ ..=SHORT_STREAM_BYTES_MAX, .. } = value
-            && self.stream_rules != StreamRules::Standalone
+            && self.counting_rules != CountingRules::Standalone
         {
             plan.bytes += length;
         }
-        if self.stream_rules == StreamRules::BesideOlderReplicas {
+        if self.counting_rules == CountingRules::BesideOlderReplicas {
             return Ok(value);
         }
         let bytes: &[u8] = match &value {

@@ -88,3 +88,40 @@ fn f44_a_range_with_more_keys_than_fit_is_deleted_if_some_are_gone() {
     batch.delete_prefix("a");
     assert_eq!(store.commit(batch).unwrap().deleted, 3);
 }
+
+/// A batch whose nested ranges delete 30 keys, and whose limit leaves `room` for so many more entries.
+fn nested_ranges_in_a_full_batch(room: usize) -> (Store, Batch) {
+    let store = Options::new().range_tombstone_keys(11).open_in_memory().unwrap();
+    for key in 0..30_u8 {
+        store.put([key], "").unwrap();
+    }
+    let mut batch = Batch::new();
+    batch.limit_operations();
+    for _ in room..BATCH_OPERATIONS_MAX {
+        batch.put("filler", "");
+    }
+    for end in [10_u8, 20, 30] {
+        batch.delete_range([0]..[end]);
+    }
+    (store, batch)
+}
+
+/// Each range had too few new keys for a tombstone, so a batch that version 0.1.2 accepts was refused.
+#[test]
+fn f44_nested_ranges_take_a_tombstone_when_their_keys_do_not_fit() {
+    for room in [15, 25] {
+        let (store, batch) = nested_ranges_in_a_full_batch(room);
+        assert_eq!(store.commit(batch).unwrap().deleted, 30);
+        assert_eq!(store.len(), 1);
+    }
+}
+
+/// Version 0.1.2 stops early in the fuller batch. Replicas must agree even in that.
+#[test]
+fn f44_a_replica_beside_version_0_1_2_deletes_the_same_keys_of_nested_ranges() {
+    for (room, deleted_by_0_1_2) in [(15, 10), (25, 30)] {
+        let (store, mut batch) = nested_ranges_in_a_full_batch(room);
+        batch.count_as_older_replica();
+        assert_eq!(store.commit(batch).unwrap().deleted, deleted_by_0_1_2);
+    }
+}
