@@ -373,6 +373,7 @@ impl Committer {
 
     /// Removes all expired entries and the rows of dropped namespaces. Always writes the counters.
     async fn sweep(&mut self) -> Result<()> {
+        self.purge.retry_if_failed();
         while self.purge.is_due() {
             self.purge().await?;
         }

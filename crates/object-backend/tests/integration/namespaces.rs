@@ -109,6 +109,16 @@ fn f31_a_dropped_namespace_fails_its_handles_and_stays_whole_for_older_views() {
 /// After a failed removal, the next drop removed only its own rows.
 #[test]
 fn the_next_drop_resumes_a_failed_removal_of_rows() {
+    compact_after_a_failed_removal(|own| drop(commit(own, |batch| batch.drop_namespace("empty"))));
+}
+
+/// After a failed removal, a compaction reported success and left the rows.
+#[test]
+fn a_compaction_resumes_a_failed_removal_of_rows() {
+    compact_after_a_failed_removal(|_| {});
+}
+
+fn compact_after_a_failed_removal(before_compaction: fn(&dyn Keyspace)) {
     const LENGTH: usize = 1000;
     let service = Service::new();
     let writer = service.writer().unwrap();
@@ -130,7 +140,7 @@ fn the_next_drop_resumes_a_failed_removal_of_rows() {
     writer.store().sync().unwrap();
     service.recover();
 
-    commit(&*own, |batch| batch.drop_namespace("empty"));
+    before_compaction(&*own);
     let bytes = writer.store().compact().unwrap().bytes_after;
     assert!(bytes < 300 * LENGTH as u64, "{bytes}");
 }

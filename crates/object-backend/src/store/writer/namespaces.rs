@@ -51,6 +51,11 @@ impl Purge {
         self.is_due
     }
 
+    /// A failed purge has forgotten its markers, and waits for a reason to list them again.
+    pub(in crate::store) fn retry_if_failed(&mut self) {
+        self.is_due |= !self.has_listed;
+    }
+
     /// Adds a namespace after the commit of its drop.
     pub(in crate::store) fn add(&mut self, space: Space) {
         self.numbers.insert(space.0);
