@@ -175,3 +175,15 @@ fn f44_a_delete_promises_a_day_only_if_the_retention_allows_it() {
         check(&url);
     }
 }
+
+/// A small bound shortens the automatic retention, and the delete still promised a day.
+#[test]
+fn f44_a_delete_promises_no_day_under_a_small_size_bound() {
+    for (bound, is_promised) in [("4MiB", true), ("200kB", false)] {
+        let sandbox = Sandbox::new();
+        sandbox.done(&["put", "a", "1"]);
+        sandbox.done(&["bound", bound]);
+        let messages = sandbox.done(&["del", "--prefix=a"]).errors;
+        assert_eq!(messages.contains("for a day"), is_promised, "{bound}: {messages}");
+    }
+}

@@ -118,10 +118,13 @@ impl StoreState {
         self.automatic_bytes_min().max(self.live_bytes().saturating_sub(self.index.held_bytes()) / 4)
     }
 
-    /// The batch log of a small bounded store must not dwarf its entries.
     fn automatic_bytes_min(&self) -> u64 {
-        let share_of_bound = self.size.bound.map_or(u64::MAX, |bound| bound.bytes() / 4);
-        share_of_bound.min(AUTOMATIC_BYTES_MIN).max(self.watched_bytes())
+        self.share_of_bound_bytes().min(AUTOMATIC_BYTES_MIN).max(self.watched_bytes())
+    }
+
+    /// The limit of the automatic retention. The batch log of a small bounded store must not dwarf its entries.
+    pub(crate) fn share_of_bound_bytes(&self) -> u64 {
+        self.size.bound.map_or(u64::MAX, |bound| bound.bytes() / 4)
     }
 
     /// The bytes at the end of the log that stay for the watches.
