@@ -23,6 +23,9 @@ const SMALL_COUNT: u64 = 100;
 const FACTOR: u64 = 10;
 /// Background work only adds to a count, so the cheapest of several calls counts.
 const CALLS: u64 = 3;
+/// A store is built and opened only once, and timers add work while the machine is busy. So the cheapest of this many
+/// stores counts for the larger pile. A cost that grows with the pile shows in all of them.
+const LARGE_STORES: u32 = 3;
 /// Only the larger pile may reach a merge or a checkpoint. So this many items share one negligible cost.
 const ITEMS_PER_NEGLIGIBLE: u64 = 8;
 
@@ -111,17 +114,37 @@ fn ordinary_calls(site: &Site) -> [(Call, Work); 6] {
     ]
 }
 
+impl Costs {
+    fn keep_least(&mut self, other: Self) {
+        self.files = self.files.min(other.files);
+        for ((_, work), (_, other)) in self.calls.iter_mut().zip(other.calls) {
+            *work = work.least(other);
+        }
+    }
+}
+
 /// Describes the costs that have grown too much.
 fn compare(place: Place, pile: &Pile, fate: Fate, count: u64) -> Vec<String> {
     let few = measure(place, pile, fate, count);
-    let many = measure(place, pile, fate, FACTOR * count);
+    let mut many = measure(place, pile, fate, FACTOR * count);
+    for _ in 1..LARGE_STORES {
+        // Further stores can only lower the counts.
+        if excesses(place, pile, fate, count, &few, &many).is_empty() {
+            break;
+        }
+        many.keep_least(measure(place, pile, fate, FACTOR * count));
+    }
+    excesses(place, pile, fate, count, &few, &many)
+}
+
+fn excesses(place: Place, pile: &Pile, fate: Fate, count: u64, few: &Costs, many: &Costs) -> Vec<String> {
     let case = format!("{count} and {} {}, {fate:?}", FACTOR * count, pile.name);
     let mut grown = Vec::new();
     // A bucket deletes its old objects only after some minutes.
     if place != Place::Bucket && many.files > 2 * few.files {
         grown.push(format!("{case}: {} and {} files", few.files, many.files));
     }
-    for ((call, few), (_, many)) in few.calls.into_iter().zip(many.calls) {
+    for ((call, few), (_, many)) in few.calls.iter().copied().zip(many.calls.iter().copied()) {
         for ((unit, few), many) in UNITS.iter().zip(few.0).zip(many.0) {
             let is_linear = LINEAR.iter().any(|linear| linear.covers(place, pile, call, unit));
             let growth = if is_linear { 2 * FACTOR } else { 2 };
