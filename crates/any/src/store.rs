@@ -12,6 +12,8 @@ use pentad_keyspace::expiries::Snapshots;
 use pentad_keyspace::{Capabilities, Error, ErrorKind, Interfaces, Keyspace, Result, wait};
 
 pub use self::maintenance::Stats;
+#[cfg(feature = "cluster")]
+pub(crate) use self::maintenance::address_of;
 use crate::Database;
 use crate::backup::Origin;
 use crate::blocking::unblock;

@@ -16,6 +16,7 @@ use pentad_local_backend::keyspace_error;
 
 use super::source::{Loan, Sender, Source, cancelled};
 use super::target::Target;
+use crate::store::address_of;
 
 /// How long a node may take to begin: its snapshot waits for a compaction.
 const BEGIN_MAX: Duration = Duration::from_secs(300);
@@ -65,13 +66,20 @@ impl ClusterSource {
 
 impl Source for ClusterSource {
     fn lend(&mut self, target: &dyn Target, progress: Observer<'_>) -> Result<Loan> {
-        let node = match self.node.take() {
-            Some(node) => node,
-            None => {
-                self.hold.copied_segment = 0;
-                Node::all(&(self.connect)()?, target, progress)?.into_iter().next().ok_or_else(unanswered)?
+        if let Some(node) = self.node.take() {
+            match node.lend(Some(&self.hold), progress) {
+                Ok(loan) => {
+                    self.node = Some(node);
+                    return Ok(loan);
+                }
+                // The node may have been stopped on purpose, and another one can serve this round.
+                Err(error) if matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Closed) => {}
+                Err(error) => return Err(error),
             }
-        };
+        }
+        self.hold.copied_segment = 0;
+        let nodes = Node::all(&(self.connect)()?, target, progress)?;
+        let node = nodes.into_iter().next().ok_or_else(unanswered)?;
         let loan = node.lend(Some(&self.hold), progress)?;
         self.node = Some(node);
         Ok(loan)
@@ -131,12 +139,17 @@ impl Node {
 /// The members that answer: first the one with the replica `newest`, last the leader, which has the most other work.
 async fn in_order(client: &Client, newest: Option<[u8; 16]>) -> Result<Vec<String>, Failure> {
     let members = client.cluster().members().await?.members;
+    let known = client.cluster().status().await;
     let mut answering = Vec::new();
     let mut last_failure = None;
     for member in members.into_iter().filter(|member| member.reachable) {
-        match client.cluster().full_status_of(&member.address).await {
-            Ok(status) => answering.push((member.address, status)),
-            Err(failure) => last_failure = Some(failure),
+        let address = address_of(member.id, &known).unwrap_or(&member.address);
+        match client.cluster().full_status_of(address).await {
+            Ok(status) => answering.push((address.to_owned(), status)),
+            Err(failure) => {
+                last_failure =
+                    Some(Failure { message: format!("{address}: {}", failure.message), ..failure });
+            }
         }
     }
     // A refused token must not look like an outage.

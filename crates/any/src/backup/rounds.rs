@@ -154,6 +154,12 @@ impl Rounds {
         // The target opens first, because a server compacts nothing while it lends its files.
         let mut target = self.target.take().map_or_else(|| self.open_target(), Ok)?;
         let result = self.round(&mut *target, must_check);
+        // A change of the leader cancels the round, and the next leader continues the backup.
+        if result.is_err() && !(self.options.is_active)() {
+            drop(target);
+            self.is_on_standby = true;
+            return self.stand_by();
+        }
         if let Err(error) = &result {
             if let Err(error) = self.source.announce_interval(None) {
                 self.warn(error);

@@ -140,14 +140,22 @@ fn on_each_node(client: &crate::Client, work: impl AsyncFn(&str) -> Result<()>) 
         let statuses = client.cluster().status().await;
         let mut result = Ok(());
         for member in client.keyspace().members().await?.nodes {
-            // The client may know a node under another address than the members do.
-            let known = statuses.iter().find_map(|(address, status)| {
-                (status.as_ref().ok()?.node.as_ref()?.node_id == member.id).then_some(address)
-            });
-            let address = known.unwrap_or(&member.address);
+            let address = address_of(member.id, &statuses).unwrap_or(&member.address);
             result =
                 result.and(work(address).await.map_err(|error| error.context(format!("the node {address}"))));
         }
         result
     }))
+}
+
+/// The address at which the member `id` has answered. Behind a forwarded port, it differs from the advertised one.
+#[cfg(feature = "cluster")]
+pub(crate) fn address_of<E>(
+    id: u32,
+    statuses: &[(String, Result<pentad_client::wire::StatusResponse, E>)],
+) -> Option<&str> {
+    statuses.iter().find_map(|(address, status)| {
+        let node = status.as_ref().ok()?.node.as_ref()?;
+        (node.node_id == id).then_some(address.as_str())
+    })
 }

@@ -222,3 +222,38 @@ async fn f37_an_etcd_watch_from_before_a_restore_is_cancelled() {
     }
     assert_eq!(watch(&first, new[1]).await.events[0].kv.as_ref().unwrap().mod_revision, new[1]);
 }
+
+/// The message called it a gap, and said that the store had lost its log.
+#[test]
+fn f38_a_follower_reports_a_rollback_as_such() {
+    let sandbox = Sandbox::new();
+    sandbox.done(&["put", "a", "1"]);
+    pentad_testkit::copy_tree(&sandbox.path("store"), &sandbox.path("older"));
+    sandbox.done(&["put", "a", "2"]);
+    sandbox.done(&["put", "a", "3"]);
+    let mut follower = Follower::start(sandbox.pentad(&["backup", "backups", "--follow"]));
+    follower.wait_for(3);
+    follower.stop();
+    let follower = Follower::start(sandbox.pentad_on("older", &["backup", "backups", "--follow"]));
+    follower.wait_for(1);
+    let errors = follower.errors();
+    assert!(errors.contains("rollback: backup 1 ends with commit 3") && !errors.contains("gap"), "{errors}");
+}
+
+/// The node logged the stop of an idle follower as an interrupted backup.
+#[test]
+fn f37_the_clean_stop_of_a_follower_causes_no_warning() {
+    let sandbox = Sandbox::new();
+    let cluster = crate::cluster::processes::Processes::three();
+    let url = format!("pentad://{}", cluster.endpoints());
+    let command = sandbox.pentad_on(&url, &["backup", "backups", "--follow"]);
+    done(&sandbox, &url, "put a 1");
+    let mut follower = Follower::start(command);
+    follower.wait_for(1);
+    follower.wait_until_idle();
+    follower.stop();
+    assert_eq!(follower.errors(), "");
+    for node in &cluster.nodes {
+        assert!(!node.log().contains("interrupted"), "{}", node.log());
+    }
+}

@@ -89,7 +89,14 @@ impl Sending {
         let checksum = crc32fast::hash(record);
         self.put(Piece::RecordEnd(wire::BackupRecordEnd { checksum, cluster_id })).await?;
         let mut part = 0;
-        while let Some(request) = next(&mut requests).await? {
+        loop {
+            let request = match next(&mut requests).await {
+                Ok(Some(request)) => request,
+                Ok(None) => return Ok(()),
+                // A caller that finds the store unchanged needs no part, and may exit at once.
+                Err(failure) if part == 0 && failure.kind() != FailureKind::TimedOut => return Ok(()),
+                Err(failure) => return Err(failure),
+            };
             let wire::BackupRequest { segment, start, end } = request;
             if start > end || self.files.length(&segment) < Some(end) {
                 return Err(Failure::invalid("the backup has no such part"));
@@ -105,7 +112,6 @@ impl Sending {
             }
             part += 1;
         }
-        Ok(())
     }
 
     async fn put(&self, piece: Piece) -> Result<()> {

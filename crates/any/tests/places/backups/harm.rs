@@ -321,3 +321,21 @@ fn a_standby_does_not_fill_an_emptied_target_under_a_replaced_key() {
     assert!(standby.flush().unwrap_err().to_string().contains("the new key"));
     assert!(case.service.bucket().objects.is_empty());
 }
+
+/// A node that lost the leadership during a round counted the cancelled round as a failure.
+#[test]
+fn a_round_that_a_change_of_leader_cancels_is_no_failure() {
+    let mut case = Case::new(7, false);
+    case.write(5);
+    let questions_as_leader = Arc::new(std::sync::atomic::AtomicI64::new(i64::MAX));
+    let left = Arc::clone(&questions_as_leader);
+    case.options = case.options.only_while(move || left.fetch_sub(1, Ordering::Relaxed) > 0);
+    let backup = case.follow();
+    backup.flush().unwrap();
+    case.write(5);
+    // The node still leads at the beginning of the round.
+    questions_as_leader.store(1, Ordering::Relaxed);
+    backup.flush().unwrap();
+    assert_eq!(backup.status().failures, 0);
+    assert_eq!(backup.status().sequence, None, "the node stands by");
+}

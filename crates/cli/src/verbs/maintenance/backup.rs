@@ -105,10 +105,16 @@ pub(super) fn rfc3339(time: SystemTime) -> String {
     humantime::format_rfc3339_nanos(time).to_string()
 }
 
-/// Describes the gap between two continuous backups.
+/// Whether the store has returned to an older state between two continuous backups.
+pub(crate) fn is_rollback(earlier: &BackupInfo, later: &BackupInfo) -> bool {
+    later.first_sequence < earlier.sequence
+}
+
+/// Describes the gap or the rollback between two continuous backups.
 pub(crate) fn gap_line(earlier: &BackupInfo, later: &BackupInfo) -> String {
     format!(
-        "gap: backup {} ends with commit {} at {}, and backup {} begins with commit {} at {}",
+        "{}: backup {} ends with commit {} at {}, and backup {} begins with commit {} at {}",
+        if is_rollback(earlier, later) { "rollback" } else { "gap" },
         earlier.number,
         earlier.sequence,
         rfc3339(earlier.last_time),

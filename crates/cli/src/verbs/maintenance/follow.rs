@@ -7,7 +7,7 @@ use pentad_any::{BackupEvent, BackupOptions, BackupStatus, ContinuousBackup, Loc
 use pentad_keyspace::{Address, Error};
 use serde_json::json;
 
-use super::backup::{gap_line, object, refusal, rfc3339};
+use super::backup::{gap_line, is_rollback, object, refusal, rfc3339};
 use crate::args::Global;
 use crate::error::{Failure, Result};
 use crate::interrupt;
@@ -59,10 +59,12 @@ fn print_event(event: BackupEvent, is_json: bool) {
     match event {
         BackupEvent::Copied { backup, copied_bytes, lag, interrupted } => {
             if let Some(earlier) = &interrupted {
-                warn(&format!(
-                    "{}; the store no longer has the log between them",
-                    gap_line(earlier, &backup)
-                ));
+                let cause = if is_rollback(earlier, &backup) {
+                    "the store has returned to an older state"
+                } else {
+                    "the store no longer has the log between them"
+                };
+                warn(&format!("{}; {cause}", gap_line(earlier, &backup)));
             }
             if is_json {
                 let mut object = object(&backup);
