@@ -82,6 +82,12 @@ impl Host {
         self.closing.send_replace(true);
     }
 
+    /// Stops accepting calls, and waits for the running calls of clients.
+    pub async fn finish_calls(&self) {
+        self.begin_closing();
+        self.accounts.running.finish().await;
+    }
+
     pub fn is_closing(&self) -> bool {
         *self.closing.borrow()
     }

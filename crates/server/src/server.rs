@@ -3,9 +3,9 @@
 use std::any::Any;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use pentad_keyspace::{Error, Keyspace, Result, on_thread};
+use pentad_keyspace::{Error, Keyspace, Result, on_thread, wait_for};
 use tokio::runtime::{Builder, Handle, Runtime};
 
 use crate::access::Service;
@@ -14,8 +14,12 @@ use crate::guest::{Guest, GuestKeyspace};
 use crate::host::Host;
 use crate::protocols::{self, Protocol};
 
-/// How long a stopping server waits for another to take over, and then for its threads.
-const STOP_MAX: Duration = Duration::from_secs(10);
+/// How long a stopping server waits for each of these: another server to take over, its calls, and its threads.
+const STEP_MAX: Duration = Duration::from_secs(10);
+/// How long the backend may take to stop in all. On a disk that hangs, it never does.
+const BACKEND_STOP_MAX: Duration = Duration::from_secs(30);
+/// How long the workers may take to send the last replies. Only busy clients keep them from pausing earlier.
+const REPLIES_MAX: Duration = Duration::from_secs(1);
 
 /// A server that runs in this process, on threads of its own. Clones share it.
 ///
@@ -109,11 +113,18 @@ impl Server {
         self.0.owner.service.host.failed().await.into()
     }
 
-    /// Hands the work to the other servers, if there are any, and closes the ports. A store that your program has
-    /// opened stays open. Problems are logged.
+    /// Hands the work to the other servers, if there are any, answers the running calls, and closes the ports. A store
+    /// that your program has opened stays open. Problems are logged. This ends within 41 seconds, also if the disk hangs.
     pub async fn shutdown(&self) {
-        // This fails only if another call has ended the threads.
-        drop(self.run(|service| async move { service.backend.stop(STOP_MAX).await }).await);
+        let service = Arc::clone(&self.0.owner.service);
+        let stopping = self.host().runtime.spawn(async move { service.backend.stop(STEP_MAX).await });
+        // The timers of the server do not run while its workers wait for the disk.
+        let waiting = on_thread("pentad-stop", move |_| wait_for(stopping, BACKEND_STOP_MAX).is_some());
+        match async { waiting?.await }.await {
+            Ok(true) => {}
+            Ok(false) => tracing::warn!("the store has not closed in time; does its disk hang?"),
+            Err(error) => tracing::warn!(%error, "cannot wait for the store to close"),
+        }
         let threads = self.0.threads.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(threads) = threads {
             threads.end().await;
@@ -154,11 +165,31 @@ impl Threads {
 
     /// Waits for the threads. Tokio forbids that on a worker of the caller's runtime.
     pub(crate) async fn end(mut self) {
-        let ending =
-            on_thread("pentad-stop", move |_| self.runtime.take().map(|it| it.shutdown_timeout(STOP_MAX)));
+        let ending = on_thread("pentad-stop", move |_| {
+            if let Some(runtime) = self.runtime.take() {
+                wait_until_idle(&runtime);
+                runtime.shutdown_timeout(STEP_MAX);
+            }
+        });
         if let Err(error) = async { ending?.await }.await {
             tracing::warn!(%error, "cannot wait for the threads of the server");
         }
+    }
+}
+
+/// Waits for a moment in which no task can run. A reply passes through several tasks, and has then reached its socket.
+fn wait_until_idle(runtime: &Runtime) {
+    let metrics = runtime.metrics();
+    // The count of a worker is odd while it is parked.
+    let counts = || Vec::from_iter((0..metrics.num_workers()).map(|at| metrics.worker_park_unpark_count(at)));
+    let begun = Instant::now();
+    while begun.elapsed() < REPLIES_MAX {
+        let before = counts();
+        let is_parked = before.iter().all(|count| count % 2 == 1);
+        if is_parked && metrics.global_queue_depth() == 0 && counts() == before {
+            return;
+        }
+        std::thread::sleep(Duration::from_millis(1));
     }
 }
 

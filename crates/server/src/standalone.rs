@@ -205,8 +205,10 @@ impl Backend for Standalone {
         Some(self.disk_space()?.kept_bytes)
     }
 
-    async fn stop(&self, _: Duration) {
-        self.host.begin_closing();
+    async fn stop(&self, limit: Duration) {
+        if tokio::time::timeout(limit, self.host.finish_calls()).await.is_err() {
+            tracing::warn!("some calls have not finished before the shutdown");
+        }
     }
 }
 

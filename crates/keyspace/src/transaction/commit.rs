@@ -152,7 +152,8 @@ impl Transaction {
     fn check_committable(&self) -> Result<()> {
         self.check_running()?;
         let Some(error) = self.failure.get() else { return Ok(()) };
-        Err(error.clone().context("nothing was written, because a read of the transaction failed"))
+        let error = error.clone().with_unknown_outcome(false);
+        Err(error.context("nothing was written, because a read of the transaction failed"))
     }
 
     /// Returns `false` if there is nothing to commit.

@@ -17,6 +17,7 @@ use tokio::sync::{Notify, Semaphore};
 
 use super::Accounts;
 use super::requests::WAITING_BYTES_MAX;
+use super::running::Counted;
 use crate::telemetry::Reason;
 
 /// How long a connection may stay open without a valid token or certificate.
@@ -160,7 +161,7 @@ impl Account {
 
     /// Measures calls that run together, until the result is dropped. So a call counts even if its client gives up.
     pub fn begin_call<'a>(&'a self, name: &'a str, count: u64) -> impl Sized + 'a {
-        RunningCall { account: self, name, count, begun: Instant::now() }
+        RunningCall { account: self, name, count, begun: Instant::now(), _counted: self.all.running.begin() }
     }
 
     fn record_calls(&self, call: &str, count: u64, begun: Instant) {
@@ -281,6 +282,7 @@ struct RunningCall<'a> {
     name: &'a str,
     count: u64,
     begun: Instant,
+    _counted: Option<Counted<'a>>,
 }
 
 impl Drop for RunningCall<'_> {

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `account` | one connection: its client, its figures, and its end |
 //! | `registry` | lists the connections, and closes those that stall with much memory |
+//! | `running` | counts the calls that a shutdown waits for |
 //! | `budget` | the budget, and reservations of it |
 //! | `requests`, `replies` | count the messages of gRPC, on every port |
 //! | `calls` | counts the messages of the stream `Exchange`, and refuses single calls |
@@ -88,6 +89,7 @@ mod reader;
 mod registry;
 mod replies;
 mod requests;
+mod running;
 #[cfg(test)]
 mod tests;
 

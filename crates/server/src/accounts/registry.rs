@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use super::Account;
 use super::budget::{ALLOWANCE_BYTES, Budget};
+use super::running::RunningCalls;
 use crate::telemetry::{Reason, Refusals};
 
 const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
@@ -26,6 +27,7 @@ const SLOW_CALL_LOG_INTERVAL: Duration = Duration::from_secs(1);
 pub struct Accounts {
     pub(super) budget: Budget,
     pub(crate) refusals: Arc<Refusals>,
+    pub(crate) running: RunningCalls,
     open: Mutex<BTreeMap<u64, Arc<Account>>>,
     last_id: AtomicU64,
     slow_calls: AtomicU64,

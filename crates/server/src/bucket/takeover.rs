@@ -47,6 +47,8 @@ use crate::writes::Writer;
 const PROTOCOL: &str = "bucket";
 const HEARTBEAT: Duration = Duration::from_millis(250);
 const ANSWER_MAX: Duration = Duration::from_secs(1);
+/// How long a stopping server waits for its running calls. A standby waits as long.
+const LAST_CALLS_MAX: Duration = Duration::from_secs(5);
 /// A standby takes over after this many heartbeats in a row without an answer.
 const MISSED_MAX: u32 = 4;
 /// A silent server leaves the list of members after this time.
@@ -159,6 +161,9 @@ pub(crate) async fn run(server: Arc<BucketServer>, claim: Claim) {
         () = candidate.run() => {}
         () = refresh(&server) => {}
         () = server.host.closing() => {}
+    }
+    if tokio::time::timeout(LAST_CALLS_MAX, server.host.finish_calls()).await.is_err() {
+        tracing::warn!("some calls have not finished before the shutdown");
     }
     if let Err(error) = candidate.resign().await {
         tracing::warn!(%error, "cannot hand the bucket over; a standby takes it after the lease");

@@ -3,6 +3,7 @@
 //! Invariant: standard output receives nothing before the node listens.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use pentad_cluster_backend::{Node, NodeBuilder};
 use pentad_d_engine::DEngine;
@@ -22,6 +23,8 @@ use crate::notify::notify;
 use crate::output::Output;
 use crate::{interrupt, log};
 
+/// Less than the minute after which the supervisors of `deploy/` kill the process.
+const SHUTDOWN_MAX: Duration = Duration::from_secs(45);
 const WHOLE_STORE: &str = "does not limit a server; give the clients tokens for that namespace";
 
 /// The data of a server.
@@ -82,6 +85,7 @@ pub(crate) fn run(global: &Global, arguments: &ServeArgs) -> Result<()> {
         };
         tracing::info!("the node is shutting down");
         notify_manager("STOPPING=1");
+        limit_shutdown();
         // A node lends its files only while it runs. A store also does after its last write.
         if let Some(backup) = backup.take_if(|_| store.is_none()) {
             backup.stop().await;
@@ -93,6 +97,23 @@ pub(crate) fn run(global: &Global, arguments: &ServeArgs) -> Result<()> {
         let closed = store.as_ref().map_or(Ok(()), Store::close);
         ended.and(closed.map_err(Failure::from))
     })
+}
+
+/// Ends the process if its shutdown takes too long, because a disk that hangs blocks the close of a store for ever.
+fn limit_shutdown() {
+    let watchdog = std::thread::Builder::new().name("pentad-watchdog".to_owned()).spawn(|| {
+        std::thread::sleep(SHUTDOWN_MAX);
+        tracing::error!(
+            "the shutdown has not finished in {} s, so the process ends now; does the disk hang? \
+             No acknowledged write is lost",
+            SHUTDOWN_MAX.as_secs()
+        );
+        log::flush();
+        std::process::exit(1);
+    });
+    if let Err(error) = watchdog {
+        tracing::warn!(%error, "cannot limit the time of the shutdown");
+    }
 }
 
 /// The server, and the store that has to be closed after it.
