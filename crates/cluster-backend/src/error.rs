@@ -85,8 +85,10 @@ impl Error {
         io_failure(doing, error).into()
     }
 
-    /// Marks the outcome of the write as unknown.
+    /// Marks the outcome of the write as unknown. The message may describe only the last of several attempts, so it
+    /// loses its claim that nothing was written.
     pub(crate) fn with_unknown_outcome(mut self) -> Self {
+        self.failure.message = self.failure.message.replace("; nothing was written", "");
         self.failure.outcome_unknown = true;
         self
     }
@@ -226,6 +228,13 @@ pub(crate) fn error_of(status: &Status) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// A client of Redis got "nothing was written; the write may have happened".
+    #[test]
+    fn an_unknown_outcome_does_not_claim_that_nothing_was_written() {
+        let last_attempt = Error::new(ErrorKind::Unavailable, "the server is busy; nothing was written");
+        assert_eq!(last_attempt.with_unknown_outcome().failure.message, "the server is busy");
+    }
 
     #[test]
     fn an_error_comes_back_from_the_wire() {

@@ -100,6 +100,14 @@ pub(crate) enum Bug {
     LeaderKnownAfterSync,
     /// A call waits for a leader that has a successor.
     WaitsForFormerLeader,
+    /// An empty node founds a cluster although other nodes of its list are silent.
+    SilenceCountsAsEmpty,
+    /// The other voters campaign while the target of a handover saves its vote.
+    HandoverIgnoresDisk,
+    /// A leader purges the log that a member needs after its snapshot.
+    PurgeIgnoresTransfer,
+    /// A member receives the files of a snapshot again.
+    SnapshotFilesNotReused,
 }
 
 #[cfg(test)]

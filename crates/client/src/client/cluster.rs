@@ -172,11 +172,18 @@ impl<'c> Cluster<'c> {
     ///
     /// # Errors
     ///
-    /// If the member is not a voter, or lags too far behind.
+    /// If the member is not a voter, lags too far behind, or does not become the leader.
     pub async fn transfer(self, to: Option<u32>) -> Result<Option<LeaderHint>, Failure> {
         let request = TransferLeadershipRequest { to };
         let moved = self.change(|mut node| async move { node.transfer_leadership(request).await }).await?;
         self.client.inner.known_nodes.learn_leader(moved.leader.as_ref());
+        // A leader of version 0.1.2 reports success whichever node has won.
+        if let (Some(to), Some(leader)) = (to, &moved.leader)
+            && leader.id != to
+        {
+            let text = format!("node {} became the leader instead of node {to}; try again", leader.id);
+            return Err(Failure::new(FailureKind::Unavailable, text));
+        }
         Ok(moved.leader)
     }
 

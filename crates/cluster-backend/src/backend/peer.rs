@@ -56,7 +56,10 @@ impl Peer for RaftBackend {
         if let Some(node) = &greeting.node {
             self.membership.note_greeting(node);
         }
+        let seeds = self.membership.seeds.get();
         let answer = wire::Greeting {
+            join: seeds.map(|seeds| seeds.addresses.clone()).unwrap_or_default(),
+            stays_learner: seeds.is_some_and(|seeds| !seeds.becomes_voter),
             versions: VERSIONS.to_vec(),
             node: Some(me.to_wire()),
             expected_node_id: greeting.node.map_or(0, |node| node.node_id),

@@ -88,6 +88,9 @@ impl Backend for RaftBackend {
     }
 
     async fn write(&self, kind: call::Kind, limit: Duration) -> Result<reply::Kind> {
+        if self.node.host.is_closing() {
+            return Err(stopped());
+        }
         Ok(self.writes.answer(kind, limit).await?)
     }
 
@@ -251,13 +254,12 @@ impl Backend for RaftBackend {
         }
     }
 
-    /// Transfers the leadership and leaves the group. The node keeps serving until then: the next leader
+    /// Transfers the leadership, finishes the calls, and leaves the group. The node keeps serving until then: the next leader
     /// needs its vote, has to contact this node, and may not have a connection to this node yet.
     async fn stop(&self, limit: Duration) {
         let Ok(group) = self.node.group() else { return self.node.host.begin_closing() };
         let state = group.state();
-        let has_others = state.members.iter().filter(|member| member.is_voter).count() > 1;
-        if state.is_leader() && has_others {
+        if state.is_leader() && state.has_several_voters() {
             match env::timeout(limit, self.membership.transfer(None)).await {
                 Ok(Ok(leader)) => tracing::info!(node = leader.id, "another node leads now"),
                 Ok(Err(error)) => {
@@ -266,7 +268,9 @@ impl Backend for RaftBackend {
                 Err(_) => tracing::warn!("the leadership transfer timed out; the others will elect a leader"),
             }
         }
-        self.node.host.begin_closing();
+        if env::timeout(limit, self.node.host.finish_calls()).await.is_err() {
+            tracing::warn!("some calls have not finished before the shutdown");
+        }
         group.stop().await;
     }
 }

@@ -124,6 +124,11 @@ impl DiskPath {
         }
     }
 
+    /// Creates a file, and fails if it exists.
+    pub(crate) fn create_new(&self) -> io::Result<Box<dyn File>> {
+        self.disk.open(&self.path, Access::CreateNew)
+    }
+
     /// Creates a file, or empties an existing one.
     pub(crate) fn create(&self) -> io::Result<Box<dyn File>> {
         let file = self.open_or_create()?;
@@ -171,6 +176,11 @@ impl DiskPath {
     /// Renames a file or directory within its directory.
     pub(crate) fn rename(&self, to: &Self) -> io::Result<()> {
         self.disk.rename(&self.path, &to.path)
+    }
+
+    /// Gives a file the second name `to`.
+    pub(crate) fn link(&self, to: &Self) -> io::Result<()> {
+        self.disk.link(&self.path, &to.path)
     }
 
     /// Moves a directory into another one.

@@ -9,6 +9,8 @@ use crate::raft::{MemberState, Stall, State};
 
 /// A greater lag is a problem.
 pub(crate) const LAG_MAX: Duration = Duration::from_secs(10);
+/// The words that follow the name of a member whose snapshots come too late.
+pub(crate) const OUTRUN: &str = "cannot keep up with the writes: the log grows faster than its link carries, or than the leader can keep it";
 const FULL_DISK: &str = "has a nearly full disk";
 
 impl Health {
@@ -81,5 +83,20 @@ pub(crate) fn problem(member: &MemberState) -> Option<String> {
             "has lost log entries that it had acknowledged, and does not have them back yet".to_owned(),
         );
     }
+    if let Some(progress) = catch_up_progress(member) {
+        return Some(progress);
+    }
     (replication.lag > LAG_MAX).then(|| format!("lags {} s behind", replication.lag.as_secs()))
+}
+
+fn catch_up_progress(member: &MemberState) -> Option<String> {
+    let catch_up = member.replication.catch_up?;
+    let progress = if member.matched >= Some(catch_up.index) {
+        format!("receives the log after its snapshot ({} s behind)", member.replication.lag.as_secs())
+    } else {
+        let mib = |bytes: u64| bytes.div_ceil(1 << 20);
+        let done = mib(catch_up.reused_bytes + catch_up.sent_bytes);
+        format!("receives a snapshot ({done} of {} MiB)", mib(catch_up.snapshot_bytes))
+    };
+    Some(if catch_up.is_outrun { format!("{progress}, and {OUTRUN}") } else { progress })
 }

@@ -12,6 +12,8 @@ mod metrics;
 mod status;
 mod writability;
 
-pub(crate) use members::LAG_MAX;
+#[cfg(test)]
+pub(crate) use members::problem;
+pub(crate) use members::{LAG_MAX, OUTRUN};
 pub(crate) use status::Health;
 pub(crate) use writability::stall;

@@ -72,7 +72,7 @@ impl Health {
 
 /// Describes a leader that no majority answers.
 fn silence(state: &State, silent_max: Duration) -> Option<String> {
-    let ago = state.confirmed.filter(|ago| *ago > silent_max && state.members.len() > 1)?;
+    let ago = state.confirmed.filter(|ago| *ago > silent_max && state.has_several_voters())?;
     Some(format!("the leader has not heard from a majority of the voters for {} s", ago.as_secs()))
 }
 

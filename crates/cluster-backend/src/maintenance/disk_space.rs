@@ -3,7 +3,8 @@
 //!
 //! Three things can be freed: the part of the Raft log that a snapshot covers, even below the usual number of
 //! kept entries; files of the store that only the snapshot still uses; and, when puts are refused, deleted
-//! entries that only older sequences see. Invariant: log entries that a responding member still lacks are kept.
+//! entries that only older sequences see. Invariant: log entries that a responding member still lacks are kept,
+//! within the usual limits of the log.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -159,6 +160,8 @@ impl SpaceManager {
         let slowest_matched = lacking.map(|member| member.matched.unwrap_or(0)).min();
         let through =
             state.snapshot.map(|snapshot| slowest_matched.map_or(snapshot, |matched| matched.min(snapshot)));
+        // The log beyond the usual limits may have stayed for a member that catches up.
+        let through = through.max(state.snapshot.and_then(|snapshot| group.usual_cut(snapshot)));
         let Some(through) = through.filter(|through| state.purged < Some(*through)) else {
             return Ok(is_stale);
         };

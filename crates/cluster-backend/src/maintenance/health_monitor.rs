@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use crate::env;
 use crate::health::Health;
-use crate::health::{LAG_MAX, stall};
+use crate::health::{LAG_MAX, OUTRUN, stall};
 use crate::raft::{Group, Stall, State};
 
 /// The pause between two checks.
@@ -63,6 +63,7 @@ struct MemberObservation {
     /// The reason why the member refuses a snapshot.
     refusal: Option<String>,
     is_lagging: bool,
+    is_outrun: bool,
     is_slow: bool,
 }
 
@@ -91,6 +92,7 @@ pub(crate) async fn run(health: Arc<Health>) {
             continue;
         }
         group.sample_lag(&state);
+        group.review_catch_ups(&state);
         let observation = monitor.observe(&health, &group, &state);
         monitor.count(&health, &state, &observation);
         for (severity, text) in differences(monitor.last.as_ref(), &observation) {
@@ -126,6 +128,7 @@ impl Monitor {
                 is_set_back: replication.is_set_back,
                 refusal: replication.snapshot_refusal.as_ref().map(|refusal| refusal.why.clone()),
                 is_slow: self.others_slow_at.contains_key(&id),
+                is_outrun: replication.catch_up.is_some_and(|catch_up| catch_up.is_outrun),
                 // Two thresholds, so that a lag near the limit is reported once.
                 is_lagging: match was_lagging {
                     true => replication.lag > LAG_MAX / 2,
@@ -151,8 +154,9 @@ impl Monitor {
             let (free, kept) = (space.free_bytes() >> 20, space.kept_bytes() >> 20);
             format!("the disk is filling up: {free} MiB are free, and puts are refused below {kept} MiB")
         });
-        let is_cut_off =
-            state.is_leader() && !group.is_alone() && state.confirmed.is_some_and(|ago| ago > silent_max);
+        let is_cut_off = state.is_leader()
+            && state.has_several_voters()
+            && state.confirmed.is_some_and(|ago| ago > silent_max);
         Observation {
             me,
             term: state.term,
@@ -317,6 +321,14 @@ fn replication(name: &str, was: &MemberObservation, current: &MemberObservation,
             "{name} refuses the snapshot that it needs, and stays behind: {why}. The leader sends it again after longer and longer pauses"
         );
         reports.push((Severity::Warning, text));
+    }
+    match (was.is_outrun, current.is_outrun) {
+        (false, true) => {
+            let text = format!("{name} {OUTRUN}. Slow the writes down, or give the node a faster link");
+            reports.push((Severity::Warning, text));
+        }
+        (true, false) => reports.push((Severity::Info, format!("{name} has caught up with the writes"))),
+        _ => {}
     }
     match (was.is_slow, current.is_slow) {
         (false, true) => reports.push((Severity::Warning, format!("the disk of {name} is slow"))),

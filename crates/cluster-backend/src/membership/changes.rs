@@ -11,7 +11,6 @@
 //! - A change that would leave the cluster without a responding majority is refused.
 //! - A change that has begun runs to its end, even if its caller is gone.
 
-use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,14 +26,12 @@ use crate::raft::{Certainty, Group, MemberState, State};
 
 /// How long a learner may take to catch up before its promotion fails.
 const CATCH_UP_MAX: Duration = Duration::from_secs(60);
-/// How many times voters are asked to take over the leadership. Each attempt lasts as long as an election.
-const TRANSFER_TRIES: usize = 6;
 /// The maximum number of missing log entries with which a learner can become a voter.
 const BEHIND_MAX: u64 = 1_000;
 
 impl Membership {
     /// The Raft group and its state, if this node is the leader.
-    fn as_leader(&self) -> Result<(Group, State)> {
+    pub(super) fn as_leader(&self) -> Result<(Group, State)> {
         let group = self.node.group()?;
         let state = group.state();
         if state.is_leader() {
@@ -52,9 +49,9 @@ impl Membership {
 
     /// As `as_leader`, after a majority has confirmed the leadership. Without a majority, a change would wait in
     /// the log and take effect when nobody expects it any more.
-    async fn as_confirmed_leader(&self) -> Result<(Group, State)> {
+    pub(super) async fn as_confirmed_leader(&self) -> Result<(Group, State)> {
         let (group, _) = self.as_leader()?;
-        let confirmed = env::timeout(self.node.timing.silent_max(), group.read_index(Certainty::Confirmed));
+        let confirmed = env::timeout(group.patience(), group.read_index(Certainty::Confirmed));
         let answer = confirmed.await;
         if !matches!(&answer, Ok(Ok(_))) {
             // The node may have lost the leadership in the meantime.
@@ -151,7 +148,7 @@ impl Membership {
 
     async fn add_now(&self, address: &str, becomes_voter: bool) -> Result<()> {
         let (group, state) = self.as_confirmed_leader().await?;
-        let (node, level) = self.greet_with_level(address).await?;
+        let (node, answer) = self.greeting_of(address).await?;
         let cluster_id = self.node.me.now().cluster_id.clone();
         if !node.cluster_id.is_empty() && node.cluster_id != cluster_id {
             return Err(Error::new(
@@ -162,7 +159,7 @@ impl Membership {
         if node.address != address {
             return Err(address_mismatch(address, &node.address));
         }
-        let id = self.admit(&group, &state, node, level, becomes_voter).await?;
+        let id = self.admit(&group, &state, node, answer.level, becomes_voter).await?;
         self.invite(address, id, becomes_voter).await.map(drop)
     }
 
@@ -238,84 +235,6 @@ impl Membership {
         }
         group.remove(id).await
     }
-
-    /// Transfers the leadership to the given voter, or to the most up-to-date one. Returns the new leader.
-    pub(crate) async fn transfer(self: &Arc<Self>, to: Option<u32>) -> Result<wire::LeaderHint> {
-        let (group, state) = self.as_leader()?;
-        if to == Some(self.node.me.now().node_id) {
-            return state
-                .leader_hint()
-                .ok_or_else(|| Error::new(ErrorKind::Unavailable, "no leader is known"));
-        }
-        if let Some(id) = to {
-            // A transfer stops all writes until its target has taken over.
-            let limit = self.node.timing.silent_max();
-            let keeps_up =
-                |state: &State| state.member(id).is_none_or(|member| member.replication.lag <= limit);
-            if group.wait_for(limit * 2, keeps_up).await.is_none() {
-                let text = format!("node {id} lags behind, and cannot lead yet; check `members`");
-                return Err(Error::new(ErrorKind::Refused, text));
-            }
-        }
-        self.hand_over_leadership(&group, to).await
-    }
-
-    /// Transfers the leadership, and waits until another node has it. A request to take over can get lost or
-    /// reach a voter that is not ready, and the cluster then has no leader until the others notice. So the
-    /// request is repeated, to another voter if the caller named none.
-    pub(crate) async fn hand_over_leadership(
-        &self,
-        group: &Group,
-        to: Option<u32>,
-    ) -> Result<wire::LeaderHint> {
-        let me = self.node.me.now().node_id;
-        let has_moved = |state: &State| state.leader.is_some_and(|leader| leader != me);
-        let mut asked = Vec::new();
-        for _ in 0..TRANSFER_TRIES {
-            let state = group.state();
-            if has_moved(&state) {
-                break;
-            }
-            let next = match to {
-                Some(id) if member(&state, id)?.is_voter => id,
-                Some(id) => {
-                    let text = format!("node {id} is a learner; promote it first");
-                    return Err(Error::new(ErrorKind::Refused, text));
-                }
-                None => self.next_leader(&state, &asked)?,
-            };
-            asked.push(next);
-            group.transfer(next).await?;
-            let limit = self.node.timing.election_max + state.election_cost(next);
-            if group.wait_for(limit, has_moved).await.is_some() {
-                break;
-            }
-        }
-        let state = group.state();
-        let hint = state.leader_hint().filter(|leader| leader.id != me);
-        hint.ok_or_else(|| {
-            let text = format!(
-                "no other node became the leader in time (asked: {asked:?}); check `members`, and try again"
-            );
-            Error::new(ErrorKind::Unavailable, text)
-        })
-    }
-
-    /// The most up-to-date voter among those that respond and were asked the fewest times.
-    fn next_leader(&self, state: &State, asked: &[u32]) -> Result<u32> {
-        let (me, silent_max) = (self.node.me.now().node_id, self.node.timing.silent_max());
-        let others = state.members.iter().filter(|member| member.is_voter && member.info.id != me);
-        let responsive = others.filter(|member| member.is_responsive(silent_max));
-        let times = |id: u32| asked.iter().filter(|asked| **asked == id).count();
-        let best = responsive.max_by_key(|member| {
-            let keeps_up = member.replication.lag <= self.node.timing.election_max;
-            (Reverse(times(member.info.id)), keeps_up, member.matched)
-        });
-        let nobody = || {
-            Error::new(ErrorKind::Refused, "no other voter answers, so no other node can become the leader")
-        };
-        Ok(best.ok_or_else(nobody)?.info.id)
-    }
 }
 
 fn as_member(id: u32, node: wire::NodeIdentity, becomes_voter: bool) -> wire::MemberInfo {
@@ -379,7 +298,7 @@ async fn next_id(group: &Group, state: &State, limit: Duration) -> Result<u32> {
     u32::try_from(next).map_err(|_| Error::new(ErrorKind::LimitExceeded, "all node ids are used up"))
 }
 
-fn member(state: &State, id: u32) -> Result<&MemberState> {
+pub(super) fn member(state: &State, id: u32) -> Result<&MemberState> {
     state
         .member(id)
         .ok_or_else(|| Error::new(ErrorKind::InvalidInput, format!("there is no node {id} in the cluster")))

@@ -44,11 +44,9 @@ impl Membership {
         tracing::info!(
             "the directory is empty: this node checks briefly whether a cluster knows its address"
         );
-        let claim = match env::timeout(LISTENS, claim.wait_for(Option::is_some)).await {
-            Ok(Ok(claim)) => claim.clone(),
-            _ => None,
-        };
-        claim.map_or(Ok(()), |claim| Err(claimed(&self.node.me.now(), &claim)))
+        // The end of the time is the usual outcome.
+        drop(env::timeout(LISTENS, claim.wait_for(Option::is_some)).await);
+        self.check_not_claimed()
     }
 
     /// Ends this node if it has founded a cluster alone, and members of another cluster that knows its
@@ -56,17 +54,28 @@ impl Membership {
     pub(crate) async fn end_when_claimed(&self) {
         let mut claim = self.node.me.membership_status().claim.subscribe();
         let Ok(claim) = claim.wait_for(Option::is_some).await.map(|claim| claim.clone()) else { return };
-        let is_alone =
-            self.node.group().is_ok_and(|group| group.is_alone() && group.view().highest_id() <= 1);
-        if let Some(claim) = claim.filter(|_| is_alone) {
+        if let Some(claim) = claim
+            && self.has_always_been_alone()
+        {
             self.node.host.fail(claimed(&self.node.me.now(), &claim).into());
         }
+    }
+
+    /// Fails if a member of another cluster has contacted this node.
+    pub(super) fn check_not_claimed(&self) -> Result<()> {
+        let claim = self.node.me.membership_status().claim.borrow().clone();
+        claim.map_or(Ok(()), |claim| Err(claimed(&self.node.me.now(), &claim)))
+    }
+
+    /// Whether this node has founded a cluster that no other node has ever joined.
+    pub(super) fn has_always_been_alone(&self) -> bool {
+        self.node.group().is_ok_and(|group| group.is_alone() && group.view().highest_id() <= 1)
     }
 }
 
 /// How long a node with an empty directory listens before it founds a cluster. Members contact a known
 /// address every 0.2 s while they have a leader, and every 1.6 s without.
-const LISTENS: Duration = Duration::from_secs(3);
+pub(super) const LISTENS: Duration = Duration::from_secs(3);
 
 fn claimed(me: &Identity, claim: &Claim) -> Error {
     let Claim { from, node_id } = claim;

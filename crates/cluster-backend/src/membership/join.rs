@@ -7,11 +7,13 @@
 //! - If a node is stopped while it founds a cluster with others, it continues with the same founders after
 //!   its restart. It never founds one alone then, because the others may already be members.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use pentad_protocol::wire::complete as wire;
 
+use super::claims::LISTENS;
+use super::seeds::Seeds;
 use crate::error::{Error, ErrorKind, Result};
 use crate::health::Health;
 use crate::identity::{Identity, Stage};
@@ -25,10 +27,21 @@ const GREETING_MAX: Duration = Duration::from_secs(5);
 /// The pause before a node asks the cluster again to join.
 const ASK_AGAIN: Duration = Duration::from_millis(500);
 
+/// The pause between two warnings of a node that cannot join.
+const WARN_AGAIN: Duration = Duration::from_secs(60);
+
+enum Founding {
+    Done,
+    /// Nothing was stored, so the node can still join a cluster.
+    Postponed(Error),
+}
+
 /// The part of a node that enters a cluster and changes its members.
 pub(crate) struct Membership {
     pub(crate) node: Arc<NodeState>,
     pub(super) health: Arc<Health>,
+    /// Set if the node has started with an empty directory, and asks for membership.
+    pub(crate) seeds: OnceLock<Seeds>,
     /// Held while the node enters a cluster.
     entering: tokio::sync::Mutex<()>,
     /// Held during a membership change by this node.
@@ -37,7 +50,7 @@ pub(crate) struct Membership {
 
 impl Membership {
     pub(crate) fn new(node: Arc<NodeState>, health: Arc<Health>) -> Self {
-        Self { node, health, entering: Default::default(), changing: Arc::default() }
+        Self { node, health, seeds: OnceLock::new(), entering: Default::default(), changing: Arc::default() }
     }
 
     /// Founds a cluster of this node alone, or finishes founding it.
@@ -76,28 +89,57 @@ impl Membership {
         Ok(())
     }
 
-    /// Asks the cluster behind `addresses` for membership, until it responds.
+    /// Asks the cluster behind the `seeds` for membership, until it responds. Founds that cluster if none exists, and
+    /// this node is the designated founder.
     ///
     /// # Errors
     ///
     /// The reason why the cluster refuses the node. While no node responds, this method keeps asking.
-    pub(crate) async fn join(self: &Arc<Self>, addresses: &[String], becomes_voter: bool) -> Result<()> {
-        let mut has_warned = false;
-        loop {
-            let mut why = None;
-            for address in addresses {
-                match self.ask_to_join(address, becomes_voter).await {
+    pub(crate) async fn join(self: &Arc<Self>, seeds: Seeds) -> Result<()> {
+        let seeds = self.seeds.get_or_init(|| seeds);
+        let own_address = self.node.me.now().address.clone();
+        let begun = env::now();
+        let mut last_warning = None;
+        // An invitation also ends the wait.
+        while self.node.me.now().stage == Stage::Waiting {
+            let mut why = "--join names no other node".to_owned();
+            for address in seeds.addresses.iter().filter(|address| **address != own_address) {
+                match self.ask_to_join(address, seeds.becomes_voter).await {
                     Ok(answer) => return self.enter(&answer.cluster_id, answer.node_id).await,
                     Err(error) if is_final(&error) => return Err(error),
-                    Err(error) => why = Some(error),
+                    Err(error) => why = format!("{address}: {error}"),
                 }
             }
-            if let Some(why) = why.filter(|_| !has_warned) {
-                tracing::warn!(%why, ?addresses, "cannot join the cluster yet; retrying");
-                has_warned = true;
+            // Nodes start in any order, and members that the list omits need this time to contact the node.
+            if env::now() - begun >= LISTENS {
+                match self.founders(seeds).await {
+                    Ok(Some(founders)) => match self.found_with(&founders).await? {
+                        Founding::Done => return Ok(()),
+                        Founding::Postponed(error) => why = error.to_string(),
+                    },
+                    Ok(None) => {}
+                    Err(error) => why = format!("{why}; {error}"),
+                }
+                if last_warning.is_none_or(|at| env::now() - at >= WARN_AGAIN) {
+                    tracing::warn!(why, addresses = ?seeds.addresses, "cannot join the cluster yet; retrying");
+                    last_warning = Some(env::now());
+                }
             }
             env::sleep(ASK_AGAIN).await;
         }
+        Ok(())
+    }
+
+    /// Founds a cluster of nodes that have just been seen empty.
+    async fn found_with(self: &Arc<Self>, founders: &[String]) -> Result<Founding> {
+        self.check_not_claimed()?;
+        match self.bootstrap(founders).await {
+            Ok(()) => {}
+            Err(_) if self.node.me.now().stage == Stage::Founding => self.resume_founding().await?,
+            Err(error) => return Ok(Founding::Postponed(error)),
+        }
+        tracing::info!(?founders, "founded a new cluster, because all its nodes were empty");
+        Ok(Founding::Done)
     }
 
     async fn ask_to_join(&self, address: &str, becomes_voter: bool) -> Result<wire::JoinResponse> {
@@ -278,27 +320,34 @@ impl Membership {
         Ok(node)
     }
 
-    /// Asks the node at `address` for its identity.
+    /// Introduces this node to the node at `address`, and returns the identity of that node. A member takes the
+    /// introduction from a new address for a move.
     pub(crate) async fn greet(&self, address: &str) -> Result<wire::NodeIdentity> {
-        Ok(self.greet_with_level(address).await?.0)
+        let (node, _) = self.exchange_greetings(address, Some(self.node.me.now().to_wire())).await?;
+        Ok(node)
     }
 
-    /// The same, with the highest level of commands that the node knows.
-    pub(super) async fn greet_with_level(&self, address: &str) -> Result<(wire::NodeIdentity, u32)> {
+    /// Asks the node at `address` for its identity and the rest of its greeting, without introducing this node.
+    pub(super) async fn greeting_of(&self, address: &str) -> Result<(wire::NodeIdentity, wire::Greeting)> {
+        self.exchange_greetings(address, None).await
+    }
+
+    async fn exchange_greetings(
+        &self,
+        address: &str,
+        me: Option<wire::NodeIdentity>,
+    ) -> Result<(wire::NodeIdentity, wire::Greeting)> {
         let mut client = peers::client(self.node.channel(address)?);
-        let greeting = wire::Greeting {
-            versions: VERSIONS.to_vec(),
-            node: Some(self.node.me.now().to_wire()),
-            expected_node_id: 0,
-            level: LEVEL,
-        };
+        let greeting =
+            wire::Greeting { versions: VERSIONS.to_vec(), node: me, level: LEVEL, ..Default::default() };
         let answer = env::timeout(GREETING_MAX, client.greet(greeting)).await;
         let unavailable = |why: &str| {
             Error::new(ErrorKind::Unavailable, format!("the node at {address} does not answer: {why}"))
         };
         let answer = answer.map_err(|_| unavailable("no answer in time"))?;
-        let answer = answer.map_err(|status| unavailable(status.message()))?.into_inner();
-        Ok((answer.node.ok_or_else(|| unavailable("it sent no identity"))?, answer.level))
+        let mut answer = answer.map_err(|status| unavailable(status.message()))?.into_inner();
+        let node = answer.node.take().ok_or_else(|| unavailable("it sent no identity"))?;
+        Ok((node, answer))
     }
 }
 

@@ -3,8 +3,10 @@
 //! | file | contents |
 //! | --- | --- |
 //! | `join` | founds a cluster, joins one, or accepts an invitation |
+//! | `seeds` | decides which empty node founds the cluster, and refuses a node whose `join` reaches another one |
 //! | `claims` | detects an empty directory at the address of an existing member |
-//! | `changes` | adds, promotes and removes members on the leader, and transfers leadership |
+//! | `changes` | adds, promotes and removes members on the leader |
+//! | `transfer` | chooses the next leader, and hands over to it |
 //! | `forward` | forwards these changes to the leader |
 //! | `address_change` | records the new address of a member |
 
@@ -13,7 +15,10 @@ mod changes;
 mod claims;
 mod forward;
 mod join;
+mod seeds;
+mod transfer;
 
 pub(crate) use changes::may_be_promoted;
 pub(crate) use forward::FORWARDED;
 pub(crate) use join::Membership;
+pub(crate) use seeds::Seeds;

@@ -21,7 +21,7 @@ use crate::state::Limits;
 /// A follower that is behind the Raft log receives a snapshot. `pentad cluster status` counts these as
 /// `snapshots_installed`. Keeping more entries avoids such transfers, and takes more space.
 ///
-/// An interrupted transfer resumes, unless the sender has a newer snapshot. If a node refuses a snapshot, the
+/// An interrupted transfer resumes, and a newer snapshot reuses its files. If a node refuses a snapshot, the
 /// leader logs the reason and retries with growing pauses of up to a minute.
 ///
 /// While values of 8 KiB or more make up most of the writes, a node writes them only once. Its store and its
@@ -118,8 +118,13 @@ impl NodeBuilder {
         Self { server: self.server.without_tokens(), ..self }
     }
 
-    /// Joins the cluster of the node at `address`. Call this several times to name several nodes to ask. A
-    /// node that already belongs to a cluster stays there.
+    /// Joins the cluster of the node at `address`. Call this several times to name several nodes to ask.
+    ///
+    /// Give all nodes the same list, with the addresses of all. If every address answers as an empty node with that
+    /// list, the first one founds the cluster. So no node needs other settings after the loss of its disk.
+    ///
+    /// A node that already belongs to a cluster stays there. It refuses to start if the list reaches another cluster,
+    /// and no other member of its own.
     pub fn join(mut self, address: impl Into<String>) -> Self {
         self.join.push(address.into());
         self

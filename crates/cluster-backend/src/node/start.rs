@@ -18,7 +18,7 @@ use crate::backend::RaftBackend;
 use crate::error::{Error, ErrorKind, Result};
 use crate::identity::{Identity, LocalNode, Stage};
 use crate::maintenance::{replica_check, tasks};
-use crate::membership::Membership;
+use crate::membership::{Membership, Seeds};
 use crate::raft::GroupDirectory;
 use crate::state::NodeState;
 use crate::{env, peers};
@@ -38,7 +38,8 @@ impl NodeBuilder {
     /// - [`ErrorKind::InvalidInput`]: the address is reachable from other machines but there are no
     ///   certificates, the certificates are unusable, or an address has no port;
     /// - [`ErrorKind::Refused`]: another process runs the node;
-    /// - [`ErrorKind::Mismatch`]: the directory or the address belongs to another node;
+    /// - [`ErrorKind::Mismatch`]: the directory or the address belongs to another node, or
+    ///   [`NodeBuilder::join`] reaches another cluster than that of the directory;
     /// - [`ErrorKind::Damaged`]: the log of a member is missing;
     /// - other kinds if a file or socket cannot be opened.
     pub fn start(self) -> Result<Node> {
@@ -99,12 +100,15 @@ impl NodeBuilder {
         // No cluster can know a port that was chosen just now.
         let may_be_known = has_own_port && !self.is_new_cluster;
         let stage = node.me.now().stage;
+        if stage != Stage::Waiting && !self.join.is_empty() {
+            membership.check_seeds(&self.join).await?;
+        }
         match stage {
             Stage::Waiting if !self.join.is_empty() => {
-                let (membership, addresses, becomes_voter) =
-                    (Arc::clone(membership), self.join.clone(), self.becomes_voter);
+                let membership = Arc::clone(membership);
+                let seeds = Seeds { addresses: self.join.clone(), becomes_voter: self.becomes_voter };
                 env::spawn(async move {
-                    if let Err(error) = membership.join(&addresses, becomes_voter).await {
+                    if let Err(error) = membership.join(seeds).await {
                         membership.node.host.fail(error.into());
                     }
                 });
@@ -125,12 +129,6 @@ impl NodeBuilder {
                 membership.found().await?;
             }
             Stage::Joined | Stage::Member | Stage::Recovering => {
-                if !self.join.is_empty() {
-                    tracing::info!(
-                        node = node.me.now().node_id,
-                        "the node already belongs to a cluster, and joins no other"
-                    );
-                }
                 node.start_group().await?;
             }
         }

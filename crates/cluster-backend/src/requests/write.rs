@@ -110,7 +110,8 @@ impl Writes {
             }
             let is_retryable =
                 matches!(error.kind(), ErrorKind::NotLeader | ErrorKind::Unavailable | ErrorKind::TimedOut);
-            if !is_retryable || self.node.host.is_closing() {
+            // During a shutdown, only a write that may be stored needs its result from this node.
+            if !is_retryable || (self.node.host.is_closing() && !is_unknown) {
                 return Err(if is_unknown { error.with_unknown_outcome() } else { error });
             }
             if env::now() + AGAIN >= deadline {

@@ -145,6 +145,8 @@ impl Cluster {
         if machine > plan.nodes {
             let others = (1..=self.processes.borrow().len()).filter(|other| *other != machine);
             builder = others.fold(builder, |builder, other| builder.join(address_of(other)));
+        } else if plan.founds_by_join {
+            builder = (1..=plan.nodes).fold(builder, |builder, other| builder.join(address_of(other)));
         }
         spawn_in(&process, async move {
             let listen = |node| drop(here().node.replace(Some(node)));

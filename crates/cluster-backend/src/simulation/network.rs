@@ -3,7 +3,7 @@
 //! The frames of one call keep their order, and a loss ends the call. Different calls overtake each other. A
 //! cut link holds frames back until it heals or the connection gives up.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::task::{Context, Poll};
 
@@ -44,6 +44,14 @@ pub(super) struct Links {
     pub(super) lost_per_mille: u64,
     pub(super) late_per_mille: u64,
     pub(super) duplicated_per_mille: u64,
+    /// The links of limited speed, by their receivers.
+    pub(super) narrow: BTreeMap<usize, NarrowLink>,
+}
+
+/// The way into one machine. Each call has its whole speed, so small messages pass a long transfer.
+pub(super) struct NarrowLink {
+    pub(super) bytes_per_ms: u64,
+    pub(super) carried_bytes: u64,
 }
 
 /// A connection to a node.
@@ -106,7 +114,7 @@ async fn answer(uri: Uri, request_in: Receiver, response_out: Sender) {
         let (head, body) = answer_cluster(owner(node), request).await.into_parts();
         response_out.send(head.headers, body, |_| ()).await;
     };
-    let cancelled = response_out.0.closed().then(|()| pass(latency_ns()));
+    let cancelled = response_out.packets.closed().then(|()| pass(latency_ns()));
     select(pin!(answering), pin!(cancelled)).await;
 }
 
@@ -135,7 +143,10 @@ enum Packet {
 }
 
 /// Sends packets, each with the time at which it left.
-struct Sender(mpsc::UnboundedSender<(u64, Packet)>);
+struct Sender {
+    packets: mpsc::UnboundedSender<(u64, Packet)>,
+    link: (usize, usize),
+}
 
 struct Receiver {
     packets: mpsc::UnboundedReceiver<(u64, Packet)>,
@@ -148,24 +159,40 @@ struct Receiver {
 
 fn pipe(from: usize, to: usize) -> (Sender, Receiver) {
     let (sender, packets) = mpsc::unbounded_channel();
-    (Sender(sender), Receiver { packets, link: (from, to), sent_ns: 0, interest: None })
+    (
+        Sender { packets: sender, link: (from, to) },
+        Receiver { packets, link: (from, to), sent_ns: 0, interest: None },
+    )
 }
 
 impl Sender {
     async fn send(&self, headers: HeaderMap, mut body: Body, mut sent: impl FnMut(&Bytes)) {
         let mut packet = Packet::Head(headers);
-        while self.0.send((time_ns(), packet)).is_ok() {
+        while self.packets.send((time_ns(), packet)).is_ok() {
             packet = match body.frame().await {
                 Some(Ok(frame)) => {
                     if let Some(bytes) = frame.data_ref() {
                         fingerprint(crc32fast::hash(bytes));
                         sent(bytes);
+                        self.carry(bytes.len() as u64).await;
                     }
                     Packet::Frame(frame)
                 }
                 Some(Err(_)) => return,
-                None => return drop(self.0.send((time_ns(), Packet::End))),
+                None => return drop(self.packets.send((time_ns(), Packet::End))),
             };
+        }
+    }
+
+    /// Waits until a narrow link has carried some bytes, as flow control makes a real sender do.
+    async fn carry(&self, bytes: u64) {
+        let (_, receiver) = self.link;
+        let time_ns = cluster().links.borrow_mut().narrow.get_mut(&receiver).map(|link| {
+            link.carried_bytes += bytes;
+            bytes * MS / link.bytes_per_ms
+        });
+        if let Some(time_ns) = time_ns {
+            pass(time_ns).await;
         }
     }
 }

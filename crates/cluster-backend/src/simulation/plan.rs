@@ -31,6 +31,8 @@ pub(super) struct Plan {
     pub(super) log_kept: u64,
     /// Whether the stores refer to the values in the logs, although these are short.
     pub(super) shares_every_value: bool,
+    /// Whether the founders have the addresses of all in `join`, and need no bootstrap.
+    pub(super) founds_by_join: bool,
 }
 
 impl Plan {
@@ -56,6 +58,7 @@ impl Plan {
             snapshot_bytes: one_of([1 << 10, 4 << 10, 1 << 20]),
             log_kept: one_of([0, 3, 30]),
             shares_every_value: one_of([0, 0, 1]) == 1,
+            founds_by_join: false,
         }
     }
 }

@@ -44,6 +44,9 @@ async fn found() {
     let cluster = cluster();
     let addresses: Vec<String> = (1..=cluster.plan.nodes).map(address_of).collect();
     addresses.iter().for_each(|_| cluster.add_machine());
+    if cluster.plan.founds_by_join {
+        return;
+    }
     pass(MS).await;
     let founded =
         on_node(&cluster.process(1), async move |node| node.membership.bootstrap(&addresses).await).await;

@@ -2,6 +2,8 @@
 //!
 //! A script has to fail with its defect planted, and to pass without it. Defects of openraft cannot be planted.
 
+mod catch_up;
+mod founding;
 mod lagging;
 mod removal;
 mod slow;
@@ -29,7 +31,12 @@ use crate::raft::Certainty;
 
 /// Runs `script` on a working cluster. It gets the process of the leader, which is machine 1.
 pub(super) fn run(seed: u64, nodes: usize, script: impl AsyncFn(Rc<Process>) + 'static) -> Option<Finding> {
-    let plan = Plan {
+    run_with(calm_plan(seed, nodes), script)
+}
+
+/// A plan with fast links and disks, and without snapshots.
+pub(super) fn calm_plan(seed: u64, nodes: usize) -> Plan {
+    Plan {
         nodes,
         network_latency_ns: MS,
         disk_latency_ns: MS,
@@ -38,7 +45,11 @@ pub(super) fn run(seed: u64, nodes: usize, script: impl AsyncFn(Rc<Process>) + '
         log_kept: 0,
         recovery_ns: 4_000 * MS,
         ..Plan::of(seed)
-    };
+    }
+}
+
+/// Runs `script` on a working cluster of `plan`. It gets the process of machine 1.
+pub(super) fn run_with(plan: Plan, script: impl AsyncFn(Rc<Process>) + 'static) -> Option<Finding> {
     let script = async move {
         recover().await;
         script(cluster().process(1)).await;
@@ -55,14 +66,24 @@ pub(super) fn check(
     nodes: usize,
     script: impl AsyncFn(Rc<Process>) + Copy + 'static,
 ) {
+    check_with(bug, broken, |seed| calm_plan(seed, nodes), script);
+}
+
+/// Runs `script` on the `plan` of a seed with `bug`, and then without it.
+pub(super) fn check_with(
+    bug: Bug,
+    broken: &str,
+    plan: impl Fn(u64) -> Plan,
+    script: impl AsyncFn(Rc<Process>) + Copy + 'static,
+) {
     PLANTED.set(Some(bug));
     // A script does not fix the order of all tasks.
-    let exposed = (0..10).find_map(|seed| Some((seed, run(seed, nodes, script)?)));
+    let exposed = (0..10).find_map(|seed| Some((seed, run_with(plan(seed), script)?)));
     let (seed, finding) = exposed.expect("the script exposes the defect");
     println!("{bug:?}: {}", finding.text);
     assert_eq!(finding.check, broken);
     PLANTED.set(None);
-    assert_eq!(run(seed, nodes, script), None);
+    assert_eq!(run_with(plan(seed), script), None);
 }
 
 pub(super) async fn until(holds: impl Fn() -> bool) {

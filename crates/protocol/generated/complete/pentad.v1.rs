@@ -3348,6 +3348,12 @@ pub struct Greeting {
     /// The highest level of commands that the sender knows; see `command.proto`. Older versions send none.
     #[prost(uint32, tag = "4")]
     pub level: u32,
+    /// In an answer: the addresses that the sender asks for membership; empty if it asks none.
+    #[prost(string, repeated, tag = "5")]
+    pub join: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// In an answer: whether the sender asks to stay a learner.
+    #[prost(bool, tag = "6")]
+    pub stays_learner: bool,
 }
 /// An entry of the Raft log, as sent and as stored.
 #[derive(Clone, PartialEq, ::prost::Message)]

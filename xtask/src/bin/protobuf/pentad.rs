@@ -43,7 +43,7 @@ const OF_COMPLETE: Additions = &[
     ("CommandResult", &[]),
     ("Condition", &["range", "staged_value"]),
     ("ForwardRequest", &[]),
-    ("Greeting", &["level"]),
+    ("Greeting", &["level", "join", "stays_learner"]),
     ("JoinRequest", &["level"]),
     ("Keys", &[]),
     ("MembersResponse", &["health"]),

@@ -77,3 +77,12 @@ fn f28_a_voter_that_is_behind_counts_for_no_majority() {
         "1 of 3 voters can store a write, and 2 are needed; no answer from node 3 at 10.0.0.3:7420; node 2 at 10.0.0.2:7420 lags 12 s behind"
     );
 }
+
+/// A single node asks nobody, so its last confirmation is old. When a learner joined, it reported "no majority".
+#[test]
+fn a_single_voter_with_a_learner_has_its_majority() {
+    let mut state = State { confirmed: Some(Duration::from_secs(60)), ..state(Some(1)) };
+    assert!(silence(&state, Duration::from_secs(3)).is_some());
+    state.members.retain(|member| member.info.id == 1 || !member.is_voter);
+    assert_eq!(silence(&state, Duration::from_secs(3)), None);
+}

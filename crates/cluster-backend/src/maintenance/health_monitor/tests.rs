@@ -100,3 +100,15 @@ fn f28_a_member_that_stays_behind_is_reported_once() {
     assert_eq!(texts(Some(&well), &healed).len(), 2, "a loss that heals between two checks");
     assert_eq!(texts(Some(&observation(Some(2), 2, [None; 3])), &healed), ["this node leads, in term 3"]);
 }
+
+#[test]
+fn f45_a_member_that_cannot_keep_up_is_reported_once() {
+    let well = observation(Some(1), 3, [None, Some(true), Some(true)]);
+    let mut outrun = well.clone();
+    outrun.members.get_mut(&3).unwrap().is_outrun = true;
+    assert!(
+        texts(Some(&well), &outrun)[0].starts_with("node 3 at 10.0.0.3:7420 cannot keep up with the writes")
+    );
+    assert_eq!(texts(Some(&outrun), &outrun), [""; 0]);
+    assert_eq!(texts(Some(&outrun), &well), ["node 3 at 10.0.0.3:7420 has caught up with the writes"]);
+}

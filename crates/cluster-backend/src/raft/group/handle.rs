@@ -77,7 +77,7 @@ pub(crate) struct Parts {
     pub(in crate::raft) silent_until: Instant,
     pub(in crate::raft) time: Arc<ClusterTime>,
     pub(in crate::raft) warnings: Arc<Warnings>,
-    pub(super) followers: Arc<Followers>,
+    pub(in crate::raft) followers: Arc<Followers>,
     pub(super) lag: Mutex<Lag>,
     pub(super) stall: Mutex<Option<Stall>>,
     /// The newest leader that has sent an append.

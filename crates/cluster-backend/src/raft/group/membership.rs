@@ -91,7 +91,7 @@ impl Group {
             let group = self.clone();
             // In a task of its own, so that the change continues after the timeout.
             let made = env::spawn(async move { group.change_now(change).await });
-            match env::timeout(self.timing.silent_max() * 2, made).await {
+            match env::timeout(self.patience() * 2, made).await {
                 Ok(made) => {
                     made.unwrap_or_else(|_| Err(stopped(&"it is shutting down").with_unknown_outcome()))
                 }
@@ -107,7 +107,7 @@ impl Group {
     async fn change_now(&self, change: ChangeMembers<NodeId, Member>) -> Result<()> {
         // A new leader first has to commit its first entry, and to complete a half-done change. Until then
         // openraft refuses changes before it writes anything.
-        let deadline = env::now() + self.timing.silent_max();
+        let deadline = env::now() + self.patience();
         loop {
             // A node can lead during its own removal and just after it, but may only complete that removal.
             let is_removed = self.state().member(self.me.now().node_id).is_none();
@@ -126,13 +126,5 @@ impl Group {
                 Err(error) => return Err(self.write_error(error)),
             }
         }
-    }
-
-    /// Asks `to` to become the leader. It stands for election when it has the whole log; [`Group::state`]
-    /// shows the result.
-    pub(crate) fn transfer(&self, to: u32) -> BoxFuture<'_, Result<()>> {
-        Box::pin(async move {
-            self.raft.trigger().transfer_leader(NodeId(to)).await.map_err(|error| stopped(&error))
-        })
     }
 }

@@ -40,6 +40,12 @@ impl Group {
         Box::pin(async move { self.raft.trigger().purge_log(through).await.map_err(|error| stopped(&error)) })
     }
 
+    /// The last entry that the settings let a snapshot at `index` purge.
+    pub(crate) fn usual_cut(&self, index: u64) -> Option<u64> {
+        let LogSettings { kept, kept_bytes, .. } = self.log_settings;
+        index.checked_sub(kept).max(self.log.cut_for(index, kept_bytes))
+    }
+
     fn take_snapshot(&self, is_forced: bool) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let (group, snapshotter) = (self.clone(), Arc::clone(&self.snapshotter));
@@ -49,12 +55,11 @@ impl Group {
                 let index = files.meta.last_log_id.map(|id| id.index);
                 drop(files);
                 group.raft.trigger().snapshot().await.map_err(|error| stopped(&error))?;
-                let LogSettings { kept, kept_bytes, .. } = group.log_settings;
-                let cut = |index: u64| index.checked_sub(kept).max(group.log.cut_for(index, kept_bytes));
-                let Some(through) = index.and_then(cut) else { return Ok(()) };
+                let Some(index) = index else { return Ok(()) };
+                let Some(cut) = group.usual_cut(index) else { return Ok(()) };
                 // If this takes too long, the next snapshot purges these entries.
-                group.wait_for(group.timing.silent_max(), |state| state.snapshot >= index).await;
-                group.purge(through).await
+                group.wait_for(group.timing.silent_max(), |state| state.snapshot >= Some(index)).await;
+                group.purge(group.spare_catch_ups(index, cut)).await
             });
             taken.await.unwrap_or_else(|_| Err(stopped(&"it is shutting down")))
         })

@@ -120,7 +120,7 @@ impl Watcher {
         {
             tracing::warn!(node, "this leader {stall}, and hands over");
             // The heartbeats end with this call. If the successor does not take over, the others elect a leader.
-            group.transfer(node).await?;
+            group.request_takeover(node).await?;
         }
         Ok(())
     }

@@ -4,11 +4,12 @@ use std::fmt;
 use std::time::Duration;
 
 use pentad_protocol::wire::complete as wire;
+use tokio::time::Instant;
 
 use crate::planted::{Bug, planted};
 
 /// The greatest lag with which a learner can become a voter.
-const PROMOTION_LAG_MAX: Duration = Duration::from_secs(1);
+pub(super) const PROMOTION_LAG_MAX: Duration = Duration::from_secs(1);
 
 /// The state of a member.
 #[derive(Clone, Debug, Default)]
@@ -42,6 +43,23 @@ pub(crate) struct Replication {
     /// Whether it still lacks such entries.
     pub(crate) is_set_back: bool,
     pub(crate) snapshot_refusal: Option<Refusal>,
+    pub(crate) catch_up: Option<CatchUp>,
+}
+
+/// The progress of a member from the beginning of a snapshot's transfer until it has caught up.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CatchUp {
+    /// The last entry that the snapshot covers.
+    pub(crate) index: u64,
+    pub(crate) snapshot_bytes: u64,
+    /// The part of the snapshot that the member had before the transfer.
+    pub(crate) reused_bytes: u64,
+    pub(crate) sent_bytes: u64,
+    pub(crate) begun: Instant,
+    /// The end of the leader's log at about that time.
+    pub(crate) last_log: Option<u64>,
+    /// Whether the log has grown faster than the member has received its data.
+    pub(crate) is_outrun: bool,
 }
 
 /// The last refusal of a snapshot by a member.
@@ -123,6 +141,11 @@ impl MemberState {
 impl State {
     pub(crate) fn is_leader(&self) -> bool {
         self.role == wire::Role::Leader
+    }
+
+    /// Whether a majority needs more than one node.
+    pub(crate) fn has_several_voters(&self) -> bool {
+        self.members.iter().filter(|member| member.is_voter).count() > 1
     }
 
     pub(crate) fn leader_hint(&self) -> Option<wire::LeaderHint> {

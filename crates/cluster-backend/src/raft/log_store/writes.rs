@@ -3,10 +3,10 @@
 //! openraft's election timer also runs while a vote waits for the disk. After a slow sync it has expired on every node,
 //! and the next election would begin before the answers to this one arrive. So a node neither asks for a pre-vote nor
 //! grants one while it saves a vote, and for a moment afterwards. Once a majority is free again, all its votes are
-//! counted, however long they took.
+//! counted, however long they took. A [handover](crate::raft::Group::hand_over) causes the same pause.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -22,7 +22,7 @@ pub(in crate::raft) struct Writes {
     waiting_bytes: AtomicU64,
     finished: AtomicU64,
     sync_ms: AtomicU32,
-    vote_is_fresh_until: Mutex<Option<Instant>>,
+    pre_votes_resume_at: Mutex<Option<Instant>>,
 }
 
 impl Writes {
@@ -45,14 +45,21 @@ impl Writes {
     }
 
     pub(super) fn note_saved_vote(&self, took: Duration) {
-        let until = env::now() + took.min(FRESH_MAX);
-        *self.vote_is_fresh_until.lock().unwrap_or_else(PoisonError::into_inner) = Some(until);
+        *self.pre_votes_resume_at() = Some(env::now() + took.min(FRESH_MAX));
     }
 
-    /// Whether the election of the last vote may not have counted it yet.
-    pub(in crate::raft) fn has_fresh_vote(&self) -> bool {
-        let until = *self.vote_is_fresh_until.lock().unwrap_or_else(PoisonError::into_inner);
-        until.is_some_and(|until| env::now() < until) && !planted(Bug::ElectionIgnoresDisk)
+    pub(in crate::raft) fn pause_pre_votes(&self, time: Duration) {
+        let mut resume_at = self.pre_votes_resume_at();
+        *resume_at = resume_at.max(Some(env::now() + time));
+    }
+
+    /// Whether another election may be under way, which a pre-vote must not disturb.
+    pub(in crate::raft) fn are_pre_votes_paused(&self) -> bool {
+        self.pre_votes_resume_at().is_some_and(|at| env::now() < at) && !planted(Bug::ElectionIgnoresDisk)
+    }
+
+    fn pre_votes_resume_at(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.pre_votes_resume_at.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(in crate::raft) fn note_sync(&self, took: Duration) {

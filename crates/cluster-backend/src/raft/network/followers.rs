@@ -12,7 +12,7 @@ use pentad_protocol::wire::complete::append_response;
 use tokio::time::Instant;
 
 use crate::raft::convert::Wire as _;
-use crate::raft::group::state::{Refusal, Replication};
+use crate::raft::group::state::{CatchUp, Refusal, Replication};
 use crate::raft::lost_entries::shows_loss;
 use crate::raft::types::{LeaderId, LogId};
 
@@ -28,6 +28,8 @@ struct Follower {
     /// The last entry that the member has acknowledged to `leader`.
     acknowledged: Option<LogId>,
     replication: Replication,
+    /// Whether a request of a handover has not reached the member.
+    has_missed_handover: bool,
 }
 
 /// A stream of appends to one member.
@@ -97,6 +99,40 @@ impl Followers {
 
     pub(super) fn forget_refusal(&self, node: u32) {
         self.all().entry(node).or_default().replication.snapshot_refusal = None;
+    }
+
+    pub(super) fn note_missed_handover(&self, node: u32) {
+        self.all().entry(node).or_default().has_missed_handover = true;
+    }
+
+    /// Whether a request of a handover has not reached the member since the last call.
+    pub(in crate::raft) fn take_missed_handover(&self, node: u32) -> bool {
+        std::mem::take(&mut self.all().entry(node).or_default().has_missed_handover)
+    }
+
+    /// Records that a member begins to receive the snapshot at `index`.
+    pub(super) fn begin_catch_up(&self, node: u32, index: u64, snapshot_bytes: u64, reused_bytes: u64) {
+        let mut all = self.all();
+        let record = &mut all.entry(node).or_default().replication.catch_up;
+        *record = Some(CatchUp {
+            index,
+            snapshot_bytes,
+            reused_bytes,
+            sent_bytes: 0,
+            begun: crate::env::now(),
+            last_log: None,
+            is_outrun: record.is_some_and(|earlier| earlier.is_outrun),
+        });
+    }
+
+    pub(in crate::raft) fn update_catch_up(&self, node: u32, change: impl FnOnce(&mut CatchUp)) {
+        if let Some(catch_up) = &mut self.all().entry(node).or_default().replication.catch_up {
+            change(catch_up);
+        }
+    }
+
+    pub(in crate::raft) fn end_catch_up(&self, node: u32) {
+        self.all().entry(node).or_default().replication.catch_up = None;
     }
 
     pub(super) fn answered_at(&self, node: u32) -> Option<Instant> {

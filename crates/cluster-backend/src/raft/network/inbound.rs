@@ -228,7 +228,7 @@ impl Group {
             let request = self.vote_request(message)?;
             let answer = self.raft.pre_vote(request).await;
             let mut answer = answer.map_err(|error| Error::new(ErrorKind::Stopped, error.to_string()))?;
-            answer.vote_granted &= !self.log.writes().has_fresh_vote();
+            answer.vote_granted &= !self.log.writes().are_pre_votes_paused();
             Ok(self.vote_answer(&answer))
         })
     }
@@ -284,6 +284,7 @@ impl Group {
                 return Err(Error::new(ErrorKind::Refused, "this node is stalled, and cannot lead"));
             }
             let from = Vote::required(message.from, "a transfer of leadership has no vote")?;
+            self.yield_to_successor();
             let request =
                 TransferLeaderRequest::new(from, NodeId(message.to), LogId::optional(message.last_log_id)?);
             let answer = self.raft.handle_transfer_leader(request).await;
@@ -340,7 +341,8 @@ impl Group {
         let vote = self.log.last_vote().unwrap().unwrap();
         let files = self.raft.get_snapshot().await.unwrap().unwrap().snapshot.files;
         let client = crate::peers::client(self.me.channel(address).unwrap());
-        assert!(super::snapshot_sender::send(client, self.me.header(to), &vote, &files).await.is_ok());
+        let sent = super::snapshot_sender::send(client, &self.followers, self.me.header(to), &vote, &files);
+        assert!(sent.await.is_ok());
     }
 }
 

@@ -6,6 +6,7 @@
 //! | `inbound` | handles messages from other nodes |
 //! | `pacing` | delays commit notices, and entries for spare followers |
 //! | `snapshot_sender`, `snapshot_receiver` | transfer snapshots |
+//! | `snapshot_reuse` | starts a transfer with the files that the receiver has |
 //! | `followers` | the leader's record of the answers of the other members |
 //! | `addresses` | the new addresses of members that have moved |
 //! | `vote_channels` | lets the requests of one election share a connection |
@@ -16,5 +17,6 @@ pub(super) mod inbound;
 pub(super) mod outbound;
 pub(super) mod pacing;
 pub(super) mod snapshot_receiver;
+mod snapshot_reuse;
 pub(super) mod snapshot_sender;
 mod vote_channels;

@@ -308,8 +308,8 @@ impl RaftNetworkV2<Types> for PeerLink {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        if self.network.log.writes().has_fresh_vote() {
-            return Err(RPCError::Network(NetworkError::from_string("this node has just voted")));
+        if self.network.log.writes().are_pre_votes_paused() {
+            return Err(RPCError::Network(NetworkError::from_string("another election is under way")));
         }
         let mut client = self.vote_client()?;
         let message = self.vote_message(&rpc);
@@ -325,7 +325,8 @@ impl RaftNetworkV2<Types> for PeerLink {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let client = self.client()?;
-        let sent = snapshot_sender::send(client, self.header(), &vote, &snapshot.snapshot.files);
+        let files = &snapshot.snapshot.files;
+        let sent = snapshot_sender::send(client, &self.network.followers, self.header(), &vote, files);
         let mut cancel = std::pin::pin!(cancel);
         let answer = tokio::select! {
             biased;
@@ -372,13 +373,14 @@ impl RaftNetworkV2<Types> for PeerLink {
             last_log_id: req.last_log_id().map(Wire::to_wire),
         };
         let mut client = self.client()?;
-        let answer = self
-            .ask(RPCTypes::TransferLeader, &option, Duration::ZERO, client.transfer_leader(message))
-            .await?;
-        match answer.failure {
-            None => Ok(Ok(())),
-            Some(failure) => Err(RPCError::Network(NetworkError::from_string(failure.message))),
+        let call = client.transfer_leader(message);
+        let answer = self.ask(RPCTypes::TransferLeader, &option, Duration::ZERO, call).await;
+        if let Err(RPCError::Unreachable(_)) = &answer {
+            self.network.followers.note_missed_handover(self.target.0);
         }
+        let Some(failure) = answer?.failure else { return Ok(Ok(())) };
+        // The node may still sync its log or its vote, so the leader asks again.
+        Err(RPCError::Network(NetworkError::from_string(failure.message)))
     }
 
     fn backoff(&self) -> Option<Backoff> {

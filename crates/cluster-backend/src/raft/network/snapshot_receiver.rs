@@ -9,8 +9,10 @@ use std::sync::Arc;
 use pentad_engine::env::File;
 use pentad_protocol::wire;
 
+use super::snapshot_reuse::reuse;
 use crate::env::DiskPath;
 use crate::error::{Error, ErrorKind, Result};
+use crate::planted::{Bug, planted};
 use crate::raft::convert::Wire as _;
 use crate::raft::replica::{GroupDirectory, SnapshotData};
 use crate::raft::types::SnapshotMeta;
@@ -29,7 +31,7 @@ pub(super) struct Incoming {
 }
 
 impl Incoming {
-    /// Starts or continues to receive the announced snapshot. Removes the remains of others.
+    /// Starts or continues to receive the announced snapshot. Reuses the remains of others, and removes them.
     pub(in crate::raft) fn open(
         group: Arc<GroupDirectory>,
         meta: wire::SnapshotMeta,
@@ -49,9 +51,17 @@ impl Incoming {
             }
         }
         let meta = SnapshotMeta::from_wire(meta).map_err(|error| refused(error.0))?;
-        group.remove_incoming_but(&name)?;
+        let preparing = group.lock_incoming();
         let dir = group.incoming().join(&name);
+        if !dir.is_dir()
+            && !planted(Bug::SnapshotFilesNotReused)
+            && let Err(error) = reuse(&group, &files, &dir.join("files"))
+        {
+            tracing::warn!(%error, "cannot reuse all files of earlier snapshots; the leader sends the rest");
+        }
+        group.remove_incoming_but(&name)?;
         dir.join("files").create_dir_all()?;
+        drop(preparing);
         Ok(Self { group, dir, name, meta, files, open: None })
     }
 
@@ -110,8 +120,9 @@ impl Incoming {
     /// An invalid snapshot is removed, so that the next attempt starts from the beginning.
     pub(in crate::raft) fn finish(mut self, checksum: u32) -> Result<SnapshotData> {
         self.open = None;
-        let prepared = self
-            .check(checksum)
+        let checked = self.check(checksum);
+        self.group.set_trusts_own_segments(checked.is_ok());
+        let prepared = checked
             // The snapshot becomes one of this node's own, and these must be complete even after a power cut.
             .and_then(|()| self.dir.join("files").sync_tree())
             .and_then(|()| SnapshotData::prepare(&self.group, &self.dir, &self.name, self.meta.clone()));

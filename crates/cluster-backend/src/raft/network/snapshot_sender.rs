@@ -12,6 +12,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
 
+use super::followers::Followers;
 use crate::env;
 use crate::env::Channel;
 use crate::raft::convert::Wire as _;
@@ -45,9 +46,11 @@ impl From<Status> for Unsent {
     }
 }
 
-/// Sends `snapshot`. Returns the vote of the receiver after it has installed the snapshot.
+/// Sends `snapshot`, and records the progress in `followers`. Returns the vote of the receiver after it has installed
+/// the snapshot.
 pub(super) async fn send(
     mut client: PeerClient<Channel>,
+    followers: &Arc<Followers>,
     header: wire::PeerHeader,
     vote: &Vote,
     snapshot: &Arc<SnapshotFiles>,
@@ -59,14 +62,13 @@ pub(super) async fn send(
         meta: Some(meta.clone()),
         files: files.clone(),
     };
+    let node = header.to_node_id;
+    let bytes: u64 = files.iter().map(|file| file.bytes).sum();
     let state = env::timeout(ANSWER_MAX, client.snapshot_state(question));
     let present = state.await.map_err(|_| Status::unavailable("no answer"))??.into_inner().bytes;
-    let bytes: u64 = files.iter().map(|file| file.bytes).sum();
-    tracing::info!(
-        bytes,
-        there = present.iter().sum::<u64>(),
-        "sending the parts of a snapshot that the receiver lacks"
-    );
+    let there = present.iter().sum();
+    followers.begin_catch_up(node, snapshot.meta.last_log_id.map_or(0, |id| id.index), bytes, there);
+    tracing::info!(bytes, there, "sending the parts of a snapshot that the receiver lacks");
     let start = wire::SnapshotStart {
         header: Some(header),
         vote: Some(vote.to_wire()),
@@ -74,8 +76,16 @@ pub(super) async fn send(
         files: files.clone(),
     };
     let (chunks, receiver) = mpsc::channel(CHUNKS_AHEAD);
-    let reading =
-        Reading { snapshot: Arc::clone(snapshot), files, present, chunks, hasher: crc32fast::Hasher::new() };
+    let hasher = crc32fast::Hasher::new();
+    let reading = Reading {
+        snapshot: Arc::clone(snapshot),
+        files,
+        present,
+        chunks,
+        hasher,
+        followers: Arc::clone(followers),
+        node,
+    };
     env::spawn(async move {
         if let Err(error) = reading.run(start).await {
             tracing::warn!(%error, "cannot read a snapshot for sending");
@@ -97,6 +107,9 @@ struct Reading {
     present: Vec<u64>,
     chunks: mpsc::Sender<wire::SnapshotChunk>,
     hasher: crc32fast::Hasher,
+    followers: Arc<Followers>,
+    /// The id of the receiver.
+    node: u32,
 }
 
 impl Reading {
@@ -146,6 +159,8 @@ impl Reading {
                 if !self.put(Part::Data(data)).await {
                     return Ok(false);
                 }
+                let sent_bytes = end - offset.max(present);
+                self.followers.update_catch_up(self.node, |catch_up| catch_up.sent_bytes += sent_bytes);
             }
             offset = end;
         }

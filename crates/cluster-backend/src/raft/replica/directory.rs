@@ -14,8 +14,8 @@
 
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use pentad_engine::env::{Environment, StoppedClock};
 use pentad_engine::{Durability, Options, Retention, Store};
@@ -36,6 +36,9 @@ pub(crate) struct GroupDirectory {
     next_store: AtomicU64,
     space: DiskSpace,
     ballast: Ballast,
+    /// False after a received snapshot has failed its checksum, because a reused segment may be the cause.
+    trusts_own_segments: AtomicBool,
+    incoming_lock: Mutex<()>,
 }
 
 impl GroupDirectory {
@@ -72,7 +75,17 @@ impl GroupDirectory {
         let options = options
             .default_retention(Retention::Bytes(space.retained_bytes()))
             .segment_bytes(space.segment_bytes());
-        Ok(Arc::new(Self { path, options, next_store: AtomicU64::new(last + 1), space, ballast }))
+        let next_store = AtomicU64::new(last + 1);
+        let trusts_own_segments = AtomicBool::new(true);
+        Ok(Arc::new(Self {
+            path,
+            options,
+            next_store,
+            space,
+            ballast,
+            trusts_own_segments,
+            incoming_lock: Mutex::new(()),
+        }))
     }
 
     /// The disk space of this directory.
@@ -103,6 +116,20 @@ impl GroupDirectory {
     /// The path of snapshots in transfer from other nodes.
     pub(in crate::raft) fn incoming(&self) -> DiskPath {
         self.path.join("incoming")
+    }
+
+    /// Hold this while `incoming` is prepared for a transfer. The sender may repeat its request meanwhile.
+    pub(in crate::raft) fn lock_incoming(&self) -> MutexGuard<'_, ()> {
+        self.incoming_lock.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether the next transfer may reuse the segments of this node's own snapshot.
+    pub(in crate::raft) fn trusts_own_segments(&self) -> bool {
+        self.trusts_own_segments.load(Ordering::Relaxed)
+    }
+
+    pub(in crate::raft) fn set_trusts_own_segments(&self, trusts: bool) {
+        self.trusts_own_segments.store(trusts, Ordering::Relaxed);
     }
 
     /// An unused path for a new store.

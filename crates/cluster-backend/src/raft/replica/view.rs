@@ -138,6 +138,7 @@ impl View {
         let progress = receiver.wait_for(|progress| progress.failed || done(progress)).await;
         match progress {
             Ok(progress) if done(&progress) => Ok(()),
+            _ if self.is_ending() => Err(Error::new(ErrorKind::Stopped, "the node is shutting down")),
             _ => Err(Error::new(
                 ErrorKind::Stopped,
                 "the node has stopped applying committed entries; see its log",

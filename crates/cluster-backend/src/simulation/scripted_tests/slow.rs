@@ -1,9 +1,14 @@
 //! Scripts that bound the pause of the writes, on fast and on slow disks.
 
-use super::{check, run};
+use std::time::Duration;
+
+use pentad_server::backend::Backend as _;
+
+use super::{check, run, until};
 use crate::planted::Bug;
-use crate::simulation::cluster::cluster;
+use crate::simulation::cluster::{cluster, on_node};
 use crate::simulation::executor::MS;
+use crate::simulation::faults::cut_only;
 use crate::simulation::scenario::write_at;
 use crate::simulation::slow::Speed;
 use crate::simulation::storage::Part;
@@ -66,6 +71,87 @@ fn f42_a_busy_cluster_commits_on_slow_disks_and_knows_them() {
         assert!(state.term == term && state.stalled.as_secs() <= 12, "{state:?}");
         assert!(state.members.iter().all(|member| member.has_slow_disk()), "{state:?}");
         speed.end().await;
+    });
+    assert_eq!(finding, None);
+}
+
+/// Transfers the leadership up and down the ids, beside a write, and demands one election for each transfer.
+async fn transfer_on_slow_disks(sync_ms: u64) {
+    let speed = steady(sync_ms);
+    speed.set();
+    for target in [3, 1, 2, 1] {
+        let leader = cluster().leader().unwrap();
+        let term = leader.group().unwrap().state().term;
+        speed.demand_write(leader.machine).await;
+        let writing = spawn_here(speed.demand_write(2));
+        pass(50 * MS).await;
+        let answer = on_node(&leader, async move |node| node.membership.transfer(Some(target)).await).await;
+        assert_eq!(answer.unwrap().unwrap().id, target);
+        writing.await.unwrap();
+        speed.demand_write(2).await;
+        assert_eq!(cluster().leader().unwrap().group().unwrap().state().term, term + 1);
+    }
+    speed.end().await;
+}
+
+/// The other voters campaigned while the target saved its vote, and the highest id won again and again.
+#[test]
+fn f42_a_handover_takes_one_election_in_any_direction() {
+    check(Bug::HandoverIgnoresDisk, "no panic", 3, async |_| transfer_on_slow_disks(1_500).await);
+    for sync_ms in [0, 300, 900, 1_500, 2_500] {
+        for (seed, nodes) in (0..).zip([3, 3, 5]) {
+            let finding = run(seed, nodes, async move |_| transfer_on_slow_disks(sync_ms).await);
+            assert_eq!(finding, None, "seed {seed}, {sync_ms} ms");
+        }
+    }
+}
+
+/// The removal failed after six elections, or before the new leader had committed its first entry.
+#[test]
+fn f42_a_leader_is_removed_on_slow_disks() {
+    for sync_ms in [900, 1_500, 4_000] {
+        let finding = run(0, 3, async move |first| {
+            on_node(&first, async |node| node.membership.transfer(Some(3)).await.unwrap()).await;
+            let speed = steady(sync_ms);
+            speed.set();
+            speed.demand_write(3).await;
+            let term = first.group().unwrap().state().term;
+            let request = pentad_protocol::wire::RemoveRequest { id: 3 };
+            let removal = on_node(&first, async move |node| node.membership.ask_remove(request, true).await);
+            assert_eq!(removal.await.unwrap().unwrap().members.len(), 2);
+            assert_eq!(first.group().unwrap().state().term, term + 1);
+            speed.end().await;
+        });
+        assert_eq!(finding, None, "{sync_ms} ms");
+    }
+}
+
+#[test]
+fn f42_a_stopping_leader_hands_over_in_one_election() {
+    check(Bug::HandoverIgnoresDisk, "no panic", 3, async |first| {
+        on_node(&first, async |node| node.membership.transfer(Some(3)).await.unwrap()).await;
+        let speed = steady(1_500);
+        speed.set();
+        speed.demand_write(3).await;
+        let term = first.group().unwrap().state().term;
+        let leader = cluster().process(3);
+        on_node(&leader, async |node| node.stop(Duration::from_secs(10)).await).await;
+        leader.halt();
+        speed.demand_write(1).await;
+        assert_eq!(first.group().unwrap().state().term, term + 1);
+        speed.end().await;
+    });
+}
+
+/// A leader that was cut off took itself for the target of the transfer, and reported success.
+#[test]
+fn f21_a_transfer_to_a_deposed_leader_fails() {
+    let finding = run(0, 3, async |old| {
+        cut_only(&[(1, 2), (2, 1), (1, 3), (3, 1)]);
+        until(|| cluster().leader().is_some_and(|leader| leader.machine != 1)).await;
+        let answer = on_node(&old, async |node| node.membership.transfer(Some(1)).await).await;
+        assert!(answer.unwrap().is_err());
+        cut_only(&[]);
     });
     assert_eq!(finding, None);
 }

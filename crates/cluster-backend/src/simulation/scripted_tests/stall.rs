@@ -92,7 +92,7 @@ fn f40_a_stalled_node_does_not_become_the_leader() {
         let refusal = transfer(&leader, Some(2)).await.unwrap_err().to_string();
         assert!(refusal.contains("node 2 lags behind"), "{refusal}");
         // An older leader asks all the same.
-        on_node(&leader, async |node| node.node.group().unwrap().transfer(2).await.unwrap()).await;
+        on_node(&leader, async |node| node.node.group().unwrap().request_takeover(2).await.unwrap()).await;
         pass(50 * MS).await;
         cut_only(&[(1, 2), (2, 1), (1, 3), (3, 1)]);
         until(|| cluster().leader().is_some_and(|leader| leader.machine != 1)).await;

@@ -1,0 +1,156 @@
+//! Scripts for a new member behind a slow link, while clients go on writing.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use pentad_protocol::wire::complete as wire;
+use pentad_server::backend::Backend as _;
+
+use super::lagging::writability_at;
+use super::{calm_plan, check_with, run_with, until};
+use crate::maintenance::snapshots::snapshot;
+use crate::planted::Bug;
+use crate::simulation::client::put;
+use crate::simulation::cluster::{cluster, on_node};
+use crate::simulation::executor::{MS, time_ns};
+use crate::simulation::faults::cut_only;
+use crate::simulation::network::NarrowLink;
+use crate::simulation::plan::Plan;
+use crate::simulation::process::Process;
+use crate::simulation::storage::TOTAL_BYTES;
+use crate::simulation::timers::pass;
+
+const VALUE_BYTES: u64 = 4_000;
+const ROWS: u64 = 1_000;
+const STORE_BYTES: u64 = ROWS * VALUE_BYTES;
+/// A transfer takes 20 seconds.
+const LINK_BYTES_PER_MS: u64 = 200;
+
+/// At a tenth of the link's speed, the leader takes three snapshots during one transfer.
+fn plan(seed: u64) -> Plan {
+    Plan {
+        segment_bytes: 256 << 10,
+        snapshot_bytes: 128 << 10,
+        shares_every_value: false,
+        recovery_ns: 120_000 * MS,
+        ..calm_plan(seed, 1)
+    }
+}
+
+async fn write(leader: &Rc<Process>, key: String) {
+    let value = Vec::from_iter(key.bytes().cycle().take(usize::try_from(VALUE_BYTES).unwrap()));
+    let write = wire::Write { operations: vec![put(key.into(), value.into(), None)], ..Default::default() };
+    let written = on_node(leader, async |node| node.write(write.into(), Duration::from_secs(10)).await).await;
+    written.unwrap().unwrap();
+}
+
+/// Loads the store, and starts the second machine.
+async fn join_behind_a_slow_link(leader: &Rc<Process>) {
+    for row in 0..ROWS {
+        write(leader, format!("row:{row}")).await;
+    }
+    let link = NarrowLink { bytes_per_ms: LINK_BYTES_PER_MS, carried_bytes: 0 };
+    cluster().links.borrow_mut().narrow.insert(2, link);
+    cluster().add_machine();
+}
+
+fn carried_bytes() -> u64 {
+    cluster().links.borrow().narrow[&2].carried_bytes
+}
+
+fn is_voter(leader: &Process) -> bool {
+    leader.group().unwrap().state().member(2).is_some_and(|member| member.is_voter)
+}
+
+/// Each transfer ended behind the leader's log, so the member received one snapshot after the other.
+#[test]
+fn f45_a_new_member_catches_up_beside_writes_with_one_snapshot() {
+    check_with(Bug::PurgeIgnoresTransfer, "no panic", plan, async |leader| {
+        join_behind_a_slow_link(&leader).await;
+        let deadline_ns = time_ns() + 40_000 * MS;
+        let mut written_bytes = 0;
+        let mut has_shown_progress = false;
+        while !is_voter(&leader) {
+            assert!(time_ns() < deadline_ns, "the member is still a learner");
+            write(&leader, "hot".to_owned()).await;
+            written_bytes += VALUE_BYTES;
+            pass(10 * VALUE_BYTES / LINK_BYTES_PER_MS * MS).await;
+            let member = leader.group().unwrap().state().member(2).cloned().unwrap_or_default();
+            assert!(member.replication.catch_up.is_none_or(|catch_up| !catch_up.is_outrun));
+            has_shown_progress |= crate::health::problem(&member).is_some_and(|it| it.contains("(3 of "));
+        }
+        assert_eq!(cluster().process(2).group().unwrap().view().progress().installs, 1);
+        assert!(carried_bytes() < (STORE_BYTES + written_bytes) * 3 / 2, "{} bytes", carried_bytes());
+        assert!(has_shown_progress);
+    });
+}
+
+/// After a newer snapshot, an interrupted transfer began again.
+#[test]
+fn f45_a_later_transfer_reuses_the_files_that_the_member_has() {
+    check_with(Bug::SnapshotFilesNotReused, "no panic", plan, async |leader| {
+        let take_snapshot_during_a_cut = async || {
+            cut_only(&[(1, 2), (2, 1)]);
+            pass(6_000 * MS).await;
+            write(&leader, "later".to_owned()).await;
+            on_node(&leader, async |node| snapshot(&node.node).await.unwrap()).await;
+            pass(6_000 * MS).await;
+            cut_only(&[]);
+        };
+        let installs = || cluster().process(2).group().unwrap().view().progress().installs;
+        join_behind_a_slow_link(&leader).await;
+        until(|| carried_bytes() > STORE_BYTES * 3 / 4).await;
+        take_snapshot_during_a_cut().await;
+        until(|| is_voter(&leader)).await;
+        assert_eq!(installs(), 1);
+        assert!(carried_bytes() < STORE_BYTES * 3 / 2, "{} bytes", carried_bytes());
+
+        // The third voter keeps the cluster writable, while the second one falls behind its own snapshot.
+        cluster().add_machine();
+        until(|| leader.group().unwrap().state().member(3).is_some_and(|member| member.is_voter)).await;
+        let before = carried_bytes();
+        take_snapshot_during_a_cut().await;
+        until(|| installs() == 2).await;
+        assert!(carried_bytes() - before < STORE_BYTES / 4, "{} bytes", carried_bytes() - before);
+    });
+}
+
+#[test]
+fn f45_a_link_that_is_slower_than_the_writes_is_reported() {
+    let finding = run_with(plan(0), async |leader| {
+        join_behind_a_slow_link(&leader).await;
+        let mut count = 0;
+        while !writability_at(1).await.warning.contains("cannot keep up with the writes") {
+            count += 1;
+            assert!(count < 300, "{}", writability_at(1).await.warning);
+            for _ in 0..10 {
+                write(&leader, "hot".to_owned()).await;
+            }
+            pass(50 * MS).await;
+        }
+        until(|| is_voter(&leader)).await;
+        pass(1_000 * MS).await;
+        assert_eq!(writability_at(1).await.warning, "");
+    });
+    assert_eq!(finding, None);
+}
+
+#[test]
+fn f45_a_leader_whose_disk_fills_up_keeps_no_log_for_a_transfer() {
+    let finding = run_with(plan(0), async |leader| {
+        join_behind_a_slow_link(&leader).await;
+        until(|| carried_bytes() > STORE_BYTES / 4).await;
+        write(&leader, "later".to_owned()).await;
+        on_node(&leader, async |node| snapshot(&node.node).await.unwrap()).await;
+        pass(1_000 * MS).await;
+        let state = || leader.group().unwrap().state();
+        assert!(state().purged < state().snapshot, "the log stays for the transfer");
+
+        leader.storage.leave_free(TOTAL_BYTES / 16);
+        pass(3_000 * MS).await;
+        assert_eq!(state().purged, state().snapshot);
+        leader.storage.leave_free(TOTAL_BYTES);
+        until(|| is_voter(&leader)).await;
+    });
+    assert_eq!(finding, None);
+}
