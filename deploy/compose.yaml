@@ -20,6 +20,8 @@ x-settings: &settings
   PENTAD_SERVE_STORE: /data
   PENTAD_SERVE_LISTEN: 0.0.0.0:7420
   PENTAD_SERVE_HTTP: 0.0.0.0:7520
+  # The first node founds the cluster when all three are empty.
+  PENTAD_SERVE_JOIN: n1:7420,n2:7420,n3:7420
 
 services:
   certificates:
@@ -55,7 +57,6 @@ services:
       NODE: n2
       PENTAD_SERVE_CERTS: /certs/n2
       PENTAD_SERVE_ADVERTISE: n2:7420
-      PENTAD_SERVE_JOIN: n1:7420
     volumes: ["certs:/certs:ro", "n2:/data"]
     ports: ["127.0.0.1:7421:7420", "127.0.0.1:7521:7520"]
 
@@ -67,7 +68,6 @@ services:
       NODE: n3
       PENTAD_SERVE_CERTS: /certs/n3
       PENTAD_SERVE_ADVERTISE: n3:7420
-      PENTAD_SERVE_JOIN: n1:7420
     volumes: ["certs:/certs:ro", "n3:/data"]
     ports: ["127.0.0.1:7422:7420", "127.0.0.1:7522:7520"]
 

@@ -58,8 +58,8 @@ spec:
           args:
             - |
               domain="pentad.$NAMESPACE.svc:7420"
-              test "$POD" = pentad-0 || export PENTAD_SERVE_JOIN="pentad-0.$domain"
               exec pentad serve --store /data/node --certs /certs --advertise "$POD.$domain" \
+                --join "pentad-0.$domain,pentad-1.$domain,pentad-2.$domain" \
                 --listen 0.0.0.0:7420 --etcd 0.0.0.0:2379 --http 0.0.0.0:7520
           env:
             - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}

@@ -23,8 +23,10 @@ async fn main() -> anyhow::Result<()> {
     let Ok(listen) = var("NODE") else { return serve(AsyncStore::open(address).await?).await };
 
     let mut builder = Node::builder(address).listen(listen).security(Security::from_env());
-    if let Ok(member) = var("JOIN") {
-        builder = builder.join(member);
+    if let Ok(members) = var("JOIN") {
+        for member in members.split(',') {
+            builder = builder.join(member);
+        }
     }
     let node = builder.start()?;
     node.ready(Duration::from_secs(120)).await?;

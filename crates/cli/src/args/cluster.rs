@@ -15,14 +15,16 @@ creates such a store, and `pentad cluster init` turns one into a node.
 
   pentad serve --store demo.pentad --listen 127.0.0.1:7420 --redis 127.0.0.1:6379 --insecure
 
-Any other directory is a node's, and holds its replica, its Raft log and its identity. In a new directory the node
-starts a single-node cluster, unless you pass --join or --wait. A node that already belongs to a cluster stays in it,
-whatever the options. Before it starts a new cluster, the node listens for three seconds. If members of an existing
-cluster contact it, its disk is lost or not mounted, so it exits with instructions. --new-cluster skips this check.
+Any other directory is a node's, and holds its replica, its Raft log and its identity. Give all nodes the same --join,
+with the addresses of all. An empty node joins the cluster that it finds there. If all nodes are empty, the first founds it.
 
-  pentad serve --store n1 --listen 127.0.0.1:7420 --insecure
-  pentad serve --store n2 --listen 127.0.0.1:7421 --join 127.0.0.1:7420 --insecure
-  pentad serve --store n3 --listen 127.0.0.1:7422 --join 127.0.0.1:7420 --insecure
+  pentad serve --store n1 --listen 127.0.0.1:7420 --join 127.0.0.1:7420,127.0.0.1:7421,127.0.0.1:7422 --insecure
+  pentad serve --store n2 --listen 127.0.0.1:7421 --join 127.0.0.1:7420,127.0.0.1:7421,127.0.0.1:7422 --insecure
+  pentad serve --store n3 --listen 127.0.0.1:7422 --join 127.0.0.1:7420,127.0.0.1:7421,127.0.0.1:7422 --insecure
+
+A node that already belongs to a cluster stays in it, and refuses to start if --join reaches only another one. Without
+--join or --wait, an empty node starts a single-node cluster. Before that it listens for three seconds. If members of an
+existing cluster contact it, its disk is lost or not mounted, so it exits with instructions. --new-cluster skips this check.
 
 Connections between machines are encrypted. --certs names the directory that `pentad certs node` created for the node.
 
@@ -100,7 +102,7 @@ pub(crate) struct ServeArgs {
     /// With a bucket: only read, and never take over from the writer
     #[arg(long)]
     pub(crate) read_only: bool,
-    /// Join the cluster of the node at this address; several may be named
+    /// Join the cluster of the nodes at these addresses; name all nodes, the same on each
     #[arg(long, value_name = "ADDR", value_delimiter = ',', conflicts_with = "wait")]
     pub(crate) join: Vec<String>,
     /// Stay a learner after joining

@@ -4,13 +4,16 @@
 mod replica;
 
 mod clock_offset;
+mod forwarded;
 mod maintenance;
 pub(crate) mod processes;
 mod recovery;
 mod scenarios;
 mod secure;
 mod shared_store;
+mod shutdown;
 mod size_bound;
 mod standalone;
+mod supervisor;
 mod views;
 mod writer;
