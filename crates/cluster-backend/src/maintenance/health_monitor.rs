@@ -72,6 +72,8 @@ struct MemberObservation {
 struct Monitor {
     last: Option<Observation>,
     led_since: Option<Instant>,
+    /// When this node first saw each member.
+    members_since: BTreeMap<u32, Instant>,
     leaderless_since: Option<Instant>,
     slow_at: Option<Instant>,
     /// When each other member last reported a slow sync.
@@ -111,8 +113,13 @@ impl Monitor {
             self.others_slow_at.insert(member.info.id, env::now());
         }
         self.others_slow_at.retain(|_, at| env::now() - *at < FAST_AGAIN);
+        self.members_since.retain(|id, _| state.members.iter().any(|member| member.info.id == *id));
         let members = state.members.iter().map(|member| {
-            let is_known = led_for.is_some_and(|led_for| led_for > silent_max) && member.info.id != me;
+            // A member has time to answer after it has joined, and after this node has begun to lead.
+            let member_since = *self.members_since.entry(member.info.id).or_insert_with(env::now);
+            let member_for = env::now() - member_since;
+            let asked_for = led_for.map(|led_for| led_for.min(member_for));
+            let is_known = asked_for.is_some_and(|time| time > silent_max) && member.info.id != me;
             let answers = match member.is_responsive(silent_max) {
                 true => Some(true),
                 false => is_known.then_some(false),
