@@ -105,11 +105,12 @@ impl Undo {
 
     /// Prints the command with its rule, or the reason that there is none.
     pub(super) fn report(self, global: &Global, namespace: Option<&str>) -> Result<()> {
-        let commit = self.commit;
+        // An undo reads the store as it was before the delete.
+        let before = self.commit - 1;
         let line = self.command(global, namespace)?;
         warn(&match self.outlook {
             Ok(Outlook::Kept) => format!(
-                "{UNDO_RULE}\npentad: to undo the delete while commit {commit} is retained, run:\n  {line}"
+                "{UNDO_RULE}\npentad: to undo the delete while commit {before} is retained, run:\n  {line}"
             ),
             Ok(Outlook::Brief(reason)) => {
                 format!("there is no lasting undo, because {reason}; to undo the delete now, run:\n  {line}")
@@ -119,7 +120,7 @@ impl Undo {
                  until the next compaction, you can run:\n  {line}"
             ),
             Ok(Outlook::Gone) => {
-                format!("only a backup can undo the delete: commit {} is no longer retained", commit - 1)
+                format!("only a backup can undo the delete: commit {before} is no longer retained")
             }
             Ok(Outlook::InBucket) => {
                 "only a backup can undo the delete: a bucket keeps no older commits".to_owned()
@@ -129,7 +130,7 @@ impl Undo {
             }
             Err(failure) => {
                 format!(
-                    "cannot tell whether commit {commit} is retained ({failure}); to undo the delete, try:\n  {line}"
+                    "cannot tell whether commit {before} is retained ({failure}); to undo the delete, try:\n  {line}"
                 )
             }
         });

@@ -87,8 +87,9 @@ fn compact_nodes(global: &Global, nodes: &Nodes<'_>, prune: bool) -> Result<()> 
 /// Warns unless the Raft log of the node is empty.
 fn warn_of_raft_log(nodes: &Nodes<'_>, address: &str) -> Result<()> {
     match nodes.wait("checking", async |client, _| client.cluster().status_of(address).await) {
-        // A server without Raft has no term.
-        Ok(status) if status.term == 0 || status.purged_index >= status.last_log_index => {}
+        // A standalone server has no Raft log, and no directory of a node.
+        Ok(status) if status.node.as_ref().is_none_or(|node| node.store_id.is_empty()) => {}
+        Ok(status) if status.purged_index >= status.last_log_index => {}
         Ok(_) => warn(&format!(
             "{address}: deleted values may remain in the Raft log; to erase them, run the node with \
              --log-entries-kept 0, and repeat this command"

@@ -13,7 +13,9 @@ use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 
 use super::processes::{Processes, pentad_at};
+use crate::follow;
 use crate::run::Ran;
+use crate::support::Sandbox;
 
 /// The segments of the store of a node that contain `text`, each with the offset of the text.
 fn holding(node: &Path, text: &str) -> Vec<(PathBuf, usize)> {
@@ -59,6 +61,15 @@ fn f11_compact_frees_the_files_of_the_named_nodes_and_of_no_other() {
     until("no snapshot keeps the old segment", || old.metadata().unwrap().nlink() == 0);
     assert_eq!(done(&cluster, &["get", "key"]).text(), "the new value");
     done(&cluster, &["put", "key", "a later value"]);
+}
+
+#[test]
+fn f44_a_standalone_server_has_no_raft_log_to_warn_of() {
+    let sandbox = Sandbox::new();
+    let (_server, url) = follow::serve(&sandbox, "served", &["--standalone"]);
+    follow::done(&sandbox, &url, "put key value");
+    let errors = follow::done(&sandbox, &url, "compact --prune").errors;
+    assert!(errors.contains("pruned 1 commit") && !errors.contains("Raft log"), "{errors}");
 }
 
 #[test]
