@@ -3,11 +3,34 @@
 //! Invariant: a failure to count never fails the verb, whose entries are written.
 
 use pentad_client::wire::Role;
-use pentad_engine::SizeBound;
+use pentad_client::wire::complete::StatusResponse;
+use pentad_engine::{SizeBound, Store};
 
 use crate::output::warn;
 use crate::place::Place;
 use crate::text::human::counted;
+
+/// What a verb knows about a store that it is about to fill.
+#[derive(Clone, Debug)]
+pub(crate) struct Capacity {
+    /// The size bound in bytes, if the store has one and tells it.
+    pub(crate) size_max: Option<u64>,
+    pub(crate) evictions: Evictions,
+}
+
+impl Capacity {
+    pub(crate) fn of(place: &Place) -> Self {
+        if let Some(store) = &place.store {
+            let size_max = store.size_bound().map(SizeBound::bytes);
+            return Self { size_max, evictions: Evictions::of_directory(store) };
+        }
+        match place.server_status() {
+            Ok(Some(status)) => Self { size_max: status.size_max, evictions: Evictions::of_server(&status) },
+            Ok(None) => Self { size_max: None, evictions: Evictions::Never },
+            Err(failure) => Self { size_max: None, evictions: Evictions::Unknown(failure.to_string()) },
+        }
+    }
+}
 
 /// The counter of a store at one moment.
 #[derive(Clone, Debug)]
@@ -24,19 +47,17 @@ pub(crate) enum Evictions {
 
 impl Evictions {
     pub(crate) fn of(place: &Place) -> Self {
-        if let Some(store) = &place.store {
-            if !store.size_bound().is_some_and(SizeBound::evicts) {
-                return Self::Never;
-            }
-            return store
-                .own_evictions()
-                .map_or(Self::Uncounted, |entries| Self::Counted { term: 0, entries });
+        Capacity::of(place).evictions
+    }
+
+    fn of_directory(store: &Store) -> Self {
+        if !store.size_bound().is_some_and(SizeBound::evicts) {
+            return Self::Never;
         }
-        let status = match place.server_status() {
-            Ok(Some(status)) => status,
-            Ok(None) => return Self::Never,
-            Err(failure) => return Self::Unknown(failure.to_string()),
-        };
+        store.own_evictions().map_or(Self::Uncounted, |entries| Self::Counted { term: 0, entries })
+    }
+
+    fn of_server(status: &StatusResponse) -> Self {
         match status.evicted_entries {
             None => Self::Never,
             // A limited token gets no figures of the whole store.

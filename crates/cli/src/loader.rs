@@ -17,7 +17,7 @@ use pentad_keyspace::{Batch, Content, Durability, Expiry, Outcome};
 use serde_json::json;
 
 use crate::error::{Failure, Result};
-use crate::evictions::Evictions;
+use crate::evictions::{Capacity, Evictions};
 use crate::interrupt;
 use crate::output::{Output, warn};
 use crate::payload::stage;
@@ -27,6 +27,8 @@ use crate::text::escape::escape;
 use crate::text::human::{count, counted};
 
 const BATCH_BYTES: u64 = 4 << 20;
+/// A store refuses a commit that exceeds its size bound, even if it evicts. So a batch takes only a part of it.
+const BATCHES_PER_SIZE_BOUND: u64 = 8;
 const BATCHES_PER_SYNC: u64 = 8;
 const BYTES_PER_SYNC: u64 = 32 << 20;
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -80,6 +82,7 @@ pub(crate) struct Loaded {
 pub(crate) struct Loader<'a> {
     into: &'a Place,
     rows_per_batch: u64,
+    bytes_per_batch: u64,
     acknowledgements: Option<Output>,
     /// The namespace of the batch; `None` for the keyspace of `into` itself.
     namespace: Option<String>,
@@ -100,9 +103,11 @@ impl<'a> Loader<'a> {
     /// Commits at most `rows_per_batch` entries at once, and writes a line of JSON to `acknowledgements`
     /// whenever entries have become durable.
     pub(crate) fn new(into: &'a Place, rows_per_batch: u64, acknowledgements: Option<Output>) -> Self {
+        let Capacity { size_max, evictions } = Capacity::of(into);
         Self {
             into,
             rows_per_batch,
+            bytes_per_batch: size_max.map_or(BATCH_BYTES, |it| BATCH_BYTES.min(it / BATCHES_PER_SIZE_BOUND)),
             acknowledgements,
             namespace: None,
             batch: Batch::new(),
@@ -113,7 +118,7 @@ impl<'a> Loader<'a> {
             committed: Loaded::default(),
             unsynced_batches: 0,
             uncertain: 0,
-            evictions: Evictions::of(into),
+            evictions,
             last_flush: Instant::now(),
         }
     }
@@ -194,7 +199,7 @@ impl<'a> Loader<'a> {
         put: impl FnOnce(&mut Batch, Content) -> &mut Batch,
     ) -> Result<()> {
         // An uploaded value is longer than a batch, so it is committed at once. A cluster would let it expire.
-        if self.batch_bytes + value.length() > BATCH_BYTES {
+        if self.batch_bytes + value.length() > self.bytes_per_batch {
             self.commit()?;
         }
         if let (0, Some(name)) = (self.batch_entries, &self.namespace) {
@@ -204,7 +209,7 @@ impl<'a> Loader<'a> {
         self.batch_bytes += key.len() as u64 + value.length();
         self.batch_end = Some(position);
         put(&mut self.batch, value);
-        let full = self.batch_entries >= self.rows_per_batch || self.batch_bytes >= BATCH_BYTES;
+        let full = self.batch_entries >= self.rows_per_batch || self.batch_bytes >= self.bytes_per_batch;
         if full || self.last_flush.elapsed() >= PAUSE_MAX {
             self.commit()?;
         }

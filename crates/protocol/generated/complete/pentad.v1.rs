@@ -2318,6 +2318,9 @@ pub struct StatusResponse {
     /// The setting that ends the undo of a range delete early, in words; empty if there is none, and absent if unknown.
     #[prost(string, optional, tag = "45")]
     pub undo_limit: ::core::option::Option<::prost::alloc::string::String>,
+    /// The size bound in bytes; absent if the store has none, or if the token does not cover all keys.
+    #[prost(uint64, optional, tag = "46")]
+    pub size_max: ::core::option::Option<u64>,
 }
 /// The members.
 #[derive(Clone, PartialEq, ::prost::Message)]

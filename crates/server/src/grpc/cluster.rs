@@ -21,6 +21,7 @@ pub(super) const ADMIN_BYTES_MAX: usize = 1 << 20;
 fn status(guest: &Guest) -> pentad_protocol::wire::complete::StatusResponse {
     let mut status = guest.complete_status();
     status.evicted_entries = guest.size().filter(|size| size.evicts).map(|size| size.evicted_entries);
+    status.size_max = guest.size().map(|size| size.bytes_max).filter(|bytes| *bytes > 0);
     // A node has no store before it joins a cluster.
     if let Ok(source) = guest.service.backend.current()
         && let Some(files) = source.keyspace.files()

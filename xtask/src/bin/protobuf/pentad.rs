@@ -56,7 +56,15 @@ const OF_COMPLETE: Additions = &[
     ("Reply", &["view", "turn"]),
     (
         "StatusResponse",
-        &["health", "why_no_commits", "former_cluster_ids", "serves_bucket", "evicted_entries", "undo_limit"],
+        &[
+            "health",
+            "why_no_commits",
+            "former_cluster_ids",
+            "serves_bucket",
+            "evicted_entries",
+            "undo_limit",
+            "size_max",
+        ],
     ),
     ("VoteRequest", &["transfer_from"]),
     ("WatchWithinRequest", &["in_pieces"]),

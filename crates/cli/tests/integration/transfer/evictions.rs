@@ -27,7 +27,8 @@ fn f44_an_import_and_a_copy_say_how_many_entries_were_evicted() {
     for store in ["store", &server, &node] {
         let evicted = || format!("has evicted {} entries", ROWS - count(&sandbox, store));
         assert_eq!(count(&sandbox, store), 0);
-        let imported = done(&sandbox, store, "import rows.tsv --batch 100");
+        // All rows would fit into one batch, which exceeds the bound.
+        let imported = done(&sandbox, store, "import rows.tsv --batch 5000");
         assert!(imported.errors.contains(&evicted()), "{store}: {}", imported.errors);
 
         done(&sandbox, store, "del --prefix=");
