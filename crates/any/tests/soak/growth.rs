@@ -28,6 +28,9 @@ const CALLS: u64 = 3;
 const LARGE_STORES: u32 = 3;
 /// Only the larger pile may reach a merge or a checkpoint. So this many items share one negligible cost.
 const ITEMS_PER_NEGLIGIBLE: u64 = 8;
+/// Only the larger store may have a checkpoint, and its open counts steps where a replay of the log counts none. So if
+/// an open may grow with the pile, this many items share one negligible cost.
+const ITEMS_PER_NEGLIGIBLE_OPEN: u64 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
@@ -148,10 +151,11 @@ fn excesses(place: Place, pile: &Pile, fate: Fate, count: u64, few: &Costs, many
         for ((unit, few), many) in UNITS.iter().zip(few.0).zip(many.0) {
             let is_linear = LINEAR.iter().any(|linear| linear.covers(place, pile, call, unit));
             let growth = if is_linear { 2 * FACTOR } else { 2 };
-            let background = FACTOR * count * unit.negligible / ITEMS_PER_NEGLIGIBLE;
+            let of_all_items = FACTOR * count * unit.negligible;
             let limit = match call {
                 Call::Build | Call::ReadAll if unit.counts_polls && place != Place::Directory => continue,
-                Call::Build | Call::ReadAll => FACTOR * growth * few + background,
+                Call::Build | Call::ReadAll => FACTOR * growth * few + of_all_items / ITEMS_PER_NEGLIGIBLE,
+                Call::Open if is_linear => growth * few + of_all_items / ITEMS_PER_NEGLIGIBLE_OPEN,
                 _ => growth * few,
             };
             if many > limit + place.slowness() * unit.negligible {
