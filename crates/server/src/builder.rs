@@ -48,25 +48,16 @@ pub struct ServerBuilder {
     http: Option<String>,
     advertise: Option<String>,
     security: Security,
-    threads: Option<usize>,
+    threads: usize,
 }
 
 impl Server {
     /// The options of a new server.
     pub fn builder() -> ServerBuilder {
-        ServerBuilder {
-            listen: None,
-            limits: Limits::default(),
-            http: None,
-            advertise: None,
-            security: Security::default(),
-            threads: None,
-        }
+        let threads = std::thread::available_parallelism().map_or(2, usize::from).clamp(2, 8);
+        let (listen, limits, http, advertise, security) = Default::default();
+        ServerBuilder { listen, limits, http, advertise, security, threads }
     }
-}
-
-fn processors() -> usize {
-    std::thread::available_parallelism().map_or(2, usize::from)
 }
 
 impl ServerBuilder {
@@ -148,10 +139,9 @@ impl ServerBuilder {
         self
     }
 
-    /// The number of threads of the server's runtime. Default: one for each processor, 2 to 8. With at most two
-    /// processors, the server of a directory has one thread.
+    /// The number of threads of the server's runtime. Default: one for each processor, 2 to 8.
     pub fn threads(mut self, threads: usize) -> Self {
-        self.threads = Some(threads.max(1));
+        self.threads = threads.max(1);
         self
     }
 
@@ -164,12 +154,7 @@ impl ServerBuilder {
     ///   unusable, or the keyspace is a namespace or cannot apply a repeated write once;
     /// - `Locked`: the store has a server already, or another writer leads it and overrides its options;
     /// - `Io`: a port cannot be opened.
-    pub fn start(mut self, keyspace: Arc<dyn Keyspace>) -> pentad_keyspace::Result<Server> {
-        // The store commits and merges on the other processor. A second worker would be woken for most requests, and
-        // compete with those threads.
-        if keyspace.files().is_some() && processors() <= 2 {
-            self.threads.get_or_insert(1);
-        }
+    pub fn start(self, keyspace: Arc<dyn Keyspace>) -> pentad_keyspace::Result<Server> {
         let lock = keyspace.files().map(Files::lock_for_server).transpose()?;
         let check = || match keyspace.name() {
             "" if keyspace.applies_requests_once() => Ok(lock),
@@ -226,8 +211,7 @@ impl ServerBuilder {
                 .map_err(Failure::invalid)?;
         }
         let bound = [&listener, &http].map(|listener| listener.as_ref()?.local_addr().ok());
-        let thread_count = self.threads.unwrap_or_else(|| processors().clamp(2, 8));
-        let (mut threads, runtime) = Threads::start(thread_count)?;
+        let (mut threads, runtime) = Threads::start(self.threads)?;
         let host =
             Host::new(runtime.clone(), Peers::new(credentials, bound[0].map(|it| it.ip())), self.limits);
         let serve = || {
@@ -274,27 +258,5 @@ impl ServerBuilder {
             return Err(Failure::invalid(text));
         }
         Ok(bound.to_string())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use pentad_local_backend::LocalBackend;
-
-    use super::*;
-
-    fn workers_of_directory(builder: ServerBuilder) -> usize {
-        let directory = tempfile::tempdir().unwrap();
-        let store = LocalBackend::open(directory.path()).unwrap();
-        let server = builder.start(store.keyspace()).unwrap();
-        let workers = server.host().runtime.metrics().num_workers();
-        pentad_keyspace::wait(server.shutdown());
-        workers
-    }
-
-    #[test]
-    fn a_directory_on_two_processors_has_one_worker_unless_more_are_asked_for() {
-        assert_eq!(workers_of_directory(Server::builder()) == 1, processors() <= 2);
-        assert_eq!(workers_of_directory(Server::builder().threads(3)), 3);
     }
 }
