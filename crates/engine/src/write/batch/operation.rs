@@ -156,6 +156,9 @@ impl fmt::Debug for Computed {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Contents {
     buffer: Vec<u8>,
+    /// Whether `buffer` comes from the pool. Any other buffer returns to the allocator, which gives it to its next
+    /// user while it is still in the cache.
+    is_pooled: bool,
     /// See [`Self::full_keys`].
     full_keys: Vec<u8>,
     pub(crate) operations: Vec<Operation>,
@@ -214,12 +217,15 @@ impl Contents {
     /// Keeps the memory, unless that is large.
     #[inline]
     pub(super) fn clear(&mut self) {
-        let Self { buffer, full_keys, operations, conditions, range_conditions, system, place, summary } =
+        let Self { buffer, full_keys, operations, conditions, range_conditions, system, place, summary, .. } =
             self;
         let capacity =
             operations.capacity() + conditions.capacity() + range_conditions.capacity() + system.capacity();
         if buffer.capacity() > KEPT_BYTES_MAX || capacity > KEPT_OPERATIONS_MAX {
-            buffer_pool::keep(std::mem::take(self).buffer);
+            let large = std::mem::take(self);
+            if large.is_pooled {
+                buffer_pool::keep(large.buffer);
+            }
             return;
         }
         buffer.clear();
@@ -247,6 +253,7 @@ impl Contents {
     fn grow_buffer(&mut self, bytes: usize) {
         if self.buffer.is_empty() && bytes >= POOLED_BYTES_MIN {
             self.buffer = buffer_pool::take(bytes);
+            self.is_pooled = true;
         } else if self.buffer.capacity() == 0 {
             self.buffer = Vec::with_capacity(bytes + SPARE_BYTES);
         } else {
@@ -260,6 +267,7 @@ impl Contents {
             return self.copy(&bytes).start;
         }
         self.buffer = bytes;
+        self.is_pooled = false;
         0
     }
 
