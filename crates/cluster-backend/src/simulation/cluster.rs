@@ -140,6 +140,7 @@ impl Cluster {
             .wait()
             .snapshot_bytes(plan.snapshot_bytes)
             .log_entries_kept(plan.log_kept)
+            .log_bytes_kept(plan.log_bytes_kept)
             .retention(Retention::Bytes(plan.segment_bytes))
             .compare_replicas(Duration::from_secs(3));
         if machine > plan.nodes {

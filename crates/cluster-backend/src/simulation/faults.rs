@@ -12,7 +12,7 @@ use pentad_server::backend::Backend as _;
 
 use super::cluster::{MACHINES_MAX, cluster, on_node};
 use super::executor::{MS, below, chance, count, pick, time_ns};
-use super::network::Links;
+use super::network::{Links, NarrowLink};
 use super::process::Process;
 use super::storage::{HANGS, TOTAL_BYTES};
 use super::timers::{pass, timeout};
@@ -33,6 +33,8 @@ pub(super) enum Fault {
     Loss,
     Delay,
     Duplication,
+    /// The link into a node carries only a few kilobytes per second.
+    NarrowLink,
     SlowLog,
     SlowStore,
     /// The log, the store or both finish nothing, often for longer than a leader may stall.
@@ -53,7 +55,7 @@ pub(super) enum Fault {
 }
 
 impl Fault {
-    pub(super) const ALL: [Self; 20] = [
+    pub(super) const ALL: [Self; 21] = [
         Self::Crash,
         Self::Blackout,
         Self::Restart,
@@ -62,6 +64,7 @@ impl Fault {
         Self::Loss,
         Self::Delay,
         Self::Duplication,
+        Self::NarrowLink,
         Self::SlowLog,
         Self::SlowStore,
         Self::HungDisk,
@@ -110,6 +113,12 @@ impl Fault {
             Self::Loss => degrade(|links| &mut links.lost_per_mille, lasts_ns).await,
             Self::Delay => degrade(|links| &mut links.late_per_mille, lasts_ns).await,
             Self::Duplication => degrade(|links| &mut links.duplicated_per_mille, lasts_ns).await,
+            Self::NarrowLink => {
+                let link = NarrowLink { bytes_per_ms: pick(&[2, 20]), carried_bytes: 0 };
+                cluster.links.borrow_mut().narrow.insert(machine, link);
+                pass(2 * lasts_ns).await;
+                cluster.links.borrow_mut().narrow.remove(&machine);
+            }
             Self::SlowLog => slow_down(&storage.log_latency_ns, lasts_ns).await,
             Self::SlowStore => slow_down(&storage.store_latency_ns, lasts_ns).await,
             Self::HungDisk => {

@@ -29,6 +29,7 @@ pub(super) struct Plan {
     pub(super) segment_bytes: u64,
     pub(super) snapshot_bytes: u64,
     pub(super) log_kept: u64,
+    pub(super) log_bytes_kept: u64,
     /// Whether the stores refer to the values in the logs, although these are short.
     pub(super) shares_every_value: bool,
     /// Whether the founders have the addresses of all in `join`, and need no bootstrap.
@@ -36,6 +37,12 @@ pub(super) struct Plan {
 }
 
 impl Plan {
+    /// The plan of a random run. A third of the clusters find each other through `join`, while the faults strike.
+    pub(super) fn random(seed: u64) -> Self {
+        Self { founds_by_join: seed % 3 == 2, ..Self::of(seed) }
+    }
+
+    /// The plan of a cluster that the first machine founds before any fault.
     pub(super) fn of(seed: u64) -> Self {
         let mut rng = Rng::new(!seed);
         let mut faults = Fault::ALL.to_vec();
@@ -57,6 +64,7 @@ impl Plan {
             segment_bytes: one_of([4 << 10, 16 << 10, 64 << 10]),
             snapshot_bytes: one_of([1 << 10, 4 << 10, 1 << 20]),
             log_kept: one_of([0, 3, 30]),
+            log_bytes_kept: 1 << 30,
             shares_every_value: one_of([0, 0, 1]) == 1,
             founds_by_join: false,
         }

@@ -44,7 +44,7 @@ fn f18_f19_f20_f21_f22_f23_a_simulated_cluster_keeps_its_promises_amid_all_fault
     let seeds = only.map_or(variable("PENTAD_SIM_SEEDS").unwrap_or(SEEDS), |_| 1);
     let (begun, mut counts, mut failed) = (Instant::now(), BTreeMap::<_, u64>::new(), Vec::new());
     for seed in (0..seeds).map(|number| from.wrapping_add(number)) {
-        let report = if only.is_some() { replay(Plan::of(seed)) } else { run(Plan::of(seed)) };
+        let report = if only.is_some() { replay(Plan::random(seed)) } else { run(Plan::random(seed)) };
         if let Some(finding) = report.finding {
             println!("seed {seed} breaks \"{}\": {}", finding.check, finding.text);
             failed.push(seed);
@@ -75,9 +75,9 @@ fn f18_f19_f20_f21_f22_f23_a_simulated_cluster_keeps_its_promises_amid_all_fault
 fn one_seed_gives_the_same_run_twice() {
     let mut previous = None;
     for seed in 0..=variable("PENTAD_SIM_SEEDS").unwrap_or(SEEDS) / 100 {
-        let first = run(Plan::of(seed));
+        let first = run(Plan::random(seed));
         // Another thread has other keys for its hash maps, and other random numbers in Tokio.
-        let second = std::thread::spawn(move || run(Plan::of(seed))).join().unwrap();
+        let second = std::thread::spawn(move || run(Plan::random(seed))).join().unwrap();
         assert_eq!(first, second, "seed {seed}");
         assert_ne!(previous.replace(first.fingerprint), Some(second.fingerprint));
     }

@@ -1,4 +1,6 @@
-//! What the clients and the operator of a server see at SIGTERM.
+//! At SIGTERM, a server answers the writes that it has stored, and ends in time.
+
+mod d_engine;
 
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -91,6 +93,11 @@ impl Writer<'_> {
         });
     }
 
+    fn through_d_engine(&self) {
+        let mut client = d_engine::Client::connect(self.address);
+        self.repeat(|key| client.put(key));
+    }
+
     fn through_client(&self) {
         let client = Client::builder().connect_blocking([self.address]).unwrap();
         self.repeat(|key| wait(client.set(key, b"value")).is_ok());
@@ -119,6 +126,7 @@ fn check_answers(sandbox: &Sandbox, mut server: Process, ports: &[(&str, &str)],
             scope.spawn(move || match writer.name.split_once(':') {
                 Some(("redis", _)) => writer.through_redis(),
                 Some(("etcd", _)) => writer.through_etcd(),
+                Some(("d-engine", _)) => writer.through_d_engine(),
                 _ => writer.through_client(),
             });
         }
@@ -142,9 +150,11 @@ fn check_answers(sandbox: &Sandbox, mut server: Process, ports: &[(&str, &str)],
 fn f25_a_terminated_server_answers_every_write_that_it_has_stored() {
     for mode in ["--standalone", "--new-cluster"] {
         let sandbox = Sandbox::new();
-        let (redis, etcd) = (free_address(), free_address());
-        let (server, address) = serve(&sandbox, "store", &[mode, "--redis", &redis, "--etcd", &etcd]);
-        check_answers(&sandbox, server, &[("redis", &redis), ("etcd", &etcd), ("pentad", &address)], "store");
+        let [redis, etcd, d_engine] = std::array::from_fn(|_| free_address());
+        let arguments = [mode, "--redis", &redis, "--etcd", &etcd, "--d-engine", &d_engine];
+        let (server, address) = serve(&sandbox, "store", &arguments);
+        let ports = [("redis", &*redis), ("etcd", &etcd), ("d-engine", &d_engine), ("pentad", &address)];
+        check_answers(&sandbox, server, &ports, "store");
     }
 }
 
@@ -154,14 +164,15 @@ fn f25_a_terminated_member_answers_every_write_that_its_cluster_has_stored() {
         let cluster = Processes::three();
         let url = format!("pentad://{}", cluster.endpoints());
         let sandbox = Sandbox::new();
-        let (redis, etcd) = (free_address(), free_address());
-        let arguments = ["--join", &cluster.endpoints(), "--redis", &redis, "--etcd", &etcd];
+        let [redis, etcd, d_engine] = std::array::from_fn(|_| free_address());
+        let arguments =
+            ["--join", &cluster.endpoints(), "--redis", &redis, "--etcd", &etcd, "--d-engine", &d_engine];
         let (server, _) = serve(&sandbox, "store", &arguments);
         until("all vote", || cluster.voters() == 4);
         if leads {
             until("the node leads", || cluster.pentad(&["cluster", "transfer", "4"]).status.success());
         }
-        check_answers(&sandbox, server, &[("redis", &redis), ("etcd", &etcd)], &url);
+        check_answers(&sandbox, server, &[("redis", &redis), ("etcd", &etcd), ("d-engine", &d_engine)], &url);
     }
 }
 

@@ -1,5 +1,6 @@
 //! Scripts for a new member behind a slow link, while clients go on writing.
 
+use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -79,40 +80,102 @@ fn f45_a_new_member_catches_up_beside_writes_with_one_snapshot() {
             assert!(member.replication.catch_up.is_none_or(|catch_up| !catch_up.is_outrun));
             has_shown_progress |= crate::health::problem(&member).is_some_and(|it| it.contains("(3 of "));
         }
-        assert_eq!(cluster().process(2).group().unwrap().view().progress().installs, 1);
+        assert_eq!(installs(), 1);
         assert!(carried_bytes() < (STORE_BYTES + written_bytes) * 3 / 2, "{} bytes", carried_bytes());
         assert!(has_shown_progress);
     });
+}
+
+/// Cuts the second machine off, until the leader has purged the log that it lacks.
+async fn take_snapshot_during_a_cut(leader: &Rc<Process>) {
+    cut_only(&[(1, 2), (2, 1)]);
+    pass(6_000 * MS).await;
+    write(leader, "later".to_owned()).await;
+    on_node(leader, async |node| snapshot(&node.node).await.unwrap()).await;
+    pass(6_000 * MS).await;
+    cut_only(&[]);
+}
+
+/// How many snapshots the second machine has installed.
+fn installs() -> u64 {
+    cluster().process(2).group().unwrap().view().progress().installs
+}
+
+/// Adds a voter that keeps the cluster writable, while the second one is cut off.
+async fn add_third_voter(leader: &Process) {
+    cluster().add_machine();
+    until(|| leader.group().unwrap().state().member(3).is_some_and(|member| member.is_voter)).await;
+}
+
+/// Flips a bit of the longest segment that the second machine has in a folder of its group.
+fn damage_segment_in(folder: &str) {
+    let disk = &cluster().process(2).storage.disk;
+    let folder = Path::new("/simulated/group").join(folder);
+    let files = disk.image().into_iter().filter(|(path, _)| path.starts_with(&folder));
+    let segments = files.filter(|(path, _)| path.parent().is_some_and(|parent| parent.ends_with("segments")));
+    let (path, bytes) = segments.max_by_key(|(_, bytes)| bytes.len()).unwrap();
+    disk.edit(path, |stored| stored[bytes.len() / 2] ^= 1);
 }
 
 /// After a newer snapshot, an interrupted transfer began again.
 #[test]
 fn f45_a_later_transfer_reuses_the_files_that_the_member_has() {
     check_with(Bug::SnapshotFilesNotReused, "no panic", plan, async |leader| {
-        let take_snapshot_during_a_cut = async || {
-            cut_only(&[(1, 2), (2, 1)]);
-            pass(6_000 * MS).await;
-            write(&leader, "later".to_owned()).await;
-            on_node(&leader, async |node| snapshot(&node.node).await.unwrap()).await;
-            pass(6_000 * MS).await;
-            cut_only(&[]);
-        };
-        let installs = || cluster().process(2).group().unwrap().view().progress().installs;
         join_behind_a_slow_link(&leader).await;
         until(|| carried_bytes() > STORE_BYTES * 3 / 4).await;
-        take_snapshot_during_a_cut().await;
+        take_snapshot_during_a_cut(&leader).await;
         until(|| is_voter(&leader)).await;
         assert_eq!(installs(), 1);
         assert!(carried_bytes() < STORE_BYTES * 3 / 2, "{} bytes", carried_bytes());
 
-        // The third voter keeps the cluster writable, while the second one falls behind its own snapshot.
-        cluster().add_machine();
-        until(|| leader.group().unwrap().state().member(3).is_some_and(|member| member.is_voter)).await;
+        add_third_voter(&leader).await;
         let before = carried_bytes();
-        take_snapshot_during_a_cut().await;
+        take_snapshot_during_a_cut(&leader).await;
         until(|| installs() == 2).await;
         assert!(carried_bytes() - before < STORE_BYTES / 4, "{} bytes", carried_bytes() - before);
     });
+}
+
+#[test]
+fn f45_a_damaged_segment_is_sent_again_instead_of_being_reused() {
+    let finding = run_with(plan(0), async |leader| {
+        join_behind_a_slow_link(&leader).await;
+        until(|| carried_bytes() > STORE_BYTES * 3 / 4).await;
+        damage_segment_in("incoming");
+        take_snapshot_during_a_cut(&leader).await;
+        until(|| is_voter(&leader)).await;
+        assert!(carried_bytes() > STORE_BYTES * 7 / 4, "{} bytes", carried_bytes());
+
+        add_third_voter(&leader).await;
+        let before = carried_bytes();
+        damage_segment_in("snapshots");
+        take_snapshot_during_a_cut(&leader).await;
+        until(|| installs() == 2).await;
+        assert!(carried_bytes() - before >= STORE_BYTES, "{} bytes", carried_bytes() - before);
+    });
+    assert_eq!(finding, None);
+}
+
+#[test]
+fn f45_the_log_that_stays_for_a_transfer_is_no_longer_than_the_snapshot() {
+    let finding = run_with(Plan { log_bytes_kept: 0, ..plan(0) }, async |leader| {
+        let is_log_kept_after = async |writes| {
+            for _ in 0..writes {
+                write(&leader, "hot".to_owned()).await;
+            }
+            on_node(&leader, async |node| snapshot(&node.node).await.unwrap()).await;
+            pass(1_000 * MS).await;
+            assert_eq!(installs(), 0, "the transfer still runs");
+            let state = leader.group().unwrap().state();
+            state.purged < state.snapshot
+        };
+        join_behind_a_slow_link(&leader).await;
+        until(|| carried_bytes() > STORE_BYTES / 20).await;
+        assert!(is_log_kept_after(ROWS / 2).await);
+        assert!(!is_log_kept_after(ROWS).await);
+        until(|| is_voter(&leader)).await;
+    });
+    assert_eq!(finding, None);
 }
 
 #[test]
