@@ -19,14 +19,16 @@ impl Group {
     /// Lowers `cut`, the last entry that a snapshot at `index` would purge, for the members that catch up.
     pub(super) fn spare_catch_ups(&self, index: u64, cut: u64) -> u64 {
         let mut lowered = cut;
-        for member in self.state().members {
+        let State { members, purged, .. } = self.state();
+        for member in members {
             let Some(catch_up) = member.replication.catch_up else { continue };
             if !member.is_responsive(self.timing.silent_max()) || planted(Bug::PurgeIgnoresTransfer) {
                 continue;
             }
             let position = catch_up.index.max(member.matched.unwrap_or(0));
             let bytes_max = self.log_settings.kept_bytes.max(catch_up.snapshot_bytes);
-            if position >= cut {
+            // A member behind the purged entries needs another snapshot in any case.
+            if position >= cut || Some(position) < purged {
                 continue;
             }
             if self.space().is_scarce() || self.log.cut_for(index, bytes_max) > Some(position) {
