@@ -229,6 +229,11 @@ impl Reserve {
             && self.usage(self.bytes()).has_space_for(2 * SEGMENTS_LEFT * segment_bytes)
     }
 
+    /// Whether `bytes` fit on the disk beside the whole reserve. This takes no lock, and never syncs.
+    pub(crate) fn has_space_for(&self, bytes: u64) -> bool {
+        self.usage(self.bytes()).has_space_for(bytes)
+    }
+
     /// Whether `bytes` of streams fit into one segment, and the disk has plenty of space for their copy.
     pub(crate) fn affords_copy(&self, bytes: u64) -> bool {
         let usage = self.usage(self.bytes());

@@ -77,7 +77,8 @@ impl Maintenance {
         };
         let obsolete: Vec<LiveRangeTombstone> =
             tombstones.list().iter().filter(|tombstone| is_obsolete(tombstone)).cloned().collect();
-        if obsolete.is_empty() {
+        // The commit would queue up behind a write that is waiting for this compaction.
+        if obsolete.is_empty() || self.state.space_requests.is_pending() {
             return Ok(());
         }
         let mut batch = Batch::new();

@@ -6,6 +6,7 @@
 //! | [`marker`] | urgent | records the durable watermark, expiries and settings; wakes the merger and the compactor |
 //! | sealer | urgent | seals full segments, and lets the reserve grow |
 //! | next file | urgent | allocates the next log segment |
+//! | space | urgent | compacts while a write waits for space, if the store evicts |
 //! | flush | index | sorts the write buffers of the index into runs |
 //! | [`merger`] | index | merges the runs of the index |
 //! | [`compactor`] | bulk | sweeps, compacts, sorts, writes checkpoints, and asks for huge pages |
@@ -64,11 +65,12 @@ use self::compactor::Compactor;
 use self::marker::Marker;
 use self::merger::Merger;
 use self::watch_server::{WatchServer, WatchWaker};
+use super::compaction::GarbageLimit;
 use super::tasks::Maintenance;
 use super::warm_up::WarmUp;
 use crate::env::lock::{Condvar, Mutex, MutexGuard, OnceLock};
 use crate::env::{Lane, Task, memory_limit};
-use crate::error::{Error, Result};
+use crate::error::{Error, ErrorKind, Result};
 use crate::write::queue::Queue;
 
 /// The background tasks of a store, which end when the store is closed.
@@ -137,6 +139,9 @@ impl Threads {
 
         self.start_sealer(maintenance);
         self.start_next_file(maintenance);
+        if state.waits_for_space() {
+            self.start_freeing_space(maintenance);
+        }
 
         let mut merger = Merger::new(state);
         let task = self.add(maintenance, Lane::Index, "merging the index", move |of, _| {
@@ -227,6 +232,25 @@ impl Threads {
             (!is_requested.arm()).then_some(Duration::ZERO)
         });
         context.sealer.next_file.is_requested.connect(&task);
+    }
+
+    /// A task of its own, because the lane of the compactor may be busy with other stores.
+    fn start_freeing_space(&self, maintenance: &Arc<Maintenance>) {
+        const FREEING: &str = "freeing space";
+        let task = self.add(maintenance, Lane::Urgent, FREEING, |of, _| {
+            with_permit(of, || {
+                let requests = &of.state.space_requests;
+                requests.is_due.take();
+                requests.serve(|| match of.compact_garbage(GarbageLimit::Scarce, None) {
+                    // The waiting write reports a disk that stays full.
+                    Err(error) if error.kind() == ErrorKind::DiskFull => {}
+                    compacted => of.state.background_errors.record(FREEING, compacted),
+                });
+                of.state.log.catalog.remove_unpinned();
+                (!requests.is_due.arm()).then_some(Duration::ZERO)
+            })
+        });
+        maintenance.state.space_requests.is_due.connect(&task);
     }
 
     /// A pass sleeps between its reads and can take hours, so it must not occupy a bounded lane.

@@ -287,6 +287,7 @@ pub(super) fn load(
         pins: Pins::new(begin),
         staged_bytes: Arc::default(),
         receipts: Default::default(),
+        space_requests: Default::default(),
         batches,
         log_holds: Default::default(),
         watch_window: Default::default(),

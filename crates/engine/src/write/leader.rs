@@ -19,6 +19,7 @@ use super::batch::{Batch, Operation, Span};
 use super::committer::Committer;
 use super::committer::size_bound::Shortfall;
 use super::evaluate::Evaluation;
+use super::executor::Executor as _;
 use super::job::{Job, JobResult};
 use super::planted;
 use super::queue::Leader;
@@ -30,6 +31,7 @@ use crate::log::feature_flags::Feature;
 use crate::log::segment::Segment;
 use crate::log::writer::{LogWriter, WriteFailure, WritePurpose};
 use crate::options::Durability;
+use crate::state::space_wait::SpaceWait;
 
 /// A quick commit has at most this many bytes, in the queue and in the log. It takes about a millisecond.
 const QUICK_BYTES_MAX: u64 = 5 << 18;
@@ -47,6 +49,14 @@ enum Attempt {
     Ordinary,
     /// The size bound refuses such a job.
     Last,
+}
+
+/// Why a group was not committed.
+enum Obstacle {
+    /// Its first job needs an eviction.
+    SizeBound(Box<Shortfall>),
+    /// The disk has no space for this many of the first jobs.
+    FullDisk { jobs: usize, error: Error },
 }
 
 impl Leader<Job, JobResult> for Committer {
@@ -143,21 +153,34 @@ impl Committer {
         };
         let first = results.len();
         let mut attempt = Attempt::Ordinary;
+        let mut space_wait = SpaceWait::default();
         while let rest @ [_, ..] = &jobs[results.len() - first..] {
             let group = if attempt == Attempt::Last { &rest[..1] } else { rest };
             let mut steps: Vec<Step<'_>> = std::mem::take(&mut self.buffers().steps);
             steps.resize_with(group.len(), Step::empty);
-            let shortfall = self.try_commit_group(group, &mut steps, attempt, |result| results.push(result));
+            let obstacle = self.try_commit_group(group, &mut steps, attempt, |result| results.push(result));
             self.buffers().keep_steps(steps);
-            attempt = match shortfall {
-                Some(shortfall) if !self.evict(&shortfall, commit_alone) => Attempt::Last,
-                _ => Attempt::Ordinary,
+            attempt = match obstacle.map(|obstacle| *obstacle) {
+                None => Attempt::Ordinary,
+                Some(Obstacle::SizeBound(shortfall)) => {
+                    if self.evict(&shortfall, commit_alone) {
+                        Attempt::Ordinary
+                    } else {
+                        Attempt::Last
+                    }
+                }
+                Some(Obstacle::FullDisk { jobs, error }) => {
+                    if !self.wait_for_space(&group[..jobs], &mut space_wait) {
+                        self.refuse_or_use_reserve(&group[..jobs], &error, results);
+                    }
+                    Attempt::Ordinary
+                }
             };
         }
     }
 
-    /// Commits the first jobs as one group, and reports their results. Returns the shortfall of the very first job
-    /// instead, if that one needs an eviction. `steps` has an empty step for each job.
+    /// Commits the first jobs as one group, and reports their results. After an obstacle, nothing was
+    /// written or reported. `steps` has an empty step for each job.
     ///
     /// It is inlined with its parts, so that the compiler removes all loops over jobs from a quick commit.
     #[cfg_attr(optimized, inline(always))]
@@ -167,7 +190,7 @@ impl Committer {
         steps: &mut [Step<'g>],
         attempt: Attempt,
         mut report: impl FnMut(JobResult),
-    ) -> Option<Box<Shortfall>> {
+    ) -> Option<Box<Obstacle>> {
         let state = &*self.state;
         let must_be_quick = attempt == Attempt::Quick;
         let mut guard = self.writer();
@@ -239,7 +262,7 @@ impl Committer {
         if evaluated == 0 {
             std::hint::cold_path();
 
-            return evaluation.shortfall;
+            return evaluation.shortfall.map(|shortfall| Box::new(Obstacle::SizeBound(shortfall)));
         }
         let jobs = &jobs[..evaluated];
         let steps = &mut steps[..evaluated];
@@ -259,11 +282,10 @@ impl Committer {
             drop(buffers);
             drop(guard);
             let error = self.note_failure(failure);
-            if error.kind() != ErrorKind::DiskFull || jobs.iter().all(|job| job.purpose() == purpose) {
-                jobs.iter().for_each(|_| report(Err(error.clone())));
-            } else {
-                self.retry_with_reserve(jobs, purpose, &error).into_iter().for_each(report);
+            if error.kind() == ErrorKind::DiskFull && !must_be_quick {
+                return Some(Box::new(Obstacle::FullDisk { jobs: evaluated, error }));
             }
+            jobs.iter().for_each(|_| report(Err(error.clone())));
             return None;
         }
         // Every commit returns a greater tail than the one before, also within a group.
@@ -288,18 +310,30 @@ impl Committer {
             && self.missing_features(group).next().is_none()
     }
 
-    /// If the disk was full for a group, runs only those of its jobs that may use more of the reserve.
-    fn retry_with_reserve(&self, jobs: &[Job], refused: WritePurpose, full: &Error) -> Vec<JobResult> {
-        let is_eligible = |job: &Job| job.purpose() > refused;
-        let mut results = Vec::with_capacity(jobs.len());
+    /// Waits for a compaction, if the store evicts. Returns whether the jobs that found the disk full should run again.
+    #[cold]
+    fn wait_for_space(&self, jobs: &[Job], wait: &mut SpaceWait) -> bool {
+        // A compaction may commit system entries itself. A caller's function must not run twice.
+        let may_repeat = |job: &Job| job.batch().is_none_or(|batch| !batch.calls_back());
+        self.state.waits_for_space()
+            && self.check_writable().is_ok()
+            && jobs.iter().filter_map(Job::batch).any(|batch| !batch.contents.operations.is_empty())
+            && jobs.iter().all(may_repeat)
+            && self.queue.pause(|| wait.wait(&self.state))
+    }
+
+    /// Refuses the jobs that found the disk full, except those that may use more of the reserve than their group.
+    #[cold]
+    fn refuse_or_use_reserve(&self, jobs: &[Job], full: &Error, results: &mut Vec<JobResult>) {
+        let refused = jobs.iter().map(Job::purpose).min();
+        let is_eligible = |job: &Job| Some(job.purpose()) > refused;
         for neighbours in jobs.chunk_by(|job, next| is_eligible(job) == is_eligible(next)) {
             if is_eligible(&neighbours[0]) {
-                self.commit_group(neighbours, &mut results);
+                self.commit_group(neighbours, results);
             } else {
                 results.extend(neighbours.iter().map(|_| Err(full.clone())));
             }
         }
-        results
     }
 
     /// Writes a group and makes it visible. `buffers` lend their memory, and get the position of each commit.

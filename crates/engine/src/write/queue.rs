@@ -88,6 +88,8 @@ struct State<J, R> {
     /// Bytes of the jobs that are waiting or being executed.
     bytes: u64,
     leading: bool,
+    /// Whether the leader of a group is in [`Queue::pause`]. No other group may begin then.
+    is_paused: bool,
     /// The recent number of blocking callers: those in the last group, and those that came while it was
     /// executed.
     expected_callers: usize,
@@ -136,6 +138,7 @@ impl<J, R> Queue<J, R> {
             waiting: VecDeque::new(),
             bytes: 0,
             leading: false,
+            is_paused: false,
             expected_callers: 0,
             exclusive: 0,
             closed: false,
@@ -149,8 +152,7 @@ impl<J, R> Queue<J, R> {
 
     /// Whether a job waits or runs.
     pub(crate) fn has_jobs(&self) -> bool {
-        let state = lock(&self.state);
-        state.leading || !state.waiting.is_empty()
+        lock(&self.state).has_jobs()
     }
 
     /// Runs a quick job on the calling thread if the queue is idle, and returns any other job. Never waits, so
@@ -325,6 +327,18 @@ impl<J, R> Queue<J, R> {
         work()
     }
 
+    /// For the leader of a group: lets the callers of [`Queue::exclusive`] work while `wait` runs. All jobs keep their
+    /// order, and the caller leads again afterwards.
+    pub(crate) fn pause<T>(&self, wait: impl FnOnce() -> T) -> T {
+        let mut state = lock(&self.state);
+        state.leading = false;
+        state.is_paused = true;
+        self.changed.notify_all();
+        drop(state);
+        let _resume = ResumeGuard { queue: self };
+        wait()
+    }
+
     /// Refuses new jobs from now on. Returns when the waiting ones are done.
     pub(crate) fn close(&self, leader: &dyn Leader<J, R>) {
         let mut state = lock(&self.state);
@@ -334,7 +348,7 @@ impl<J, R> Queue<J, R> {
         drop(state);
         wake_all(wakers);
         let mut state = lock(&self.state);
-        while state.leading || !state.waiting.is_empty() {
+        while state.has_jobs() {
             state = self.lead_or_wait(&self.changed, state, leader);
         }
     }
@@ -421,6 +435,9 @@ impl<J, R> Queue<J, R> {
         // Maintenance, and callers that close the queue or wait for space, wait on this condition variable
         // for any change of leadership.
         self.changed.notify_all();
+        if state.is_paused {
+            return;
+        }
         let Some(next) = state.callers().next() else { return };
         if next.blocking {
             next.ticket.turn.notify_one();
@@ -445,7 +462,11 @@ impl<J, R> State<J, R> {
     }
 
     fn may_lead(&self) -> bool {
-        !self.leading && self.exclusive == 0
+        !self.leading && self.exclusive == 0 && !self.is_paused
+    }
+
+    fn has_jobs(&self) -> bool {
+        self.leading || self.is_paused || !self.waiting.is_empty()
     }
 
     fn admit(
@@ -488,6 +509,22 @@ struct StepDownGuard<'a, J, R> {
 impl<J, R> Drop for StepDownGuard<'_, J, R> {
     fn drop(&mut self) {
         self.queue.step_down(lock(&self.queue.state), &mut Vec::new());
+    }
+}
+
+/// Takes the leadership back after a pause, even after a panic.
+struct ResumeGuard<'a, J, R> {
+    queue: &'a Queue<J, R>,
+}
+
+impl<J, R> Drop for ResumeGuard<'_, J, R> {
+    fn drop(&mut self) {
+        let mut state = lock(&self.queue.state);
+        while state.leading {
+            state = self.queue.changed.wait(state);
+        }
+        state.leading = true;
+        state.is_paused = false;
     }
 }
 

@@ -32,6 +32,8 @@ pub(crate) enum GarbageLimit {
     Busy,
     /// Without writes: an eighth of the live bytes.
     Idle,
+    /// While a write waits for space on the disk: a thirty-second of the live bytes.
+    Scarce,
 }
 
 impl GarbageLimit {
@@ -40,15 +42,17 @@ impl GarbageLimit {
         match self {
             Self::Busy => (live / 2).max(segment_bytes / 8),
             Self::Idle => (live / 8).max(segment_bytes / 64),
+            Self::Scarce => live / 32,
         }
     }
 
-    /// The least garbage for which a segment of this length is compacted: a quarter, or an eighth in an idle
-    /// store. So data that does not change stays in place.
+    /// The least garbage for which a segment of this length is compacted: a quarter during writes, and
+    /// less otherwise. So data that does not change stays in place.
     fn dead_bytes_min(self, bytes: u64) -> u64 {
         match self {
             Self::Busy => bytes / 4,
             Self::Idle => bytes / 8,
+            Self::Scarce => bytes / 32,
         }
     }
 }
@@ -96,7 +100,7 @@ impl CompactionState {
     fn unfreed_bytes(&self, limit: GarbageLimit) -> u64 {
         match limit {
             GarbageLimit::Busy => self.unfreed_busy,
-            GarbageLimit::Idle => self.unfreed_idle,
+            GarbageLimit::Idle | GarbageLimit::Scarce => self.unfreed_idle,
         }
     }
 

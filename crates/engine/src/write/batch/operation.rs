@@ -217,8 +217,9 @@ impl Contents {
     /// Keeps the memory, unless that is large.
     #[inline]
     pub(super) fn clear(&mut self) {
-        let Self { buffer, full_keys, operations, conditions, range_conditions, system, place, summary, .. } =
-            self;
+        let Self {
+            buffer, full_keys, operations, conditions, range_conditions, system, place, summary, ..
+        } = self;
         let capacity =
             operations.capacity() + conditions.capacity() + range_conditions.capacity() + system.capacity();
         if buffer.capacity() > KEPT_BYTES_MAX || capacity > KEPT_OPERATIONS_MAX {

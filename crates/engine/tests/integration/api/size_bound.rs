@@ -411,3 +411,41 @@ fn counted_overhead_refuses_no_batch_and_ends_with_its_namespace() {
     }
     assert_eq!(store.len(), 200);
 }
+
+/// The files of a busy store grew to one and a half times its bound before a compaction was due. On a smaller disk,
+/// writes failed until the store was idle.
+#[test]
+fn f09_an_evicting_store_on_a_tight_disk_waits_for_its_compaction() {
+    const DISK_BYTES: u64 = 8 << 20;
+    let disk = SimDisk::new(1);
+    disk.set_capacity(Some(DISK_BYTES));
+    let environment = Environment { disk: Arc::new(disk.clone()), ..Environment::real() };
+    let options = Options::new().environment(environment).durability(Durability::Os);
+    let options =
+        options.retention(Retention::Commits(0)).size_bound(SizeBound::evicting(DISK_BYTES * 2 / 3));
+    let store = options.open("/store").unwrap();
+    std::thread::scope(|scope| {
+        for thread in 0..3 {
+            let store = &store;
+            scope.spawn(move || {
+                for number in 0..200 {
+                    let key = format!("{thread} {number}");
+                    match thread {
+                        0 => drop(store.put(&key, vec![7; 40_000]).unwrap()),
+                        1 => drop(store.put(format!("hot {}", number % 50), vec![8; 20_000]).unwrap()),
+                        _ if number % 20 == 0 => put_stream(store, &key, 300_000).unwrap(),
+                        _ => drop(store.delete_prefix(format!("0 {number}")).unwrap()),
+                    }
+                }
+            });
+        }
+    });
+    for number in 0..400 {
+        store.put(key(number), vec![9; 40_000]).unwrap();
+    }
+    assert!(store.contains_key(key(399)).unwrap());
+
+    // Another program takes the free space, so no compaction can make room for this value.
+    disk.set_capacity(Some(disk.used_bytes().min(DISK_BYTES * 2 / 3)));
+    assert_eq!(store.put("long", vec![1; 2 << 20]).unwrap_err().kind(), ErrorKind::DiskFull);
+}

@@ -299,6 +299,46 @@ fn loom_maintenance_runs_alone_and_passes_the_leadership_on() {
     });
 }
 
+/// Pauses in the middle of job 1.
+struct Pausing<'a> {
+    queue: &'a Jobs,
+    inner: &'a Doubler,
+}
+
+impl Leader<u64, Option<u64>> for Pausing<'_> {
+    fn lead(&self, jobs: &[u64], results: &mut Vec<Option<u64>>) {
+        if jobs.contains(&1) {
+            let done = self.inner.done.load(Ordering::Relaxed);
+            self.queue.pause(|| ());
+            assert_eq!(self.inner.done.load(Ordering::Relaxed), done, "a job has overtaken the paused one");
+        }
+        self.inner.lead(jobs, results);
+    }
+
+    fn panicked(&self, message: &str) -> Option<u64> {
+        self.inner.panicked(message)
+    }
+}
+
+#[test]
+fn loom_a_paused_leader_admits_maintenance_and_no_job() {
+    loom::model(|| {
+        let (queue, leader) = shared(100);
+        let maintenance = spawn(&queue, &leader, |queue, leader| {
+            queue.exclusive(|| {
+                leader.enter();
+                leader.leave();
+            });
+        });
+        let second = spawn(&queue, &leader, |queue, inner| {
+            assert_eq!(queue.run(2, 1, &Pausing { queue, inner }), Ok(Some(4)));
+        });
+        assert_eq!(queue.run(1, 1, &Pausing { queue: &queue, inner: &leader }), Ok(Some(2)));
+        maintenance.join().unwrap();
+        second.join().unwrap();
+    });
+}
+
 #[test]
 fn loom_a_close_waits_for_admitted_jobs_and_admits_no_more() {
     loom::model(|| {

@@ -1,0 +1,109 @@
+//! Lets the writes of an evicting store wait for a compaction when the disk is full.
+//!
+//! An eviction makes room within the size bound at once, but only a compaction gives the blocks back. So a write that
+//! finds no space asks for a compaction, and tries again.
+//!
+//! Invariant: a write waits at most [`WAIT_NS_MAX`], and only while compactions free space.
+
+use std::sync::PoisonError;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use super::store_state::StoreState;
+use crate::env::Trigger;
+use crate::env::lock::{Mutex, MutexGuard};
+
+/// Less than the time after which the other processes of a shared store take their leader for paused.
+const WAIT_NS_MAX: u64 = 4_000_000_000;
+/// Other processes may keep the replaced files for this long after a compaction.
+const RELEASE_NS: u64 = 1_000_000_000;
+const PAUSE: Duration = Duration::from_millis(2);
+
+/// The requests of the waiting writes, which the task that frees space serves.
+#[derive(Debug, Default)]
+pub(crate) struct SpaceRequests {
+    /// Wakes that task.
+    pub(crate) is_due: Trigger,
+    progress: Mutex<Progress>,
+}
+
+#[derive(Debug, Default)]
+struct Progress {
+    /// The number of the last request, and of the last one that a whole compaction has followed.
+    requested: u64,
+    served: u64,
+    /// The bytes that all compactions have freed, as a write last saw them.
+    reclaimed_bytes: u64,
+    /// The monotonic time until which those bytes may still be on their way.
+    released_at_ns: u64,
+}
+
+impl SpaceRequests {
+    fn progress(&self) -> MutexGuard<'_, Progress> {
+        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether a request is waiting for its compaction.
+    pub(crate) fn is_pending(&self) -> bool {
+        let progress = self.progress();
+        progress.served < progress.requested
+    }
+
+    /// Runs `compact` for all requests so far.
+    pub(crate) fn serve(&self, compact: impl FnOnce()) {
+        let requested = self.progress().requested;
+        compact();
+        self.progress().served = requested;
+    }
+
+    /// Returns the number of the new request.
+    fn add(&self) -> u64 {
+        let mut progress = self.progress();
+        progress.requested += 1;
+        let number = progress.requested;
+        drop(progress);
+        self.is_due.fire();
+        number
+    }
+}
+
+/// The wait of one write, over all its attempts.
+#[derive(Debug, Default)]
+pub(crate) struct SpaceWait {
+    waited_ns: u64,
+}
+
+impl SpaceWait {
+    /// Asks for a compaction, and waits until it has freed space. Returns whether the write should try again.
+    ///
+    /// The store must [wait for space](StoreState::waits_for_space), and the caller must not hold the log writer.
+    pub(crate) fn wait(&mut self, state: &StoreState) -> bool {
+        let clock = &state.environment.clock;
+        let request = state.space_requests.add();
+        while self.waited_ns < WAIT_NS_MAX && !state.lifecycle.closing.load(Ordering::Acquire) {
+            let start_ns = clock.monotonic_ns();
+            clock.sleep(PAUSE);
+            self.waited_ns += clock.monotonic_ns().saturating_sub(start_ns).max(1);
+            let [_, _, reclaimed_bytes] = state.counters.compacted();
+            let mut progress = state.space_requests.progress();
+            if progress.reclaimed_bytes != reclaimed_bytes {
+                progress.reclaimed_bytes = reclaimed_bytes;
+                progress.released_at_ns = clock.monotonic_ns() + RELEASE_NS;
+                return true;
+            }
+            if progress.served >= request {
+                return clock.monotonic_ns() < progress.released_at_ns;
+            }
+        }
+        false
+    }
+}
+
+impl StoreState {
+    /// Whether a write that finds the disk full waits for a compaction.
+    pub(crate) fn waits_for_space(&self) -> bool {
+        self.size.bound.is_some_and(|bound| bound.evicts())
+            && self.options.auto_compact
+            && self.environment.background
+    }
+}
