@@ -103,6 +103,13 @@ impl Membership {
     }
 
     async fn join_here(self: &Arc<Self>, request: wire::JoinRequest) -> Result<wire::JoinResponse> {
+        // The kind of this node's own failure would make the other node give up.
+        if let Err(failure) = self.node.host.check_not_failed() {
+            return Err(Error::new(
+                ErrorKind::Unavailable,
+                format!("this node has failed: {}", failure.message),
+            ));
+        }
         let unnamed = || Error::new(ErrorKind::InvalidInput, "the request does not name the joining node");
         self.admit_node(request.node.ok_or_else(unnamed)?, request.level, request.becomes_voter).await
     }

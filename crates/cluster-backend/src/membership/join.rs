@@ -198,6 +198,8 @@ impl Membership {
         let mut has_warned = false;
         loop {
             match self.bootstrap(&me.founders).await {
+                // After a failed last step, the node records its membership when it sees the first entry.
+                Err(_) if self.node.me.now().stage == Stage::Member => return Ok(()),
                 Err(error) if !is_final(&error) => {
                     if !has_warned {
                         tracing::warn!(why = %error, "cannot found the cluster yet; retrying");

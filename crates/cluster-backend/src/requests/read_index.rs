@@ -86,7 +86,8 @@ async fn ask_leader(node: &NodeState, group: &Group, certainty: Certainty) -> Re
     if planted(Bug::FollowerReadsAlone) {
         return Ok(state.committed.unwrap_or(0));
     }
-    let Some(leader) = state.leader_hint() else {
+    // A leader that has just failed still names itself.
+    let Some(leader) = state.leader_hint().filter(|leader| leader.id != node.me.now().node_id) else {
         return Err(Error::new(ErrorKind::NotLeader, "no leader is known at the moment"));
     };
     let consistency = match certainty {

@@ -39,7 +39,9 @@ pub(super) struct Plan {
 impl Plan {
     /// The plan of a random run. A third of the clusters find each other through `join`, while the faults strike.
     pub(super) fn random(seed: u64) -> Self {
-        Self { founds_by_join: seed % 3 == 2, ..Self::of(seed) }
+        let plan = Self::of(seed);
+        // A list with only the node's own address founds nothing.
+        Self { founds_by_join: seed % 3 == 2 && plan.nodes > 1, ..plan }
     }
 
     /// The plan of a cluster that the first machine founds before any fault.
