@@ -119,11 +119,19 @@ impl Error {
         Self::new(kind, format!("{doing}: {text}"))
     }
 
+    /// Whether a local disk had no space for a write. The object store keeps only the text of that error.
+    pub(crate) fn is_full_disk(&self) -> bool {
+        self.text.contains(NO_SPACE)
+    }
+
     /// The kind of the error.
     pub fn kind(&self) -> ErrorKind {
         self.kind
     }
 }
+
+/// Marks the message for a write that a local disk had no space for.
+pub(crate) const NO_SPACE: &str = "No space left";
 
 /// The message of an error, followed by those messages of its sources that add something.
 fn with_sources(error: &dyn std::error::Error) -> String {

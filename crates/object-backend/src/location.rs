@@ -8,6 +8,7 @@ mod azure;
 #[cfg(feature = "cloud")]
 mod cloud;
 mod conflicts;
+mod directory;
 #[cfg(feature = "gcs")]
 mod gcs;
 #[cfg(feature = "cloud")]
@@ -20,13 +21,13 @@ use std::sync::Arc;
 
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt as _, TryStreamExt as _};
-use object_store::local::LocalFileSystem;
 use object_store::memory::InMemory;
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore};
 use url::Url;
 
 use self::conflicts::RetryConflicts;
+use self::directory::DirectoryObjects;
 use crate::encryption::EncryptedObjects;
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::ObjectOptions;
@@ -42,8 +43,8 @@ pub(crate) struct Location {
     pub(crate) prefix: Path,
     /// The name of the store in messages.
     pub(crate) name: Arc<str>,
-    /// Whether the object store can replace an object only if it is unchanged. Directories cannot.
-    pub(crate) replaces_conditionally: bool,
+    /// The lowest layer of `objects`, if they are files in a local directory.
+    pub(crate) directory: Option<Arc<DirectoryObjects>>,
     /// The layer of `objects` that encrypts, if the options have a key.
     pub(crate) encrypted: Option<Arc<EncryptedObjects>>,
 }
@@ -55,22 +56,35 @@ impl Location {
         let prefix = Path::parse(prefix)
             .map_err(|error| invalid(&format!("{prefix:?} is not a valid prefix: {error}")))?;
         let objects = Arc::new(RetryConflicts { objects, patience: options.patience });
-        Ok(Self { objects, prefix, name, replaces_conditionally: true, encrypted: None }.with_key_of(options))
+        Ok(Self { objects, prefix, name, directory: None, encrypted: None }.with_key_of(options))
     }
 
     /// The location that a URL names. Creates a missing directory if `create` is set.
     pub(crate) fn of_url(text: &str, options: &ObjectOptions, create: bool) -> Result<Self> {
+        Ok(Self::without_key(text, options, create)?.with_key_of(options))
+    }
+
+    /// The location of an archive. Messages name a directory by its path, as they do for plain backups.
+    pub(crate) fn of_archive(text: &str, options: &ObjectOptions) -> Result<Self> {
+        let mut location = Self::without_key(text, options, options.create)?;
+        if let Some(directory) = &location.directory {
+            location.name = directory.root().display().to_string().into();
+        }
+        Ok(location.with_key_of(options))
+    }
+
+    fn without_key(text: &str, options: &ObjectOptions, create: bool) -> Result<Self> {
         let known = "use s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///DIRECTORY";
         // Do not show the text before it is known to contain no secret.
         let url = Url::parse(text)
             .map_err(|error| invalid(&format!("the location is not a URL ({error}); {known}")))?;
         check_no_secret(&url)?;
-        let location = match url.scheme() {
+        Ok(match url.scheme() {
             "memory" => Self {
                 objects: Arc::new(InMemory::new()),
                 prefix: Path::default(),
                 name: text.into(),
-                replaces_conditionally: true,
+                directory: None,
                 encrypted: None,
             },
             "file" => Self::of_directory(text, &url, create)?,
@@ -87,8 +101,7 @@ impl Location {
                 };
                 return Err(invalid(&format!("cannot open {text}: {why}")));
             }
-        };
-        Ok(location.with_key_of(options))
+        })
     }
 
     fn with_key_of(self, options: &ObjectOptions) -> Self {
@@ -128,18 +141,20 @@ impl Location {
         let failed = |doing: &str, error: &dyn std::fmt::Display| {
             Error::new(ErrorKind::Unavailable, format!("cannot {doing} {}: {error}", directory.display()))
         };
+        if create && directory.is_file() {
+            return Err(invalid(&format!("cannot use {} as a directory: it is a file", directory.display())));
+        }
         if create {
             fs::create_dir_all(&directory).map_err(|error| failed("make", &error))?;
         } else if !directory.is_dir() {
             return Err(Error::new(ErrorKind::StoreNotFound, format!("there is no store at {text}")));
         }
-        let files = LocalFileSystem::new_with_prefix(&directory).map_err(|error| failed("open", &error))?;
+        let files = Arc::new(DirectoryObjects::open(&directory).map_err(|error| failed("open", &error))?);
         Ok(Self {
-            // So that an acknowledged commit is on the disk.
-            objects: Arc::new(files.with_fsync(true)),
+            objects: files.clone(),
             prefix: Path::default(),
             name: text.into(),
-            replaces_conditionally: false,
+            directory: Some(files),
             encrypted: None,
         })
     }

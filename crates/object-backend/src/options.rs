@@ -355,6 +355,6 @@ impl ObjectOptions {
     ///
     /// If the location holds other objects, if its index is damaged, or if the object store fails.
     pub fn open_archive(&self, url: impl AsRef<str>) -> Result<Archive> {
-        Archive::open(Location::of_url(url.as_ref(), self, self.create)?, self.create)
+        Archive::open(Location::of_archive(url.as_ref(), self)?, self.create)
     }
 }

@@ -1,7 +1,7 @@
-//! `Mount`: presents an archive in a bucket to the engine as a directory of backups.
+//! `Mount`: presents an archive to the engine as a directory of backups.
 //!
 //! The same code therefore takes, lists, removes and restores backups in directories and buckets. Paths below
-//! the URL map to the archive, and all others to the real disk.
+//! the address map to the archive, and all others to the real disk.
 //!
 //! Invariant: the changes of the engine become durable together, in [`Target::publish`]. That call also
 //! detects a second writer. So locks and syncs of directories are no-ops here.
@@ -15,18 +15,18 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use pentad_engine::env::{Access, Disk, Environment, File, Lock, LockMode, Map, PathKind, RealDisk};
-use pentad_keyspace::{self as keyspace, Error, Result};
+use pentad_keyspace::{self as keyspace, Address, Error, Result};
 use pentad_object_backend::{self as object, Archive, ArchiveFile};
 
-use super::lasting;
 use super::target::{Purpose, Target};
+use super::{real_path, url_of};
 use crate::Options;
 
 /// The engine records a finding by creating or removing a file with one of these suffixes.
 const MARKERS: [&str; 3] = [".damaged", ".abandoned", ".new"];
 
-/// Backups in a bucket.
-pub(super) struct BucketTarget {
+/// Backups in a bucket, or encrypted ones in a directory.
+pub(super) struct ArchiveTarget {
     path: PathBuf,
     options: pentad_engine::Options,
     archive: Archive,
@@ -35,13 +35,19 @@ pub(super) struct BucketTarget {
     has_stale_leftovers: bool,
 }
 
-impl BucketTarget {
-    pub(super) fn open(url: &str, options: &Options, purpose: Purpose) -> Result<Self> {
+impl ArchiveTarget {
+    pub(super) fn open(address: &Address, options: &Options, purpose: Purpose) -> Result<Self> {
+        let url = url_of(address)?;
+        let root = match address {
+            Address::Directory(path) => real_path(path)?,
+            _ => PathBuf::from(&url),
+        };
         let may_create = matches!(purpose, Purpose::Single | Purpose::Continuous);
-        let opened = options.bucket.clone().create(may_create).open_archive(lasting(url)?);
+        let opened = options.bucket.clone().create(may_create).open_archive(&url);
         let archive = opened.map_err(|error| match error.kind() {
             object::ErrorKind::StoreNotFound => {
-                Error::new(keyspace::ErrorKind::StoreNotFound, format!("there are no backups at {url}"))
+                let text = format!("there are no backups at {}", root.display());
+                Error::new(keyspace::ErrorKind::StoreNotFound, text)
             }
             _ => classify(error),
         })?;
@@ -50,16 +56,10 @@ impl BucketTarget {
             Purpose::Salvage => archive.salvage(),
             Purpose::Existing | Purpose::Single => {}
         }
-        let mount = Mount { root: url.into(), archive: archive.clone(), local: Arc::new(RealDisk) };
+        let mount = Mount { root: root.clone(), archive: archive.clone(), local: Arc::new(RealDisk) };
         let environment = Environment { disk: Arc::new(mount), ..Environment::real() };
         let options = options.directory.engine_options().clone().environment(environment);
-        Ok(Self {
-            path: url.into(),
-            options,
-            markers: markers(&archive),
-            archive,
-            has_stale_leftovers: false,
-        })
+        Ok(Self { path: root, options, markers: markers(&archive), archive, has_stale_leftovers: false })
     }
 }
 
@@ -67,7 +67,14 @@ fn markers(archive: &Archive) -> Vec<String> {
     archive.names().into_iter().filter(|name| MARKERS.iter().any(|suffix| name.ends_with(suffix))).collect()
 }
 
-impl Target for BucketTarget {
+/// Whether all files that name the owner of the backups are lost. The engine would take them for foreign ones.
+fn has_lost_owner(archive: &Archive) -> bool {
+    let mut names = archive.names();
+    names.retain(|name| name == "repository" || name.ends_with(".backup"));
+    !names.is_empty() && names.iter().all(|name| archive.file(name).is_some_and(|file| file.length() == 0))
+}
+
+impl Target for ArchiveTarget {
     fn path(&self) -> &Path {
         &self.path
     }
@@ -80,6 +87,13 @@ impl Target for BucketTarget {
         self.has_stale_leftovers |= self.archive.are_leftovers_piling_up();
         let losses = self.archive.reload().map_err(classify)?;
         self.markers = markers(&self.archive);
+        if has_lost_owner(&self.archive) {
+            let text = format!(
+                "{} has lost the objects with the records of all backups; bring them back, or use a new place",
+                self.path.display()
+            );
+            return Err(Error::new(keyspace::ErrorKind::Damaged, text));
+        }
         Ok(losses.iter().map(ToString::to_string).collect())
     }
 
@@ -94,6 +108,12 @@ impl Target for BucketTarget {
 
     fn publish(&mut self) -> Result<()> {
         self.archive.publish().map_err(classify)?;
+        self.markers = markers(&self.archive);
+        Ok(())
+    }
+
+    fn publish_removal(&mut self) -> Result<()> {
+        self.archive.publish_removal().map_err(classify)?;
         self.markers = markers(&self.archive);
         Ok(())
     }
@@ -138,12 +158,16 @@ pub(super) fn classify(error: object::Error) -> Error {
             keyspace::ErrorKind::PermissionDenied
         }
         _ if says(&["400 Bad Request", "404 Not Found", "501 Not Implemented"]) => keyspace::ErrorKind::Io,
+        // A local directory has no outages.
+        _ if says(&["Generic directory error", "LocalFileSystem error", "cannot make "]) => {
+            keyspace::ErrorKind::Io
+        }
         _ => return error.into(),
     };
     Error::wrap(kind, error)
 }
 
-/// The local disk, with an archive mounted at the path that equals its URL.
+/// The local disk, with an archive mounted at its path, or at the path that equals its URL.
 #[derive(Clone, Debug)]
 struct Mount {
     root: PathBuf,
@@ -243,8 +267,9 @@ impl Disk for Mount {
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        // The engine also syncs the directory around a new repository.
-        let is_mounted = self.name(dir).is_some() || self.root.parent() == Some(dir);
+        // The engine also syncs the directory around a new repository, which a URL does not have.
+        let is_around_url = self.root.is_relative() && self.root.parent() == Some(dir);
+        let is_mounted = self.name(dir).is_some() || is_around_url;
         if is_mounted { Ok(()) } else { self.local.sync_dir(dir) }
     }
 

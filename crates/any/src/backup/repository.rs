@@ -94,7 +94,7 @@ impl Backups {
         target.backups()?.remove(numbers).map_err(keyspace_error)?;
         // A full bucket needs space for the index that records the removal.
         target.remove_unused_now()?;
-        target.publish()?;
+        target.publish_removal()?;
         target.remove_unused_now()
     }
 
@@ -132,7 +132,7 @@ impl Backups {
     /// Whether these are the backups of a store in a bucket.
     pub fn are_of_bucket(&self) -> Result<bool> {
         cfg_select! {
-            feature = "object" => Ok(self.of_bucket()?.is_some()),
+            feature = "object" => Ok(self.of_bucket()?.is_some_and(|backups| !backups.is_empty())),
             _ => Ok(false),
         }
     }

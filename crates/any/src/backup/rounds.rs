@@ -298,9 +298,8 @@ impl Rounds {
             && let Some(saved) = self.saved
             && position.has_same_state_as(&saved.position)
         {
-            let is_due = must_confirm
-                || (matches!(self.to, Address::Directory(_)) && !self.options.has_target_key())
-                || saved.at.elapsed() >= CONFIRM_PERIOD;
+            let is_directory = matches!(self.to, Address::Directory(_));
+            let is_due = must_confirm || is_directory || saved.at.elapsed() >= CONFIRM_PERIOD;
             if is_due {
                 self.confirm_unchanged(target, saved, &record)?;
             }
@@ -356,7 +355,12 @@ impl Rounds {
             backups => backups?.confirm_unchanged(&saved.backup, record).map_err(keyspace_error)?,
         };
         self.saved = confirmed.map(|backup| Saved { backup, at: Instant::now(), ..saved });
-        if confirmed.is_some() { target.publish_round() } else { Ok(()) }
+        if confirmed.is_some() {
+            // In an archive, each confirmation leaves an index and a record behind.
+            self.rounds_since_cleanup += 1;
+            target.publish_round()?;
+        }
+        Ok(())
     }
 
     /// An emptied target looks like a new one, so only this thread knows that the `earlier` backup was there.
@@ -399,7 +403,7 @@ impl Rounds {
     fn clean_up(&mut self, target: &mut dyn Target) -> Result<()> {
         self.last_cleanup = Some(Instant::now());
         self.rounds_since_cleanup = 0;
-        let cleaned = match target.remove_old(self.options.keep).and_then(|_| target.publish()) {
+        let cleaned = match target.remove_old(self.options.keep).and_then(|_| target.publish_removal()) {
             Err(error) if error.kind() == ErrorKind::Damaged => return Err(error),
             published => published.and_then(|()| target.remove_unused()),
         };

@@ -135,7 +135,7 @@ fn take(to: &Address, options: &BackupOptions, attempt: Attempt<'_>) -> Result<B
         match target.remove_old(options.keep) {
             Ok(0) => {}
             Ok(count) => {
-                target.publish()?;
+                target.publish_removal()?;
                 removed += count;
             }
             // A restore reads them.

@@ -48,7 +48,12 @@ pub(super) trait Target: Send {
         Ok(())
     }
 
-    /// The same with a fixed number of requests.
+    /// Makes the removal of backups durable, also in a full directory.
+    fn publish_removal(&mut self) -> Result<()> {
+        Ok(())
+    }
+
+    /// Makes the changes durable with a fixed number of requests.
     fn publish_round(&mut self) -> Result<()> {
         Ok(())
     }
@@ -104,7 +109,7 @@ impl dyn Target + '_ {
             removed => removed?,
         };
         if removed > 0 {
-            self.publish()?;
+            self.publish_removal()?;
             self.remove_unused_now()?;
         }
         Ok(removed)
@@ -132,7 +137,7 @@ pub(super) fn open(address: &Address, options: &Options, purpose: Purpose) -> Re
         // Only objects can be encrypted, so such a directory has the layout of a bucket.
         #[cfg(feature = "object")]
         Address::Directory(_) if options.bucket.key().is_some() => {
-            open(&Address::Bucket(super::url_of(address)?), options, purpose)
+            Ok(Box::new(super::mount::ArchiveTarget::open(address, options, purpose)?))
         }
         Address::Directory(path) => {
             crate::encryption::check_plain(path)?;
@@ -142,7 +147,7 @@ pub(super) fn open(address: &Address, options: &Options, purpose: Purpose) -> Re
             }))
         }
         #[cfg(feature = "object")]
-        Address::Bucket(url) => Ok(Box::new(super::mount::BucketTarget::open(url, options, purpose)?)),
+        Address::Bucket(_) => Ok(Box::new(super::mount::ArchiveTarget::open(address, options, purpose)?)),
         #[cfg(not(feature = "object"))]
         Address::Bucket(_) => Err(crate::open::not_built_in(address)),
         Address::Cluster(_) => Err(Error::new(ErrorKind::InvalidInput, NOT_IN_A_CLUSTER)),

@@ -1,5 +1,7 @@
 //! F38: a backup that reports success can be restored, and a program sees every failure.
 
+#[cfg(feature = "object")]
+mod encrypted_directory;
 #[cfg(feature = "s3")]
 mod harm;
 mod replicas;
@@ -10,7 +12,7 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use pentad_any::{BackupOptions, Backups, Bytes, ErrorKind, RestorePoint, Store};
+use pentad_any::{BackupOptions, Backups, Bytes, ErrorKind, Options, RestorePoint, Store};
 
 use crate::site::{Place, Site};
 
@@ -19,116 +21,212 @@ pub(crate) fn on_demand() -> BackupOptions {
     BackupOptions::new().interval(Duration::from_secs(1_800))
 }
 
+/// A directory of backups, with or without a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Target {
+    Plain,
+    #[cfg(feature = "object")]
+    Encrypted,
+}
+
+impl Target {
+    fn each(test: impl Fn(Self)) {
+        test(Self::Plain);
+        #[cfg(feature = "object")]
+        test(Self::Encrypted);
+    }
+
+    /// Each key is new, so it remembers no place, like that of another process.
+    fn options(self) -> Options {
+        match self {
+            Self::Plain => Options::new(),
+            #[cfg(feature = "object")]
+            Self::Encrypted => Options::new().encryption_key(pentad_any::EncryptionKey::from_bytes(&[1; 32])),
+        }
+    }
+
+    fn on_demand(self) -> BackupOptions {
+        on_demand().target(self.options())
+    }
+
+    fn backups(self, directory: &Path) -> Backups {
+        Backups::at(directory).options(self.options())
+    }
+
+    fn value_at(self, directory: &Path, point: RestorePoint) -> Bytes {
+        let new = tempfile::tempdir().unwrap();
+        let restored = self.backups(directory).restore(point, new.path().join("new")).unwrap();
+        restored.get("key").unwrap().unwrap()
+    }
+
+    fn newest_value(self, directory: &Path) -> Bytes {
+        self.value_at(directory, RestorePoint::newest())
+    }
+}
+
 /// An idle store caused no round, so a backup that had lost its files ended with success.
 #[test]
 fn f38_the_backup_of_an_idle_store_replaces_lost_files() {
-    for lost in ["segments", "00000001.backup"] {
-        let dir = tempfile::tempdir().unwrap();
-        let to = dir.path().join("backups");
-        let store = Store::in_memory().unwrap();
-        store.put("key", "1").unwrap();
-        let backup = store.backup_continuously(&to, &on_demand()).unwrap();
-        backup.flush().unwrap();
-        match fs::read_dir(to.join(lost)) {
-            Ok(files) => files.for_each(|file| fs::remove_file(file.unwrap().path()).unwrap()),
-            Err(_) => fs::remove_file(to.join(lost)).unwrap(),
+    Target::each(|target| {
+        let names: &[_] = if target == Target::Plain { &["segments", "00000001.backup"] } else { &["index"] };
+        for lost in names {
+            let dir = tempfile::tempdir().unwrap();
+            let to = dir.path().join("backups");
+            let store = Store::in_memory().unwrap();
+            store.put("key", "1").unwrap();
+            let backup = store.backup_continuously(&to, &target.on_demand()).unwrap();
+            backup.flush().unwrap();
+            match fs::read_dir(to.join(lost)) {
+                Ok(files) => files.for_each(|file| fs::remove_file(file.unwrap().path()).unwrap()),
+                Err(_) => fs::remove_file(to.join(lost)).unwrap(),
+            }
+            backup.stop().unwrap();
+            assert_eq!(backup.flush().unwrap_err().kind(), ErrorKind::Closed);
+            assert_eq!(target.newest_value(&to), "1");
         }
-        backup.stop().unwrap();
-        assert_eq!(backup.flush().unwrap_err().kind(), ErrorKind::Closed);
-        assert_eq!(Store::restore(&to, dir.path().join("new")).unwrap().get("key").unwrap().unwrap(), "1");
-    }
+    });
 }
 
 /// The program writes the store that it has open, and not the one that has taken its path.
 #[cfg(unix)]
 #[test]
 fn f38_the_backup_of_a_program_follows_its_store_through_a_move() {
-    let dir = tempfile::tempdir().unwrap();
-    let path = |name| dir.path().join(name);
-    let store = Store::open(path("data")).unwrap();
-    let inside = store.backup_continuously(path("data/backups"), &on_demand());
-    assert_eq!(inside.unwrap_err().kind(), ErrorKind::InvalidInput);
-    let backup = store.backup_continuously(path("backups"), &on_demand()).unwrap();
-    backup.flush().unwrap();
-    fs::rename(path("data"), path("moved")).unwrap();
-    let other = Store::open(path("data")).unwrap();
-    let foreign = other.backup_continuously(path("backups"), &on_demand());
-    assert_eq!(foreign.unwrap_err().kind(), ErrorKind::InvalidInput);
-    store.put("key", "1").unwrap();
-    backup.stop().unwrap();
-    assert_eq!(Store::restore(path("backups"), path("new")).unwrap().get("key").unwrap().unwrap(), "1");
+    Target::each(|target| {
+        let dir = tempfile::tempdir().unwrap();
+        let path = |name| dir.path().join(name);
+        let store = Store::open(path("data")).unwrap();
+        let inside = store.backup_continuously(path("data/backups"), &target.on_demand());
+        assert_eq!(inside.unwrap_err().kind(), ErrorKind::InvalidInput);
+        let backup = store.backup_continuously(path("backups"), &target.on_demand()).unwrap();
+        backup.flush().unwrap();
+        fs::rename(path("data"), path("moved")).unwrap();
+        let other = Store::open(path("data")).unwrap();
+        let foreign = other.backup_continuously(path("backups"), &target.on_demand());
+        assert_eq!(foreign.unwrap_err().kind(), ErrorKind::InvalidInput);
+        store.put("key", "1").unwrap();
+        backup.stop().unwrap();
+        assert_eq!(target.newest_value(&path("backups")), "1");
+    });
 }
 
 /// After the removal of its target, a backup began again in silence, although all earlier states were lost.
 #[test]
 fn f38_a_backup_warns_when_its_target_was_emptied() {
-    let dir = tempfile::tempdir().unwrap();
-    let to = dir.path().join("backups");
-    let store = Store::in_memory().unwrap();
-    let backup = store.backup_continuously(&to, &on_demand()).unwrap();
-    backup.flush().unwrap();
-    // A single backup gives the continuous one a successor, which is no loss.
-    store.backup(&to).unwrap();
-    store.put("key", "1").unwrap();
-    backup.flush().unwrap();
-    assert_eq!(backup.status().failures, 0);
+    Target::each(|target| {
+        let dir = tempfile::tempdir().unwrap();
+        let to = dir.path().join("backups");
+        let store = Store::in_memory().unwrap();
+        let backup = store.backup_continuously(&to, &target.on_demand()).unwrap();
+        backup.flush().unwrap();
+        // A single backup gives the continuous one a successor, which is no loss.
+        store.backup_with(&to, &target.on_demand()).unwrap();
+        store.put("key", "1").unwrap();
+        backup.flush().unwrap();
+        assert_eq!(backup.status().failures, 0);
 
-    fs::remove_dir_all(&to).unwrap();
-    store.put("key", "2").unwrap();
-    backup.stop().unwrap();
-    let warning = backup.status().last_warning.unwrap();
-    assert!(warning.to_string().contains("commits 1 to 1 is gone"), "{warning}");
+        fs::remove_dir_all(&to).unwrap();
+        store.put("key", "2").unwrap();
+        backup.stop().unwrap();
+        let warning = backup.status().last_warning.unwrap();
+        assert!(warning.to_string().contains("commits 1 to 1 is gone"), "{warning}");
+        assert_eq!(target.newest_value(&to), "2");
+    });
 }
 
 /// A copy had taken the path of the open store. The backup followed that copy, and reported success.
 #[cfg(unix)]
 #[test]
 fn f38_the_backup_of_a_program_does_not_follow_a_copy_of_its_store() {
-    let dir = tempfile::tempdir().unwrap();
-    let path = |name| dir.path().join(name);
-    Store::open(path("data")).unwrap().close().unwrap();
-    fs::create_dir(path("copy")).unwrap();
-    for file in fs::read_dir(path("data")).unwrap().map(Result::unwrap) {
-        fs::copy(file.path(), path("copy").join(file.file_name())).unwrap();
-    }
-    let store = Store::open(path("data")).unwrap();
-    fs::rename(path("data"), path("moved")).unwrap();
-    fs::rename(path("copy"), path("data")).unwrap();
-    let backup = store.backup_continuously(path("backups"), &on_demand()).unwrap();
-    store.put("key", "1").unwrap();
-    backup.stop().unwrap();
-    assert_eq!(Store::restore(path("backups"), path("new")).unwrap().get("key").unwrap().unwrap(), "1");
+    Target::each(|target| {
+        let dir = tempfile::tempdir().unwrap();
+        let path = |name| dir.path().join(name);
+        Store::open(path("data")).unwrap().close().unwrap();
+        pentad_testkit::copy_tree(&path("data"), &path("copy"));
+        let store = Store::open(path("data")).unwrap();
+        fs::rename(path("data"), path("moved")).unwrap();
+        fs::rename(path("copy"), path("data")).unwrap();
+        let backup = store.backup_continuously(path("backups"), &target.on_demand()).unwrap();
+        store.put("key", "1").unwrap();
+        backup.stop().unwrap();
+        assert_eq!(target.newest_value(&path("backups")), "1");
+    });
 }
 
 fn value_at(backups: &Path, point: RestorePoint) -> Bytes {
-    let dir = tempfile::tempdir().unwrap();
-    Backups::at(backups).restore(point, dir.path().join("new")).unwrap().get("key").unwrap().unwrap()
+    Target::Plain.value_at(backups, point)
 }
 
 #[test]
 fn f38_a_dropped_backup_runs_a_last_round() {
-    let to = tempfile::tempdir().unwrap();
-    let store = Store::in_memory().unwrap();
-    let backup = store.backup_continuously(to.path(), &on_demand()).unwrap();
-    backup.flush().unwrap();
-    store.put("key", "last").unwrap();
-    drop(backup);
-    assert_eq!(value_at(to.path(), RestorePoint::newest()), "last");
+    Target::each(|target| {
+        let to = tempfile::tempdir().unwrap();
+        let store = Store::in_memory().unwrap();
+        let backup = store.backup_continuously(to.path(), &target.on_demand()).unwrap();
+        backup.flush().unwrap();
+        store.put("key", "last").unwrap();
+        drop(backup);
+        assert_eq!(target.newest_value(to.path()), "last");
+    });
 }
 
+/// An encrypted directory recorded a quiet time only once a minute, like a bucket.
 #[test]
 fn f38_a_backup_restores_the_times_at_which_its_store_was_quiet() {
-    let to = tempfile::tempdir().unwrap();
-    let store = Store::in_memory().unwrap();
-    store.put("key", "quiet").unwrap();
-    let backup = store.backup_continuously(to.path(), &on_demand()).unwrap();
-    backup.flush().unwrap();
-    let watched = SystemTime::now();
-    backup.stop().unwrap();
-    assert_eq!(value_at(to.path(), RestorePoint::time(watched)), "quiet");
-    let unwatched = RestorePoint::time(SystemTime::now() + Duration::from_secs(60));
-    let new = tempfile::tempdir().unwrap();
-    assert!(Backups::at(to.path()).restore(unwatched, new.path().join("store")).is_err());
+    Target::each(|target| {
+        let to = tempfile::tempdir().unwrap();
+        let store = Store::in_memory().unwrap();
+        store.put("key", "quiet").unwrap();
+        let options = target.on_demand().interval(Duration::from_millis(20));
+        let backup = store.backup_continuously(to.path(), &options).unwrap();
+        backup.flush().unwrap();
+        let watched = SystemTime::now();
+        pentad_testkit::until_within(Duration::from_secs(50), "a round records the time", || {
+            target.backups(to.path()).list().unwrap().last().unwrap().last_time >= watched
+        });
+        assert_eq!(target.value_at(to.path(), RestorePoint::time(watched)), "quiet");
+        backup.stop().unwrap();
+        let unwatched = RestorePoint::time(SystemTime::now() + Duration::from_secs(60));
+        let new = tempfile::tempdir().unwrap();
+        assert!(target.backups(to.path()).restore(unwatched, new.path().join("store")).is_err());
+    });
+}
+
+/// An encrypted backup refused the root of a volume.
+#[test]
+fn f05_a_directory_of_backups_may_have_the_entries_that_systems_leave() {
+    const FOLDERS: [&str; 4] = ["lost+found", ".Trash-1000", "$RECYCLE.BIN", "System Volume Information"];
+    const FILES: [&str; 5] = [".gitkeep", ".DS_Store", "._keys", "Thumbs.db", "desktop.ini"];
+    Target::each(|target| {
+        let to = tempfile::tempdir().unwrap();
+        let mut files = Vec::from(FILES.map(|name| to.path().join(name)));
+        for folder in FOLDERS.map(|name| to.path().join(name)) {
+            fs::create_dir(&folder).unwrap();
+            files.push(folder.join("file"));
+        }
+        for file in &files {
+            fs::write(file, "foreign").unwrap();
+        }
+        let store = Store::in_memory().unwrap();
+        for value in ["1", "2"] {
+            store.put("key", value).unwrap();
+            store.backup_with(to.path(), &target.on_demand().keep(1)).unwrap();
+        }
+        assert_eq!(target.newest_value(to.path()), "2");
+        assert!(files.iter().all(|file| file.exists()));
+    });
+}
+
+/// An encrypted backup took such an error for the outage of a bucket, and its server ran on without a backup.
+#[test]
+fn f38_a_target_that_cannot_work_fails_the_start() {
+    Target::each(|target| {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::in_memory().unwrap();
+        fs::write(dir.path().join("file"), "").unwrap();
+        for to in ["file", "file/backups", ""] {
+            assert!(store.backup_continuously(dir.path().join(to), &target.on_demand()).is_err(), "{to}");
+        }
+    });
 }
 
 #[test]

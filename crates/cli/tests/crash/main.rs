@@ -10,6 +10,7 @@
 #[path = "../support/mod.rs"]
 mod support;
 
+mod backup_targets;
 mod disk;
 mod file_systems;
 mod full_node;

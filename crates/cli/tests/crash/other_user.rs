@@ -8,6 +8,7 @@ use std::process::Command;
 
 use pentad_testkit::skip;
 
+use crate::backup_targets::plain_and_encrypted;
 use crate::support::Sandbox;
 
 const ROOT: u32 = 0;
@@ -65,4 +66,34 @@ fn f27_the_owner_still_opens_a_store_and_its_backups_after_another_user_has_writ
     run(COLLEAGUE, &["put", "third", "3"]);
     run(OWNER, &["put", "fourth", "4"]);
     assert_eq!(run(OWNER, &["scan"]).lines().count(), 4);
+}
+
+/// An encrypted backup tried to read `lost+found`, and one by root left files that the owner could not read.
+#[test]
+fn f27_the_owner_of_a_volume_of_backups_goes_on_after_root() {
+    if !rustix::process::geteuid().is_root() {
+        return skip("other_user::volume", "only root can act as other users");
+    }
+    let sandbox = Sandbox::new();
+    let program = sandbox.path("pentad");
+    fs::copy(env!("CARGO_BIN_EXE_pentad"), &program).unwrap();
+    let keys = plain_and_encrypted(&sandbox);
+    walk(&sandbox.path(""), &|path| chown(path, Some(OWNER), Some(OWNER)).unwrap());
+    let run = |user: u32, line: &str| {
+        let mut command = Command::new("sh");
+        command.args(["-c", &format!("umask 077 && ./pentad {line}")]);
+        let output = command.current_dir(sandbox.path("")).uid(user).gid(user).output().unwrap();
+        assert!(output.status.success(), "{line} as user {user}: {output:?}");
+    };
+    for (number, key) in keys.iter().map(|key| key.concat()).enumerate() {
+        let volume = sandbox.path(format!("volume-{number}"));
+        fs::create_dir_all(volume.join("lost+found")).unwrap();
+        fs::set_permissions(volume.join("lost+found"), Permissions::from_mode(0o700)).unwrap();
+        chown(&volume, Some(OWNER), Some(OWNER)).unwrap();
+        for user in [ROOT, OWNER, ROOT, OWNER] {
+            run(OWNER, "--store store put key value");
+            run(user, &format!("--store store backup volume-{number} --keep 1 {key}"));
+        }
+        run(OWNER, &format!("--store restored-{number} restore volume-{number} {key}"));
+    }
 }

@@ -104,7 +104,7 @@ fn f43_writers_on_one_side_share_a_store_and_get_a_warning() {
 }
 
 /// Runs `command` while every such call fails, or only those on `path`. An error has the messages.
-fn without(call: &str, error: &str, path: Option<&Path>, command: &Command) -> Result<(), String> {
+pub(crate) fn without(call: &str, error: &str, path: Option<&Path>, command: &Command) -> Result<(), String> {
     let mut traced = Command::new("strace");
     traced.args([
         "-f",

@@ -162,7 +162,14 @@ impl Archive {
         objects.publish(index)
     }
 
-    /// The same without a listing, so it does not notice a missing object.
+    /// [`Archive::publish`] after nothing but removals. It also works on a full disk.
+    #[doc(hidden)]
+    pub fn publish_removal(&self) -> Result<()> {
+        let State { objects, index, .. } = &mut *self.state();
+        objects.publish_removal(index)
+    }
+
+    /// [`Archive::publish`] without a listing, so it does not notice a missing object.
     #[doc(hidden)]
     pub fn publish_unlisted(&self) -> Result<()> {
         let State { objects, index, .. } = &mut *self.state();
@@ -176,8 +183,9 @@ impl Archive {
     ///
     /// If the object store fails. The files stay whole.
     pub fn remove_unused(&self) -> Result<()> {
-        let state = self.state();
-        state.objects.remove_unused(if state.cache.is_some() { UNUSED_AGE } else { Duration::ZERO })
+        let mut state = self.state();
+        let age = if state.cache.is_some() { UNUSED_AGE } else { Duration::ZERO };
+        state.objects.remove_unused(age)
     }
 }
 

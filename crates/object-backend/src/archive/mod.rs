@@ -6,7 +6,7 @@
 //! | `index/GENERATION` | the names and chunks of all files; the highest generation is valid |
 //!
 //! No object is ever replaced, and nobody holds a lock. `index.rs` has the format, `objects.rs` the
-//! order of requests, `cache.rs` the recent chunks, and `files.rs` the interface. `folder.rs` presents files as
+//! order of requests and the cleanup, `cache.rs` the recent chunks, and `files.rs` the interface. `folder.rs` presents files as
 //! objects.
 
 mod cache;

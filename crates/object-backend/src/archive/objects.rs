@@ -7,6 +7,8 @@
 //! A chunk is named by its hash. So a writer reuses the *leftovers* of a failed attempt at the same generation, and a
 //! check notices a chunk that has changed.
 
+mod cleanup;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 
@@ -17,7 +19,7 @@ use object_store::{GetOptions, ObjectStoreExt as _, PutMode};
 
 use super::index::{Chunk, Index};
 use crate::background::Threads;
-use crate::encryption::{Salvage, refuse_key_object};
+use crate::encryption::{Salvage, refuse_ciphertext, refuse_encrypted, refuse_key_object};
 use crate::error::{Error, ErrorKind, Result};
 use crate::location::Location;
 
@@ -38,6 +40,8 @@ pub(super) struct Objects {
     losses: Option<Losses>,
     /// See [`Archive::salvage`](super::Archive::salvage).
     pub(super) salvages: bool,
+    /// In an encrypted archive: the objects that are known to belong to its data key. A cleanup reads any other one first.
+    own_objects: BTreeSet<Path>,
 }
 
 /// The work on the next generation.
@@ -111,6 +115,7 @@ impl Objects {
             attempt: Attempt::default(),
             losses: None,
             salvages: false,
+            own_objects: BTreeSet::new(),
         };
         let index = objects.load(&objects.list()?)?;
         Ok((objects, index))
@@ -131,7 +136,15 @@ impl Objects {
     fn load(&mut self, listing: &Listing) -> Result<Index> {
         let mut index_bytes = 0;
         let index = match (listing.newest(), &listing.foreign) {
-            (0, None) => Index::default(),
+            (0, None) => {
+                // An operator may have moved away the indexes, because the key object of another place did not open them.
+                if let Some(encrypted) = &self.location.encrypted
+                    && !listing.chunks.is_empty()
+                {
+                    self.threads.background.wait(encrypted.check_key_fits())?;
+                }
+                Index::default()
+            }
             (0, Some(other)) => {
                 let text = format!(
                     "{} contains other objects, such as {other}; nothing was changed",
@@ -141,13 +154,18 @@ impl Objects {
             }
             (generation, _) => {
                 let path = self.index_path(generation);
-                let text = self.get(&path)?;
+                let explain = |error| self.threads.background.wait(refuse_encrypted(&self.location, error));
+                let text = self.get(&path).map_err(explain)?;
+                refuse_ciphertext(&self.location, &text)?;
                 index_bytes = text.len() as u64;
                 Index::decode(&text)
                     .ok_or_else(|| self.damaged(&path, "fails its checksum, or has a newer format"))?
             }
         };
         self.advance_to(listing.newest(), index_bytes);
+        for chunk in index.chunks() {
+            self.note_own(self.chunk_path(&chunk.name));
+        }
         for (name, listed) in &listing.chunks {
             if listed.generation == self.generation + 1 {
                 self.attempt.leftovers.insert(name.clone(), listed.length);
@@ -160,6 +178,13 @@ impl Objects {
         self.index_bytes = index_bytes;
         self.generation = generation;
         self.attempt = Attempt::default();
+        self.note_own(self.index_path(generation));
+    }
+
+    fn note_own(&mut self, path: Path) {
+        if self.location.encrypted.is_some() {
+            self.own_objects.insert(path);
+        }
     }
 
     /// Finds the chunks that are missing or overwritten, and returns the new findings.
@@ -200,8 +225,10 @@ impl Objects {
         Ok(())
     }
 
-    /// Fails unless this program may write, and the service refuses to create an object twice.
+    /// Fails unless this program may write, and the service refuses to create an object twice. It first removes the
+    /// temporary files of killed programs, which may fill the disk.
     pub(super) fn check_writable(&self) -> Result<()> {
+        self.remove_temporary_files()?;
         let path = self.chunk_path(PROBE);
         // The cleanup of another writer may remove the object between two puts.
         for _ in 0..3 {
@@ -245,6 +272,7 @@ impl Objects {
         }
         self.request("write to", self.location.objects.put(&self.chunk_path(&chunk.name), bytes.into()))?;
         self.attempt.uploaded_bytes += chunk.length();
+        self.note_own(self.chunk_path(&chunk.name));
         if let Some(losses) = &mut self.losses {
             losses.names.remove(&chunk.name);
         }
@@ -269,6 +297,12 @@ impl Objects {
             Err(error) if error.kind() == ErrorKind::Damaged => error,
             answer => return answer,
         };
+        if self.losses.is_none()
+            && self.list().is_ok_and(|now| now.newest() > self.generation && !now.has(chunk))
+        {
+            return Err(self
+                .damaged(&path, "is missing; another program has removed backups meanwhile, so try again"));
+        }
         if let Some(losses) = &mut self.losses {
             let is_new = losses.names.insert(chunk.name.clone());
             if is_new {
@@ -348,33 +382,6 @@ impl Objects {
             Err(error) => return Err(self.failed("write to", &error)),
         }
         Ok((generation, text.len() as u64))
-    }
-
-    /// Takes the index that was the newest one `age` before the published one. Removes the chunks that neither it nor a
-    /// later index names, and the indexes before its predecessor.
-    pub(super) fn remove_unused(&self, age: Duration) -> Result<()> {
-        if self.generation == 0 {
-            return Ok(());
-        }
-        let listing = self.list()?;
-        let Some(oldest) = listing.newest_before(self.generation, age) else { return Ok(()) };
-        let path = self.index_path(oldest);
-        let index =
-            Index::decode(&self.get(&path)?).ok_or_else(|| self.damaged(&path, "fails its checksum"))?;
-        let Listing { indexes, mut chunks, .. } = listing;
-        chunks.retain(|_, listed| listed.generation <= oldest);
-        for chunk in index.files.iter().flatten() {
-            chunks.remove(&chunk.name);
-        }
-        let old = indexes.range(..oldest - 1).map(|(generation, _)| self.index_path(*generation));
-        self.delete(old.chain(chunks.keys().map(|name| self.chunk_path(name))))
-    }
-
-    /// Publishes the unchanged `index` again, so that no writer can use the leftovers. Then removes them.
-    pub(super) fn remove_leftovers(&mut self, index: &Index) -> Result<()> {
-        let leftovers = self.attempt.leftovers.clone();
-        self.publish(index)?;
-        self.delete(leftovers.keys().map(|name| self.chunk_path(name)))
     }
 
     fn delete(&self, paths: impl Iterator<Item = Path>) -> Result<()> {

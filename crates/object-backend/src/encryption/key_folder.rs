@@ -43,8 +43,14 @@ impl ObjectOptions {
     }
 }
 
-/// Explains why a location without a key is unreadable: returns another error in place of `error` if it is encrypted.
+/// Explains why a location is unreadable: returns another error in place of `error` if it needs a key, or if it has
+/// the key object of another place.
 pub(crate) async fn refuse_encrypted(location: &Location, error: Error) -> Error {
+    if let Some(encrypted) = &location.encrypted
+        && error.kind() == ErrorKind::Damaged
+    {
+        return encrypted.check_key_fits().await.err().unwrap_or(error);
+    }
     let is_unreadable = matches!(error.kind(), ErrorKind::NotAStore | ErrorKind::Damaged);
     if is_unreadable
         && location.encrypted.is_none()
@@ -58,6 +64,23 @@ pub(crate) async fn refuse_encrypted(location: &Location, error: Error) -> Error
 /// Fails if `path` is a key object. A location with a key lists none.
 pub(crate) fn refuse_key_object(location: &Location, path: &Path) -> Result<()> {
     if number_of(location, path).is_some() { Err(missing_key(location)) } else { Ok(()) }
+}
+
+/// Fails if a location without a key has an encrypted object, which shows that its key object is lost.
+pub(crate) fn refuse_ciphertext(location: &Location, object: &[u8]) -> Result<()> {
+    let is_ciphertext = location.encrypted.is_none() && object.first() == Some(&cipher::FIRST_BYTE);
+    if is_ciphertext { Err(lost_key_object(location)) } else { Ok(()) }
+}
+
+fn lost_key_object(location: &Location) -> Error {
+    let mut text = format!(
+        "{} is encrypted, but its object in keys/ is missing or damaged; put a copy back",
+        location.name
+    );
+    if location.directory.is_some() {
+        text += ", or mount the disk if the directory is empty";
+    }
+    Error::new(ErrorKind::Damaged, text)
 }
 
 fn missing_key(location: &Location) -> Error {
@@ -154,7 +177,20 @@ impl KeyFolder {
         Ok(())
     }
 
-    /// The same, but puts a lost key object back, and then returns that loss.
+    /// Fails if the location has encrypted objects, and `data_key` opens none of the samples.
+    pub(super) async fn check_fits(&self, data_key: &DataKey) -> Result<()> {
+        let mut samples = self.samples().await?;
+        samples.retain(|sample| sample.start.first() == Some(&cipher::FIRST_BYTE));
+        // A single object may as well be damaged.
+        if samples.len() < 2 || self.fits(data_key, &samples) {
+            return Ok(());
+        }
+        let text = "has the key object of another place in keys/, which opens none of its objects. Put back the \
+                    keys/ of this place, and leave the other objects as they are; nothing was changed";
+        Err(self.error(ErrorKind::Damaged, text))
+    }
+
+    /// Like [`Self::check`], but puts a lost key object back, and then returns that loss.
     pub(super) async fn mend(&self, data_key: &DataKey) -> Result<Option<Error>> {
         match self.check(data_key).await {
             Err(error) if error.kind() == ErrorKind::Damaged => {}
@@ -207,6 +243,8 @@ impl KeyFolder {
             None => {
                 let data_key =
                     current.unwrap_with(&self.key).ok_or_else(|| self.refusal(current, &found.numbers))?;
+                // The user would destroy the old key, which the right key object still needs.
+                self.check_fits(&data_key).await?;
                 let number = found.numbers.last().map_or(1, |last| last.saturating_add(1));
                 self.put(&KeyObject::new(number, &data_key, new)?, PutMode::Create).await?;
                 data_key
@@ -364,10 +402,7 @@ impl KeyFolder {
     }
 
     fn lost(&self) -> Error {
-        self.error(
-            ErrorKind::Damaged,
-            "is encrypted, but its object in keys/ is missing or damaged; put a copy back",
-        )
+        lost_key_object(&self.stored)
     }
 
     fn error(&self, kind: ErrorKind, what: &str) -> Error {

@@ -19,5 +19,5 @@ mod upload;
 
 pub(crate) use cipher::stored_length;
 pub use key::EncryptionKey;
-pub(crate) use key_folder::{refuse_encrypted, refuse_key_object};
+pub(crate) use key_folder::{refuse_ciphertext, refuse_encrypted, refuse_key_object};
 pub(crate) use objects::{EncryptedObjects, Salvage, UNAUTHENTIC};

@@ -75,7 +75,12 @@ impl EncryptedObjects {
         self.keys.check(&self.data_key()?).await
     }
 
-    /// The same, but puts a lost key object back, with a warning.
+    /// Fails if the data key is that of another place.
+    pub(crate) async fn check_key_fits(&self) -> crate::Result<()> {
+        self.keys.check_fits(&self.data_key()?).await
+    }
+
+    /// Like [`Self::check_key`], but puts a lost key object back, with a warning.
     pub(crate) async fn mend_key(&self) -> crate::Result<()> {
         if let Some(loss) = self.keys.mend(&self.data_key()?).await? {
             tracing::warn!("{loss}");

@@ -36,7 +36,7 @@ pub(super) fn locate(
     let _chosen_before = provider.install_default();
     let objects = connect(bucket, options).map_err(|why| invalid(&format!("cannot open {text}: {why}")))?;
     let objects = Arc::new(RetryConflicts { objects, patience: options.patience });
-    Ok(Location { objects, prefix, name: text.into(), replaces_conditionally: true, encrypted: None })
+    Ok(Location { objects, prefix, name: text.into(), directory: None, encrypted: None })
 }
 
 /// The settings of the HTTP client. Others, such as a proxy, stay as the environment has them.

@@ -99,7 +99,7 @@ impl ObjectOptions {
     ///
     /// The errors of [`ObjectOptions::open_archive`], and [`ErrorKind::NotAStore`] for an archive of other files.
     pub fn open_backups(&self, url: impl AsRef<str>) -> Result<Backups> {
-        let location = Location::of_url(url.as_ref(), self, self.create)?;
+        let location = Location::of_archive(url.as_ref(), self)?;
         let archive = Archive::open(location.clone(), self.create)?;
         if archive.names().iter().any(|name| !name.starts_with(ROOT)) {
             let text =
@@ -267,7 +267,7 @@ impl Backups {
             let names = self.archive.names().into_iter();
             let files = Vec::from_iter(names.filter_map(|name| Some((self.archive.file(&name)?, name))));
             old.iter().for_each(|number| self.unlink(*number));
-            if let Err(error) = self.archive.publish() {
+            if let Err(error) = self.archive.publish_removal() {
                 // The next call must find these backups again.
                 files.iter().try_for_each(|(file, name)| file.link(name))?;
                 return Err(error);

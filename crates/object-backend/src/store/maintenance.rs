@@ -313,7 +313,8 @@ impl Maintenance {
             compacted_options: older_than(table_age),
             wal_fence_options: None,
             detach_options: None,
-            boundary_files_enabled: self.location.replaces_conditionally,
+            // A directory cannot replace a file on the condition that it is unchanged.
+            boundary_files_enabled: self.location.directory.is_none(),
             object_store_max_retries: Some(RETRIES),
             ..GarbageCollectorOptions::default()
         };

@@ -162,8 +162,11 @@ fn f38_a_failed_base_goes_on_and_failed_rounds_do_not_pile_up() {
     plain_and_encrypted(|is_encrypted| {
         let mut case = Case::new(2, is_encrypted);
         case.write(100);
-        let attempts = (0..30).position(|_| {
-            case.service.bucket().faults.requests_left = Some(if is_encrypted { 18 } else { 12 });
+        let attempts = (0..30).position(|attempt| {
+            // Chunks without an index are sampled twice, to see whether the key object belongs to them.
+            let for_samples = if attempt == 0 { 0 } else { 2 * 9 };
+            case.service.bucket().faults.requests_left =
+                Some(if is_encrypted { 18 + for_samples } else { 12 });
             case.store.backup_with(URL, &case.options).is_ok()
         });
         assert!(attempts > Some(0), "{attempts:?}");

@@ -78,7 +78,11 @@ fn serve(mut connection: &TcpStream, bucket: &Mutex<Bucket>) -> io::Result<()> {
         let last_byte =
             head.lines().find_map(|line| line.strip_prefix("range: bytes=0-")?.parse::<usize>().ok());
         let (status, body) = match bucket.lock().unwrap().answer(&head, body) {
+            Ok(body) if last_byte.is_some() && body.is_empty() => {
+                (416, b"<Error><Code>InvalidRange</Code></Error>".to_vec())
+            }
             Ok(body) if let Some(last) = last_byte => {
+                let last = last.min(body.len() - 1);
                 fields += &format!("\r\ncontent-range: bytes 0-{last}/{}", body.len());
                 (206, body[..=last].to_vec())
             }
