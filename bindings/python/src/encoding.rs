@@ -168,12 +168,11 @@ impl<'a, 'py> Encoder<'a, 'py> {
     fn reduced(&mut self, object: &Object<'py>, depth: usize) -> PyResult<()> {
         let contents = self.reduce.map(|reduce| reduce.call1((object,))).transpose()?;
         let Some(contents) = contents.filter(|contents| !contents.is_none()) else {
-            return Err(PyTypeError::new_err(format!(
-                "a {} of a cache cannot contain the type {}; list a plain class, dataclass, named tuple, enum or \
-                 pydantic model in `types=`, or give the cache a codec",
-                self.role,
-                object.get_type().fully_qualified_name()?
-            )));
+            let kind = object.get_type();
+            let advice = object.py().import("pentad._caching.types")?.call_method1("advice_for", (&kind,))?;
+            let name = kind.fully_qualified_name()?;
+            let text = format!("a {} of a cache cannot contain the type {name}; {advice}", self.role);
+            return Err(PyTypeError::new_err(text));
         };
         self.bytes.push(b'x');
         self.object(&contents, depth + 1)

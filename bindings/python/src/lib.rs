@@ -6,7 +6,7 @@
 //! | `origin`, `process` | another process opens the store again after a fork, or from a pickle |
 //! | `handle`, `source` | an open keyspace, and the state of it that a reader shows |
 //! | `store`, `reader`, `snapshot`, `batch`, … | one Python class each |
-//! | `encoding` | the bytes of the keys and values of `pentad.Cache` |
+//! | `encoding`, `block_scope` | for `pentad.Cache`: the bytes of its keys and values, and the end of its blocks |
 //!
 //! Invariant: no thread waits for a disk, a lock or a network while it is attached to the interpreter.
 
@@ -14,6 +14,7 @@ mod arguments;
 mod array;
 mod backup;
 mod batch;
+mod block_scope;
 mod bucket;
 mod buffer;
 mod chunk;

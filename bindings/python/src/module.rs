@@ -13,6 +13,8 @@ mod _pentad {
     #[pymodule_export]
     use crate::batch::Batch;
     #[pymodule_export]
+    use crate::block_scope::BlockScope;
+    #[pymodule_export]
     use crate::encoding::{_decode, _encode_key, _encode_value};
     #[pymodule_export]
     use crate::encryption::{change_encryption_key, new_encryption_key};

@@ -504,6 +504,13 @@ impl Store {
         Ok(report.damage.iter().map(describe).collect())
     }
 
+    /// For `Index`: whether the store refuses puts for lack of space.
+    #[getter(_is_disk_full)]
+    fn is_disk_full(&self, py: Python<'_>) -> PyResult<bool> {
+        let Place::Directory(store) = self.handle.place()? else { return Ok(false) };
+        Ok(py.detach(|| store.disk_space().is_full))
+    }
+
     /// Sizes and counts of the store; sizes are in bytes. A store with a `size_max` also reports it,
     /// and the "size_bytes" that it limits. A cluster or a bucket reports only "keys", "sequence" and "disk_bytes".
     fn stats<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyDict>> {

@@ -226,6 +226,12 @@ impl Transaction {
         py.detach(move || wait(running.count(range)))
     }
 
+    /// For `Cache`: whether the transaction was neither committed nor discarded.
+    #[getter(_is_running)]
+    fn is_running(&self) -> bool {
+        self.running.is_some()
+    }
+
     /// The number of the last commit that the transaction sees.
     #[getter]
     fn sequence(&mut self) -> PyResult<u64> {

@@ -7,7 +7,6 @@ import multiprocessing
 import pickle
 import random
 import shutil
-from collections import OrderedDict
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from fractions import Fraction
@@ -48,7 +47,7 @@ def test_malformed_bytes_raise_one_error() -> None:
 
 def test_other_types_are_refused_by_name(tmp_path: Path) -> None:
     with pentad.Cache(tmp_path) as cache:
-        for other in [Fraction(1), OrderedDict(a=1), HTTPStatus.OK, bytearray()]:
+        for other in [Fraction(1), range(1), HTTPStatus.OK, bytearray()]:
             with pytest.raises(TypeError, match=f"a value .*{type(other).__name__};"):
                 cache["k"] = {"deep": [other]}
             with pytest.raises(TypeError, match=f"a key .*{type(other).__name__};"):

@@ -128,6 +128,23 @@ def test_random_calls_of_an_index(tmp_path: Path) -> None:
         assert list(ours.items()) == list(theirs.items())
 
 
+@pytest.mark.parametrize("opener", [pentad.Cache, diskcache.Cache, pentad.FanoutCache, diskcache.FanoutCache])
+def test_statistics_count_the_gets_of_all_users(tmp_path: Path, opener: type[pentad.Cache]) -> None:
+    cache = opener(tmp_path, retry=True) if "Fanout" in opener.__name__ else opener(tmp_path)
+    cache["a"] = None
+    cache.get("a")
+    with cache.transact(retry=True):
+        assert cache.stats() == (0, 0)
+        cache.get("a", tag=True)
+    other = opener(tmp_path)
+    double = other.memoize("double")(lambda number: 2 * number)
+    assert [double(1), double(1), other.get("b", 7), "a" in other, other.pop("a")] == [2, 2, 7, True, None]
+    assert (cache.stats(enable=False, reset=True), len(cache)) == ((2, 2), 1)
+    cache.get("a")
+    assert opener(tmp_path, statistics=True).get("a") is None
+    assert cache.stats() == (0, 1)
+
+
 def test_iterkeys_sorts(both: Both) -> None:
     for cache in both:
         for key in "b", 10, b"a", "aa", -1.5, (1, 2), 2, "é":
@@ -151,7 +168,6 @@ def test_keywords_that_change_answers_are_refused_by_name(tmp_path: Path) -> Non
     refused: dict[str, Any] = {
         "eviction_policy": "least-recently-used",
         "cull_limit": 0,
-        "statistics": True,
         "disk": diskcache.JSONDisk,
         "sqlite_query_only": 1,
     }
@@ -160,20 +176,25 @@ def test_keywords_that_change_answers_are_refused_by_name(tmp_path: Path) -> Non
             pentad.Cache(tmp_path, **{name: value})
 
 
+STEP = [0]
+
+
+def first(*_: object, **__: object) -> int:
+    return STEP[0]
+
+
+def second(*_: object, **__: object) -> int:
+    return -STEP[0]
+
+
 @pytest.mark.parametrize("options", [{}, {"typed": True}, {"ignore": {0, "x"}}, {"expire": 0}, {"name": "same"}])
 def test_memoize_runs_the_same_calls(both: Both, options: dict[str, object]) -> None:
     def results(cache: pentad.Cache) -> list[int]:
         dice = random.Random(1)
         seen: list[int] = []
-
-        def first(*_: object, **__: object) -> int:
-            return len(seen)
-
-        def second(*_: object, **__: object) -> int:
-            return -len(seen)
-
         functions = list(map(methodcaller("memoize", **options)(cache), [first, second, first]))
-        for _ in range(600):
+        for step in range(600):
+            STEP[:] = [step]
             function = dice.choice(functions)
             args = dice.sample([1, 1.0, True, None, (1,), [1], "k" * 600], dice.randrange(3))
             kwargs = dict.fromkeys(dice.sample(["x", "y"], dice.randrange(3)), 2)

@@ -1,17 +1,25 @@
 """`memoize` used to return the results of other functions, and to fail together with its cache."""
 
+import asyncio
 import runpy
 import subprocess
 import sys
+import threading
 from collections.abc import Callable
 from functools import wraps
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 import pentad
 
 MODULE = "@cache.memoize()\ndef load(): return answer\nresult = load()"
+
+
+@pytest.fixture(autouse=True)
+def _without_the_threads_of_other_tests(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("threading.active_count", lambda: 1)
 
 
 def returning(value: object) -> Callable[[], str]:
@@ -35,13 +43,55 @@ def test_closures_wrappers_and_bound_methods_share_no_results(tmp_path: Path) ->
             assert cache.memoize()(function)() == pentad.Cache(tmp_path).memoize()(function)() == function()
 
 
-def test_equal_objects_may_differ_later(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_equal_objects_may_differ_later(tmp_path: Path) -> None:
     for model in "ab":
         models: list[str] = []
         function = pentad.Cache(tmp_path).memoize()(returning(models))
         models.append(model)
         assert function() == repr([model])
-    assert "pass name=" in caplog.text
+
+
+def test_a_closure_follows_the_values_that_it_captures(tmp_path: Path) -> None:
+    """It returned page 1 for all pages, because it compared its dictionary by identity."""
+    cache = pentad.Cache(tmp_path)
+    query = {"page": 0}
+    language = "en"
+
+    def fetch() -> str:
+        return f"{language} {query['page']}"
+
+    defined_once = cache.memoize()(fetch)
+    for language in "en", "de":
+        for query["page"] in 1, 2, 1:
+            assert cache.memoize()(fetch)() == defined_once() == f"{language} {query['page']}"
+    assert len(cache) == 4
+
+
+def test_a_closure_that_counts_its_calls_finds_its_results(tmp_path: Path) -> None:
+    calls = 0
+    arguments = []
+
+    @pentad.Cache(tmp_path).memoize()
+    def fibonacci(number: int) -> int:
+        nonlocal calls
+        calls += 1
+        arguments.append(number)
+        return number if number < 2 else fibonacci(number - 1) + fibonacci(number - 2)
+
+    assert (fibonacci(20), fibonacci(20), fibonacci(21)) == (6765, 6765, 10946)
+    assert calls == len(arguments) == 22
+    assert fibonacci.__name__ == "fibonacci"
+
+
+def test_an_unknown_object_shares_no_results(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    cache = pentad.Cache(tmp_path)
+    query = SimpleNamespace()
+    for query.page in 1, 2:
+        function = cache.memoize()(returning(query))
+        assert function() == function() == repr(query)
+    assert len(cache) == 2
+    assert caplog.text.count("SimpleNamespace") == 1
+    assert "name=" not in caplog.text
 
 
 @pytest.mark.parametrize("module", ["__main__", "main"])
@@ -124,3 +174,56 @@ def test_the_containers_in_a_definition_count(tmp_path: Path, source: str) -> No
             file.write_text(source.replace("NAME", name) + "\nresult = load()")
             results.append(runpy.run_path(str(file), {"cache": cache, "passing": passing, "run": run})["result"])
     assert results == [("a", 0), ("b", 1), ("a", 0)]
+
+
+def test_a_change_inside_an_unknown_object_counts(tmp_path: Path) -> None:
+    class Client:
+        __slots__ = "cache", "lock", "query"
+
+        def __init__(self) -> None:
+            self.cache = pentad.Cache(tmp_path)
+            self.lock = threading.Lock()
+            self.query = {"session": object(), "options": SimpleNamespace(page=0)}
+
+        def fetch(self) -> object:
+            return vars(self.query["options"])["page"]
+
+    client = Client()
+    fetch = client.cache.memoize()(client.fetch)
+    for vars(client.query["options"])["page"] in range(3):
+        assert fetch() == fetch() == client.fetch()
+    assert len(client.cache) == 3
+
+
+def test_a_change_by_another_task_during_a_call_stores_nothing(tmp_path: Path) -> None:
+    query = {"page": 1}
+
+    @pentad.Cache(tmp_path).memoize()
+    async def fetch() -> int:
+        page = query["page"]
+        await asyncio.sleep(0)
+        return page
+
+    async def turn_page() -> None:
+        query["page"] = 2
+
+    async def main() -> list[object]:
+        first, _ = await asyncio.gather(fetch(), turn_page())
+        return [first, await fetch()]
+
+    assert asyncio.run(main()) == [1, 2]
+
+
+def test_closures_of_one_code_keep_their_changes_apart(tmp_path: Path) -> None:
+    cache = pentad.Cache(tmp_path)
+
+    def make(state: dict[str, int], step: int) -> Callable[[str], int]:
+        @cache.memoize()
+        def count(_: str) -> int:
+            state["n"] += step
+            return state["n"]
+
+        return count
+
+    first = make({"n": 0}, 1)
+    assert [first("a"), first("a"), first("b"), make({"n": 0}, 1)("b")] == [1, 1, 2, 1]

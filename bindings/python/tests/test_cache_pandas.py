@@ -60,3 +60,13 @@ def test_other_tables_are_refused_by_name(tmp_path: Path) -> None:
         for name, series in refused.items():
             with pytest.raises(TypeError, match=name):
                 cache["k"] = series.to_frame()
+
+
+def test_a_timestamp_keeps_its_unit_and_its_zone(tmp_path: Path) -> None:
+    ambiguous = pandas.Timestamp("2024-10-27 01:30", tz="UTC").tz_convert("Europe/Berlin")
+    times = [pandas.Timestamp("2024-01-01 00:00:00.000000001"), pandas.Timestamp("1500-01-01").as_unit("s"), ambiguous]
+    with pentad.Cache(tmp_path) as cache:
+        for time in times:
+            cache[time] = [time, pandas.NaT]
+            assert repr(cache[time]) == repr([time, pandas.NaT])
+            assert (cache[time][0].unit, cache[time][0].fold) == (time.unit, time.fold)

@@ -227,3 +227,48 @@ def test_writes_outlive_the_removal_of_the_socket(store: Path, is_cleared: bool)
             assert cache.incr("n", default=1) == 2
             assert leader.communicate()[0] == "2 3\n"
             assert (cache["n"], "old" in cache, cache.check()) == (3, not is_cleared, [])
+
+
+@pytest.mark.parametrize("is_index", [False, True])
+@pytest.mark.parametrize("damaged", [b"damaged value", b"damaged long key"])
+def test_a_damaged_entry_fails_no_listing(tmp_path: Path, is_index: bool, damaged: bytes) -> None:
+    def open_cache() -> pentad.Cache:
+        return pentad.Index(tmp_path).cache if is_index else pentad.Cache(tmp_path)
+
+    keys = ["a", b"damaged long key" * 100, "b", "c"]
+    with open_cache() as cache:
+        for key in keys:
+            cache.set(key, b"damaged value" if key == "b" else 0, tag="t")
+        cache["later"] = bytes(2 << 20)
+    for file in tmp_path.rglob("*.log"):
+        file.write_bytes(file.read_bytes().replace(damaged, damaged.upper(), 1))
+    cache = open_cache()
+    for block in nullcontext(), cache.transact():
+        with block:
+            assert {"a", "b", "c", "later"} <= set(cache)
+    assert cache.evict("t") == 3
+
+
+def test_the_folder_of_an_open_cache_can_be_removed(tmp_path: Path) -> None:
+    """A compaction created and removed files while `rmtree` was at work."""
+    cache = pentad.Cache(tmp_path / "outer" / "inner", size_limit=2 << 20)
+    other = pentad.Cache(tmp_path / "outer-too")
+    for number in range(100):
+        cache[number] = bytes(50_000)
+    shutil.rmtree(tmp_path / "outer")
+    assert (cache._connection.current, other._connection.current is None) == (None, False)
+    assert list(cache) == []
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="Windows has no such limit")
+def test_two_hundred_caches_open_with_1024_descriptors(tmp_path: Path) -> None:
+    program = """
+import pentad, resource
+resource.setrlimit(resource.RLIMIT_NOFILE, (1024, 1024))
+caches = [pentad.Cache(str(number)) for number in range(200)]
+for number, cache in enumerate(caches):
+    cache["number"] = number
+own_files = [open("/dev/null") for _ in range(100)]
+assert [cache["number"] for cache in caches] == list(range(200))
+"""
+    subprocess.run([sys.executable, "-c", program], cwd=tmp_path, check=True, timeout=600)

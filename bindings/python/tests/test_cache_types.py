@@ -2,10 +2,12 @@
 
 import pickle
 import sys
+from collections import ChainMap, Counter, OrderedDict, UserDict, UserList, UserString, defaultdict, deque
 from dataclasses import dataclass, make_dataclass
 from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from enum import IntFlag
+from fractions import Fraction
 from http import HTTPStatus
 from operator import attrgetter
 from pathlib import Path, PureWindowsPath
@@ -64,6 +66,8 @@ VALUES = [
     [numpy.arange(6, dtype="f4").reshape(2, 3).T, numpy.zeros((0, 2)), numpy.array(True), numpy.array(["é", ""])],
     [numpy.float64(1), numpy.str_(""), numpy.datetime64("2024-01-01")],
     [Frozen(Point(1, Doubled(2))), Mode.READ | Mode.WRITE, HTTPStatus.OK],
+    [OrderedDict(b=1, a=2), Counter("tea"), deque([1, (2,)], maxlen=3), defaultdict(list, a=[1]), defaultdict()],
+    [ChainMap({"a": 1}, OrderedDict(a=2)), UserDict(a=1), UserList([1]), UserString("tea")],
 ]
 
 
@@ -78,6 +82,31 @@ def test_objects_come_back_as_from_diskcache(tmp_path: Path) -> None:
         assert ours.pop("reply") == reply
         ours["array"] = numpy.zeros(2)
         assert ours["array"].flags.writeable
+
+
+def test_a_mapped_array_counts_with_its_contents(tmp_path: Path) -> None:
+    mapped = numpy.memmap(tmp_path / "array", dtype="i4", mode="w+", shape=(2, 2))
+    total = pentad.Cache(tmp_path).memoize("total")(lambda array: (array, int(array.sum())))
+    for mapped[0, 0] in 1, 2, 1:
+        array, result = total(mapped)
+        assert (type(array), array.tolist(), result) == (numpy.memmap, mapped.tolist(), mapped[0, 0])
+
+
+def test_an_error_advises_only_what_helps(tmp_path: Path) -> None:
+    labelled = OrderedDict()  # type: ignore[var-annotated]
+    vars(labelled)["label"] = "lost"
+    cases = [
+        (Doubled(1), "types="),
+        (Fraction(1), "convert it"),
+        (defaultdict(lambda: 1), "dict()"),
+        (labelled, "codec"),
+    ]
+    with pentad.Cache(tmp_path) as cache:
+        for value, advice in cases:
+            with pytest.raises(TypeError) as raised:
+                cache["k"] = value
+            assert advice in str(raised.value)
+            assert ("types=" in str(raised.value)) == (advice == "types=")
 
 
 def test_equal_sets_have_the_same_bytes(tmp_path: Path) -> None:

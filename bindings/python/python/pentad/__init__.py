@@ -16,8 +16,8 @@ import atexit
 from collections.abc import Mapping, MutableMapping
 
 from pentad._cache import Cache
-from pentad._caching.connection import release_removed_stores as _release_removed_stores
 from pentad._caching.index import Index
+from pentad._caching.release import release_removed_stores as _release_removed_stores
 from pentad._errors import (
     AccessError,
     CancelledError,

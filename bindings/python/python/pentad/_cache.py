@@ -7,27 +7,31 @@ together with its length.
 # ruff: noqa: ANN401 - the caller knows the types of the values
 # ruff: noqa: ARG002 - `retry` and `typed` exist for the callers of diskcache
 
+import builtins
 import hashlib
 import math
 import os
 import sys
 import tempfile
 from collections.abc import Callable, Container, Iterable, Iterator
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
 from functools import partial
 from pathlib import Path
 from time import monotonic
 from typing import Any, Literal, ParamSpec, Protocol, Self, TypeVar
 from warnings import WarningMessage
 
-from pentad._caching.connection import BLOCKS, Connection
+from pentad._caching.block import Block
+from pentad._caching.connection import BLOCKS, BlockScope, Connection
 from pentad._caching.keywords import check_settings, demands_sync
 from pentad._caching.limit import LIMIT_MAX
+from pentad._caching.listing import creations, report_unreadable
+from pentad._caching.statistics import Statistics
 from pentad._caching.tags import Tag, encode_tagged, prefix_of, tag_of
 from pentad._caching.types import Types
-from pentad._errors import DiskFullError, Error
-from pentad._memoize import Definition, Memoized, memoized
-from pentad._pentad import Store, Transaction, _decode, _encode_key, _encode_value
+from pentad._errors import DamagedError, DiskFullError, Error
+from pentad._memoize import Memoized, memoized
+from pentad._pentad import Store, _decode, _encode_key, _encode_value
 
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
@@ -48,7 +52,7 @@ class _Codec(Protocol):
 class Cache:
     """A cache on the disk that threads and processes share. It has the usual calls of ``diskcache.Cache``.
 
-    Keys and values consist of None, bool, int, float, str, bytes, list, tuple, dict, sets, dates and times,
+    Keys and values consist of None, bool, int, float, str, bytes, the standard containers, dates and times,
     Decimal, UUID, paths, plain arrays of NumPy, and the classes in ``types``. Nothing is pickled.
     ``expire`` is a number of seconds. A ``tag`` groups entries for ``evict``.
     ``retry`` has no effect, because every call waits for other writers.
@@ -63,6 +67,7 @@ class Cache:
         durability: With "disk", every write waits for the disk, and so survives a power cut.
         types: The dataclasses, named tuples, enums, pydantic models, pandas tables and plain classes in entries.
         eviction_policy: With "none", the cache has no limit and evicts nothing.
+        statistics: Turns the counting of ``stats`` on or off. By default, the directory keeps its setting.
         **settings: The keywords of diskcache that only tune SQLite. ``sqlite_synchronous=2`` means
             ``durability="disk"``, and the others have no effect.
     """
@@ -77,6 +82,7 @@ class Cache:
         durability: Literal["disk", "os"] = "os",
         types: Iterable[type] = (),
         eviction_policy: Literal["least-recently-stored", "none"] | None = None,
+        statistics: bool | None = None,
         **settings: object,
     ) -> None:
         check_settings(eviction_policy, settings)
@@ -98,7 +104,13 @@ class Cache:
         if eviction_policy == "none":
             limit = LIMIT_MAX
         self._connection = Connection(self._directory / "cache.pentad", limit, timeout, durability)
-        self._definitions: dict[str, Definition] = {}
+        self._reported_closures: builtins.set[str] = set()
+        self._counts_gets = False
+        # Damaged statistics must not close the cache to its users.
+        with suppress(DamagedError):
+            self._counts_gets = self._connection.run_on_store(Statistics.of_store).is_enabled
+        if statistics is not None and bool(statistics) != self._counts_gets:
+            self.stats(enable=statistics)
 
     @property
     def directory(self) -> str:
@@ -127,6 +139,8 @@ class Cache:
         ``expire_time`` and ``tag`` make it a tuple, and add the deadline as a timestamp and the tag, or None.
         """
         if expire_time or tag:
+            if self._counts_gets:
+                self._count_get(is_hit=key in self)
             return self._with_details(key, default, expire_time, tag, delete=False)
         return self._get(_encode_key(key, self._key_dumps, self._reduce), default)
 
@@ -143,7 +157,7 @@ class Cache:
         """Stores a value if the key is absent, atomically. Returns whether the key was absent."""
         name, data = self._entry(self._encode_key(key), value, tag)
         try:
-            return self._connection.run(lambda store: store.compare_and_set(name, None, data, ttl=_ttl(expire)))
+            return self._connection.write(lambda store: store.compare_and_set(name, None, data, ttl=_ttl(expire)))
         except DiskFullError as error:
             if not _exceeds_cache(error):
                 raise
@@ -156,18 +170,18 @@ class Cache:
         """
         name = self._name(key)
 
-        def increment(transaction: Transaction) -> Any:
-            data = transaction.get(name)
+        def increment(block: Block) -> Any:
+            data = block.get(name)
             if data is None and default is None:
                 raise KeyError(key)
             number: Any = default if data is None else _decode(data, self._loads, self._rebuild)
             if isinstance(number, bool):
                 raise TypeError("cannot increment a bool")
             total = number + delta
-            transaction.put(*self._entry(self._encode_key(key), total, tag_of(data)), ttl=transaction._deadline(name))
+            block.put_until(*self._entry(self._encode_key(key), total, tag_of(data)), block.deadline(name))
             return total
 
-        return self._connection.run(lambda store: store.transact(increment))
+        return self._connection.atomically(increment)
 
     def decr(self, key: object, delta: float = 1, default: float | None = 0, retry: bool = False) -> Any:
         """Like ``incr``, and subtracts."""
@@ -175,7 +189,7 @@ class Cache:
 
     def touch(self, key: object, expire: float | None = None, retry: bool = False) -> bool:
         """Gives a key a new time to live, or none. Returns whether the key exists."""
-        return self._connection.run(lambda store: store.expire(self._name(key), _ttl(expire)))
+        return self._connection.write(lambda store: store.expire(self._name(key), _ttl(expire)))
 
     def pop(
         self, key: object, default: Any = None, expire_time: bool = False, tag: bool = False, *, retry: bool = False
@@ -185,28 +199,21 @@ class Cache:
 
     def delete(self, key: object, retry: bool = False) -> bool:
         """Deletes a key, and returns whether it existed."""
-        return self._connection.run(lambda store: store.delete(self._name(key)))
+        return self._connection.write(lambda store: store.delete(self._name(key)))
 
     def evict(self, tag: Tag | None, retry: bool = False) -> int:
         """Deletes the entries with this tag, and returns their number. It reads all entries for that."""
         if tag is None:
             return 0
         prefix = prefix_of(tag)
-        if (block := self._connection.block()) is not None:
-            names = [name for name, data in block.transaction.range() if data.startswith(prefix)]
-        else:
-            names = self._connection.run_on_store(
-                lambda store: [name for name, data in store.range() if data.startswith(prefix)]
-            )
+        names = [name for _, name in self._creations() if self._has_tag(name, prefix)]
         return sum(self._delete_tagged(name, prefix) for name in names)
 
     def clear(self, retry: bool = False) -> int:
         """Deletes all entries, frees their space, and returns their number."""
-        if (block := self._connection.block()) is not None:
-            count = len(block)
-            block.transaction.delete_prefix(b"")
+        count = self._connection.write(lambda store: store.delete_prefix(b""))
+        if self._connection.block() is not None:
             return count
-        count = self._connection.run_on_store(lambda store: store.delete_prefix(b""))
         self._connection.run_on_store(Store.prune)
         self._connection.run_on_store(Store.compact)
         return count
@@ -216,7 +223,7 @@ class Cache:
 
         The block covers the calls of this thread, and blocks may nest. Other writers wait for its end.
         """
-        return self._connection.transact()
+        return BlockScope(self._connection)
 
     def iterkeys(self, reverse: bool = False) -> Iterator[Any]:
         """The keys in sorted order: numbers, then str, then bytes. Other keys follow in the order of their creation."""
@@ -237,6 +244,23 @@ class Cache:
             raise ValueError("check does not support fix=True; call clear() if it reports damage")
         damage = self._connection.run_on_store(Store.verify)
         return [WarningMessage(UserWarning(text), UserWarning, self.directory, 0) for text in damage]
+
+    def stats(self, enable: bool = True, reset: bool = False) -> tuple[int, int]:
+        """The hits and the misses so far. Turns their counting on or off, and ``reset`` then sets both to 0.
+
+        Each counted get is a write. Caches that are open already keep their own setting.
+        """
+
+        def change(block: Block) -> tuple[int, int]:
+            before = Statistics.of_block(block)
+            after = Statistics(bool(enable)) if reset else before._replace(is_enabled=bool(enable))
+            if after != before:
+                after.write(block)
+            return before.hits, before.misses
+
+        counts = self._connection.atomically(change, needs_records=True)
+        self._counts_gets = bool(enable)
+        return counts
 
     def volume(self) -> int:
         """The bytes of the entries. The files also hold deleted entries, until a compaction frees their space."""
@@ -283,16 +307,16 @@ class Cache:
             raise KeyError(key)
 
     def __contains__(self, key: object) -> bool:
-        return self._connection.run(lambda store: self._name(key) in store)
+        return self._connection.read(lambda store: self._name(key) in store)
 
     def __len__(self) -> int:
-        return self._connection.run(len)
+        return self._connection.read(len)
 
     def __iter__(self) -> Iterator[Any]:
-        return iter(self._keys())
+        return self._keys()
 
     def __reversed__(self) -> Iterator[Any]:
-        return reversed(self._keys())
+        return self._keys(reverse=True)
 
     def __enter__(self) -> Self:
         return self
@@ -303,15 +327,16 @@ class Cache:
     def __repr__(self) -> str:
         return f"<Cache {self.directory!r}>"
 
-    def __getstate__(self) -> dict[str, object]:
-        return {**vars(self), "_definitions": {}}
-
     def _encode_key(self, key: object) -> bytes:
         return _encode_key(key, self._key_dumps, self._reduce)
 
     def _get(self, encoded_key: bytes, default: object) -> object:
         name = _hashed(encoded_key) if len(encoded_key) > _KEY_BYTES_MAX else encoded_key
-        # The fast path of `Connection.run`, repeated here to save two calls.
+        if self._counts_gets:
+            value = self._read(name, _ABSENT)
+            self._count_get(is_hit=value is not _ABSENT)
+            return default if value is _ABSENT else value
+        # The fast path of `_read`, repeated here to save three calls.
         connection = self._connection
         current = connection.current
         if current is not None and not BLOCKS and monotonic() < connection.next_check:
@@ -319,7 +344,19 @@ class Cache:
                 return current.store._get_decoded(name, default, self._loads, self._rebuild)
             except Error:
                 connection.next_check = 0.0
-        return self._connection.run(lambda store: store._get_decoded(name, default, self._loads, self._rebuild))
+        return self._read(name, default)
+
+    def _read(self, name: bytes, default: object) -> object:
+        return self._connection.read(lambda store: store._get_decoded(name, default, self._loads, self._rebuild))
+
+    def _count_get(self, *, is_hit: bool) -> None:
+        def count(block: Block) -> None:
+            before = Statistics.of_block(block)
+            before._replace(hits=before.hits + is_hit, misses=before.misses + (not is_hit)).write(block)
+
+        # A get needs no space.
+        with suppress(DiskFullError):
+            self._connection.atomically(count, needs_records=True)
 
     def _name(self, key: object) -> bytes:
         """The key in the store."""
@@ -339,54 +376,85 @@ class Cache:
     def _put(self, encoded_key: bytes, value: object, expire: float | None, tag: Tag | None) -> None:
         name, data = self._entry(encoded_key, value, tag)
         try:
-            self._connection.run(lambda store: store.put(name, data, ttl=_ttl(expire)))
+            self._connection.write(lambda store: store.put(name, data, ttl=_ttl(expire)))
         except DiskFullError as error:
             if not _exceeds_cache(error):
                 raise
-            self._connection.run(lambda store: store.delete(name))
+            self._connection.write(lambda store: store.delete(name))
 
     def _with_details(self, key: object, default: object, expire_time: bool, tag: bool, *, delete: bool) -> object:
         name = self._name(key)
 
-        def read(transaction: Transaction) -> object:
-            data = transaction.get(name)
+        def read(block: Block) -> object:
+            data = block.get(name)
             value = default if data is None else _decode(data, self._loads, self._rebuild)
             details: list[object] = []
             if expire_time:
-                deadline = None if data is None else transaction._deadline(name)
+                deadline = None if data is None else block.deadline(name)
                 details.append(None if deadline is None else deadline.timestamp())
             if tag:
                 details.append(tag_of(data))
-            if delete and data is not None:
-                transaction.delete(name)
+            if delete:
+                block.delete(name)
             return (value, *details) if details else value
 
-        return self._connection.run(lambda store: store.transact(read))
+        return self._connection.atomically(read)
+
+    def _listed_data(self, name: bytes) -> bytes | None:
+        """A damaged value would fail a block, so this reads the store unless the block has changed the entry."""
+        block = self._connection.block()
+        if block is not None and block.may_have_changed(name):
+            return block.get(name)
+        return self._connection.run_on_store(lambda store: store.get(name))
+
+    def _has_tag(self, name: bytes, prefix: bytes) -> bool:
+        try:
+            data = self._listed_data(name)
+        except DamagedError as error:
+            report_unreadable(error)
+            return False
+        return data is not None and data.startswith(prefix)
 
     def _delete_tagged(self, name: bytes, prefix: bytes) -> bool:
         """Another writer may have changed the tag since the search."""
+        return self._connection.atomically(
+            lambda block: (block.get(name) or b"").startswith(prefix) and block.delete(name)
+        )
 
-        def delete(transaction: Transaction) -> bool:
-            has_tag = transaction.get(name, b"").startswith(prefix)
-            if has_tag:
-                transaction.delete(name)
-            return has_tag
+    def _creations(self) -> list[tuple[int, bytes]]:
+        if (block := self._connection.block()) is not None:
+            return list(creations(block.store, block))
+        return self._connection.run_on_store(lambda store: list(creations(store, None)))
 
-        return self._connection.run(lambda store: store.transact(delete))
+    def _keys(self, *, reverse: bool = False) -> Iterator[object]:
+        """The readable keys, in the order of their creation."""
+        names = [name for _, name in sorted(self._creations(), reverse=reverse)]
+        return iter(list(self._decode_keys(names)))
 
-    def _keys(self) -> list[object]:
-        """All keys, in the order of their creation."""
-        keys = []
-        block = self._connection.block()
-        with self._connection.run_on_store(Store.snapshot) as snapshot:
-            reader = snapshot if block is None else block.transaction
-            names = snapshot if block is None else [name for name, _ in block.transaction.range()]
-            for name in names:
-                info = snapshot.info(name)
-                # Only the new keys of a block are not in the snapshot.
-                created = math.inf if info is None else info.created
-                keys.append((created, _long_key(reader[name]) if name.startswith(_HASHED) else name))
-        return [_decode(key, self._loads, self._rebuild) for _, key in sorted(keys)]
+    def _decode_keys(self, names: Iterable[bytes]) -> Iterator[object]:
+        """Leaves out the keys that are gone or damaged, and those whose class has changed."""
+        for name in names:
+            try:
+                encoded_key = self._long_key(name) if name.startswith(_HASHED) else name
+            except DamagedError as error:
+                report_unreadable(error)
+                continue
+            if encoded_key is None:
+                continue
+            try:
+                key = _decode(encoded_key, self._loads, self._rebuild)
+            except Exception as error:
+                # A codec may raise anything.
+                report_unreadable(error)
+            else:
+                yield key
+
+    def _long_key(self, name: bytes) -> bytes | None:
+        data = self._listed_data(name)
+        if data is None:
+            return None
+        length = int.from_bytes(data[-_LENGTH_BYTES:])
+        return data[-_LENGTH_BYTES - length : -_LENGTH_BYTES]
 
 
 def _checked_limit(size_limit: float) -> int:
@@ -419,11 +487,6 @@ def _dump_key(dumps: Callable[[Any], bytes | str], loads: Callable[[Any], object
 
 def _hashed(name: bytes) -> bytes:
     return _HASHED + hashlib.sha256(name).digest()
-
-
-def _long_key(data: bytes) -> bytes:
-    length = int.from_bytes(data[-_LENGTH_BYTES:])
-    return data[-_LENGTH_BYTES - length : -_LENGTH_BYTES]
 
 
 def _ttl(expire: float | None) -> float | None:

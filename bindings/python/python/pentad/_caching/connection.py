@@ -5,18 +5,19 @@ Invariant: this module takes no lock, so a fork may come at any time.
 
 import os
 import sys
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable
+from contextlib import ContextDecorator, suppress
 from pathlib import Path
 from threading import get_ident
 from time import monotonic
-from typing import Literal, NamedTuple, TypeVar
-from weakref import WeakSet, WeakValueDictionary
+from typing import Literal, NamedTuple, Self, TypeVar
+from weakref import WeakValueDictionary
 
 from pentad import _pentad
-from pentad._caching.block import Block
+from pentad._caching.block import RECORDS, Block
 from pentad._caching.limit import LIMIT_DEFAULT, bound_of, limit_of
 from pentad._caching.recovery import open_or_replace
+from pentad._caching.release import register, release_for_descriptors
 from pentad._errors import (
     DamagedError,
     Error,
@@ -26,7 +27,7 @@ from pentad._errors import (
     StorageError,
     StoreNotFoundError,
 )
-from pentad._pentad import Store
+from pentad._pentad import Store, _BlockScope
 
 _T = TypeVar("_T")
 _Identity = tuple[int, int, bytes] | None
@@ -36,7 +37,8 @@ _CHECK_SECONDS = 1.0
 # The random id in the file `identity`; see docs/format.md.
 _STORE_ID = slice(48, 64)
 
-# By directory, process and thread. All caches of one directory join the block of their thread.
+# By directory, process and thread. All caches of one directory join the block of their thread. After Ctrl-C, a block
+# that has ended may still be here.
 BLOCKS: dict[tuple[Path, int, int], Block] = {}
 
 
@@ -46,17 +48,22 @@ class _OpenStore(NamedTuple):
 
 
 class Connection:
-    """The store at ``path``. Without a ``limit``, the store keeps the one that it has recorded."""
+    """The store at ``path``. Without a ``limit``, the store keeps the one that it has recorded.
+
+    Attributes:
+        keeps_order: Whether the writes update the order of an index.
+    """
 
     def __init__(self, path: Path, limit: int | None, timeout: float, durability: Literal["disk", "os"]) -> None:
         self.path = path
-        self._real_path = path.resolve()
+        self.real_path = path.resolve()
         self._timeout = timeout
         self._durability = durability
         self._has_own_limit = limit is not None
         self.limit = LIMIT_DEFAULT if limit is None else limit
         self.current: _OpenStore | None = None
         self.next_check = 0.0
+        self.keeps_order = False
         self.open()
 
     def __getstate__(self) -> dict[str, object]:
@@ -75,33 +82,37 @@ class Connection:
             self.current = None
         self.open()
 
+    def is_evicted_by_another(self) -> bool:
+        """Whether an earlier open with a lower limit is still in force. Only a reader sees the recorded bound."""
+        store = self.open().store
+        if _can_share():
+            # The directory may have been removed meanwhile.
+            with suppress(NotAStoreError, StorageError, StoreNotFoundError):
+                store = _pentad.open(self.path, read_only=True, lock_timeout=self._timeout)
+        bound = store.stats().get("size_max")
+        return bound is not None and bound < bound_of(self.limit) // 2
+
     def block(self) -> Block | None:
         """The running transaction of this thread."""
-        return BLOCKS.get(self._block_key())
+        if not BLOCKS:
+            return None
+        key = self.block_key()
+        block = BLOCKS.get(key)
+        if block is not None and not block.is_running:
+            del BLOCKS[key]
+            return None
+        return block
 
-    def _block_key(self) -> tuple[Path, int, int]:
-        return self._real_path, os.getpid(), get_ident()
+    def block_key(self) -> tuple[Path, int, int]:
+        """The place of this thread's block in ``BLOCKS``."""
+        return self.real_path, os.getpid(), get_ident()
 
-    @contextmanager
-    def transact(self) -> Iterator[None]:
-        """See ``Cache.transact``."""
-        key = self._block_key()
-        if key in BLOCKS:
-            yield
-            return
-        transaction = self.run_on_store(Store.begin_write)
-        current = self.current
-        has_ended = False
+    def commit(self, block: Block, current: _OpenStore | None) -> None:
+        """Commits a block that has begun on the store ``current``."""
         try:
-            with transaction:
-                try:
-                    BLOCKS[key] = Block(transaction)
-                    yield
-                finally:
-                    BLOCKS.pop(key, None)
-                has_ended = True
+            block.entries().commit()
         except Error as error:
-            if not has_ended or current is None:
+            if current is None:
                 raise
             if _needs_new_open(error):
                 self._reopen(current)
@@ -110,11 +121,33 @@ class Connection:
             # The writes are forgotten together with the other entries.
             self.current = None
 
-    def run(self, call: Callable[[Store | Block], _T]) -> _T:
+    def read(self, call: Callable[[Store | Block], _T]) -> _T:
         """Makes a call on the transaction of this thread, or else on the store."""
         if BLOCKS and (block := self.block()) is not None:
             return call(block)
         return self.run_on_store(call)
+
+    def write(self, call: Callable[[Store | Block], _T]) -> _T:
+        """Like ``read``. An index needs a transaction for each write."""
+        if self.keeps_order or (BLOCKS and self.block() is not None):
+            return self.atomically(call)
+        return self.run_on_store(call)
+
+    def atomically(self, call: Callable[[Block], _T], *, needs_records: bool = False) -> _T:
+        """Makes a call on the transaction of this thread, or else on a new one, which may run several times."""
+
+        def run(block: Block) -> _T:
+            if self.keeps_order:
+                block.keep_order()
+            return call(block)
+
+        def run_alone(store: Store) -> _T:
+            if needs_records or self.keeps_order:
+                store.namespace(RECORDS)
+            return store.transact(lambda transaction: run(Block(store, transaction)))
+
+        block = self.block()
+        return self.run_on_store(run_alone) if block is None else run(block)
 
     def run_on_store(self, call: Callable[[Store], _T]) -> _T:
         """Makes a call on the store. Repeats the call after a close, or a removal of the store."""
@@ -146,7 +179,7 @@ class Connection:
         current = self.current
         if current is None or current.store.closed or self.is_removed(current):
             current = self.current = self._find_store()
-        _CONNECTIONS.add(self)
+        register(self)
         self.next_check = monotonic() + _CHECK_SECONDS
         return current
 
@@ -160,6 +193,7 @@ class Connection:
         return identity, os.getpid(), bound, durability
 
     def _find_store(self) -> _OpenStore:
+        release_for_descriptors()
         if not self._has_own_limit:
             self.limit = self._recorded_limit()
         identity = _identity(self.path)
@@ -223,19 +257,44 @@ class Connection:
         return self.limit if bound is None else limit_of(bound, self.path)
 
 
+class BlockScope(_BlockScope, ContextDecorator):
+    """The result of ``Cache.transact``. Its base ends the transaction, even if Ctrl-C interrupts these methods."""
+
+    def __init__(self, connection: Connection) -> None:
+        self._connection = connection
+        self._block: Block | None = None
+        self._current: _OpenStore | None = None
+
+    def _recreate_cm(self) -> Self:
+        """Each call of a decorated function has a scope of its own."""
+        return type(self)(self._connection)
+
+    def _begin(self) -> None:
+        connection = self._connection
+        if connection.block() is None:
+            self._block = connection.run_on_store(self._begin_block)
+            self._current = connection.current
+            BLOCKS[connection.block_key()] = self._block
+
+    def _begin_block(self, store: Store) -> Block:
+        # An index or the statistics may join the block later.
+        store.namespace(RECORDS)
+        return Block(store, self._begin_write(store, RECORDS))
+
+    def _end(self, has_succeeded: bool) -> None:
+        block = self._block
+        current = self._current
+        self._block = self._current = None
+        if block is not None:
+            BLOCKS.pop(self._connection.block_key(), None)
+            if has_succeeded:
+                self._connection.commit(block, current)
+
+
 # The caches of one directory share a store, because a second store would send its writes through a socket.
 _STORES: WeakValueDictionary[tuple[object, ...], Store] = WeakValueDictionary()
 # For each identity and process, an open store that knows the bound.
 _LATEST: WeakValueDictionary[tuple[_Identity, int], Store] = WeakValueDictionary()
-_CONNECTIONS: WeakSet[Connection] = WeakSet()
-
-
-def release_removed_stores() -> None:
-    """Runs at the exit, where the close of a removed store would print an error."""
-    for connection in list(_CONNECTIONS):
-        current = connection.current
-        if current is not None and connection.is_removed(current):
-            connection.current = None
 
 
 def _can_share() -> bool:

@@ -1,4 +1,4 @@
-"""``ListedFrame``: the state of a ``DataFrame`` or a ``Series`` of pandas, if the caller lists that class.
+"""The state of a ``Timestamp`` of pandas, and of a ``DataFrame`` or a ``Series`` if the caller lists that class.
 
 Invariant: a table comes back with the same values, dtypes and labels, or is refused when it is stored.
 """
@@ -14,6 +14,28 @@ def is_frame(kind: type) -> bool:
     """Whether ``ListedFrame`` takes this class."""
     pandas = sys.modules.get("pandas")
     return pandas is not None and (kind is pandas.DataFrame or kind is pandas.Series)
+
+
+def reduce_timestamp(value: Any) -> tuple[str, object] | None:
+    """The name and the state of a ``Timestamp`` or of ``NaT``, or None for any other type."""
+    pandas = sys.modules.get("pandas")
+    if type(value) is getattr(pandas, "Timestamp", None):
+        # This is the time in UTC, with its unit.
+        return "Timestamp", (value.to_datetime64(), value.tzinfo)
+    if pandas is not None and value is getattr(pandas, "NaT", None):
+        return "Timestamp", None
+    return None
+
+
+def build_timestamp(state: Any) -> object:
+    """The inverse of ``reduce_timestamp``."""
+    import pandas
+
+    if state is None:
+        return pandas.NaT
+    time, zone = state
+    timestamp = pandas.Timestamp(time)
+    return timestamp if zone is None else timestamp.tz_localize("UTC").tz_convert(zone)
 
 
 class ListedFrame:

@@ -4,13 +4,68 @@
 
 import os
 from collections import OrderedDict
-from collections.abc import Iterable, Iterator, Mapping, MutableMapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, MutableMapping
 from contextlib import AbstractContextManager
-from typing import Any
+from functools import partial
+from itertools import zip_longest
+from typing import Any, TypeVar
 
 from pentad._cache import Cache
+from pentad._caching.order import Order
+from pentad._errors import LockedError
+
+_T = TypeVar("_T")
 
 _ABSENT = object()
+# An iteration reads one key first, and then longer and longer pages.
+_PAGE_GROWTH = 8
+_PAGE_ROWS_MAX = 512
+
+
+class _OrderedCache(Cache):
+    """A cache without eviction that keeps an ``Order``, and iterates by it."""
+
+    def __init__(self, directory: str | os.PathLike[str] | None, types: Iterable[type]) -> None:
+        super().__init__(directory, eviction_policy="none", types=types)
+        if self._connection.is_evicted_by_another():
+            raise LockedError(f"a cache with a size_limit has {self.directory} open, and would evict; close it first")
+        self._connection.keeps_order = True
+        # The order of no entries costs nothing to repair.
+        if not self:
+            self.complete_order()
+
+    def complete_order(self) -> tuple[bytes, bytes]:
+        """Repairs the order if a plain cache has written. Returns its bounds."""
+
+        def complete_bounds(order: Order) -> tuple[bytes, bytes] | None:
+            return order.bounds() if order.is_complete else None
+
+        bounds = self._on_order(complete_bounds)
+        while bounds is None:
+            with self.transact():
+                self._on_order(Order.repair)
+                bounds = self._on_order(complete_bounds)
+        return bounds
+
+    def _keys(self, *, reverse: bool = False) -> Iterator[object]:
+        return self._decode_keys(self._names(*self.complete_order(), reverse=reverse))
+
+    def _names(self, start: bytes, stop: bytes, *, reverse: bool) -> Iterator[bytes]:
+        count = 1
+        while True:
+            read_page = partial(Order.page, start=start, stop=stop, count=count, reverse=reverse)
+            names, last_row = self._on_order(read_page)
+            yield from names
+            if last_row is None:
+                return
+            if reverse:
+                stop = last_row
+            else:
+                start = last_row + b"\0"
+            count = min(count * _PAGE_GROWTH, _PAGE_ROWS_MAX)
+
+    def _on_order(self, call: Callable[[Order], _T]) -> _T:
+        return self._connection.atomically(lambda block: call(block.keep_order()))
 
 
 class Index(MutableMapping[Any, Any]):
@@ -30,7 +85,7 @@ class Index(MutableMapping[Any, Any]):
         *,
         types: Iterable[type] = (),
     ) -> None:
-        self._cache = Cache(directory, eviction_policy="none", types=types)
+        self._cache = _OrderedCache(directory, types)
         self.update(items)
 
     @property
@@ -45,6 +100,9 @@ class Index(MutableMapping[Any, Any]):
 
     def setdefault(self, key: object, default: Any = None) -> Any:
         """Stores ``default`` if the key is absent, atomically. Returns the value of the key."""
+        value = self._cache.get(key, _ABSENT)
+        if value is not _ABSENT:
+            return value
         with self.transact():
             self._cache.add(key, default)
             return self[key]
@@ -57,7 +115,9 @@ class Index(MutableMapping[Any, Any]):
         return value
 
     def popitem(self, last: bool = True) -> tuple[Any, Any]:
-        """Deletes and returns the newest or the oldest entry, atomically. It lists all keys for that."""
+        """Deletes and returns the newest or the oldest entry, atomically."""
+        # A long repair needs several commits, so it comes before the block.
+        self._cache.complete_order()
         with self.transact():
             for key in reversed(self) if last else self:
                 return key, self.pop(key)
@@ -93,8 +153,10 @@ class Index(MutableMapping[Any, Any]):
         return reversed(self._cache)
 
     def __eq__(self, other: object) -> bool:
+        if isinstance(other, Mapping) and len(self) != len(other):
+            return False
         if isinstance(other, Index | OrderedDict):
-            return list(self.items()) == list(other.items())
+            return all(ours == theirs for ours, theirs in zip_longest(self.items(), other.items()))
         return super().__eq__(other)
 
     def __repr__(self) -> str:

@@ -29,9 +29,6 @@ def check_settings(eviction_policy: str | None, settings: Mapping[str, object]) 
         if name == "cull_limit":
             if value == 0 and eviction_policy != "none":
                 raise ValueError("cull_limit=0 needs eviction_policy='none', because the cache evicts at its writes")
-        elif name == "statistics":
-            if value:
-                raise ValueError("statistics must be False, because the cache counts no hits")
         elif name == "disk":
             raise TypeError("the cache does not support the keyword 'disk'; pass `types=` or `codec=`")
         elif name not in _TUNING | _DISCARDED:

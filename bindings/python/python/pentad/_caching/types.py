@@ -18,7 +18,8 @@ from uuid import UUID
 from zoneinfo import ZoneInfo, available_timezones
 
 from pentad._caching.classes import ListedClass
-from pentad._caching.frames import ListedFrame, is_frame
+from pentad._caching.containers import CONTAINER_BUILDERS, reduce_container
+from pentad._caching.frames import ListedFrame, build_timestamp, is_frame, reduce_timestamp
 from pentad._errors import WrongTypeError
 from pentad._pentad import _encode_value
 
@@ -27,6 +28,7 @@ _FROM_TEXT = Decimal, UUID, PosixPath, WindowsPath, PurePosixPath, PureWindowsPa
 _PLAIN_DTYPE = re.compile(r"[<>|][biufcmMSU]\d+(\[\w+\])?")
 # Sorting a set encodes its items on their own. Each level doubles the work, and escapes the encoder's limit of depth.
 _SET_LEVELS_MAX = 8
+_MISFITS = ArithmeticError, AttributeError, ImportError, LookupError, NotImplementedError, TypeError, ValueError
 _zone_names = cache(available_timezones)
 
 
@@ -60,7 +62,7 @@ class Types:
         # Pydantic gives the times that it parses a class of its own for their offset.
         if kind is getattr(sys.modules.get("pydantic_core"), "TzInfo", None):
             return "timezone", (value.utcoffset(None),)
-        return _reduce_numpy(value)
+        return reduce_container(value) or reduce_timestamp(value) or _reduce_numpy(value)
 
     def _sorted(self, items: Iterable[object], outer_sets: int) -> list[object]:
         """Equal sets must be the same key in every process."""
@@ -77,9 +79,18 @@ class Types:
                 return _BUILDERS[name](state)
             if name in self._by_name:
                 return self._by_name[name].build(state)
-        except (ArithmeticError, AttributeError, LookupError, NotImplementedError, TypeError, ValueError) as error:
+        except _MISFITS as error:
             raise WrongTypeError(f"this entry does not fit its type: {error}") from error
         raise WrongTypeError(f"this entry contains the class {name}; list it in `types=`, or clear the cache")
+
+
+def advice_for(kind: type) -> str:
+    """What to do about a type that a cache does not know."""
+    try:
+        Types([kind])
+    except (TypeError, ValueError):
+        return "convert it, or give the cache a codec"
+    return "list it in `types=`, or give the cache a codec"
 
 
 def _reduce_numpy(value: Any) -> tuple[str, object] | None:
@@ -88,6 +99,8 @@ def _reduce_numpy(value: Any) -> tuple[str, object] | None:
         return None
     if type(value) is numpy.ndarray:
         name = "ndarray"
+    elif type(value) is numpy.memmap:
+        name = "memmap"
     elif isinstance(value, numpy.generic) and type(value) is value.dtype.type:
         name = "scalar"
     else:
@@ -104,6 +117,13 @@ def _build_array(dtype: str, shape: tuple[int, ...], data: bytes) -> Any:
     if not _PLAIN_DTYPE.fullmatch(dtype):
         raise ValueError(f"the dtype {dtype} is not plain")
     return numpy.frombuffer(data, dtype).reshape(shape).copy()
+
+
+def _build_memmap(state: Any) -> object:
+    """As with pickle, the array has its own copy of the bytes, and no file."""
+    import numpy
+
+    return _build_array(*state).view(numpy.memmap)
 
 
 def _build_time(kind: type[datetime] | type[time], text: str, zone: Any, fold: int) -> object:
@@ -129,5 +149,8 @@ _BUILDERS: dict[str, Callable[[Any], object]] = {
     "timezone": lambda state: timezone(*state),
     "ZoneInfo": _build_zone,
     "ndarray": lambda state: _build_array(*state),
+    "memmap": _build_memmap,
+    "Timestamp": build_timestamp,
+    **CONTAINER_BUILDERS,
     "scalar": lambda state: _build_array(*state)[()],
 }
