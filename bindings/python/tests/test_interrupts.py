@@ -102,7 +102,7 @@ def test_an_interrupted_memoized_call_leaves_right_results(tmp_path: Path) -> No
 def test_transact_is_a_decorator_too(tmp_path: Path) -> None:
     cache = pentad.Cache(tmp_path)
 
-    @cache.transact()  # type: ignore[operator, untyped-decorator]
+    @cache.transact()  # type: ignore[operator]
     def add(depth: int) -> None:
         cache.incr("n")
         if depth == 0:
