@@ -34,6 +34,16 @@ impl AlignedWriter {
         Self { short_step_bytes: Some(64 << 10), ..Self::new(start) }
     }
 
+    /// The offset behind the last accepted byte. A failed append may have accepted some of its bytes.
+    pub(crate) fn end(&self) -> u64 {
+        self.start + self.buffered_bytes()
+    }
+
+    /// The number of accepted bytes that the file does not have yet.
+    pub(crate) fn buffered_bytes(&self) -> u64 {
+        self.buffer.len() as u64
+    }
+
     pub(crate) fn append(&mut self, file: &dyn File, mut bytes: &[u8]) -> io::Result<()> {
         if self.start < SHORT_BYTES && self.short_step_bytes.is_none() {
             file.write_all_at(bytes, self.start)?;

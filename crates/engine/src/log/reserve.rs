@@ -31,8 +31,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError};
 
-use self::budget::Usage;
-pub(crate) use self::budget::{SEGMENTS_LEFT, SpaceBudget};
+pub(crate) use self::budget::{SEGMENTS_LEFT, SpaceBudget, half};
+use self::budget::{Usage, whole_pages};
 use super::segment_table::SegmentTable;
 use super::writer::{PAGE_BYTES, WriteFailure, WritePurpose};
 use crate::env::lock::{Mutex, MutexGuard};
@@ -589,14 +589,4 @@ fn length_of(disk: &dyn Disk, path: &Path) -> io::Result<u64> {
 
 fn is_refused_as_full<T>(result: &Result<T, WriteFailure>) -> bool {
     matches!(result, Err(WriteFailure::Refused(error)) if error.kind() == ErrorKind::DiskFull)
-}
-
-/// Half of a length, in whole pages; 0 for a single page.
-pub(crate) fn half(length: u64) -> u64 {
-    whole_pages(length / 2)
-}
-
-/// A length, rounded down to whole pages.
-fn whole_pages(length: u64) -> u64 {
-    length / PAGE_BYTES * PAGE_BYTES
 }

@@ -8,8 +8,7 @@
 //! - The past: [`batch_log`] holds the range of retained commits, and [`retention`] moves its beginning.
 //!   [`history`] decides how far back a read at an older sequence can go, and [`replayed_history`] reaches further.
 //!   [`log_holds`] keeps the log for backups.
-//! - [`size`] measures the live entries for the size bound, and finds the oldest ones. With [`space_wait`], a write
-//!   into an evicting store waits for a compaction instead of failing on a full disk.
+//! - [`size`] measures the live entries for the size bound, and finds the oldest ones.
 //! - [`log_entries`] lets the index read keys from the log, and [`namespaces`] maps names to keyspaces.
 //! - [`lifecycle`] refuses work in a closed or poisoned store, and [`wakeups`] wakes the waiting watches.
 //!   [`idle_watches`] lets the watches of other [`watched_keys`] sleep, and [`key_summaries`] lets them skip commits.
@@ -32,7 +31,6 @@ pub(crate) mod receipt_counter;
 pub(crate) mod replayed_history;
 pub(crate) mod retention;
 pub(crate) mod size;
-pub(crate) mod space_wait;
 pub(crate) mod store_state;
 pub(crate) mod time;
 pub(crate) mod undo;

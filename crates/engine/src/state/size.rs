@@ -1,6 +1,7 @@
 //! The size of a store: the sum of the [sizes of its live entries](crate::index::entry_size), which the index keeps.
 //!
-//! [`oldest`] finds the entries to evict, and [`protected`] names those that must stay.
+//! [`oldest`] finds the entries to evict, and [`protected`] names those that must stay. With [`space_wait`], a
+//! write into an evicting store waits for a compaction instead of failing on a full disk.
 //!
 //! Invariant: the same entries have the same size, whatever the options and the layout of the files.
 //!
@@ -9,6 +10,7 @@
 mod heads;
 pub(crate) mod oldest;
 pub(crate) mod protected;
+pub(crate) mod space_wait;
 pub(crate) mod status;
 mod streams;
 

@@ -31,7 +31,7 @@ use crate::log::feature_flags::Feature;
 use crate::log::segment::Segment;
 use crate::log::writer::{LogWriter, WriteFailure, WritePurpose};
 use crate::options::Durability;
-use crate::state::space_wait::SpaceWait;
+use crate::state::size::space_wait::SpaceWait;
 
 /// A quick commit has at most this many bytes, in the queue and in the log. It takes about a millisecond.
 const QUICK_BYTES_MAX: u64 = 5 << 18;

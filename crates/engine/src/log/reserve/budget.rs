@@ -7,7 +7,6 @@
 //!
 //! A small store on a disk with much free space has a small reserve, which is less than the floor.
 
-use super::{half, whole_pages};
 use crate::format::align_up;
 use crate::format::catalog::Catalog;
 use crate::log::create::Lengths;
@@ -181,4 +180,14 @@ impl Usage {
 /// Rounds a size up by at most a sixteenth, so that it seldom changes.
 fn coarse(bytes: u64) -> u64 {
     align_up(bytes, (bytes.next_power_of_two() / 32).max(PAGE_BYTES))
+}
+
+/// Half of a length, in whole pages; 0 for a single page.
+pub(crate) fn half(length: u64) -> u64 {
+    whole_pages(length / 2)
+}
+
+/// A length, rounded down to whole pages.
+pub(super) fn whole_pages(length: u64) -> u64 {
+    length / PAGE_BYTES * PAGE_BYTES
 }

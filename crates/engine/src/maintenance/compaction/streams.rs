@@ -110,11 +110,16 @@ impl Listing {
 }
 
 impl Maintenance {
-    /// The segments that are shorter than their streams, and the others.
+    /// The segments that are shorter than their streams, and the others. A store that waits for space must know all its
+    /// garbage, so there the first list has every segment with a stream.
     pub(crate) fn split_by_streams(&self) -> (Vec<Arc<Segment>>, Vec<Arc<Segment>>) {
         let table = self.state.log.segments.held();
         let framed = table.all().filter(|segment| segment.kind.has_frames()).cloned();
-        framed.partition(|segment| table.stream_bytes(segment) >= segment.end().max(STREAM_BYTES_MIN))
+        let lists_all = self.state.waits_for_space();
+        framed.partition(|segment| {
+            let listed_from = if lists_all { 1 } else { segment.end().max(STREAM_BYTES_MIN) };
+            table.stream_bytes(segment) >= listed_from
+        })
     }
 
     /// Applies the limits to old streams, and records the dead ones in their segments. The caller must hold the

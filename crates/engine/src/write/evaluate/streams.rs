@@ -12,6 +12,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::log::frame_entry::PayloadBytes;
 use crate::log::leadership::Permit;
 use crate::options::{COPIED_STREAM_BYTES_MAX, SHORT_STREAM_BYTES_MAX};
+use crate::state::size::space_wait::StreamWait;
 use crate::write::batch::CountingRules;
 use crate::write::item::ItemValue;
 use crate::write::stream::{FileWriter, Staged, StagedStream, StreamFile};
@@ -82,7 +83,9 @@ impl<'g> Evaluation<'g> {
         }
         let context = self.context.ok_or_else(|| self.state.lifecycle.closed_error())?;
         // The commit has a permit of its own.
-        let mut file = FileWriter::create(self.state, &context.next_segment, Permit::default())?;
+        // A compaction needs the log writer, which this thread holds.
+        let no_wait = StreamWait::default();
+        let mut file = FileWriter::create(self.state, &context.next_segment, Permit::default(), no_wait)?;
         file.append(bytes)?;
         let mut file = file.finish()?;
         file.is_moved_value = !matches!(value, ItemValue::Streamed(_));

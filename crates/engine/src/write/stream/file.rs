@@ -24,8 +24,12 @@ use crate::log::leadership::Permit;
 use crate::log::reserve::Reserve;
 use crate::numbers::{FrameNumber, LogOffset, SegmentId};
 use crate::planted::{Bug, planted};
+use crate::state::size::space_wait::StreamWait;
 use crate::state::store_state::StoreState;
 use crate::value::Value;
+
+/// A stream of an evicting store measures the disk this often.
+const SPACE_CHECK_BYTES: u64 = 256 << 10;
 
 /// Writes the file of a stream. It must be dropped after an error.
 pub(crate) struct FileWriter {
@@ -43,6 +47,7 @@ pub(crate) struct FileWriter {
     steps: AlignedWriter,
     table: Vec<u8>,
     whole: crc32fast::Hasher,
+    space_wait: StreamWait,
 }
 
 /// The open store that can list the file.
@@ -96,9 +101,14 @@ impl Drop for TemporaryName {
 
 impl FileWriter {
     /// Creates a file that can become a segment of the store.
-    pub(crate) fn create(state: &StoreState, next_segment: &AtomicU64, permit: Permit) -> Result<Self> {
+    pub(crate) fn create(
+        state: &StoreState,
+        next_segment: &AtomicU64,
+        permit: Permit,
+        mut space_wait: StreamWait,
+    ) -> Result<Self> {
         state.lifecycle.check_writable()?;
-        state.log.reserve.check_space()?;
+        space_wait.repeat(|| state.log.reserve.check_space())?;
         let id = SegmentId(next_segment.fetch_add(1, Ordering::Relaxed));
         let path = state.dir.join(names::segment(id, SegmentKind::Stream));
         let nonce = new_nonce(&state.environment, &path)?;
@@ -110,14 +120,15 @@ impl FileWriter {
             base: LogOffset(0),
             first_frame: FrameNumber(0),
         };
-        let mut writer = Self::new(state, path, id, nonce)?;
+        let mut writer = space_wait.repeat(|| Self::new(state, path.clone(), id, nonce))?;
         writer.owner = Some(Owner {
             catalog: Arc::clone(&state.log.catalog),
             reserve: Arc::clone(&state.log.reserve),
             copied_bytes_max: state.options.copied_stream_bytes(),
             _permit: permit,
         });
-        writer.file.write_all_at(&header.encode(), 0).map_err(|e| writer.write_error(&e))?;
+        writer.space_wait = space_wait;
+        writer.write(|file, _| file.write_all_at(&header.encode(), 0))?;
         Ok(writer)
     }
 
@@ -144,17 +155,30 @@ impl FileWriter {
             steps: AlignedWriter::buffered(segment_header::LENGTH),
             table: Vec::new(),
             whole: crc32fast::Hasher::new(),
+            space_wait: StreamWait::default(),
         })
     }
 
-    fn write_error(&self, cause: &io::Error) -> Error {
-        Error::io("write to", &self.name.path, cause)
+    /// Runs a repeatable `write`. An evicting store runs it again after a compaction, if the disk was full.
+    fn write(
+        &mut self,
+        mut write: impl FnMut(&dyn File, &mut AlignedWriter) -> io::Result<()>,
+    ) -> Result<()> {
+        let failed = |cause| Error::io("write to", &self.name.path, &cause);
+        self.space_wait.repeat(|| write(&*self.file, &mut self.steps).map_err(failed))
     }
 
     pub(crate) fn append(&mut self, mut bytes: &[u8]) -> Result<()> {
         while !bytes.is_empty() {
             let (taken, rest) = bytes.split_at(bytes.len().min(CHUNK_SIZE - self.chunk_bytes));
-            self.steps.append(&*self.file, taken).map_err(|e| self.write_error(&e))?;
+            if self.written.is_multiple_of(SPACE_CHECK_BYTES) {
+                self.space_wait.until_fits(SPACE_CHECK_BYTES + self.steps.buffered_bytes());
+            }
+            let start = self.steps.end();
+            self.write(|file, steps| {
+                let accepted = usize::try_from(steps.end() - start).expect("a chunk is short");
+                steps.append(file, &taken[accepted..])
+            })?;
             self.written += taken.len() as u64;
             self.chunk.update(taken);
             self.chunk_bytes += taken.len();
@@ -174,24 +198,24 @@ impl FileWriter {
     }
 
     /// Writes the rest of the value, and the table of checksums.
-    fn write_end(&mut self) -> io::Result<()> {
+    fn write_end(&mut self) -> Result<()> {
         if self.chunk_bytes > 0 {
             self.end_chunk();
         }
-        self.steps.flush(&*self.file)?;
+        self.write(|file, steps| steps.flush(file))?;
         let end = segment_header::LENGTH + self.written;
         let mut rest = vec![0; usize::try_from(align_up(end, UNIT) - end).expect("padding is short")];
         rest.extend_from_slice(&self.table);
-        self.file.write_all_at(&rest, end)
+        self.write(|file, _| file.write_all_at(&rest, end))
     }
 
     /// Completes the file. Syncs it unless a commit will copy it, so that other writers need not wait for that sync.
     pub(crate) fn finish(mut self) -> Result<StreamFile> {
-        self.write_end().map_err(|e| self.write_error(&e))?;
+        self.write_end()?;
         let mut is_durable = false;
         if let Some(owner) = &self.owner {
             // The stream may have taken blocks that the reserve needs.
-            owner.reserve.admit(0, 0)?;
+            self.space_wait.repeat(|| owner.reserve.admit(0, 0))?;
             if !owner.prefers_copy(self.written) {
                 self.name.sync(&*self.file)?;
                 is_durable = true;

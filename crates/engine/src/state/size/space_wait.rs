@@ -5,13 +5,14 @@
 //!
 //! Invariant: a write waits at most [`WAIT_NS_MAX`], and only while compactions free space.
 
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError, Weak};
 use std::time::Duration;
 
-use super::store_state::StoreState;
 use crate::env::Trigger;
 use crate::env::lock::{Mutex, MutexGuard};
+use crate::error::{ErrorKind, Result};
+use crate::state::store_state::StoreState;
 
 /// Less than the time after which the other processes of a shared store take their leader for paused.
 const WAIT_NS_MAX: u64 = 4_000_000_000;
@@ -96,6 +97,39 @@ impl SpaceWait {
             }
         }
         false
+    }
+}
+
+/// The wait of one stream, over all its writes. The default never waits.
+#[derive(Debug, Default)]
+pub(crate) struct StreamWait {
+    /// Empty unless the store waits for space. A stream must not keep its store open.
+    store: Weak<StoreState>,
+    wait: SpaceWait,
+}
+
+impl StreamWait {
+    pub(crate) fn new(state: &Arc<StoreState>) -> Self {
+        let store = if state.waits_for_space() { Arc::downgrade(state) } else { Weak::new() };
+        Self { store, wait: SpaceWait::default() }
+    }
+
+    /// Lets the store compact until `bytes` fit beside its reserve, or until that frees nothing more. Otherwise a stream
+    /// could take the blocks that the reserve releases for the compaction.
+    pub(crate) fn until_fits(&mut self, bytes: u64) {
+        let Some(state) = self.store.upgrade() else { return };
+        while !state.log.reserve.has_space_for(bytes) && self.wait.wait(&state) {}
+    }
+
+    /// Runs `step`, and runs it again whenever a compaction has freed space after it found the disk full.
+    pub(crate) fn repeat<T>(&mut self, mut step: impl FnMut() -> Result<T>) -> Result<T> {
+        loop {
+            let result = step();
+            let is_full = result.as_ref().is_err_and(|error| error.kind() == ErrorKind::DiskFull);
+            if !is_full || !self.store.upgrade().is_some_and(|state| self.wait.wait(&state)) {
+                return result;
+            }
+        }
     }
 }
 
