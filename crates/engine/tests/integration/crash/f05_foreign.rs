@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use pentad_engine::env::sim::{Op, SimDisk};
 use pentad_engine::{ErrorKind, Options, Store};
 
-use crate::harness::images::Image;
+use crate::harness::images::{Image, edited};
 use crate::harness::world::{STORE, World};
 
 /// All files under a directory of the real disk, with `None` for directories.
@@ -161,11 +161,10 @@ fn f05_unknown_files_in_a_store_are_left_alone() {
     let mut image = world.disk.image();
     image.insert("/store/README.mine".into(), b"notes of the operator".to_vec());
     let disk = SimDisk::from_image(1, &image);
-    if let Ok(store) = world.options_on(&disk).open(STORE) {
-        store.put("a", "b").unwrap();
-        store.compact().unwrap();
-        store.close().unwrap();
-    }
+    let store = world.options_on(&disk).open(STORE).unwrap();
+    store.put("a", "b").unwrap();
+    store.compact().unwrap();
+    store.close().unwrap();
     assert_eq!(disk.image()[Path::new("/store/README.mine")], b"notes of the operator");
 }
 
@@ -174,25 +173,17 @@ fn f05_unknown_files_in_a_store_are_left_alone() {
 #[test]
 fn f05_store_with_an_altered_identity_is_refused_untouched() {
     let mut world = World::opened(1);
-    let created: Vec<PathBuf> = world.disk.image().into_keys().collect();
     world.close().unwrap();
     let image = world.disk.image();
-    let mut refusals = 0;
-    for file in created {
-        for at in 0..image.get(&file).map_or(0, |bytes| bytes.len().min(256)) {
-            let altered =
-                crate::harness::images::edited(&image, &file, |bytes| bytes[at] = bytes[at].wrapping_add(1));
-            let disk = SimDisk::from_image(1, &altered);
-            if let Err(error) = world.options_on(&disk).open(STORE) {
-                let known = matches!(error.kind(), ErrorKind::NotAStore | ErrorKind::Damaged);
-                assert!(known, "byte {at} of {}: {error}", file.display());
-                assert_eq!(disk.image(), altered, "byte {at} of {}", file.display());
-                let mutated =
-                    disk.trace().iter().any(|traced| traced.op.is_mutating() && traced.op != Op::SyncDir);
-                assert!(!mutated, "byte {at} of {}: {:?}", file.display(), disk.trace());
-                refusals += 1;
-            }
-        }
+    let identity = Path::new(STORE).join("identity");
+    assert_eq!(image[&identity].len(), 128);
+    for at in 0..image[&identity].len() {
+        let altered = edited(&image, &identity, |bytes| bytes[at] = bytes[at].wrapping_add(1));
+        let disk = SimDisk::from_image(1, &altered);
+        let Err(error) = world.options_on(&disk).open(STORE) else { panic!("byte {at} does not matter") };
+        assert!(matches!(error.kind(), ErrorKind::NotAStore | ErrorKind::Damaged), "byte {at}: {error}");
+        assert_eq!(disk.image(), altered, "byte {at}");
+        let mutated = disk.trace().iter().any(|traced| traced.op.is_mutating() && traced.op != Op::SyncDir);
+        assert!(!mutated, "byte {at}: {:?}", disk.trace());
     }
-    assert!(refusals > 0, "no byte of the files matters");
 }
