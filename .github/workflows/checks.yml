@@ -1,5 +1,5 @@
 # Runs .ci/run: the slow checks each week, and the others for test.yml. The weekly run also simulates clusters,
-# and runs the sanitizers.
+# runs the sanitizers, and looks for advisories against the dependencies.
 name: checks
 
 on:
@@ -35,6 +35,16 @@ jobs:
       - run: git config --global --add safe.directory "$PWD"
       - run: rustup component add clippy rustfmt
       - run: bash .ci/run "$SUITE"
+
+  advisories:
+    if: ${{ !inputs.suite }}
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    container: rust:1.95-bookworm
+    steps:
+      - uses: actions/checkout@v5
+      - run: cargo install --locked cargo-deny --version '^0.19'
+      - run: cargo deny --locked --all-features check advisories
 
   simulation:
     if: ${{ !inputs.suite }}

@@ -25,7 +25,7 @@ use clap::builder::PossibleValuesParser;
 
 use crate::commands::build::{BUILT, Scope};
 use crate::commands::{
-    bench, cargo_add, chaos, crash, etcd, examples, fetch, file_systems, format, fuzz, interop, loom,
+    bench, cargo_add, chaos, crash, deny, etcd, examples, fetch, file_systems, format, fuzz, interop, loom,
     packages, platforms, print_passed, protobuf, python, redis, soak, test,
 };
 use crate::error::{Error, Result};
@@ -104,6 +104,12 @@ const CARGO_ADD: Step = Step {
 const FETCH: Step =
     Step { name: "fetch", remedy: "`cargo xtask fix` updates every lock file", check: fetch::check };
 
+const DENY: Step = Step {
+    name: "deny",
+    remedy: "replace the dependency that is named above, or allow it in deny.toml with a reason",
+    check: deny::check,
+};
+
 /// How many steps of a stage run at once. In the lists below, checks that wait alternate with checks that compile,
 /// so that no processor is idle.
 const STEPS_AT_ONCE: usize = 4;
@@ -141,7 +147,8 @@ const ALL: Suite = Suite {
     duration: "about an hour",
 };
 
-const SLOW: Suite = Suite { stages: &[&[FETCH], &[BUILD_ALL], OTHER_PROGRAMS], duration: "about an hour" };
+const SLOW: Suite =
+    Suite { stages: &[&[FETCH], &[DENY], &[BUILD_ALL], OTHER_PROGRAMS], duration: "about an hour" };
 
 const OWN_PROGRAMS: &[Step] = &[
     Step { name: "test-all", remedy: TESTS, check: |workspace| test::check(workspace, Scope::All) },

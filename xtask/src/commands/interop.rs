@@ -40,23 +40,8 @@ pub(crate) struct Arguments {
     rocksdb: bool,
 }
 
-/// The workspaces with crates that no check tests, each with these crates and the unreleased ones that they call.
-const ADAPTERS: [(&str, &[&str]); 3] = [
-    (
-        "interop",
-        &[
-            "interop/exoware",
-            "interop/zlayer",
-            "interop/Cargo.toml",
-            "interop/exoware-import",
-            "interop/test-cluster",
-        ],
-    ),
-    ("interop/exoware-2026.4", &["interop/exoware-2026.4", "interop/exoware-import", "interop/test-cluster"]),
-    ("bench/d-engine", &["bench/d-engine", "bench/build.rs", "bench/callers"]),
-];
-/// A commit at which they passed clippy. After a change to one of them has passed too, name its commit here.
-const ADAPTERS_LINTED: &str = "1365dfa0";
+/// The workspaces with crates that no check tests.
+const ADAPTERS: [&str; 3] = ["interop", "interop/exoware-2026.4", "bench/d-engine"];
 
 /// Lints and tests the crates that are quick to build.
 pub(crate) fn check(workspace: &Workspace) -> Result<String> {
@@ -66,19 +51,13 @@ pub(crate) fn check(workspace: &Workspace) -> Result<String> {
     Ok(interop.lint_and_test(&packages.each_ref().map(String::as_str))?.note())
 }
 
-/// Lints the other crates if they have changed, or if git cannot tell. That compiles 600 crates. The check
-/// `compat` guards the released interfaces that they call.
+/// Lints the crates that take too long to build for their tests. That still checks 600 crates.
 pub(crate) fn lint_adapters(workspace: &Workspace) -> Result<String> {
-    let mut unchanged = 0;
-    for (directory, paths) in ADAPTERS {
-        let diff = [&["diff", "--quiet", ADAPTERS_LINTED, "--", ":!*.lock", ":!*.md"], paths].concat();
-        if Task::program("git", &diff).directory(workspace.root()).answer().is_ok() {
-            unchanged += 1;
-        } else {
-            Other::at(workspace, directory)?.variable("PROTOC", &protoc(workspace)?).lint(EVERYTHING)?;
-        }
+    let protoc = protoc(workspace)?;
+    for directory in ADAPTERS {
+        Other::at(workspace, directory)?.variable("PROTOC", &protoc).lint(EVERYTHING)?;
     }
-    Ok(format!("{} linted, {unchanged} unchanged since {ADAPTERS_LINTED}", ADAPTERS.len() - unchanged))
+    Ok(format!("{} workspaces", ADAPTERS.len()))
 }
 
 /// Tests each system in a build of its own, so that no adapter depends on features that another one turns on.

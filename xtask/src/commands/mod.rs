@@ -8,6 +8,7 @@ pub(crate) mod chaos;
 pub(crate) mod ci;
 pub(crate) mod combinations;
 pub(crate) mod crash;
+pub(crate) mod deny;
 pub(crate) mod dist;
 pub(crate) mod doc;
 pub(crate) mod etcd;
