@@ -11,8 +11,10 @@ mod skip;
 use std::ops::Bound;
 
 use super::list::{RunList, contains};
-use super::merge::{Direction, MergingIterator, Slice};
-use super::run::{Bounds, KeyDecoder, Keys, Missing, Source, Sources, Target, is_long, shared};
+use super::merge::{Direction, MergingIterator, Slice, UnreadableKey};
+use super::run::{
+    Approach, Bounds, KeyDecoder, Keys, Missing, Run, Source, Sources, Target, is_long, shared,
+};
 use crate::env::prefetch_all;
 use crate::format::address::Address;
 use crate::index::version::{VersionKind, View};
@@ -31,7 +33,7 @@ pub(crate) struct Stale;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Row {
     pub(crate) address: Address,
-    /// Whether it certainly deletes this key.
+    /// Whether the version certainly deletes this key.
     pub(crate) is_tombstone: bool,
     /// Whether the previous row is a newer version of the same key.
     pub(crate) is_same_key: bool,
@@ -95,7 +97,7 @@ impl RunList {
         bounds: Bounds<'_>,
         direction: Direction,
     ) -> Cursor {
-        let targets = Target::of(bounds);
+        let [lower, upper] = Target::of(bounds);
         loop {
             let (sources, buffered) = self.sources(bounds);
             // Most ranges lie in one source, and then this allocates nothing.
@@ -107,12 +109,10 @@ impl RunList {
             for (approach, (_, run)) in approaches.iter_mut().zip(runs()) {
                 *approach = Some((&**run, run.approach_range(bounds)));
             }
-            let mut is_descending = approaches[1].is_some();
-            while is_descending && let Some(target) = targets[0] {
-                is_descending = false;
-                for (run, approach) in approaches.iter_mut().map_while(Option::as_mut) {
-                    is_descending |= run.descend(approach, target);
-                }
+            if approaches[1].is_some()
+                && let Some(target) = lower
+            {
+                descend_together(&mut approaches, target);
             }
             for (source, run) in runs() {
                 let approach = match approaches.get(seeks) {
@@ -127,12 +127,12 @@ impl RunList {
                 }
             }
             // A run that has left the list may have taken a moved long key for a dead one.
-            if targets.iter().flatten().any(|target| is_long(target.key)) && !self.are_current(&sources.runs)
-            {
+            let has_long_bound = [lower, upper].iter().flatten().any(|target| is_long(target.key));
+            if has_long_bound && !self.are_current(&sources.runs) {
                 continue;
             }
             let merge = (!others.is_empty()).then(|| {
-                let prefix_len = targets[0].zip(targets[1]).map_or(0, |(from, to)| shared(from.key, to.key));
+                let prefix_len = lower.zip(upper).map_or(0, |(from, to)| shared(from.key, to.key));
                 let slices = [std::mem::take(&mut streak)].into_iter().chain(others);
                 let iterator = MergingIterator::new(slices, prefix_len, direction);
                 Box::new(Merge { iterator, older: Vec::new(), damaged: Vec::new(), damaged_key: Vec::new() })
@@ -142,6 +142,25 @@ impl RunList {
     }
 }
 
+/// Advances the seeks in several runs one level at a time, so that their cache misses overlap.
+#[cfg_attr(optimized, inline(always))]
+fn descend_together(approaches: &mut [Option<(&Run, Approach)>; SEEKS_TOGETHER], target: Target<'_>) {
+    let mut is_descending = true;
+    while is_descending {
+        is_descending = false;
+        for (run, approach) in approaches.iter_mut().map_while(Option::as_mut) {
+            is_descending |= run.descend(approach, target);
+        }
+    }
+}
+
+/// Whether the whole key of some versions could be read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum KeyState {
+    Readable,
+    Damaged,
+}
+
 impl Merge {
     /// Returns the newest versions of the next key, and puts the others into `older`.
     #[inline]
@@ -149,27 +168,37 @@ impl Merge {
         self.older.clear();
         let newest = loop {
             match self.iterator.next(sources, keys, &mut self.older) {
-                Ok(Some(newest)) if !self.damaged.is_empty() => break self.add_damaged(newest, false),
+                Ok(Some(newest)) if !self.damaged.is_empty() => {
+                    break self.add_damaged(newest, KeyState::Readable);
+                }
                 Ok(newest) => break newest.unwrap_or_default(),
-                Err((Missing::Damaged, versions)) => break self.add_damaged(versions, true),
-                Err((Missing::Gone, versions)) if runs.is_current(sources.get(versions.source)) => {}
-                Err((Missing::Gone, _)) => return Err(Stale),
+                Err(UnreadableKey { cause: Missing::Damaged, versions }) => {
+                    break self.add_damaged(versions, KeyState::Damaged);
+                }
+                // In a current run, a key without entries is dead. In a merged run, its entries may have moved.
+                Err(UnreadableKey { cause: Missing::Gone, versions }) => {
+                    if !runs.is_current(sources.get(versions.source)) {
+                        return Err(Stale);
+                    }
+                }
             }
         };
         self.older.reverse();
         Ok(newest)
     }
 
-    /// A damaged version comes alone first. It then joins each key up to the next readable one of its run, so
+    /// Adds the damaged versions to the versions of the current key, and returns the newest ones.
+    ///
+    /// A damaged version is first yielded alone. It then joins each key up to the next readable key of its run, so
     /// that no older version shows through.
     #[cold]
-    fn add_damaged(&mut self, newest: Slice, is_key_damaged: bool) -> Slice {
+    fn add_damaged(&mut self, newest: Slice, key: KeyState) -> Slice {
         self.older.push(newest);
         if self.damaged_key != self.iterator.key() {
             self.iterator.key().clone_into(&mut self.damaged_key);
             self.damaged.clear();
         }
-        if is_key_damaged {
+        if key == KeyState::Damaged {
             self.damaged.extend_from_slice(&self.older);
         } else {
             self.damaged.retain(|damaged| self.older.iter().all(|slice| slice.source != damaged.source));
@@ -289,7 +318,7 @@ impl Cursor {
         let decoder = &mut decoders[row.source];
         let source = self.sources.get(row.source);
         source.decode(row.record, decoder);
-        (!is_long(decoder.key())).then(|| (decoder.key(), source.kind(row.record)))
+        if is_long(decoder.key()) { None } else { Some((decoder.key(), source.kind(row.record))) }
     }
 
     /// The remaining records of each source, the leading one first.
@@ -325,7 +354,7 @@ impl Cursor {
         })
     }
 
-    /// Whether some of its runs have left the list.
+    /// Whether some runs of the cursor have left the list.
     pub(crate) fn has_merged_runs(&self, runs: &RunList) -> bool {
         !runs.are_current(&self.sources.runs)
     }
@@ -336,21 +365,25 @@ impl Cursor {
         self.merge.is_some()
     }
 
-    /// Whether the cursor has all records in `start..end` that `view` needs by now.
-    pub(crate) fn is_all_between(
+    /// Whether the cursor has all records in `start..end` that `view` needs, even after the writes since its creation.
+    pub(crate) fn has_all_records_between(
         &self,
         runs: &RunList,
         view: &View,
         keys: &dyn Keys,
-        (start, end): (&[u8], &[u8]),
+        start: &[u8],
+        end: &[u8],
     ) -> bool {
         let bounds = (Bound::Included(start), Bound::Excluded(end));
-        let (now, buffered) = runs.sources(bounds);
-        let known = self.sources.buffer.as_ref().map_or(0..0, |buffer| buffer.range(bounds));
-        let known = known.map(|record| self.sources.get(0).pointer(record));
-        let mut new_runs = now.runs.iter().filter(|run| !contains(&self.sources.runs, run));
-        buffered.map(|record| now.get(0).pointer(record)).eq(known)
-            && new_runs.all(|run| !run.is_seen_at(Some(view)) || run.range(bounds, keys).is_empty())
+        let (current, buffered_now) = runs.sources(bounds);
+        let buffered_before = self.sources.buffer.as_ref().map_or(0..0, |buffer| buffer.range(bounds));
+        let pointers_now = buffered_now.map(|record| current.get(0).pointer(record));
+        let pointers_before = buffered_before.map(|record| self.sources.get(0).pointer(record));
+        if !pointers_now.eq(pointers_before) {
+            return false;
+        }
+        let mut new_runs = current.runs.iter().filter(|run| !contains(&self.sources.runs, run));
+        new_runs.all(|run| !run.is_seen_at(Some(view)) || run.range(bounds, keys).is_empty())
     }
 
     /// Rechecks a row of this cursor whose segment is gone. Updates its address, so that the caller's retry
@@ -358,7 +391,8 @@ impl Cursor {
     pub(crate) fn recheck(&self, runs: &RunList, row: &mut Row) -> Recheck {
         let source = self.sources.get(row.source);
         let address = source.pointer(row.record).address();
-        if std::mem::replace(&mut row.address, address) != address {
+        if row.address != address {
+            row.address = address;
             Recheck::Moved
         } else if runs.is_current(source) {
             Recheck::Dead

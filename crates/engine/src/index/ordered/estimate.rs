@@ -24,7 +24,8 @@ impl RunList {
 
     /// The number of records between the bounds. Each version counts. Costs a seek in every run.
     pub(crate) fn count_between(&self, bounds: Bounds<'_>, keys: &dyn Keys) -> usize {
-        self.slices(bounds, keys).1.iter().map(|slice| slice.records.len()).sum()
+        let (_, slices) = self.slices(bounds, keys);
+        slices.iter().map(|slice| slice.records.len()).sum()
     }
 
     /// At most `parts - 1` distinct ascending keys that divide the range into about equal parts. They come

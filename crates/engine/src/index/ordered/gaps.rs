@@ -49,7 +49,7 @@ pub(super) const PIECE_KEYS: usize = 256;
 const ADDITIONS_MAX: usize = if cfg!(test) { 32 } else { 256 };
 /// Beyond this many views with private gaps, a commit forgets the gaps of the closed ones.
 const SWEEP_VIEWS_MIN: usize = 16;
-/// Without commits, only this limit bounds their number.
+/// The largest number of views with private gaps. Without commits, only this limit applies.
 const VIEWS_MAX: usize = 1 << 16;
 
 /// The keys that a scan must not miss.
@@ -57,7 +57,7 @@ const VIEWS_MAX: usize = 1 << 16;
 pub(crate) enum Sought {
     /// The keys that are live at its view.
     Rows,
-    /// Also the keys that were written after its view. Such a scan cannot use private gaps.
+    /// The live keys, and also the keys that were written after the scan's view. Such a scan cannot use private gaps.
     Changes,
 }
 
@@ -65,7 +65,8 @@ pub(crate) enum Sought {
 #[derive(Debug, Default)]
 pub(crate) struct Gaps {
     state: Mutex<State>,
-    /// These two let readers skip the lock. A stale value is harmless: the reader only walks over a gap.
+    // `has_shared` and `latest_private` let readers skip the lock. A stale value is harmless: the reader only walks
+    // over a gap.
     has_shared: AtomicBool,
     latest_private: Watermark,
     is_sweep_due: AtomicBool,
@@ -82,10 +83,18 @@ struct State {
 #[derive(Debug, Default)]
 struct SharedGaps {
     map: GapMap,
-    /// The last ranges that entered the map, with the views that found them.
-    additions: VecDeque<(Range<Vec<u8>>, View)>,
+    /// The last ranges that entered the map, oldest first.
+    additions: VecDeque<Addition>,
     /// The latest view of all earlier additions.
     forgotten: View,
+}
+
+/// A range of keys that entered the shared gaps.
+#[derive(Debug)]
+struct Addition {
+    keys: Range<Vec<u8>>,
+    /// The view that found the keys dead.
+    since: View,
 }
 
 /// The immediate successor of a key, which names the position after it.
@@ -100,7 +109,7 @@ impl Gaps {
         self.has_shared.load(Ordering::Relaxed) || self.latest_private.get().is_at_or_above(view)
     }
 
-    /// The position at which a scan continues, if it has a gap before it at `position`.
+    /// If a known gap lies directly ahead of a scan at `position`, returns the position at which the scan continues.
     pub(super) fn skip(
         &self,
         position: &[u8],
@@ -133,11 +142,11 @@ impl Gaps {
         }
         map.insert(keys, dead, view, |added| {
             if additions.len() == ADDITIONS_MAX
-                && let Some((_, oldest)) = additions.pop_front()
+                && let Some(oldest) = additions.pop_front()
             {
-                *forgotten = forgotten.max(oldest);
+                *forgotten = forgotten.max(oldest.since);
             }
-            additions.push_back((added, view));
+            additions.push_back(Addition { keys: added, since: view });
         });
         self.has_shared.store(true, Ordering::Relaxed);
     }
@@ -170,7 +179,9 @@ impl Gaps {
         if map.len() == 0 || planted(NewerBug::GapOutlivesPut) {
             return;
         }
-        keys.for_each(|key| map.cut(key));
+        for key in keys {
+            map.cut(key);
+        }
         self.has_shared.store(map.len() > 0, Ordering::Relaxed);
     }
 
@@ -217,7 +228,8 @@ impl SharedGaps {
             return None;
         }
         // For this view, the gap ends at the nearest later addition.
-        for (keys, _) in self.additions.iter().filter(|(_, since)| !view.is_at_or_above(since)) {
+        for Addition { keys, .. } in self.additions.iter().filter(|added| !view.is_at_or_above(&added.since))
+        {
             match direction {
                 Direction::Forward if *position < *keys.end => end = end.min(&keys.start),
                 Direction::Backward if *keys.start < *position => end = end.max(&keys.end),

@@ -42,7 +42,7 @@ const POISONED: &str = "no thread panicked while changing the list of runs";
 /// At most this many logged relocations are replayed under the `writer` lock.
 const REPLAYED_UNDER_LOCK_MAX: usize = 64;
 
-/// The number of relocations that a merge logs. Further ones wait for the merge. Tests reach a small limit.
+/// The number of relocations that a merge logs. Further relocations wait for the merge. Tests reach a small limit.
 const LOGGED_MAX: usize = if cfg!(test) { 256 } else { 65_536 };
 
 /// How much [`RunList::maintain`] merges.
@@ -73,14 +73,15 @@ pub(crate) struct RunList {
     /// The number of records that left the current runs in merges of [`Effort::MoveHistory`].
     // Relaxed: it only decides when the next merge begins.
     removed: AtomicUsize,
-    /// The source of the runs that are not loaded yet, and whether there is one.
+    /// The source of the runs that are not loaded yet.
     deferred: Mutex<Option<(Arc<dyn Runs>, Space)>>,
+    /// Whether `deferred` has a source, readable without its lock.
     has_deferred: AtomicBool,
 }
 
 #[derive(Debug, Default)]
 struct Writer {
-    /// The background merges. Each one has interrupted the one before it, so only the last one runs.
+    /// The background merges. Each merge has interrupted the previous merge, so only the last merge runs.
     merging: Vec<Merging>,
     /// The runs that cannot be merged, because their order depends on a damaged entry.
     damaged: List,
@@ -144,7 +145,7 @@ impl RunList {
             match merge(&list[range.clone()], keys, filter, scope, &mut |_| {}) {
                 Ok(merged) => replace(&mut list, range, merged, filter),
                 Err(Abort::Damaged(number)) => writer.damaged.push(Arc::clone(&list[range.start + number])),
-                Err(_) => break,
+                Err(Abort::Stopped) => break,
             }
         }
         self.list.store(Arc::new(list));
@@ -171,17 +172,12 @@ impl RunList {
         let mut next = vec![0; list.len()];
         let mut found = 0;
         for (key, from, to) in moves {
-            // Most moved entries are old, so search the oldest run first.
-            let runs = || list.iter().enumerate().rev();
-            let near = runs().find_map(|(at, run)| Some((at, run.locate_near(next[at], from)?)));
-            let sought = || runs().find_map(|(at, run)| Some((at, run.locate(key, from, keys)?)));
-            let Some((at, record)) = near.or_else(sought) else { continue };
+            let Some((at, record)) = locate_version(&list, &next, key, from, keys) else { continue };
             list[at].relocate(record, to);
             next[at] = record + 1;
             found += 1;
-            if let Some(merging) =
-                writer.merging.iter_mut().find(|merging| contains(&merging.runs, &list[at]))
-            {
+            let merging = writer.merging.iter_mut().find(|merging| contains(&merging.runs, &list[at]));
+            if let Some(merging) = merging {
                 merging.logged += 1;
                 merging.moved.push_back(Relocation { key: key.into(), from, to });
             }
@@ -195,8 +191,8 @@ impl RunList {
         self.maintain_for_scans(keys, filter, effort, &|| None)
     }
 
-    /// Like [`Self::maintain`]. In each pause of the merge, `budget` gives the [`Effort::Budget`] that scans have
-    /// earned since its last call.
+    /// Runs one merge, as [`Self::maintain`] does. In each pause of the merge, `budget` gives the [`Effort::Budget`]
+    /// that scans have earned since its last call.
     pub(crate) fn maintain_for_scans(
         &self,
         keys: &dyn Keys,
@@ -295,8 +291,9 @@ impl RunList {
     pub(crate) fn exchange(&self, run: &Arc<Run>, copy: Run) {
         let writer = self.writer();
         let mut list = List::clone(&self.list.load());
-        if let Some(place) = list.iter_mut().find(|held| Arc::ptr_eq(held, run) && !writer.is_fixed(held)) {
-            *place = Arc::new(copy);
+        let slot = list.iter_mut().find(|listed| Arc::ptr_eq(listed, run) && !writer.is_reserved(listed));
+        if let Some(slot) = slot {
+            *slot = Arc::new(copy);
             self.list.store(Arc::new(list));
         }
     }
@@ -394,7 +391,7 @@ impl Writer {
     }
 
     /// Whether a run is unavailable for a new merge.
-    fn is_fixed(&self, run: &Arc<Run>) -> bool {
+    fn is_reserved(&self, run: &Arc<Run>) -> bool {
         self.is_merging(run) || contains(&self.damaged, run)
     }
 
@@ -415,6 +412,30 @@ impl Writer {
     }
 }
 
+/// Finds the version of `key` at `address`. Returns the position of its run in the list, and its record in that run.
+/// `hints` has a likely record for each run.
+#[inline]
+fn locate_version(
+    list: &List,
+    hints: &[usize],
+    key: &[u8],
+    address: Address,
+    keys: &dyn Keys,
+) -> Option<(usize, usize)> {
+    // Most moved entries are old, so search the oldest run first.
+    for (at, run) in list.iter().enumerate().rev() {
+        if let Some(record) = run.locate_near(hints[at], address) {
+            return Some((at, record));
+        }
+    }
+    for (at, run) in list.iter().enumerate().rev() {
+        if let Some(record) = run.locate(key, address, keys) {
+            return Some((at, record));
+        }
+    }
+    None
+}
+
 /// A copy of the list, with a new run in front if there is one.
 fn prepended(new: Option<Run>, list: &List) -> List {
     new.map(Arc::new).into_iter().chain(list.iter().cloned()).collect()
@@ -427,7 +448,8 @@ fn count_of_current(list: &List) -> usize {
 
 /// The scope of a merge of these runs.
 fn scope(writer: &Writer, list: &List, range: &Range<usize>) -> Scope {
-    let (current, is_whole) = (count_of_current(list), writer.deferred_lengths.is_empty());
+    let current = count_of_current(list);
+    let is_whole = writer.deferred_lengths.is_empty();
     Scope {
         moves_history: is_whole && range.start < current && range.end >= current,
         has_oldest: is_whole && range.end == list.len(),
@@ -453,11 +475,13 @@ pub(super) fn contains(list: &List, run: &Run) -> bool {
 /// already.
 fn replay(merged: &Merged, moved: VecDeque<Relocation>, keys: &dyn Keys) {
     for Relocation { key, from, to } in moved {
-        let mut runs = [&merged.current, &merged.history].into_iter();
-        if let Some((run, record)) = runs.find_map(|run| Some((run, run.locate(&key, from, keys)?))) {
-            run.relocate(record, to);
-            // The search may have taken the moved entry for a dead one.
-            run.gone_keys.clear();
+        for run in [&merged.current, &merged.history] {
+            if let Some(record) = run.locate(&key, from, keys) {
+                run.relocate(record, to);
+                // The search may have taken the moved entry for a dead one.
+                run.gone_keys.clear();
+                break;
+            }
         }
     }
 }

@@ -25,19 +25,19 @@ use crate::index::version::View;
 use crate::planted::{Bug, planted};
 
 /// A scan that has read this many versions from several runs requests a merge.
-pub(super) const SCATTERED: usize = 4096;
+pub(super) const MERGE_REQUEST_ROWS: usize = 4096;
 /// A seek in one more run costs about as much as merging this many records.
 const SEEK_RECORDS: usize = 8;
 /// A store is idle after this time without a write. A shorter time may be a writer that was descheduled.
 const IDLE_MIN: Duration = Duration::from_millis(100);
 /// An idle store merges at once if the smaller runs hold at least one record for this many in the largest
 /// run, or if one in this many records is dead.
-const SETTLED: usize = 16;
+const IDLE_MERGE_RATIO: usize = 16;
 /// Even during writes, all current runs are merged when one in this many records is dead.
-const DEAD: usize = 4;
-/// Below the `SETTLED` threshold, a merge waits until the store has been idle for this many nanoseconds per
+const DEAD_RATIO_MAX: usize = 4;
+/// Below the `IDLE_MERGE_RATIO` threshold, a merge waits until the store has been idle for this many nanoseconds per
 /// record. That is about twenty times the duration of the merge.
-const IDLE_NS: u128 = 400;
+const IDLE_NS_PER_RECORD: u128 = 400;
 
 /// All versions of one space that a view can still see, in key order.
 #[derive(Debug, Default)]
@@ -66,7 +66,7 @@ pub(crate) struct DeadShare {
 impl DeadShare {
     /// Whether the share justifies a merge even during writes.
     pub(crate) fn is_high(&self) -> bool {
-        self.dead > 0 && self.dead * DEAD >= self.records
+        self.dead > 0 && self.dead * DEAD_RATIO_MAX >= self.records
     }
 }
 
@@ -167,17 +167,21 @@ impl OrderedIndex {
             self.runs.flush_and_trim();
         }
         let merge = |effort| self.runs.maintain_for_scans(keys, filter, effort, &|| self.budget());
-        let is_long = |records: usize| is_quiet && idle.as_nanos() >= IDLE_NS * records as u128;
-        let is_due =
-            is_quiet && (dead_share.dead * SETTLED >= dead_share.records || is_long(dead_share.records));
-        if dead_share.is_high() || (dead_share.dead > 0 && is_due) {
+        let has_idled_for = |records: usize| idle.as_nanos() >= IDLE_NS_PER_RECORD * records as u128;
+
+        let is_cleanup_worthwhile =
+            dead_share.dead * IDLE_MERGE_RATIO >= dead_share.records || has_idled_for(dead_share.records);
+        if dead_share.is_high() || (dead_share.dead > 0 && is_quiet && is_cleanup_worthwhile) {
             let is_more = merge(Effort::MoveHistory);
             if filter.is_stopped() {
                 return MergeOutcome { is_more: false, removed: None };
             }
             return MergeOutcome { is_more, removed: Some(self.runs.take_removed()) };
         }
-        let settles = runs > 1 && is_quiet && ((records - largest) * SETTLED >= largest || is_long(records));
+
+        let settles = runs > 1
+            && is_quiet
+            && ((records - largest) * IDLE_MERGE_RATIO >= largest || has_idled_for(records));
         let effort = if settles { Effort::Full } else { self.budget().map_or(Effort::Due, Effort::Budget) };
         MergeOutcome { is_more: merge(effort), removed: None }
     }
@@ -195,7 +199,7 @@ impl OrderedIndex {
 
     /// The idle time that justifies a merge of this many records.
     pub(crate) fn idle_time_for(records: u64) -> Duration {
-        Duration::from_nanos_u128(IDLE_NS * u128::from(records))
+        Duration::from_nanos_u128(IDLE_NS_PER_RECORD * u128::from(records))
     }
 
     /// Whether scans have earned a budget for a merge.
@@ -213,9 +217,9 @@ impl OrderedIndex {
     /// as they save.
     fn budget(&self) -> Option<usize> {
         let scan_overhead = self.scan_overhead.load(Ordering::Relaxed);
-        (self.scan_overhead_before.swap(scan_overhead, Ordering::Relaxed) ^ scan_overhead)
-            .checked_ilog2()
-            .map(|bit| 1 << bit)
+        let before = self.scan_overhead_before.swap(scan_overhead, Ordering::Relaxed);
+        let highest_changed_bit = (before ^ scan_overhead).checked_ilog2()?;
+        Some(1 << highest_changed_bit)
     }
 
     /// Whether a scan has requested a merge since the last one.
@@ -297,11 +301,13 @@ impl OrderedIndex {
     ) -> Filled {
         if cursor.is_merging() {
             self.add_scan_overhead(rows.len());
-            if rows.contains(&SCATTERED) {
+            if rows.contains(&MERGE_REQUEST_ROWS) {
                 self.is_merge_requested.store(true, Ordering::Relaxed);
             }
             // After a merge, a new cursor has fewer runs to combine.
-            if rows.start / SCATTERED != rows.end / SCATTERED && cursor.has_merged_runs(&self.runs) {
+            if rows.start / MERGE_REQUEST_ROWS != rows.end / MERGE_REQUEST_ROWS
+                && cursor.has_merged_runs(&self.runs)
+            {
                 return Filled::Unsure;
             }
         }

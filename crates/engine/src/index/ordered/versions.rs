@@ -2,10 +2,10 @@
 //!
 //! Invariant: the versions come newest first. They include damaged long keys that may be this key.
 
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 
 use super::list::RunList;
-use super::run::{Keys, is_long, partition};
+use super::run::{Keys, Run, Source, is_long, partition};
 use crate::format::address::Address;
 
 impl RunList {
@@ -18,23 +18,17 @@ impl RunList {
         is_too_new: impl Fn(Address) -> Option<bool>,
     ) -> Option<Address> {
         let (sources, buffered) = self.sources((Bound::Included(key), Bound::Included(key)));
-        let in_runs = sources.numbered_runs().map(|(source, run)| match run.search(key, keys) {
-            // In a current run, keys without entries are dead.
-            Err(unreadable)
-                if run.damaged_among(unreadable.clone(), keys).is_empty()
-                    && self.is_current(sources.get(source)) =>
-            {
-                (source, Ok(0..0))
-            }
-            versions => (source, versions),
-        });
         let mut is_readable = true;
         let mut found = None;
-        for (source, versions) in [(0, Ok(buffered))].into_iter().chain(in_runs) {
-            let versions = match versions {
-                Ok(none) | Err(none) if none.is_empty() => continue,
-                versions => versions.ok()?,
+        for source in 0..=sources.runs.len() {
+            let versions = if source == 0 {
+                buffered.clone()
+            } else {
+                self.readable_versions(&sources.runs[source - 1], key, keys)?
             };
+            if versions.is_empty() {
+                continue;
+            }
             let address = |record| sources.get(source).pointer(record).address();
             let record = partition(versions.clone(), |record| {
                 let answer = is_too_new(address(record));
@@ -46,7 +40,20 @@ impl RunList {
                 break;
             }
         }
-        found.filter(|_| is_readable)
+        if is_readable { found } else { None }
+    }
+
+    /// The records of a key in one run. Returns `None` if an unreadable record may belong to the key.
+    #[inline]
+    fn readable_versions(&self, run: &Run, key: &[u8], keys: &dyn Keys) -> Option<Range<usize>> {
+        let unreadable = match run.search(key, keys) {
+            Ok(versions) => return Some(versions),
+            Err(unreadable) => unreadable,
+        };
+        // In a current run, keys without entries are dead.
+        let are_dead =
+            run.damaged_among(unreadable.clone(), keys).is_empty() && self.is_current(Source::Run(run));
+        (are_dead || unreadable.is_empty()).then_some(0..0)
     }
 
     /// All versions of a key.

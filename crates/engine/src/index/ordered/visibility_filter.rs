@@ -54,6 +54,7 @@ impl<E: Entries> VisibilityFilter<'_, E> {
         })
     }
 
+    /// Whether a range delete hides the version at `address` from every view in use.
     fn is_range_deleted(&self, key: &[u8], address: Address) -> bool {
         // A run has only the beginning of a long key.
         if !self.range_deletes.touches_prefix(self.space, key) {
@@ -62,12 +63,13 @@ impl<E: Entries> VisibilityFilter<'_, E> {
         let hides =
             |key: &[u8], position| self.range_deletes.hides(self.space, key, position, self.oldest_snapshot);
         let latest = self.entries.one_shot_reader().latest_position(address);
+        if latest.is_some_and(|latest| !is_long(key) && hides(key, latest)) {
+            return true;
+        }
+        let is_hidden =
+            self.entries.show(address, |entry| !entry.is_damaged && hides(entry.key, entry.commit_position));
         // Compaction may just have moved an entry that cannot be found.
-        latest.is_some_and(|latest| !is_long(key) && hides(key, latest))
-            || self
-                .entries
-                .show(address, |entry| !entry.is_damaged && hides(entry.key, entry.commit_position))
-                == Some(true)
+        is_hidden.unwrap_or(false)
     }
 }
 

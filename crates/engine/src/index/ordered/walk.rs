@@ -12,7 +12,7 @@ use self::gap_finder::{GapFinder, start_position};
 use super::cursor::{Cursor, Recheck, Row, Stale};
 use super::gaps::Sought;
 use super::merge::Direction;
-use super::ordered_index::{OrderedIndex, SCATTERED};
+use super::ordered_index::{MERGE_REQUEST_ROWS, OrderedIndex};
 use super::run::{Bounds, KeyDecoder, Keys};
 use crate::env::BURST;
 use crate::format::UNIT;
@@ -28,7 +28,7 @@ const AHEAD: usize = 16;
 /// A version, as a walk passes it to its visitor.
 pub(crate) struct Step<'w> {
     pub(crate) row: Row,
-    /// Otherwise it is an older version of the previous key.
+    /// Whether this is the first version of its key. If not, it is an older version of the previous key.
     pub(crate) is_new_key: bool,
     cursor: &'w Cursor,
     decoders: &'w mut Vec<KeyDecoder>,
@@ -109,10 +109,12 @@ fn bound_at(position: Vec<u8>, direction: Direction) -> Bound<Vec<u8>> {
 
 /// The rest of a range, if the scan resumes at `from`.
 fn resumed<'b>(bounds: Bounds<'b>, from: Option<&'b Bound<Vec<u8>>>, direction: Direction) -> Bounds<'b> {
-    match (from.map(|from| from.as_ref().map(Vec::as_slice)), direction) {
-        (None, _) => bounds,
-        (Some(from), Direction::Forward) => (from, bounds.1),
-        (Some(from), Direction::Backward) => (bounds.0, from),
+    let (lower, upper) = bounds;
+    let Some(from) = from else { return bounds };
+    let from = from.as_ref().map(Vec::as_slice);
+    match direction {
+        Direction::Forward => (from, upper),
+        Direction::Backward => (lower, from),
     }
 }
 
@@ -173,7 +175,9 @@ impl OrderedIndex {
                 Ok(()) => return,
                 Err(Stop::Gap(end)) => gap_end = Some(end),
                 Err(Stop::Stale) => {
-                    from = visitor.reached().map(|key| Bound::Excluded(key.to_vec())).or(from);
+                    if let Some(key) = visitor.reached() {
+                        from = Some(Bound::Excluded(key.to_vec()));
+                    }
                     if let Some(finder) = &mut finder {
                         finder.reset();
                     }
@@ -182,6 +186,18 @@ impl OrderedIndex {
         }
     }
 
+    /// Counts the work of a scan that has just read its `rows`-th row from several runs.
+    #[cfg_attr(optimized, inline(always))]
+    fn count_merged_row(&self, rows: usize) {
+        if rows.is_multiple_of(COUNTED_ROWS) {
+            self.add_scan_overhead(COUNTED_ROWS);
+        }
+        if rows == MERGE_REQUEST_ROWS {
+            self.is_merge_requested.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Passes the versions of one cursor to `visitor`, until the range ends or the walk needs a new cursor.
     fn walk_list<V: Visitor>(
         &self,
         mut cursor: Cursor,
@@ -190,24 +206,21 @@ impl OrderedIndex {
         visitor: &mut V,
     ) -> Result<(), Stop> {
         if V::READS_ENTRIES {
-            cursor.ahead(AHEAD).for_each(|address| visitor.fetch(address));
+            for address in cursor.ahead(AHEAD) {
+                visitor.fetch(address);
+            }
         }
         let mut burst = [Address::at(0, UNIT); BURST];
         let mut buffered = 0;
         let mut decoders = Vec::new();
         let mut is_new_key = true;
-        let mut scattered = 0_usize;
+        let mut merged_rows = 0_usize;
         while let Some(mut row) = cursor.next(&self.runs, keys)? {
             #[cfg(any(test, feature = "sim"))]
             crate::env::sim::steps::count();
             if cursor.is_merging() {
-                scattered += 1;
-                if scattered.is_multiple_of(COUNTED_ROWS) {
-                    self.add_scan_overhead(COUNTED_ROWS);
-                }
-                if scattered == SCATTERED {
-                    self.is_merge_requested.store(true, Ordering::Relaxed);
-                }
+                merged_rows += 1;
+                self.count_merged_row(merged_rows);
             }
             if V::READS_ENTRIES
                 && let Some(address) = cursor.at_distance(AHEAD - 1)
@@ -215,7 +228,9 @@ impl OrderedIndex {
                 burst[buffered] = address;
                 buffered = (buffered + 1) % BURST;
                 if buffered == 0 {
-                    burst.iter().for_each(|address| visitor.fetch(*address));
+                    for address in &burst {
+                        visitor.fetch(*address);
+                    }
                 }
             }
             is_new_key |= !row.is_same_key;

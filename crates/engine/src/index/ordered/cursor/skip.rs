@@ -7,7 +7,7 @@ use crate::format::address::Address;
 use crate::index::ordered::list::RunList;
 use crate::index::ordered::run::{KeyDecoder, Keys, is_long, partition};
 
-/// Fewer versions are visited one by one.
+/// A key with fewer versions than this is not worth a binary search.
 const SEARCHED_VERSIONS_MIN: usize = 4;
 
 impl Cursor {
@@ -20,8 +20,8 @@ impl Cursor {
         }
     }
 
-    /// Skips versions of the current key in the current source, up to one for which `is_too_new` holds. So
-    /// `is_too_new` may answer `false` if it is unsure.
+    /// Skips the versions of the current key in the current source, up to and including a version for which
+    /// `is_too_new` holds. `is_too_new` may answer `false` if it is unsure, which only skips fewer versions.
     pub(crate) fn skip_newer(&mut self, is_too_new: impl Fn(Address) -> bool) {
         let records = &mut self.versions.records;
         if records.len() < SEARCHED_VERSIONS_MIN {

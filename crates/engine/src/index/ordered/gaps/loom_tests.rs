@@ -12,9 +12,12 @@ fn loom_a_key_that_is_published_lies_in_no_gap() {
     loom::model(|| {
         let gaps = Arc::new(Gaps::default());
         // These stand for the runs, in which a scan looks for the key, and for the published end of the log.
-        let (pushed, published) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
+        let pushed = Arc::new(AtomicBool::new(false));
+        let published = Arc::new(AtomicBool::new(false));
         let writer = {
-            let (gaps, pushed, published) = (Arc::clone(&gaps), Arc::clone(&pushed), Arc::clone(&published));
+            let gaps = Arc::clone(&gaps);
+            let pushed = Arc::clone(&pushed);
+            let published = Arc::clone(&published);
             thread::spawn(move || {
                 pushed.store(true, Ordering::Relaxed);
                 gaps.cut(std::iter::once(&b"key"[..]));
@@ -22,7 +25,8 @@ fn loom_a_key_that_is_published_lies_in_no_gap() {
             })
         };
         let reader = {
-            let (gaps, pushed) = (Arc::clone(&gaps), Arc::clone(&pushed));
+            let gaps = Arc::clone(&gaps);
+            let pushed = Arc::clone(&pushed);
             thread::spawn(move || {
                 gaps.record_shared(b"a".to_vec()..b"z".to_vec(), 1, View::default(), |_| {
                     !pushed.load(Ordering::Relaxed)

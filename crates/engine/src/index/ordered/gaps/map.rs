@@ -24,9 +24,9 @@ pub(super) struct GapMap {
 struct Gap {
     /// The exclusive upper bound.
     end: Vec<u8>,
-    /// About how many dead keys scans have met in it.
+    /// About how many dead keys scans have met in the gap.
     dead: usize,
-    /// The latest view at which a part of it was found.
+    /// The latest view at which a part of the gap was found.
     since: View,
 }
 
@@ -35,7 +35,7 @@ impl GapMap {
         self.gaps.len()
     }
 
-    /// The far end and the view of the gap that a scan has before it at `position`.
+    /// The far end and the view of the gap that lies directly ahead of a scan at `position`.
     pub(super) fn ahead(&self, position: &[u8], direction: Direction) -> Option<(&[u8], View)> {
         match direction {
             Direction::Forward => {
@@ -58,7 +58,8 @@ impl GapMap {
         }
     }
 
-    /// Adds a gap, and joins it with those that it overlaps or touches. Calls `added` with each part that was in none.
+    /// Adds a gap, and joins it with the gaps that it overlaps or touches. Calls `added` with each part of `keys` that
+    /// no gap covered before.
     pub(super) fn insert(
         &mut self,
         keys: Range<Vec<u8>>,
@@ -86,7 +87,7 @@ impl GapMap {
             added(rest.clone());
         }
         self.gaps.insert(rest.start.min(rest.end), gap);
-        self.forget_short_ones();
+        self.forget_short_gaps();
     }
 
     /// Takes a key out of its gap.
@@ -105,7 +106,7 @@ impl GapMap {
         if after < gap.end {
             self.gaps.insert(after, gap);
         }
-        self.forget_short_ones();
+        self.forget_short_gaps();
     }
 
     /// The last gap that begins within an upper bound.
@@ -113,7 +114,8 @@ impl GapMap {
         self.gaps.range::<[u8], _>((Bound::Unbounded, upper)).next_back()
     }
 
-    fn forget_short_ones(&mut self) {
+    /// If there are too many gaps, forgets the gaps with the fewest dead keys.
+    fn forget_short_gaps(&mut self) {
         if self.gaps.len() <= GAPS_MAX {
             return;
         }

@@ -31,7 +31,7 @@ use crate::index::ordered::run::{Bounds, BufferSize, Keys, Record, Sources, Writ
 
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
-    /// Cursors share it, and an append copies it if one does.
+    /// Cursors share the buffer. An append copies it while a cursor holds it.
     buffer: Arc<WriteBuffer>,
     /// The records that a flush has taken, and is still sorting.
     sorting: usize,
@@ -81,7 +81,7 @@ impl RunList {
         !backlog.buffer.size().is_within(BufferSize::DUE)
     }
 
-    /// Like [`Self::append`], but sorts the records into a run of their own.
+    /// Adds records by sorting them into a run of their own, where [`Self::append`] would buffer them.
     #[inline(never)]
     pub(crate) fn push<'k>(
         &self,
@@ -133,7 +133,13 @@ impl RunList {
         let taken = &mut writer.spare_buffer;
         backlog.sorting = taken.len();
         // A reader would otherwise wait for the lock `writer`, and so for the small merges after this flush.
-        let kept_lock = taken.size().is_within(BufferSize::SHORT).then_some(backlog);
+        let is_short = taken.size().is_within(BufferSize::SHORT);
+        let kept_lock = if is_short {
+            Some(backlog)
+        } else {
+            drop(backlog);
+            None
+        };
         let run = taken.to_run(Scratch::unbounded());
         let mut backlog = kept_lock.unwrap_or_else(|| self.backlog());
         self.list.store(Arc::new(prepended(Some(run), &self.list.load())));

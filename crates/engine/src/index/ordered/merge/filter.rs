@@ -15,7 +15,7 @@ pub(crate) enum SeenBy {
     Nobody,
     /// Only views before the [cutoff view](MergeFilter::cutoff).
     Older,
-    /// Also the cutoff view, or a later view.
+    /// The cutoff view or a later view, and perhaps older views too.
     Current,
 }
 

@@ -1,15 +1,28 @@
 //! The merging iterator: yields the keys of several sources in order, each with all its versions.
 //!
-//! It compares integers and not keys, by offset-value coding. A key is cut into *columns* of twelve
+//! The algorithm is a k-way merge. Each source has a *head*, which stands at its next key. The heads lie in a short
+//! sorted array. A step takes the next key from the first head, advances that head, and moves it to its new position
+//! with one pass of insertion sort. Heads with equal keys are taken together.
+//!
+//! The array is sorted by integers and not by keys, by offset-value coding. A key is cut into *columns* of twelve
 //! bytes. The *rank* of a head has the first column in which its key differs from the last key that was yielded, and
 //! the bytes of that column. A key that differs in a later column is nearer to the last key, so it comes first. Heads
 //! with equal ranks go on to their next columns. Front coding gives the column of a new key without a comparison, so
 //! long common prefixes cost nothing.
 //!
+//! For example, with columns of two bytes, after the key `aa bb cc`:
+//!
+//! ```text
+//! key of the head   rank           order
+//! aa bb dd          column 2, dd   first, because it differs latest
+//! aa cc aa          column 1, cc   second
+//! aa dd aa          column 1, dd   third, because dd > cc
+//! ```
+//!
 //! Invariants:
 //! - The heads that are not taken are sorted by their ranks.
-//! - Their ranks hold against the last key. A head that loses to a key in some column has that column in its rank, so
-//!   it needs no new rank when that key is yielded.
+//! - The ranks of these heads are valid relative to the last key. A head that loses to a key in some column has that
+//!   column in its rank, so it needs no new rank when that key is yielded.
 
 use std::cmp::Ordering;
 use std::hint::select_unpredictable;
@@ -79,11 +92,16 @@ impl Slice {
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn take_key(&mut self, sources: &Sources, direction: Direction) -> Self {
         let versions = sources.get(self.source).versions(self.front(direction), &self.records);
-        self.take_until(
-            if direction == Direction::Forward { versions.end } else { versions.start },
-            direction,
-        )
+        let end = if direction == Direction::Forward { versions.end } else { versions.start };
+        self.take_until(end, direction)
     }
+}
+
+/// The versions of a long key that the iterator cannot order, because it cannot read the whole key.
+#[derive(Debug)]
+pub(crate) struct UnreadableKey {
+    pub(crate) cause: Missing,
+    pub(crate) versions: Slice,
 }
 
 /// The remaining records of one source, and the key of the next one.
@@ -91,11 +109,11 @@ impl Slice {
 struct Head {
     rest: Slice,
     decoder: KeyDecoder,
-    /// The whole key of a record, once a tie has needed it.
+    /// The number of a record and its whole key, once a tie has needed that key.
     long_key: Option<(usize, Vec<u8>)>,
 }
 
-/// The place of a head in the order of the iterator. Sorting ranks needs no branch.
+/// The sort key of a head. Comparing ranks needs no branch.
 ///
 /// | bytes, from the highest | contents |
 /// | --- | --- |
@@ -118,6 +136,7 @@ impl Rank {
     fn new(key: &KeyDecoder, prefix_len: usize, column: usize, head: usize, direction: Direction) -> Self {
         let depth = prefix_len + column * COLUMN_BYTES;
         let length = key.key().len().saturating_sub(depth).min(COLUMN_BYTES);
+        // Keep the first twelve of sixteen bytes, and put them above the length.
         let bytes = key.double_word(depth) >> 32 << (Self::LENGTH_SHIFT + 8);
         let mut value = bytes | (length as u128) << Self::LENGTH_SHIFT;
         if direction == Direction::Backward {
@@ -136,15 +155,17 @@ impl Rank {
         (!self.0 >> Self::COLUMN_SHIFT) as usize
     }
 
+    /// Whether both ranks are equal apart from the numbers of their heads.
     #[cfg_attr(optimized, inline(always))]
     fn ties(self, other: Self) -> bool {
         self.0 ^ other.0 <= Self::HEAD
     }
 }
 
-/// Moves the first rank to its place among the others, which are sorted.
+/// One pass of insertion sort: moves the first rank to its position among the others, which are sorted. The pass
+/// always runs to the end, so it has no branch to mispredict.
 #[cfg_attr(optimized, inline(always))]
-fn sort_first_in(order: &mut [Rank]) {
+fn insert_first(order: &mut [Rank]) {
     let mut greatest = order[0].0;
     for place in 1..order.len() {
         let other = order[place].0;
@@ -160,15 +181,16 @@ fn count_tied(order: &[Rank]) -> usize {
     order.iter().take_while(|rank| rank.ties(order[0])).count()
 }
 
+/// Merges slices of several sources into one sequence of keys.
 #[derive(Debug)]
 pub(crate) struct MergingIterator {
     direction: Direction,
     /// All keys have this many bytes in common.
     prefix_len: usize,
     heads: Vec<Head>,
-    /// The heads that have not ended.
+    /// The ranks of the heads that have not ended.
     order: Vec<Rank>,
-    /// This many heads at the front have given records, and need their next keys.
+    /// This many heads at the front of `order` have yielded records, and need their next keys.
     taken: usize,
 }
 
@@ -204,7 +226,7 @@ impl MergingIterator {
         sources: &Sources,
         keys: &dyn Keys,
         older: &mut Vec<Slice>,
-    ) -> Result<Option<Slice>, (Missing, Slice)> {
+    ) -> Result<Option<Slice>, UnreadableKey> {
         self.advance(sources);
         match self.order[..] {
             [] => return Ok(None),
@@ -219,7 +241,7 @@ impl MergingIterator {
         self.heads[self.order[place].head()].rest.take_key(sources, self.direction)
     }
 
-    /// See [`Slice::skip`]. Affects only a source that has given the last records.
+    /// Skips the records of `source` up to the far end of `skipped`, if that source has yielded the last records.
     pub(crate) fn skip(&mut self, source: usize, skipped: &Range<usize>) {
         for rank in &self.order[..self.taken] {
             let rest = &mut self.heads[rank.head()].rest;
@@ -229,7 +251,8 @@ impl MergingIterator {
         }
     }
 
-    /// Takes the next records at once, if one source probably has many of them.
+    /// Takes a *streak*: the records of one run that come before the next key of every other source. Returns `None`
+    /// unless that streak is probably long enough to pay for a seek.
     #[inline]
     pub(crate) fn streak(&mut self, sources: &Sources) -> Option<Slice> {
         self.advance(sources);
@@ -240,10 +263,11 @@ impl MergingIterator {
             return Some(rest.clone());
         };
         let records = &rest.records;
+        // The comparison with the second head alone usually saves the sum over all heads.
+        let outweighs = |others: usize| records.len() >= STREAK_RATIO * others;
         if first.ties(second)
-            || records.len() < STREAK_RATIO * self.heads[second.head()].rest.records.len()
-            || records.len()
-                < STREAK_RATIO * self.rests().skip(1).map(|rest| rest.records.len()).sum::<usize>()
+            || !outweighs(self.heads[second.head()].rest.records.len())
+            || !outweighs(self.rests().skip(1).map(|rest| rest.records.len()).sum())
         {
             return None;
         }
@@ -265,7 +289,7 @@ impl MergingIterator {
         Some(self.heads[first.head()].rest.take_until(position, self.direction))
     }
 
-    /// Sorts the taken heads in again, by their next keys.
+    /// Moves each taken head to its next key, and inserts it among the sorted heads again.
     #[cfg_attr(optimized, inline(always))]
     fn advance(&mut self, sources: &Sources) {
         while self.taken > 0 {
@@ -281,7 +305,7 @@ impl MergingIterator {
             let shared = sources.get(rest.source).decode_and_compare(rest.front(self.direction), decoder);
             let column = shared.saturating_sub(self.prefix_len) / COLUMN_BYTES;
             order[0] = Rank::new(decoder, self.prefix_len, column, head, self.direction);
-            sort_first_in(order);
+            insert_first(order);
         }
     }
 
@@ -291,7 +315,7 @@ impl MergingIterator {
         sources: &Sources,
         keys: &dyn Keys,
         older: &mut Vec<Slice>,
-    ) -> Result<(), (Missing, Slice)> {
+    ) -> Result<(), UnreadableKey> {
         let mut tied = count_tied(&self.order);
         let mut column = self.order[0].column();
         if tied == 2 {
@@ -307,7 +331,8 @@ impl MergingIterator {
             let equal_columns = equal_bytes.saturating_sub(self.prefix_len) / COLUMN_BYTES;
             column = column.max(equal_columns.saturating_sub(1));
         }
-        // Tied keys that end within their column are equal.
+        // Rank the tied heads by their next column, and insertion-sort them. Tied keys that end within their column
+        // are equal.
         while tied > 1 && self.key().len() >= self.prefix_len + (column + 1) * COLUMN_BYTES {
             column += 1;
             let order = &mut self.order[..tied];
@@ -315,7 +340,7 @@ impl MergingIterator {
                 let head = order[place].head();
                 order[place] =
                     Rank::new(&self.heads[head].decoder, self.prefix_len, column, head, self.direction);
-                sort_first_in(&mut order[place..]);
+                insert_first(&mut order[place..]);
             }
             tied = count_tied(order);
         }
@@ -347,8 +372,9 @@ impl MergingIterator {
         self.order[self.taken..].sort_unstable_by_key(|rank| rank.0);
     }
 
+    /// Reads the whole keys of the taken heads from the log. If a key is unreadable, takes only that key.
     #[cold]
-    fn read_long_keys(&mut self, sources: &Sources, keys: &dyn Keys) -> Result<(), (Missing, Slice)> {
+    fn read_long_keys(&mut self, sources: &Sources, keys: &dyn Keys) -> Result<(), UnreadableKey> {
         for place in 0..self.taken {
             let Head { rest, long_key, .. } = &mut self.heads[self.order[place].head()];
             let record = rest.front(self.direction);
@@ -357,20 +383,31 @@ impl MergingIterator {
             }
             match sources.get(rest.source).long_key(record, keys) {
                 Ok(key) => *long_key = Some((record, key)),
-                Err(missing) => {
-                    self.order.swap(0, place);
-                    self.order[1..].sort_unstable_by_key(|rank| rank.0);
-                    self.taken = 1;
-                    let versions = self.take_key(0, sources);
-                    if missing == Missing::Gone
-                        && let Some(gone) = sources.get(versions.source).gone_around(record, keys)
-                    {
-                        self.skip(versions.source, &gone);
-                    }
-                    return Err((missing, versions));
-                }
+                Err(cause) => return Err(self.take_unreadable(place, cause, sources, keys)),
             }
         }
         Ok(())
+    }
+
+    /// Takes the unreadable key of the head at `place`. If its entries are gone, also skips the adjacent keys whose
+    /// entries are gone.
+    fn take_unreadable(
+        &mut self,
+        place: usize,
+        cause: Missing,
+        sources: &Sources,
+        keys: &dyn Keys,
+    ) -> UnreadableKey {
+        let record = self.heads[self.order[place].head()].rest.front(self.direction);
+        self.order.swap(0, place);
+        self.order[1..].sort_unstable_by_key(|rank| rank.0);
+        self.taken = 1;
+        let versions = self.take_key(0, sources);
+        if cause == Missing::Gone
+            && let Some(gone) = sources.get(versions.source).gone_around(record, keys)
+        {
+            self.skip(versions.source, &gone);
+        }
+        UnreadableKey { cause, versions }
     }
 }

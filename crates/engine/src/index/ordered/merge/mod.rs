@@ -15,5 +15,5 @@ pub(super) mod schedule;
 #[cfg(test)]
 pub(crate) use filter::KeepAll;
 pub(crate) use filter::{MergeFilter, SeenBy};
-pub(crate) use iterator::{Direction, MergingIterator, Slice};
+pub(crate) use iterator::{Direction, MergingIterator, Slice, UnreadableKey};
 pub(crate) use output::{Abort, Merged, Scope, merge};

@@ -12,7 +12,7 @@
 use std::sync::Arc;
 
 use super::filter::{MergeFilter, SeenBy};
-use super::iterator::{Direction, MergingIterator, Slice};
+use super::iterator::{Direction, MergingIterator, Slice, UnreadableKey};
 use crate::index::ordered::run::{Keys, Missing, Run, RunBuilder, Sources, shared};
 use crate::index::version::VersionKind;
 
@@ -67,12 +67,17 @@ pub(crate) fn merge(
         if step.is_multiple_of(PAUSE_KEYS) {
             pause(iterator.rests().map(|rest| rest.records.len()).sum());
         }
-        match iterator.next(&sources, keys, &mut older) {
-            _ if filter.is_stopped() => return Err(Abort::Stopped),
+        let next = iterator.next(&sources, keys, &mut older);
+        if filter.is_stopped() {
+            return Err(Abort::Stopped);
+        }
+        match next {
             Ok(None) => break,
             Ok(Some(newest)) => output.add(iterator.key(), newest, &mut older),
-            Err((Missing::Gone, _)) => {}
-            Err((Missing::Damaged, versions)) => return Err(Abort::Damaged(versions.source - 1)),
+            Err(UnreadableKey { cause: Missing::Gone, .. }) => {}
+            Err(UnreadableKey { cause: Missing::Damaged, versions }) => {
+                return Err(Abort::Damaged(versions.source - 1));
+            }
         }
     }
     verify(runs, keys)?;
@@ -88,15 +93,16 @@ fn verify(runs: &[Arc<Run>], keys: &dyn Keys) -> Result<(), Abort> {
 }
 
 /// A version that the merge keeps so far.
-struct Kept<'a> {
+struct KeptVersion<'a> {
     run: &'a Run,
     record: usize,
     kind: VersionKind,
     is_history: bool,
-    /// A newer version hides it from some views.
+    /// Whether a newer version hides this version from some views.
     is_replaced: bool,
 }
 
+/// The two runs that a merge builds.
 struct Output<'a, F> {
     runs: &'a [Arc<Run>],
     filter: &'a F,
@@ -104,7 +110,7 @@ struct Output<'a, F> {
     current: RunBuilder,
     history: RunBuilder,
     /// The versions of one key, newest first.
-    kept: Vec<Kept<'a>>,
+    kept: Vec<KeptVersion<'a>>,
     /// A cache of the segment slots that the merge has found in use.
     live_slots: [usize; 256],
 }
@@ -128,7 +134,7 @@ impl<'a, F: MergeFilter> Output<'a, F> {
         }
     }
 
-    /// Adds the versions of a key, and empties `older`.
+    /// Adds the versions of a key, and empties `older`. A key with one permanent value takes a fast path.
     #[cfg_attr(optimized, inline(always))]
     fn add(&mut self, key: &[u8], newest: Slice, older: &mut Vec<Slice>) {
         let Slice { source, records } = &newest;
@@ -138,7 +144,7 @@ impl<'a, F: MergeFilter> Output<'a, F> {
             && records.len() == 1
             && run.kind(records.start) == PERMANENT
             && !run.is_history()
-            && (!self.is_last() || self.is_in_live_segment(run, records.start))
+            && (!self.may_remove_ended() || self.is_in_live_segment(run, records.start))
             && !self.filter.is_deleted(key, address)
         {
             self.current.push_stored((key, address, PERMANENT), false);
@@ -147,27 +153,31 @@ impl<'a, F: MergeFilter> Output<'a, F> {
         }
     }
 
+    /// The general case of [`Self::add`]: filters the versions of a key, and adds the rest to the two runs.
     #[inline(never)]
     fn add_any(&mut self, key: &[u8], versions: impl Iterator<Item = Slice>) {
         self.keep_visible(key, versions);
-        if self.is_last() {
+        if self.may_remove_ended() {
             self.remove_ended();
         }
-        let mut has_key = [false; 2];
-        for Kept { run, record, kind, is_history, .. } in self.kept.drain(..) {
+        let mut current_has_key = false;
+        let mut history_has_key = false;
+        for KeptVersion { run, record, kind, is_history, .. } in self.kept.drain(..) {
             let builder = if is_history { &mut self.history } else { &mut self.current };
-            let is_same_key = std::mem::replace(&mut has_key[usize::from(is_history)], true);
-            builder.push_stored((key, run.pointer(record).address(), kind), is_same_key);
+            let has_key = if is_history { &mut history_has_key } else { &mut current_has_key };
+            builder.push_stored((key, run.pointer(record).address(), kind), *has_key);
+            *has_key = true;
         }
     }
 
     /// Whether the merge may remove tombstones and expired values from its runs.
     #[cfg_attr(optimized, inline(always))]
-    fn is_last(&self) -> bool {
+    fn may_remove_ended(&self) -> bool {
         self.scope.moves_history || self.scope.has_oldest
     }
 
-    /// The keys of a dropped namespace leave the runs only through this test.
+    /// Whether the segment of a record still exists. The keys of a dropped namespace leave the runs only through this
+    /// test.
     #[cfg_attr(optimized, inline(always))]
     fn is_in_live_segment(&mut self, run: &Run, record: usize) -> bool {
         let address = run.pointer(record).address();
@@ -190,15 +200,23 @@ impl<'a, F: MergeFilter> Output<'a, F> {
                 if self.filter.is_deleted(key, address) {
                     return;
                 }
-                let seen_by = newer
-                    .replace(address)
-                    .map_or(SeenBy::Current, |newer| self.filter.superseded(newer, address));
+                let seen_by = match newer {
+                    Some(newer) => self.filter.superseded(newer, address),
+                    None => SeenBy::Current,
+                };
+                newer = Some(address);
                 // A version that hides another also hides all older ones, even if the version between them is
                 // dropped.
                 is_replaced |= seen_by != SeenBy::Current;
                 if seen_by != SeenBy::Nobody {
                     let is_history = run.is_history() || is_replaced && self.scope.moves_history;
-                    self.kept.push(Kept { run, record, kind: run.kind(record), is_history, is_replaced });
+                    self.kept.push(KeptVersion {
+                        run,
+                        record,
+                        kind: run.kind(record),
+                        is_history,
+                        is_replaced,
+                    });
                 }
             }
         }
@@ -207,7 +225,7 @@ impl<'a, F: MergeFilter> Output<'a, F> {
     /// Drops or moves the tombstones and expired values that hide nothing, starting with the oldest version.
     fn remove_ended(&mut self) {
         for position in (0..self.kept.len()).rev() {
-            let Kept { run, record, kind, is_history, is_replaced } = self.kept[position];
+            let KeptVersion { run, record, kind, is_history, is_replaced } = self.kept[position];
             if is_history && is_replaced {
                 continue;
             }

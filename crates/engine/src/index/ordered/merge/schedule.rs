@@ -27,22 +27,24 @@ const STAGE_RUNS_MIN: usize = 3;
 /// The adjacent runs that are due for a merge, given the lengths of all runs, newest first.
 pub(crate) fn due(lengths: impl IntoIterator<Item = usize>) -> Option<Range<usize>> {
     let mut level = 0;
-    let (mut end, mut of_level) = (0, 0);
-    // Levels ascend along the list, except for runs that shrank in a merge. Those count with the newer runs.
+    let mut runs_in_level = 0;
+    let mut end = 0;
+    // Levels ascend along the list, except for runs that shrank in a merge. Such runs count with the newer runs.
     for length in lengths {
-        let this = level_of(length);
-        if this > level {
-            if of_level >= fan_in(level) {
+        let run_level = level_of(length);
+        if run_level > level {
+            if runs_in_level >= fan_in(level) {
                 break;
             }
-            (level, of_level) = (this, 0);
+            level = run_level;
+            runs_in_level = 0;
         }
-        if this == level {
-            of_level += 1;
+        if run_level == level {
+            runs_in_level += 1;
         }
         end += 1;
     }
-    (of_level >= fan_in(level)).then_some(0..end)
+    (runs_in_level >= fan_in(level)).then_some(0..end)
 }
 
 /// The new runs to merge to speed up scans, with at most `budget` records in total. A large run is not
@@ -50,7 +52,8 @@ pub(crate) fn due(lengths: impl IntoIterator<Item = usize>) -> Option<Range<usiz
 pub(crate) fn within_budget(lengths: &[usize], budget: usize) -> Option<Range<usize>> {
     const SMALL: usize = 4096;
     const GROWTH: usize = 32;
-    let (mut younger, mut end) = (0, 0);
+    let mut younger = 0;
+    let mut end = 0;
     for (at, length) in lengths.iter().enumerate() {
         if younger + length > budget {
             break;
@@ -74,11 +77,14 @@ pub(crate) fn next_stage(lengths: &[usize]) -> Range<usize> {
     loop {
         let records_max = stage.iter().sum::<usize>() / FAN_IN;
         let mut records = 0;
-        let fits = |length: &&usize| {
-            records += **length;
-            records <= records_max
-        };
-        let runs = stage.iter().take_while(fits).count();
+        let mut runs = 0;
+        for length in stage {
+            records += length;
+            if records > records_max {
+                break;
+            }
+            runs += 1;
+        }
         if runs < STAGE_RUNS_MIN {
             return 0..stage.len();
         }

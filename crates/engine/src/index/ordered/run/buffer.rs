@@ -11,6 +11,7 @@ use super::pointer::EntryPointer;
 use super::seek::{Bounds, Target};
 use super::sorted_run::Run;
 use crate::env::Scratch;
+use crate::index::version::VersionKind;
 use crate::planted::{NewerBug, planted};
 
 /// A number of records, and the bytes of their keys.
@@ -79,7 +80,7 @@ impl WriteBuffer {
         self.order.len() == self.len()
     }
 
-    /// Sorts the new records of a short buffer in.
+    /// Inserts the new records of a short buffer into its sorted order.
     pub(crate) fn sort(&mut self) {
         for number in self.order.len()..self.len() {
             let number = u16::try_from(number).expect("the buffer is short");
@@ -90,7 +91,8 @@ impl WriteBuffer {
 
     #[inline]
     fn key(&self, number: u16) -> &[u8] {
-        &self.keys[self.records[usize::from(number)].0.clone()]
+        let (key, ..) = &self.records[usize::from(number)];
+        &self.keys[key.clone()]
     }
 
     fn seek(&self, target: Target<'_>) -> usize {
@@ -109,11 +111,27 @@ impl WriteBuffer {
         start..end
     }
 
+    /// The record at a sorted position.
     #[inline]
-    pub(super) fn record(&self, position: usize) -> Record<&[u8]> {
+    fn record(&self, position: usize) -> Record<&[u8]> {
         self.appended(usize::from(self.order[position]))
     }
 
+    /// The key of the record at a sorted position.
+    #[inline]
+    pub(super) fn key_at(&self, position: usize) -> &[u8] {
+        let (key, ..) = self.record(position);
+        key
+    }
+
+    /// The kind of the record at a sorted position.
+    #[inline]
+    pub(super) fn kind_at(&self, position: usize) -> VersionKind {
+        let (.., kind) = self.record(position);
+        kind
+    }
+
+    /// The record that was appended after `number` others.
     #[inline]
     fn appended(&self, number: usize) -> Record<&[u8]> {
         let (key, address, kind) = &self.records[number];
@@ -122,14 +140,15 @@ impl WriteBuffer {
 
     pub(super) fn pointer(&self, position: usize) -> EntryPointer {
         let (key, address, kind) = self.record(position);
-        EntryPointer::new(address, kind, position > 0 && self.record(position - 1).0 == key)
+        let is_same_key = position > 0 && self.key_at(position - 1) == key;
+        EntryPointer::new(address, kind, is_same_key)
     }
 
     pub(crate) fn to_run(&self, scratch: &Scratch) -> Run {
         build_unsorted(self.len(), |number| self.appended(number), scratch)
     }
 
-    /// Keeps the memory.
+    /// Removes all records, but keeps the memory.
     pub(crate) fn clear(&mut self) {
         self.keys.clear();
         self.records.clear();

@@ -24,13 +24,19 @@ pub(crate) fn build_unsorted<'k>(
     record_at: impl Fn(usize) -> Record<&'k [u8]>,
     scratch: &Scratch,
 ) -> Run {
-    let key_bytes = (0..count).map(|at| stored(record_at(at).0).len() + 2).sum();
+    let key_at = |at| {
+        let (key, ..) = record_at(at);
+        key
+    };
+    let key_bytes = (0..count).map(|at| stored(key_at(at)).len() + 2).sum();
     let mut run = RunBuilder::new(count, key_bytes, scratch);
     let mut previous = None;
     let mut records = Vec::with_capacity(count.min(GATHERED));
-    for positions in sort_positions(0..count, |at| record_at(at).0).chunks(GATHERED) {
+    for positions in sort_positions(0..count, key_at).chunks(GATHERED) {
         records.extend(positions.iter().map(|(_, at)| record_at(*at)));
-        records.iter().for_each(|(key, ..)| prefetch_bytes::<1>(key));
+        for (key, ..) in &records {
+            prefetch_bytes::<1>(key);
+        }
         for (key, address, kind) in records.drain(..) {
             let shared = previous.map_or(0, |previous| shared(previous, key));
             run.append((key, address, kind), shared, previous.is_some() && shared == key.len());
@@ -69,15 +75,17 @@ impl RunBuilder {
 
     /// Adds a record with its whole key.
     pub(crate) fn push(&mut self, record: Record<&[u8]>) {
-        self.push_stored(record, self.len > 0 && self.previous_key == record.0);
+        let (key, ..) = record;
+        self.push_stored(record, self.len > 0 && self.previous_key == key);
     }
 
     /// Adds a record whose key may be cut.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn push_stored(&mut self, record: Record<&[u8]>, is_same_key: bool) {
-        self.append(record, shared(&self.previous_key, record.0), is_same_key);
+        let (key, ..) = record;
+        self.append(record, shared(&self.previous_key, key), is_same_key);
         self.previous_key.clear();
-        self.previous_key.extend_from_slice(record.0);
+        self.previous_key.extend_from_slice(key);
     }
 
     #[cfg_attr(optimized, inline(always))]
@@ -110,7 +118,8 @@ impl RunBuilder {
         if !self.block_keys.is_empty() {
             self.end_block(self.len % BLOCK);
         }
-        self.keys.extend_from_slice(&[0; 8][..self.keys.len().wrapping_neg() % 8]);
+        let padding = self.keys.len().wrapping_neg() % 8;
+        self.keys.extend_from_slice(&[0; 8][..padding]);
         self.keys.shrink();
         self.starts.shrink();
         self.pointers.shrink();

@@ -42,25 +42,35 @@ struct Node {
     words: [u64; FAN_OUT - 1],
 }
 
+impl Level {
+    /// Builds the level in which each child covers `child_blocks` of the run's `blocks`. `first_key` gives the first
+    /// key of a block, and the last key of the run for the blocks beyond its end.
+    fn new<'k>(blocks: usize, child_blocks: usize, first_key: impl Fn(usize) -> &'k [u8]) -> Self {
+        let node_blocks = FAN_OUT * child_blocks;
+        let node_at = |first| {
+            let prefix_len = shared(first_key(first), first_key(first + node_blocks));
+            let keys = std::array::from_fn(|child| first_key(first + (child + 1) * child_blocks));
+            let words_at = |depth| keys.map(|key| key_word(key, depth));
+            (Node { prefix_len, words: words_at(prefix_len) }, words_at(prefix_len + 8))
+        };
+        let (nodes, next_words): (Vec<_>, Vec<_>) = (0..blocks).step_by(node_blocks).map(node_at).unzip();
+        Self { nodes: nodes.into(), next_words: next_words.into() }
+    }
+}
+
 impl Fences {
     pub(super) fn new(keys: &CodedKeys, records: usize) -> Self {
         let mut last = KeyDecoder::default();
         last.decode(keys, records.saturating_sub(1));
         let blocks = keys.starts.len();
         let key = |block| if block < blocks { keys.first_key(block) } else { last.key() };
-        let level = |child_blocks: usize| {
-            let node = |first| {
-                let prefix_len = shared(key(first), key(first + FAN_OUT * child_blocks));
-                let keys = std::array::from_fn(|child| key(first + (child + 1) * child_blocks));
-                let words_at = |depth| keys.map(|key| key_word(key, depth));
-                (Node { prefix_len, words: words_at(prefix_len) }, words_at(prefix_len + 8))
-            };
-            let (nodes, next_words): (Vec<_>, Vec<_>) =
-                (0..blocks).step_by(FAN_OUT * child_blocks).map(node).unzip();
-            Level { nodes: nodes.into(), next_words: next_words.into() }
-        };
-        let levels = (0..).map(|height| FAN_OUT.pow(height)).take_while(|size| *size < blocks).map(level);
-        Self { levels: levels.collect(), last_key: last.key().into() }
+        let mut levels = Vec::new();
+        let mut child_blocks = 1;
+        while child_blocks < blocks {
+            levels.push(Level::new(blocks, child_blocks, key));
+            child_blocks *= FAN_OUT;
+        }
+        Self { levels, last_key: last.key().into() }
     }
 
     #[inline]
@@ -69,7 +79,8 @@ impl Fences {
     }
 
     /// Goes one level down, towards the last block that begins before `key`. The key must lie within the run.
-    /// `is_before` decides that for one block. In the last step, `prefetch` gets that block or a near one before it.
+    /// `is_before` tells whether a block begins before `key`. In the last step, `prefetch` gets the resulting block, or
+    /// a block shortly before it.
     #[inline]
     pub(super) fn descend(
         &self,

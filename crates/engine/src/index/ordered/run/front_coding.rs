@@ -14,7 +14,7 @@ use crate::numbers::Timestamp;
 
 /// The number of records in a block. The last block of a run may have fewer.
 pub(super) const BLOCK: usize = 16;
-/// A run stores this many bytes of a key. It is also the mask of both lengths.
+/// A run stores this many bytes of a key. The number also serves as the mask of both lengths.
 pub(crate) const KEY_BYTES_MAX: usize = 127;
 const HAS_DEADLINE: u8 = 128;
 /// A suffix of at most this length is copied with a fixed length, which needs no call.
@@ -122,7 +122,7 @@ impl CodedKeys {
             .map_or(end, |start| start.min(end))
     }
 
-    /// Reads the key at `offset`, and moves that to the next key.
+    /// Reads the key at `offset`, and advances `offset` to the next key.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn take(&self, offset: &mut usize) -> Coded<'_> {
         let Some([shared, length, rest @ ..]) = self.bytes().get(*offset..) else {
@@ -186,7 +186,7 @@ impl KeyDecoder {
         &self.bytes[..self.len.into()]
     }
 
-    /// Like [`key_word`], with sixteen bytes.
+    /// Sixteen bytes of the key from `depth` on, padded with zeros. A smaller word means a smaller key.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn double_word(&self, depth: usize) -> u128 {
         let depth = depth.min(KEY_BYTES_MAX);
@@ -231,7 +231,7 @@ impl KeyDecoder {
         coded.shared
     }
 
-    /// Calls `change`, and returns the number of bytes that the new key shares with the old one.
+    /// Calls `change`, and returns the number of bytes that the new key shares with the previous key.
     #[inline]
     pub(super) fn compare_after(&mut self, change: impl FnOnce(&mut Self)) -> usize {
         let old_len = stored(self.key()).len();

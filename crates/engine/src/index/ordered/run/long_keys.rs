@@ -84,10 +84,11 @@ impl Run {
         Err(missing)
     }
 
-    /// The adjacent long keys around a record whose entries are all gone. `None` if its own key is not one of them.
+    /// The stretch of adjacent long keys around a record whose entries are all gone. Returns `None` if the key of
+    /// `record` is not such a key.
     ///
-    /// No search can order such keys, so each would have to pass them all. The run therefore remembers them. They stay
-    /// gone, because a published run gets a relocation while the old entry exists, or never.
+    /// No search can order such keys, so each search would have to pass them all. The run therefore remembers them.
+    /// They stay gone, because a published run gets a relocation while the old entry exists, or never.
     #[cold]
     pub(crate) fn gone_around(&self, record: usize, keys: &dyn Keys) -> Option<Range<usize>> {
         if let Some(known) = self.gone_keys.around(record) {
@@ -97,7 +98,10 @@ impl Run {
         let mut gone_at = |record| {
             decoder.decode(&self.keys, record);
             let is_gone = is_long(decoder.key()) && self.long_key(record, keys) == Err(Missing::Gone);
-            is_gone.then(|| self.gone_keys.around(record).unwrap_or_else(|| self.all_versions(record)))
+            if !is_gone {
+                return None;
+            }
+            Some(self.gone_keys.around(record).unwrap_or_else(|| self.all_versions(record)))
         };
         let mut gone = gone_at(record)?;
         while gone.start > 0
@@ -136,13 +140,15 @@ impl Run {
         among: Range<usize>,
         keys: &dyn Keys,
     ) -> Result<Range<usize>, Range<usize>> {
+        // The first readable record from this record on, and how its key compares with `key`.
         let next_readable = |mut record| {
             while record < among.end {
                 match self.long_key(record, keys) {
                     Ok(found) => return (record, found.as_slice().cmp(key)),
                     Err(_) => {
-                        record =
-                            self.gone_around(record, keys).unwrap_or_else(|| self.all_versions(record)).end
+                        let unreadable =
+                            self.gone_around(record, keys).unwrap_or_else(|| self.all_versions(record));
+                        record = unreadable.end;
                     }
                 }
             }

@@ -28,7 +28,7 @@ pub(crate) use builder::{Record, RunBuilder, build_unsorted};
 pub(crate) use fences::partition;
 pub(crate) use front_coding::{KEY_BYTES_MAX as LONG_KEY_BYTES, KeyDecoder, is_long, key_word, shared};
 pub(crate) use long_keys::{Keys, Missing, SpaceKeys};
-pub(crate) use seek::{Bounds, Target};
+pub(crate) use seek::{Approach, Bounds, Target};
 pub(crate) use sort::sort_positions;
 pub(crate) use sorted_run::Run;
 pub(crate) use sources::{List, Source, Sources};

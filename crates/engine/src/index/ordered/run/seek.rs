@@ -25,12 +25,17 @@ impl<'k> Target<'k> {
     /// The positions at which a range begins and ends.
     #[inline]
     pub(crate) fn of((lower, upper): Bounds<'k>) -> [Option<Self>; 2] {
-        let of = |bound, is_upper: bool| match bound {
-            Bound::Included(key) => Some(Self { key, is_after: is_upper }),
-            Bound::Excluded(key) => Some(Self { key, is_after: !is_upper }),
+        let lower = match lower {
+            Bound::Included(key) => Some(Self { key, is_after: false }),
+            Bound::Excluded(key) => Some(Self { key, is_after: true }),
             Bound::Unbounded => None,
         };
-        [of(lower, false), of(upper, true)]
+        let upper = match upper {
+            Bound::Included(key) => Some(Self { key, is_after: true }),
+            Bound::Excluded(key) => Some(Self { key, is_after: false }),
+            Bound::Unbounded => None,
+        };
+        [lower, upper]
     }
 
     /// Whether `key` lies before this position.
@@ -40,7 +45,7 @@ impl<'k> Target<'k> {
         self.follows_byte(key.get(shared), shared)
     }
 
-    /// The same for a key that first differs at `depth`, where it has `byte`.
+    /// Whether a key lies before this position, if it first differs from the target at `depth` and has `byte` there.
     #[cfg_attr(optimized, inline(always))]
     fn follows_byte(self, byte: Option<&u8>, depth: usize) -> bool {
         match (byte, self.key.get(depth)) {
@@ -61,13 +66,13 @@ pub(crate) enum Approach {
 
 /// The result of a seek.
 #[derive(Clone, Copy, Debug)]
-struct Found {
+struct SeekResult {
     record: usize,
-    /// The key of that record shares at most this many bytes with the target.
+    /// The key of `record` shares at most this many bytes with the target.
     shared_max: usize,
 }
 
-impl Found {
+impl SeekResult {
     fn at(record: usize) -> Self {
         Self { record, shared_max: usize::MAX }
     }
@@ -101,22 +106,27 @@ impl Run {
     }
 
     #[inline]
-    fn finish_seek(&self, mut approach: Approach, target: Target<'_>) -> Found {
+    fn finish_seek(&self, mut approach: Approach, target: Target<'_>) -> SeekResult {
         while self.descend(&mut approach, target) {}
         match approach {
-            Approach::Start => Found { record: 0, shared_max: shared(self.keys.first_key(0), target.key) },
+            Approach::Start => {
+                SeekResult { record: 0, shared_max: shared(self.keys.first_key(0), target.key) }
+            }
             Approach::Within(block) => self.seek_in_block(block.number, target),
-            Approach::End => Found::at(self.len()),
+            Approach::End => SeekResult::at(self.len()),
         }
     }
 
-    /// Like [`Self::seek`], for a result that is at least `record` and probably near it.
+    /// Seeks a target that lies at or after `record`, and probably near it.
     pub(crate) fn seek_from(&self, record: usize, target: Target<'_>) -> usize {
         let blocks = self.keys.starts.len();
         let ends_after =
             |block: &usize| block + 1 == blocks || !target.follows(self.keys.first_key(block + 1));
-        let near = (record / BLOCK..blocks).take(2).find(ends_after);
-        near.map_or_else(|| self.seek(target), |block| self.seek_in_block(block, target).record).max(record)
+        let found = match (record / BLOCK..blocks).take(2).find(ends_after) {
+            Some(block) => self.seek_in_block(block, target).record,
+            None => self.seek(target),
+        };
+        found.max(record)
     }
 
     /// Requests a block and the next one, so that the waits for their parts overlap.
@@ -135,8 +145,9 @@ impl Run {
         prefetch_all(pointers);
     }
 
-    /// Restores no key: the shared lengths alone place most keys before or after the target.
-    fn seek_in_block(&self, block: usize, target: Target<'_>) -> Found {
+    /// Seeks the target within one block. Decodes no key: the shared lengths alone place most keys before or after the
+    /// target.
+    fn seek_in_block(&self, block: usize, target: Target<'_>) -> SeekResult {
         let end = self.len().min((block + 1) * BLOCK);
         let mut offset = self.keys.start(block);
         // The bytes that the previous key shares with the target.
@@ -145,16 +156,16 @@ impl Run {
         while record < end {
             let coded = self.keys.take(&mut offset);
             if coded.shared < matched {
-                return Found { record, shared_max: coded.shared };
+                return SeekResult { record, shared_max: coded.shared };
             }
             let more = shared(coded.suffix(), &target.key[matched..]);
             matched += more;
             if !target.follows_byte(coded.suffix().get(more), matched) {
-                return Found { record, shared_max: matched };
+                return SeekResult { record, shared_max: matched };
             }
             record += 1 + self.keys.skip_sharing(&mut offset, matched);
         }
-        Found::at(end)
+        SeekResult::at(end)
     }
 
     /// The records with the stored part of `key`.
@@ -179,10 +190,13 @@ impl Run {
     #[inline]
     pub(crate) fn approach_range(&self, bounds: Bounds<'_>) -> Approach {
         let [lower, _] = Target::of(bounds);
-        lower.filter(|target| !is_long(target.key)).map_or(Approach::Start, |target| self.approach(target))
+        match lower {
+            Some(target) if !is_long(target.key) => self.approach(target),
+            _ => Approach::Start,
+        }
     }
 
-    /// Takes its remaining steps.
+    /// Finishes a [`Self::range`] that [`Self::approach_range`] has begun.
     pub(crate) fn finish_range(
         &self,
         approach: Approach,
@@ -199,7 +213,7 @@ impl Run {
                 seek_long(target).unwrap_or_else(|unreadable| unreadable.start)
             }
             Some(target) => {
-                let Found { record, shared_max } = self.finish_seek(approach, target);
+                let SeekResult { record, shared_max } = self.finish_seek(approach, target);
                 // All keys of the range have the common prefix of its bounds.
                 if record == self.len()
                     || upper.is_some_and(|upper| shared_max < shared(target.key, upper.key))
@@ -230,8 +244,8 @@ impl Run {
         records.find(|record| self.pointer(*record).address() == address)
     }
 
-    /// Like [`Self::locate`], but searches only a few records around `first`. The next key follows it, and the next
-    /// newer version lies before it.
+    /// The record with this address, if it is among the few records around `first`. The search looks forward for the
+    /// next keys, and backward for newer versions.
     #[inline]
     pub(crate) fn locate_near(&self, first: usize, address: Address) -> Option<usize> {
         let mut near = (first..self.len()).take(8).chain((0..first).rev().take(4));

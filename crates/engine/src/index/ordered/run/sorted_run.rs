@@ -44,7 +44,7 @@ impl Run {
         }
     }
 
-    /// Whether it is a history run, which only older views need.
+    /// Whether this is a history run, which only older views need.
     #[inline]
     pub(crate) fn is_history(&self) -> bool {
         self.cutoff_view.is_some()

@@ -47,7 +47,7 @@ pub(crate) enum Source<'a> {
     Run(&'a Run),
 }
 
-/// Several runs take turns, so the processor does not foresee their reads.
+/// Prefetches a later entry pointer. Several runs take turns, so the processor does not foresee their reads.
 #[cfg_attr(optimized, inline(always))]
 fn prefetch_pointer(run: &Run, record: usize) {
     if let Some(pointer) = run.pointers.get(record + POINTERS_AHEAD) {
@@ -67,7 +67,7 @@ impl Source<'_> {
     #[inline]
     pub(crate) fn kind(self, record: usize) -> VersionKind {
         match self {
-            Self::Buffer(buffer) => buffer.record(record).2,
+            Self::Buffer(buffer) => buffer.kind_at(record),
             Self::Run(run) => run.kind(record),
         }
     }
@@ -85,7 +85,7 @@ impl Source<'_> {
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn decode(self, record: usize, decoder: &mut KeyDecoder) {
         match self {
-            Self::Buffer(buffer) => decoder.set(buffer.record(record).0),
+            Self::Buffer(buffer) => decoder.set(buffer.key_at(record)),
             Self::Run(run) => {
                 prefetch_pointer(run, record);
                 decoder.decode(&run.keys, record);
@@ -93,7 +93,7 @@ impl Source<'_> {
         }
     }
 
-    /// Like [`Self::decode`], and returns the number of bytes that the key shares with the last key of the decoder.
+    /// Decodes a key, and returns the number of bytes that it shares with the previous key of the decoder.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn decode_and_compare(self, record: usize, decoder: &mut KeyDecoder) -> usize {
         match self {
@@ -116,7 +116,7 @@ impl Source<'_> {
     /// See [`Run::long_key`].
     pub(crate) fn long_key(self, record: usize, keys: &dyn Keys) -> Result<Vec<u8>, Missing> {
         match self {
-            Self::Buffer(buffer) => Ok(buffer.record(record).0.to_vec()),
+            Self::Buffer(buffer) => Ok(buffer.key_at(record).to_vec()),
             Self::Run(run) => run.long_key(record, keys),
         }
     }

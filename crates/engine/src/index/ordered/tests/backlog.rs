@@ -22,7 +22,8 @@ fn backlog(runs: &RunList) -> usize {
 
 #[test]
 fn a_writer_sorts_nothing_while_the_background_task_keeps_up() {
-    let (runs, log) = (RunList::default(), Log::default());
+    let runs = RunList::default();
+    let log = Log::default();
     for number in 0..10 * BufferSize::DUE.records {
         let sorted = runs.size().records;
         let is_due = append(&runs, &log, number);
@@ -34,7 +35,8 @@ fn a_writer_sorts_nothing_while_the_background_task_keeps_up() {
 
 #[test]
 fn the_backlog_is_bounded_without_a_background_task() {
-    let (runs, log) = (RunList::default(), Log::default());
+    let runs = RunList::default();
+    let log = Log::default();
     let longest = (0..3 * BufferSize::MAX.records).map(|number| {
         append(&runs, &log, number);
         backlog(&runs)
@@ -61,7 +63,8 @@ fn a_reader_finds_every_version_in_a_backlog_of_any_length() {
 #[test]
 fn a_reader_finds_the_records_that_a_flush_is_sorting() {
     const RECORDS: usize = 40 * BufferSize::DUE.records;
-    let (runs, log) = (RunList::default(), Log::default());
+    let runs = RunList::default();
+    let log = Log::default();
     let appended = AtomicUsize::new(0);
     thread::scope(|scope| {
         scope.spawn(|| {

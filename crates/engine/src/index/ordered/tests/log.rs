@@ -110,7 +110,9 @@ impl Shape {
             Self::User => format!("user:{:012}", random.index(variety)).into_bytes(),
             Self::Path => {
                 let number = random.index(variety);
-                let (tenant, project, file) = (number % 7, number / 7 % 11, number / 77);
+                let tenant = number % 7;
+                let project = number / 7 % 11;
+                let file = number / 77;
                 format!(
                     "/srv/objects/tenant-{tenant:06}/projects/project-{project:04}/reports/{file:08}.parquet"
                 )
@@ -121,7 +123,8 @@ impl Shape {
                 [vec![b'x'; 120], random.picks(length, &[0, 0xFF])].concat()
             }
             Self::Far => {
-                let (length, fork) = (random.index(4), random.index(3));
+                let length = random.index(4);
+                let fork = random.index(3);
                 let prefix = [vec![b'y'; 10 + fork], vec![b'z'; 600]].concat();
                 [prefix, random.picks(length, &[0, 7, 9, 0xFF])].concat()
             }

@@ -130,7 +130,9 @@ fn relocations_reach_the_outputs_of_an_interrupted_merge_and_of_the_interrupting
     let load = Load::new();
     let filter = EachKey(|merged: &[u8]| {
         if merged == key(10) {
-            (0..4).for_each(|_| load.push(600));
+            for _ in 0..4 {
+                load.push(600);
+            }
         }
         // Both merges have already written these records.
         if merged == key(41_000) {

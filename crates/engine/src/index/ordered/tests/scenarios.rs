@@ -28,7 +28,8 @@ fn records<'a>(log: &Log, keys: &[&'a [u8]]) -> Vec<(&'a [u8], Address, VersionK
 
 #[test]
 fn nothing_is_found_in_an_empty_list_and_an_empty_push_changes_nothing() {
-    let (runs, log) = (RunList::default(), Log::default());
+    let runs = RunList::default();
+    let log = Log::default();
     runs.push(std::iter::empty(), &log, &KeepAll);
     assert_eq!(runs.size().runs, 0);
     assert!(runs.versions(b"", &log).is_empty());
@@ -51,7 +52,9 @@ fn small_commits_share_a_run_although_a_reader_follows_each() {
         assert!(pair.runs.size().runs <= 1, "{:?}", pair.runs.size());
     }
     // These fill the buffer twice.
-    (0..600).for_each(|number| put(&mut pair, number));
+    for number in 0..600 {
+        put(&mut pair, number);
+    }
     pair.check();
 }
 
@@ -125,7 +128,8 @@ fn records_of_removed_segments_are_skipped_and_dropped() {
     let keys: Vec<Vec<u8>> = (0..300)
         .map(|number| format!("{}{}{number:04}", number / 150, "x".repeat(300)).into_bytes())
         .collect();
-    let (runs, log) = (RunList::default(), Log::default());
+    let runs = RunList::default();
+    let log = Log::default();
     let mut addresses = Vec::new();
     for part in 0..3 {
         let part: Vec<&[u8]> = keys.iter().skip(part).step_by(3).map(Vec::as_slice).collect();
@@ -134,7 +138,8 @@ fn records_of_removed_segments_are_skipped_and_dropped() {
         addresses.extend(records.iter().map(|(key, address, _)| (key.to_vec(), *address)));
     }
     let mut random = Random::new(5);
-    let (mut gone, mut left) = (Vec::new(), Vec::new());
+    let mut gone = Vec::new();
+    let mut left = Vec::new();
     for (key, address) in addresses {
         if random.index(3) == 0 {
             log.remove(address);
@@ -170,7 +175,8 @@ fn records_of_removed_segments_are_skipped_and_dropped() {
 
 #[test]
 fn a_cursor_reports_that_it_is_stale_and_rechecks_a_row() {
-    let (runs, log) = (RunList::default(), Log::default());
+    let runs = RunList::default();
+    let log = Log::default();
     let keys: Vec<Vec<u8>> =
         (0..40).map(|number| format!("{number:02} {}", "x".repeat(200)).into_bytes()).collect();
     for part in 0..2 {
@@ -251,7 +257,8 @@ fn relocations_in_the_middle_of_a_merge_reach_the_new_run() {
     for (shape, moves) in
         [(Shape::Random, 150), (Shape::User, 20), (Shape::Path, 20), (Shape::Path, 150), (Shape::Far, 20)]
     {
-        let (runs, log) = (RunList::default(), Log::default());
+        let runs = RunList::default();
+        let log = Log::default();
         let mut random = Random::new(3);
         let mut keys: Vec<_> = (0..6000).map(|_| shape.key(&mut random, 100_000)).collect();
         keys.sort();
@@ -322,7 +329,8 @@ fn long_keys_do_not_fill_the_memory() {
 
 #[test]
 fn a_lookahead_returns_the_next_addresses_without_advancing() {
-    let (runs, log) = (RunList::default(), Log::default());
+    let runs = RunList::default();
+    let log = Log::default();
     let keys: Vec<Vec<u8>> = (0..200).map(|number| format!("{number:03}").into_bytes()).collect();
     let records = records(&log, &keys.iter().map(Vec::as_slice).collect::<Vec<_>>());
     runs.push(records.iter().rev().copied(), &log, &KeepAll);
@@ -353,7 +361,9 @@ fn entries_of_every_shape_are_built_into_a_run() {
         expected.sort();
         // The builder knows only a bound of the count.
         let mut run = RunBuilder::new(3 * count, 0, Scratch::unbounded());
-        expected.iter().for_each(|(key, address)| run.push((key, address.0, VALUE)));
+        for (key, address) in expected.iter() {
+            run.push((key, address.0, VALUE));
+        }
         let runs = RunList::of([run.finish()]);
         let mut pair = Pair { runs, log, ..Pair::default() };
         for (key, address) in expected {
@@ -389,7 +399,8 @@ impl MergeFilter for Replaced<'_> {
 #[test]
 fn versions_stay_in_order_when_some_move_to_the_history_and_others_are_gone() {
     for key in [&b"key"[..], &[7; 200]] {
-        let (runs, log) = (RunList::default(), Log::default());
+        let runs = RunList::default();
+        let log = Log::default();
         let versions: Vec<Address> = (0..4)
             .map(|_| {
                 let record = records(&log, &[key]);
@@ -397,7 +408,9 @@ fn versions_stay_in_order_when_some_move_to_the_history_and_others_are_gone() {
                 record[0].1
             })
             .collect();
-        versions[..2].iter().for_each(|gone| log.remove(*gone));
+        for gone in versions[..2].iter() {
+            log.remove(*gone);
+        }
         let replaced = Replaced { log: &log, newest: versions[3] };
         assert!(runs.maintain(&log, &replaced, Effort::MoveHistory));
         let found: Vec<Address> = runs.versions(key, &log);
@@ -429,7 +442,8 @@ fn f12_a_rewrite_with_an_older_cutoff_hides_nothing_from_later_views() {
     }
 
     let view = |sequence| View { sequence: crate::Sequence(sequence), ..View::default() };
-    let (log, runs) = (Log::default(), RunList::default());
+    let log = Log::default();
+    let runs = RunList::default();
     for _ in 0..2 {
         runs.push(records(&log, &[b"key"]).into_iter(), &log, &KeepAll);
     }

@@ -89,7 +89,8 @@ impl World {
             let number = random.index(self.keys.len());
             for number in number..self.keys.len().min(number + 300) {
                 let mut newest = self.newest.lock().unwrap();
-                let (from, to) = (newest[number], self.log.append(&self.keys[number]));
+                let from = newest[number];
+                let to = self.log.append(&self.keys[number]);
                 let is_there = self.runs.relocate([(&self.keys[number][..], from, to)], &self.log) == 1;
                 assert!(is_there, "the newest version of {number} was not found");
                 newest[number] = to;
@@ -101,7 +102,8 @@ impl World {
 
     /// Scans repeatedly, and checks that every key is present and in order.
     fn read(&self, direction: Direction) -> (usize, usize) {
-        let (mut scans, mut overtaken) = (0, 0);
+        let mut scans = 0;
+        let mut overtaken = 0;
         while !self.is_over.load(Ordering::Acquire) {
             let (seen, stale) = self.scan(direction);
             assert!(seen.iter().eq(&self.keys), "{} of {} keys", seen.len(), self.keys.len());

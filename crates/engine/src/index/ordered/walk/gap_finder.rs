@@ -36,12 +36,13 @@ pub(super) fn start_position((lower, upper): Bounds<'_>, direction: Direction) -
 /// An end of a stretch, in the direction of the walk. Most stretches are short, and never need its key.
 #[derive(Clone, Debug, Default)]
 enum Edge {
-    /// The first bound of the walk.
+    /// The bound at which the walk begins.
     Start,
-    /// Its last bound.
+    /// The bound at which the walk ends.
     End,
-    /// Beside the key of a row of the current cursor.
+    /// Just before the key of a row of the current cursor.
     Before(Row),
+    /// Just after the key of a row of the current cursor.
     After(Row),
     Position(Vec<u8>),
     #[default]
@@ -75,9 +76,9 @@ pub(super) struct GapFinder<'a> {
     bounds: Bounds<'a>,
     direction: Direction,
     sought: Sought,
-    /// The dead keys without a later version. They become a shared gap.
+    /// The stretch of dead keys without a later version, which becomes a shared gap.
     dead: Stretch,
-    /// The keys without a row. They become a private gap.
+    /// The stretch of keys without a row, which becomes a private gap.
     absent: Stretch,
     /// The last row of the current cursor.
     last: Option<Row>,
@@ -95,7 +96,8 @@ impl<'a> GapFinder<'a> {
         direction: Direction,
         sought: Sought,
     ) -> Self {
-        let has_start = direction == Direction::Forward || bounds.1 != Bound::Unbounded;
+        let (_, upper) = bounds;
+        let has_start = direction == Direction::Forward || upper != Bound::Unbounded;
         let start = if has_start { Edge::Start } else { Edge::Unknown };
         let dead = Stretch::at(start.clone());
         let absent = Stretch::at(start);
@@ -144,7 +146,8 @@ impl<'a> GapFinder<'a> {
         self.find_jump(row, cursor)
     }
 
-    /// The same for a version that is too new. An older version of its key may still be live.
+    /// The walk has met a version that is too new, so an older version of its key may still be live. Returns the
+    /// position to jump to, if that key lies in a known gap.
     pub(super) fn pass_too_new(&mut self, row: Row, cursor: &Cursor) -> Option<Vec<u8>> {
         self.count(row, cursor)?;
         if self.dead.keys >= SHARED_KEYS_MIN {
@@ -213,7 +216,7 @@ impl<'a> GapFinder<'a> {
     fn record_shared(&self, end: &Edge, cursor: &Cursor) {
         let Some(keys) = self.between(&self.dead.start, end, cursor) else { return };
         self.index.gaps.record_shared(keys, self.dead.keys, self.view, |keys| {
-            cursor.is_all_between(&self.index.runs, &self.view, self.keys, (&keys.start, &keys.end))
+            cursor.has_all_records_between(&self.index.runs, &self.view, self.keys, &keys.start, &keys.end)
         });
     }
 
