@@ -22,6 +22,7 @@ use crate::index::memory::{bytes_of, shared_key_bytes, tree_bytes};
 
 const FILTER_WORDS: usize = 32;
 
+/// A key with its space.
 type Name = (Space, Arc<[u8]>);
 
 /// All collision buckets, by hash.
@@ -128,14 +129,18 @@ impl Bucket {
 
     /// Removes a key if its newest version is at `address`.
     pub(crate) fn remove(&mut self, space: Space, key: &[u8], address: Address) -> bool {
-        self.find(space, key) == Some(address) && self.remove_name(&(space, Arc::from(key))).is_some()
+        if self.find(space, key) != Some(address) {
+            return false;
+        }
+        self.remove_name(&(space, Arc::from(key))).is_some()
     }
 
     /// Removes the key whose newest version is at `address`, if the key cannot be read. Scans the whole
     /// bucket.
     pub(crate) fn search_and_remove(&mut self, address: Address) -> bool {
-        let name = self.by_name.iter().find(|(_, (at, _))| *at == address).map(|(name, _)| name.clone());
-        name.is_some_and(|name| self.remove_name(&name).is_some())
+        let Some((name, _)) = self.by_name.iter().find(|(_, (at, _))| *at == address) else { return false };
+        let name = name.clone();
+        self.remove_name(&name).is_some()
     }
 
     /// Changes the address of the newest version of a key.
@@ -184,7 +189,9 @@ mod tests {
         let buckets = CollisionBuckets::default();
         let mut random = pentad_testkit::Random::new(1);
         let listed = [(); 10].map(|()| random.bits());
-        listed.iter().for_each(|hash| buckets.list(*hash, Bucket::default()));
+        for hash in listed.iter() {
+            buckets.list(*hash, Bucket::default());
+        }
         assert!(listed.iter().all(|hash| buckets.has(*hash)));
         assert!((0..10_000).filter(|_| buckets.may_have(random.bits())).count() < 100);
     }

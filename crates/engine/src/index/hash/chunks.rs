@@ -17,7 +17,7 @@ pub(super) struct Block {
     pub(super) pages: [Page; BLOCK_PAGES],
 }
 
-/// An empty block on the heap.
+/// An empty block on the heap, and its size in bytes.
 fn on_heap() -> (Slab<Block>, usize) {
     #[cfg(not(loom))]
     let block = bytemuck::zeroed_vec(1);
@@ -37,14 +37,23 @@ mod off_heap {
     /// This many blocks are on the heap, 5 MiB, so that the unused rest of a chunk is a small part of the table.
     const HEAP_BLOCKS: usize = 80;
 
-    /// The number of blocks so far, and the newest chunk. Blocks fill the chunks in the order of their first use.
+    /// Allocates blocks, which fill the chunks in the order of their first use.
     #[derive(Debug, Default)]
-    pub(in crate::index::hash) struct Chunks(Mutex<(usize, Option<ZeroedArena>)>);
+    pub(in crate::index::hash) struct Chunks(Mutex<Allocated>);
+
+    #[derive(Debug, Default)]
+    struct Allocated {
+        /// The number of blocks so far.
+        blocks: usize,
+        /// The newest chunk.
+        chunk: Option<ZeroedArena>,
+    }
 
     impl Chunks {
         /// Allocates an empty block. Also returns the bytes of newly allocated memory.
         pub(in crate::index::hash) fn block(&self) -> (Slab<Block>, usize) {
-            let (blocks, chunk) = &mut *self.0.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+            let Allocated { blocks, chunk } =
+                &mut *self.0.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
             *blocks += 1;
             if *blocks <= HEAP_BLOCKS {
                 return on_heap();
@@ -54,7 +63,10 @@ mod off_heap {
             }
             // If the system refuses a chunk, the heap may still have room.
             *chunk = ZeroedArena::new(CHUNK_BYTES).ok();
-            chunk.as_ref().and_then(|chunk| chunk.take(1)).map_or_else(on_heap, |block| (block, CHUNK_BYTES))
+            match chunk.as_ref().and_then(|chunk| chunk.take(1)) {
+                Some(block) => (block, CHUNK_BYTES),
+                None => on_heap(),
+            }
         }
     }
 }

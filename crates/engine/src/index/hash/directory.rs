@@ -101,7 +101,7 @@ impl Directory {
     /// A page, unless it is only in the checkpoint.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn in_memory(&self, number: u64) -> Option<&Page> {
-        let (leaf, block, page) = split_number(number);
+        let PagePath { leaf, block, page } = PagePath::of(number);
         let leaf = likely_some!(self.leaves[leaf].get());
         Some(&likely_some!(leaf[block].get())[0].pages[page])
     }
@@ -138,7 +138,7 @@ impl Directory {
 
     /// Returns a page, and allocates its block if necessary.
     pub(super) fn make(&self, number: u64) -> &Page {
-        let (leaf, block, page) = split_number(number);
+        let PagePath { leaf, block, page } = PagePath::of(number);
         let leaf = self.leaves[leaf].get_or_init(|| {
             self.account(size_of::<Leaf>());
             boxed(OnceLock::new)
@@ -186,8 +186,8 @@ impl Directory {
         let (block, taken) = self.chunks.block();
         self.account(taken);
         let Some(bytes) = self.source_group(group) else { return block };
-        if self.read_groups.fetch_add(1, Ordering::Relaxed) + 1 == self.source_groups().div_ceil(DEMAND_SHARE)
-        {
+        let read_groups = self.read_groups.fetch_add(1, Ordering::Relaxed) + 1;
+        if read_groups == self.source_groups().div_ceil(DEMAND_SHARE) {
             self.in_demand.fire();
         }
         let mut bytes = &bytes[..];
@@ -200,19 +200,27 @@ impl Directory {
     }
 
     fn source_group(&self, group: u64) -> Option<Bytes> {
-        (group < self.source_groups()).then(|| self.source.load_full()?.groups.group(group))?
+        if group >= self.source_groups() {
+            return None;
+        }
+        self.source.load_full()?.groups.group(group)
     }
 
     /// The bytes of a group in the checkpoint, if the group has no copy and has as many pages there as in a
     /// table of `pages` pages.
     pub(super) fn uncopied_group(&self, group: u64, pages: u64) -> Option<Bytes> {
         let is_same = pages_of(group, pages) == pages_of(group, self.source_pages);
-        (is_same && self.in_memory(group * BLOCK_PAGES as u64).is_none()).then(|| self.source_group(group))?
+        if !is_same || self.in_memory(group * BLOCK_PAGES as u64).is_some() {
+            return None;
+        }
+        self.source_group(group)
     }
 
     /// See [`Groups::verify`].
     pub(super) fn verify(&self) {
-        self.source.load_full().into_iter().for_each(|source| source.groups.verify());
+        if let Some(source) = self.source.load_full() {
+            source.groups.verify();
+        }
     }
 
     /// Releases the checkpoint. The pages without a copy are empty from now on.
@@ -231,10 +239,22 @@ impl Directory {
     }
 }
 
-#[inline]
-fn split_number(number: u64) -> (usize, usize, usize) {
-    let number = usize::try_from(number).expect("a page number fits the address space");
-    (number / BLOCK_PAGES / LEAF_BLOCKS, number / BLOCK_PAGES % LEAF_BLOCKS, number % BLOCK_PAGES)
+/// The way from the root of the directory to a page.
+struct PagePath {
+    leaf: usize,
+    /// The position of the block in its leaf.
+    block: usize,
+    /// The position of the page in its block.
+    page: usize,
+}
+
+impl PagePath {
+    #[inline]
+    fn of(number: u64) -> Self {
+        let number = usize::try_from(number).expect("a page number fits the address space");
+        let block = number / BLOCK_PAGES;
+        Self { leaf: block / LEAF_BLOCKS, block: block % LEAF_BLOCKS, page: number % BLOCK_PAGES }
+    }
 }
 
 /// An array that is too large for the stack.

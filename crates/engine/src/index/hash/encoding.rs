@@ -37,7 +37,7 @@ impl TableHeader {
 
     /// The number of entries in a table whose encoded pages take `bytes`.
     pub(crate) fn entries_in(self, bytes: u64) -> Option<u64> {
-        Some(bytes.checked_sub(self.pages()? * (HELD_BYTES + DELETED_BYTES) as u64)? / 8)
+        Some(bytes.checked_sub(self.pages()? * (OCCUPIED_BYTES + DELETED_BYTES) as u64)? / 8)
     }
 
     /// Whether the bytes are exactly the pages of a group.
@@ -55,37 +55,42 @@ pub(super) fn pages_of(group: u64, pages: u64) -> usize {
 /// The slots in the smallest sector of a disk.
 const SECTOR_SLOTS: usize = 64;
 /// The size of the bitmap of occupied slots.
-pub(super) const HELD_BYTES: usize = LINES;
+pub(super) const OCCUPIED_BYTES: usize = LINES;
 /// The size of the bitmap of deleted last slots.
 pub(super) const DELETED_BYTES: usize = LINES.div_ceil(8);
 
 /// Appends an encoded page to `out`.
 pub(super) fn encode(words: &Words, out: &mut Vec<u8>) {
-    let mut held = [0_u8; HELD_BYTES];
+    let mut occupied = [0_u8; OCCUPIED_BYTES];
     let mut deleted = [0_u8; DELETED_BYTES];
     for (number, line) in words.iter().enumerate() {
         for (slot, word) in line.iter().enumerate() {
-            held[number] |= u8::from(word.is_entry()) << slot;
+            occupied[number] |= u8::from(word.is_entry()) << slot;
         }
         deleted[number / 8] |= u8::from(line[LAST] == Slot::DELETED) << (number % 8);
     }
-    out.extend_from_slice(&held);
+    out.extend_from_slice(&occupied);
     out.extend_from_slice(&deleted);
-    let entries = words.iter().flatten().filter(|word| word.is_entry());
-    entries.for_each(|word| out.extend_from_slice(&word.0.to_le_bytes()));
+    for entry in words.iter().flatten().filter(|word| word.is_entry()) {
+        out.extend_from_slice(&entry.0.to_le_bytes());
+    }
+}
+
+/// The number of one bits in a bitmap.
+fn count_ones(bitmap: &[u8]) -> usize {
+    let (words, rest) = bitmap.as_chunks();
+    let words = words.iter().map(|word| u64::from_le_bytes(*word));
+    words.chain(rest.iter().copied().map(u64::from)).map(|bits| bits.count_ones() as usize).sum()
 }
 
 /// Whether the bytes are exactly this number of pages, without a zeroed sector among their entries. Earlier
 /// releases could give such a sector a valid checksum.
 fn is_whole(mut bytes: &[u8], pages: usize) -> bool {
     for _ in 0..pages {
-        let Some(held) = bytes.get(..HELD_BYTES) else { return false };
-        let (words, odd) = held.as_chunks();
-        let words = words.iter().map(|word| u64::from_le_bytes(*word));
-        let entries: usize =
-            words.chain(odd.iter().copied().map(u64::from)).map(|bits| bits.count_ones() as usize).sum();
-        let Some(rest) = bytes.get(HELD_BYTES + DELETED_BYTES + 8 * entries..) else { return false };
-        let slots = &bytes[HELD_BYTES + DELETED_BYTES..].as_chunks().0[..entries];
+        let Some(occupied) = bytes.get(..OCCUPIED_BYTES) else { return false };
+        let entries = count_ones(occupied);
+        let Some(rest) = bytes.get(OCCUPIED_BYTES + DELETED_BYTES + 8 * entries..) else { return false };
+        let slots = &bytes[OCCUPIED_BYTES + DELETED_BYTES..].as_chunks().0[..entries];
         if slots.iter().step_by(SECTOR_SLOTS).chain(slots.last()).any(|slot| *slot == [0; 8]) {
             return false;
         }
@@ -96,19 +101,20 @@ fn is_whole(mut bytes: &[u8], pages: usize) -> bool {
 
 /// Decodes a page, and returns it with the remaining bytes. Returns `None` if the page is truncated.
 pub(super) fn decode(bytes: &[u8]) -> Option<(Words, &[u8])> {
-    let (held, rest) = bytes.split_at_checked(HELD_BYTES)?;
+    let (occupied, rest) = bytes.split_at_checked(OCCUPIED_BYTES)?;
     let (deleted, mut rest) = rest.split_at_checked(DELETED_BYTES)?;
     let mut words = [[Slot::EMPTY; LINE_SLOTS]; LINES];
     for (number, line) in words.iter_mut().enumerate() {
         if deleted[number / 8] >> (number % 8) & 1 == 1 {
             line[LAST] = Slot::DELETED;
         }
-        let mut left = held[number];
+        let mut left = occupied[number];
         while left != 0 {
             let (entry, remaining) = rest.split_first_chunk()?;
             let slot = left.trailing_zeros() as usize;
             line[slot % LINE_SLOTS] = Slot::of_entry(u64::from_le_bytes(*entry)).unwrap_or(Slot::EMPTY);
-            (rest, left) = (remaining, left & (left - 1));
+            rest = remaining;
+            left &= left - 1;
         }
     }
     Some((words, rest))
@@ -137,7 +143,9 @@ mod tests {
     fn pages_come_back_and_nothing_else_is_read() {
         let pages = [page(1), [[Slot::EMPTY; LINE_SLOTS]; LINES], page(2)];
         let mut bytes = Vec::new();
-        pages.iter().for_each(|page| encode(page, &mut bytes));
+        for page in pages.iter() {
+            encode(page, &mut bytes);
+        }
         assert!(is_whole(&bytes, 3) && !is_whole(&bytes, 2) && !is_whole(&bytes, 4));
         let mut rest = &bytes[..];
         for page in &pages {

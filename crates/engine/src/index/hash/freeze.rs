@@ -84,13 +84,15 @@ impl Freeze {
     #[cold]
     fn keep(&self, number: u64, page: &Page, position: Option<SlotPosition>) {
         let mut guard = self.frozen();
-        let Some(frozen) = guard.as_mut().filter(|frozen| (frozen.next..frozen.pages).contains(&number))
-        else {
+        let Some(frozen) = &mut *guard else { return };
+        if !(frozen.next..frozen.pages).contains(&number) {
             return;
-        };
+        }
         let kept = frozen.kept.entry(number).or_default();
+        if kept.copy.is_some() {
+            return;
+        }
         match position {
-            _ if kept.copy.is_some() => {}
             Some(SlotPosition { line, slot }) if kept.slots.len() < SLOTS_MAX => {
                 kept.slots.push((line * LINE_SLOTS + slot, page.line(line)[slot]));
             }

@@ -33,14 +33,14 @@ impl GroupBuilder {
     /// Adds an entry, unless it belongs to another group. Returns `false` if its page is full.
     pub(crate) fn insert(&mut self, hash: u64, address: Address) -> bool {
         let mixed = self.secret.mix(hash);
-        let place = self.state.place(mixed);
-        let Some(pages) = self.groups.get_mut(&(place.page / BLOCK_PAGES as u64)) else { return true };
+        let choice = self.state.choose_page(mixed);
+        let Some(pages) = self.groups.get_mut(&(choice.page / BLOCK_PAGES as u64)) else { return true };
         let page =
-            &mut pages[usize::try_from(place.page % BLOCK_PAGES as u64).expect("a group has few pages")];
+            &mut pages[usize::try_from(choice.page % BLOCK_PAGES as u64).expect("a group has few pages")];
         for distance in 0..LINES {
             let line = &mut page[after(home(mixed), distance)];
             if let Some(free) = first_free(line) {
-                line[free] = Slot::new(Fingerprint::new(mixed, place.consumed), distance, address);
+                line[free] = Slot::new(Fingerprint::new(mixed, choice.consumed), distance, address);
                 return true;
             }
         }
@@ -51,7 +51,9 @@ impl GroupBuilder {
     pub(crate) fn finish(self) -> BTreeMap<u64, Bytes> {
         let encoded = |(group, pages): (u64, Vec<Words>)| {
             let mut bytes = Vec::new();
-            pages.iter().for_each(|page| encode(page, &mut bytes));
+            for page in &pages {
+                encode(page, &mut bytes);
+            }
             (group, bytes.into())
         };
         self.groups.into_iter().map(encoded).collect()

@@ -8,7 +8,7 @@
 //! Once it has needed a share of the groups, a background task copies the rest. If the table would take most
 //! of the memory, a writer reads in place too. Runs are mapped copy-on-write.
 //!
-//! Invariant: a mapped line has the entries of the written line in their order, and is closed if that was.
+//! Invariant: a mapped line has the entries of the written line in their order, and is closed if the written line was.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -16,13 +16,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::directory::BLOCK_PAGES;
-use super::encoding::{DELETED_BYTES, HELD_BYTES, pages_of};
+use super::encoding::{DELETED_BYTES, OCCUPIED_BYTES, pages_of};
 use super::page::{LAST, LINE_SLOTS, LINES, Lines, Page, Words};
 use super::slot::Slot;
 use crate::env::lock::OnceLock;
 use crate::env::{if_reading_from_disk, prefetch};
 
-const BITMAP_BYTES: usize = HELD_BYTES + DELETED_BYTES;
+const BITMAP_BYTES: usize = OCCUPIED_BYTES + DELETED_BYTES;
 const LINE_BYTES: usize = 8 * LINE_SLOTS;
 /// The list of groups is allocated in leaves of this length, so that an open allocates little.
 const LEAF_GROUPS: usize = 64;
@@ -65,8 +65,17 @@ struct Group {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct MappedPage<'g> {
     group: &'g Group,
-    /// Its position in the group.
+    /// The position of the page in its group.
     page: usize,
+}
+
+/// A line in a checkpoint.
+struct MappedLine<'g> {
+    /// The bytes of the group from the first entry of the line on.
+    bytes: &'g [u8],
+    /// The number of entries in the line.
+    count: usize,
+    is_closed: bool,
 }
 
 /// A page for a lookup.
@@ -98,16 +107,21 @@ impl MappedPages {
         Some(MappedPage { group, page })
     }
 
+    /// Reads a group, and computes where its lines begin. Returns `None` if the group is lost or invalid.
     #[cold]
     fn locate_lines(&self, group: u64) -> Option<Group> {
-        let (bytes, mut starts) = (self.groups.group(group)?, Box::new([0_u16; BLOCK_PAGES * LINES + 1]));
+        let bytes = self.groups.group(group)?;
+        let mut starts = Box::new([0_u16; BLOCK_PAGES * LINES + 1]);
         let mut rest = &bytes[..];
         for first in (0..pages_of(group, self.pages)).map(|page| page * LINES) {
-            let (held, deleted) = (rest.split_off(..HELD_BYTES)?, rest.split_off(..DELETED_BYTES)?);
-            for (line, held) in held.iter().enumerate() {
-                starts[first + line + 1] =
-                    starts[first + line] + 2 * u16::try_from(held.count_ones()).ok()?;
-                starts[first + line] |= u16::from((held >> LAST | deleted[line / 8] >> (line % 8)) & 1);
+            let occupied = rest.split_off(..OCCUPIED_BYTES)?;
+            let deleted = rest.split_off(..DELETED_BYTES)?;
+            for (line, occupied) in occupied.iter().enumerate() {
+                let count = u16::try_from(occupied.count_ones()).ok()?;
+                // A line is closed if its last slot holds an entry or is marked as deleted.
+                let closed_bit = (occupied >> LAST | deleted[line / 8] >> (line % 8)) & 1;
+                starts[first + line + 1] = starts[first + line] + 2 * count;
+                starts[first + line] |= u16::from(closed_bit);
             }
             let entries = rest.split_off(..8 * usize::from(starts[first + LINES] / 2 - starts[first] / 2))?;
             if entries.as_chunks().0.iter().any(|word| Slot::of_entry(u64::from_le_bytes(*word)).is_none()) {
@@ -125,20 +139,26 @@ impl MappedPages {
 }
 
 impl MappedPage<'_> {
-    /// The bytes from the first entry of a line on, the number of its entries, and whether it is closed.
+    /// Finds a line in the bytes of the group.
     #[cfg_attr(optimized, inline(always))]
-    fn locate(&self, line: usize) -> (&[u8], usize, bool) {
+    fn locate(&self, line: usize) -> MappedLine<'_> {
         let at = self.page * LINES + line;
-        let (start, next) = (usize::from(self.group.starts[at]), usize::from(self.group.starts[at + 1]));
+        let start = usize::from(self.group.starts[at]);
+        let next = usize::from(self.group.starts[at + 1]);
         let bytes = &self.group.bytes[(self.page + 1) * BITMAP_BYTES + start / 2 * 8..];
-        (bytes, next / 2 - start / 2, start % 2 == 1)
+        MappedLine { bytes, count: next / 2 - start / 2, is_closed: start % 2 == 1 }
     }
 
     /// Fetches a line into the cache.
     #[inline]
     pub(super) fn prefetch(&self, line: usize) {
-        let (bytes, ..) = self.locate(line);
-        bytes.first().into_iter().chain(bytes.get(LINE_BYTES - 1)).for_each(prefetch);
+        let bytes = self.locate(line).bytes;
+        if let Some(first) = bytes.first() {
+            prefetch(first);
+        }
+        if let Some(last) = bytes.get(LINE_BYTES - 1) {
+            prefetch(last);
+        }
     }
 }
 
@@ -146,7 +166,7 @@ impl Lines for MappedPage<'_> {
     /// Loads a whole line and masks the surplus, because a loop over the entries would be mispredicted.
     #[cfg_attr(optimized, inline(always))]
     fn line(&self, line: usize) -> Words {
-        let (bytes, count, is_closed) = self.locate(line);
+        let MappedLine { bytes, count, is_closed } = self.locate(line);
         let bytes = bytes.first_chunk().copied().unwrap_or_else(|| padded(bytes));
         let masks = &MASKS.as_flattened()[LINE_SLOTS - count..][..LINE_SLOTS];
         let mut words: Words =

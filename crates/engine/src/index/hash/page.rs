@@ -78,7 +78,7 @@ impl SlotHint {
 
     /// The number of the page, and the position in it.
     #[inline]
-    pub(super) fn place(self) -> Option<(u64, SlotPosition)> {
+    pub(super) fn page_and_position(self) -> Option<(u64, SlotPosition)> {
         if self.0 == Self::NONE.0 {
             return None;
         }
@@ -240,7 +240,8 @@ impl Page {
         } else if position.slot < LAST {
             self.store(position, Slot::EMPTY);
         }
-        let was_opened = (position.slot == LAST || words[LAST].is_entry()) && self.vacate(position.line);
+        let is_last_vacated = position.slot == LAST || words[LAST].is_entry();
+        let was_opened = if is_last_vacated { self.vacate(position.line) } else { false };
         if was_at_home && !was_opened {
             return;
         }

@@ -25,11 +25,11 @@ const DISTANCE_MASK: u64 = 7 << Address::BITS;
 const ADDRESS_MASK: u64 = (1 << Address::BITS) - 1;
 
 /// The number of hash bits in the fingerprint of a new entry.
-pub(super) const KNOWN_MAX: u32 = FINGERPRINT_BITS - 1;
+pub(super) const HASH_BITS_MAX: u32 = FINGERPRINT_BITS - 1;
 /// The next split refills a fingerprint with fewer bits than this from the log. Only about one entry in
-/// 2^`KNOWN_MAX` goes through that many splits. Short fingerprints cost lookups little: with each split, an
+/// 2^`HASH_BITS_MAX` goes through that many splits. Short fingerprints cost lookups little: with each split, an
 /// entry is a candidate twice as often, but half as many entries are that old.
-pub(super) const KNOWN_MIN: u32 = 2;
+pub(super) const HASH_BITS_MIN: u32 = 2;
 /// The largest stored distance. It also stands for all greater distances.
 pub(super) const FAR: usize = 7;
 
@@ -53,7 +53,9 @@ impl Fingerprint {
     #[inline]
     pub(super) fn matches(self, slot: Slot) -> bool {
         let fingerprint = slot.0 >> FINGERPRINT_SHIFT;
-        (fingerprint ^ self.0) < 2 * (fingerprint & fingerprint.wrapping_neg())
+        // The lowest one bit ends the stored fingerprint. Only the bits above it must agree.
+        let end_bit = fingerprint & fingerprint.wrapping_neg();
+        (fingerprint ^ self.0) < 2 * end_bit
     }
 
     /// The slots of a line that match this fingerprint.
@@ -90,10 +92,11 @@ impl Iterator for SlotMask {
     #[inline]
     fn next(&mut self) -> Option<usize> {
         let bit = self.0.trailing_zeros() as usize;
-        (self.0 != 0).then(|| {
-            self.0 &= self.0 - 1;
-            bit / 2
-        })
+        if self.0 == 0 {
+            return None;
+        }
+        self.0 &= self.0 - 1;
+        Some(bit / 2)
     }
 }
 
@@ -135,8 +138,8 @@ impl Slot {
     }
 
     /// The number of hash bits in the fingerprint.
-    pub(super) fn known(self) -> u32 {
-        KNOWN_MAX - (self.0 >> FINGERPRINT_SHIFT).trailing_zeros()
+    pub(super) fn hash_bits(self) -> u32 {
+        HASH_BITS_MAX - (self.0 >> FINGERPRINT_SHIFT).trailing_zeros()
     }
 
     /// The first bit of the fingerprint: whether the next split of the page moves the entry.
@@ -146,11 +149,11 @@ impl Slot {
 
     /// The entry after the split of its page: without the first bit of its fingerprint.
     pub(super) fn shifted(self) -> Self {
-        debug_assert!(self.known() > 1, "a fingerprint keeps at least one bit");
+        debug_assert!(self.hash_bits() > 1, "a fingerprint keeps at least one bit");
         Self(((self.0 & FINGERPRINT_MASK) << 1) | (self.0 & !FINGERPRINT_MASK))
     }
 
-    /// The same entry with another fingerprint.
+    /// This entry with another fingerprint.
     pub(super) fn with_fingerprint(self, fingerprint: Fingerprint) -> Self {
         Self((fingerprint.0 << FINGERPRINT_SHIFT) | (self.0 & !FINGERPRINT_MASK))
     }
@@ -161,7 +164,7 @@ impl Slot {
         Self((self.0 & !ADDRESS_MASK) | address.get())
     }
 
-    /// The same entry at another distance from its home.
+    /// This entry at another distance from its home.
     pub(super) fn at_distance(self, distance: usize) -> Self {
         Self::new(Fingerprint(self.0 >> FINGERPRINT_SHIFT), distance, self.address())
     }
@@ -169,7 +172,7 @@ impl Slot {
 
 #[cfg(all(test, not(loom)))]
 mod tests {
-    use super::{Fingerprint, KNOWN_MAX, Slot};
+    use super::{Fingerprint, HASH_BITS_MAX, Slot};
     use crate::format::address::Address;
     use crate::index::hash::secret::Mixed;
     use pentad_testkit::{Random, spread};
@@ -189,7 +192,7 @@ mod tests {
                 ),
                 _ => {
                     // An entry with a shorter fingerprint that matches.
-                    let dropped = u32::try_from(random.below(u64::from(KNOWN_MAX))).unwrap();
+                    let dropped = u32::try_from(random.below(u64::from(HASH_BITS_MAX))).unwrap();
                     let fingerprint = Fingerprint((wanted.0 >> 1 >> dropped << 1 | 1) << dropped);
                     Slot::new(fingerprint, 0, Address::new(1 + random.below(1 << 47)))
                 }

@@ -9,7 +9,7 @@ use std::hint::select_unpredictable;
 
 use super::page::{LAST, LINE_SLOTS, LINES, Lines, Page, Words, after, before, first_free, home, is_closed};
 use super::secret::Mixed;
-use super::slot::{FAR, Fingerprint, KNOWN_MIN, Slot};
+use super::slot::{FAR, Fingerprint, HASH_BITS_MIN, Slot};
 use crate::format::address::Address;
 
 type Plan = [Words; LINES];
@@ -18,6 +18,16 @@ type Plan = [Words; LINES];
 pub(super) struct Split {
     stays: Plan,
     moves: Plan,
+}
+
+/// What a split does with one entry.
+struct PlannedEntry {
+    /// Whether the entry moves to the new page.
+    moves: bool,
+    /// The entry with its fingerprint after the split.
+    slot: Slot,
+    /// The home line of the entry. It is exact only if the entry moves.
+    home: usize,
 }
 
 impl Split {
@@ -36,38 +46,33 @@ impl Split {
         for line in 0..LINES {
             let words = page.line(line);
             // Half of the entries move, so a branch on that would be mispredicted half of the time.
-            let (mut moving, mut count, mut farthest) = ([(Slot::EMPTY, 0); LINE_SLOTS], 0, 0);
+            let mut moving = [(Slot::EMPTY, 0); LINE_SLOTS];
+            let mut count = 0;
+            let mut farthest = 0;
             for (at, slot) in words.into_iter().enumerate().filter(|(_, slot)| slot.is_entry()) {
-                let (moves, next, home) =
-                    if slot.known() < KNOWN_MIN || (slot.distance() == FAR && slot.moves()) {
-                        let mixed = hash_of(slot.address())?;
-                        (
-                            mixed.bit(consumed),
-                            slot.with_fingerprint(Fingerprint::new(mixed, consumed + 1)),
-                            home(mixed),
-                        )
-                    } else {
-                        (slot.moves(), slot.shifted(), before(line, slot.distance()))
-                    };
-                moving[count] = (next, home);
-                count += usize::from(moves);
-                split.stays[line][at] = select_unpredictable(moves, Slot::EMPTY, next);
+                let needs_hash = slot.hash_bits() < HASH_BITS_MIN || (slot.distance() == FAR && slot.moves());
+                let entry = if needs_hash {
+                    let mixed = hash_of(slot.address())?;
+                    let slot = slot.with_fingerprint(Fingerprint::new(mixed, consumed + 1));
+                    PlannedEntry { moves: mixed.bit(consumed), slot, home: home(mixed) }
+                } else {
+                    PlannedEntry {
+                        moves: slot.moves(),
+                        slot: slot.shifted(),
+                        home: before(line, slot.distance()),
+                    }
+                };
+                moving[count] = (entry.slot, entry.home);
+                count += usize::from(entry.moves);
+                split.stays[line][at] = select_unpredictable(entry.moves, Slot::EMPTY, entry.slot);
                 farthest = farthest.max(split.stays[line][at].distance());
             }
-            moving[..count]
-                .iter()
-                .for_each(|(entry, home)| put(&mut split.moves, &mut filled, *entry, *home));
+            for (entry, home) in &moving[..count] {
+                put(&mut split.moves, &mut filled, *entry, *home);
+            }
             mark_passed(&mut passed, page, line, farthest);
         }
-        for (words, is_passed) in split.stays.iter_mut().zip(passed) {
-            if let Some(free) = first_free(words) {
-                // The swap does nothing if the free slot is the last one.
-                words.swap(free, LAST);
-                if is_passed {
-                    words[LAST] = Slot::DELETED;
-                }
-            }
-        }
+        repair_last_slots(&mut split.stays, passed);
         Some(split)
     }
 
@@ -79,6 +84,20 @@ impl Split {
     /// Stores the entries that stay in the old page.
     pub(super) fn rewrite(&self, page: &Page) {
         page.fill(&self.stays);
+    }
+}
+
+/// In each line with a free slot, frees the last slot. Marks it as deleted if an entry has passed the line.
+#[inline]
+fn repair_last_slots(page: &mut Plan, passed: [bool; LINES]) {
+    for (words, is_passed) in page.iter_mut().zip(passed) {
+        if let Some(free) = first_free(words) {
+            // The swap does nothing if the free slot is the last one.
+            words.swap(free, LAST);
+            if is_passed {
+                words[LAST] = Slot::DELETED;
+            }
+        }
     }
 }
 

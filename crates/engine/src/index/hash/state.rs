@@ -1,11 +1,23 @@
 //! The state of linear hashing: the number of pages, and whether a split is in progress. It is one word, so a
 //! reader loads it atomically.
 //!
-//! A page holds all hashes with the same leading bits. At level L after s splits, hashes that begin with one
-//! of the first s numbers of L bits have pages of L + 1 bits; the others have pages of L bits. In a split, a
-//! hash whose next bit is zero stays, and a hash whose next bit is one moves to the new page. Pages are
-//! numbered in order of creation. So the last one bit of a page's bits identifies the split that created the
-//! page, and thus its number.
+//! A page holds all hashes with the same leading bits, its *prefix*. At level L after s splits, the first s prefixes of
+//! L bits have each been split into two prefixes of L + 1 bits. In a split, a hash whose next bit is zero stays, and a
+//! hash whose next bit is one moves to the new page.
+//!
+//! Pages are numbered in order of creation. The last one bit of a prefix identifies the split that created its page. So
+//! to get the number of the page, cut the prefix before its last one bit, and put a one in front. A prefix without a one
+//! bit belongs to page 0. For example, at level 2 after one split:
+//!
+//! | prefix | cut | page |
+//! | --- | --- | --- |
+//! | `000` | | 0 |
+//! | `001` | `00` | `100` = 4 |
+//! | `01` | `0` | `10` = 2 |
+//! | `10` | empty | `1` = 1 |
+//! | `11` | `1` | `11` = 3 |
+//!
+//! The next split divides page 2: the prefix `010` stays there, and `011` moves to the new page `101` = 5.
 //!
 //! Invariant: the word never returns to an earlier value. So if two loads send a reader to the same place,
 //! that place was correct all the time between them.
@@ -33,13 +45,24 @@ pub(super) struct State(pub(super) u64);
 
 /// Where a hash is looked up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct PageChoice {
     /// The page.
     pub(super) page: u64,
-    /// How many bits of a hash it consumes.
+    /// How many leading bits of the hash choose the page.
     pub(super) consumed: u32,
     /// Whether a split is rewriting the page. Some fingerprints may then have lost their first bit already.
     pub(super) is_rewritten: bool,
+}
+
+/// The split that comes next.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct NextSplit {
+    /// The page that is split.
+    pub(super) old_page: u64,
+    /// How many leading bits of a hash choose that page before the split.
+    pub(super) consumed: u32,
+    /// The page that the split creates.
+    pub(super) new_page: u64,
 }
 
 impl State {
@@ -64,20 +87,20 @@ impl State {
 
     /// Where a hash is looked up.
     #[cfg_attr(optimized, inline(always))]
-    pub(super) fn place(self, mixed: Mixed) -> Place {
+    pub(super) fn choose_page(self, mixed: Mixed) -> PageChoice {
         let level = self.level();
-        let begins = mixed.first(level) - (1 << level);
-        let consumed = level + u32::from(begins < self.split());
-        if self.is_under_way() && begins == self.split() {
+        let prefix = mixed.first(level) - (1 << level);
+        let consumed = level + u32::from(prefix < self.split());
+        if self.is_under_way() && prefix == self.split() {
             std::hint::cold_path();
 
             // The split copied the moving entries before it changed the state, so lookups use the new page at
             // once.
             let moves = mixed.bit(level);
             let consumed = level + u32::from(moves);
-            return Place { page: page_of(mixed.first(consumed)), consumed, is_rewritten: !moves };
+            return PageChoice { page: page_of(mixed.first(consumed)), consumed, is_rewritten: !moves };
         }
-        Place { page: page_of(mixed.first(consumed)), consumed, is_rewritten: false }
+        PageChoice { page: page_of(mixed.first(consumed)), consumed, is_rewritten: false }
     }
 
     /// How many pages there are.
@@ -85,16 +108,20 @@ impl State {
         (1 << self.level()) + self.split()
     }
 
-    /// Like [`Self::pages`], but returns `None` if the word is invalid or a split is in progress.
+    /// The number of pages, or `None` if the word is invalid or a split is in progress.
     pub(super) fn checked_pages(self) -> Option<u64> {
         let level = self.0 & LEVEL_MASK;
         let is_at_rest = self.0 % (1 << SPLIT_SHIFT) == level && level < 40 && self.split() < 1 << level;
-        is_at_rest.then(|| self.pages()).filter(|pages| *pages <= PAGES_MAX)
+        if !is_at_rest {
+            return None;
+        }
+        let pages = self.pages();
+        (pages <= PAGES_MAX).then_some(pages)
     }
 
-    /// The next page to split, the number of bits that it consumes, and the new page.
-    pub(super) fn next_split(self) -> (u64, u32, u64) {
-        (page_of(self.split() + (1 << self.level())), self.level(), self.pages())
+    pub(super) fn next_split(self) -> NextSplit {
+        let old_page = page_of(self.split() + (1 << self.level()));
+        NextSplit { old_page, consumed: self.level(), new_page: self.pages() }
     }
 
     /// How many entries there are when the next split is due.
@@ -110,14 +137,15 @@ impl State {
 
     /// The state after the next split.
     pub(super) fn after_split(self) -> Self {
-        let (level, split) = (u64::from(self.level()), self.split() + 1);
+        let level = u64::from(self.level());
+        let split = self.split() + 1;
         if split == 1 << level { Self(level + 1) } else { Self(split << SPLIT_SHIFT | level) }
     }
 }
 
-/// The number of the page for a prefix of hashes, given with a leading one bit. Cutting the prefix before its
-/// last one bit gives the prefix of the page whose split made this one.
+/// The number of the page for a prefix of hashes, which is given with a one bit in front. The header of this module has
+/// an example.
 #[inline]
-fn page_of(begins: u64) -> u64 {
-    begins >> begins.trailing_zeros() >> 1
+fn page_of(prefix: u64) -> u64 {
+    prefix >> prefix.trailing_zeros() >> 1
 }

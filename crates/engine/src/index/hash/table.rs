@@ -14,7 +14,7 @@ use super::page::{
 use super::secret::{Mixed, Secret};
 use super::slot::{Fingerprint, Slot};
 use super::split::Split;
-use super::state::{Place, State};
+use super::state::{NextSplit, PageChoice, State};
 use crate::env::sync::atomic::{AtomicU64, Ordering};
 use crate::format::address::Address;
 
@@ -25,8 +25,8 @@ pub(crate) const COLLISIONS_MAX: usize = 16;
 const FORCED_SPLITS_MAX: u32 = 256;
 /// A table of up to this many pages may always split for a full page.
 const FORCED_PAGES_MAX: u64 = 64;
-/// A larger table does so only if one in this many slots is used. So keys crafted for one page cannot inflate
-/// it.
+/// A table of more than [`FORCED_PAGES_MAX`] pages splits for a full page only if one in this many slots is used. So
+/// keys crafted for one page cannot inflate the table.
 const FORCED_SPARSENESS_MAX: u64 = 8;
 
 /// The result of setting a key.
@@ -68,7 +68,7 @@ pub(crate) enum Probe {
 pub(crate) struct PendingProbe<'t> {
     mixed: Mixed,
     state: State,
-    place: Place,
+    choice: PageChoice,
     /// `None` if the page is only in the checkpoint.
     in_memory: Option<&'t Page>,
 }
@@ -78,6 +78,13 @@ pub(crate) struct PendingProbe<'t> {
 #[derive(Debug)]
 #[repr(align(64))]
 struct Len(AtomicU64);
+
+/// The page of a hash in memory, and the fingerprint of the hash in that page.
+struct WriteTarget<'t> {
+    number: u64,
+    page: &'t Page,
+    fingerprint: Fingerprint,
+}
 
 impl SlotTable {
     /// An empty table.
@@ -100,13 +107,13 @@ impl SlotTable {
         let mixed = self.secret.mix(hash);
         let mut state = self.state();
         loop {
-            let place = state.place(mixed);
-            let found = self.search_page(mixed, place, &mut is_match);
+            let choice = state.choose_page(mixed);
+            let found = self.search_page(mixed, choice, &mut is_match);
             if found.is_some() {
                 return found;
             }
             let now = self.state();
-            if now == state || now.place(mixed) == place {
+            if now == state || now.choose_page(mixed) == choice {
                 return None;
             }
             state = now;
@@ -139,25 +146,26 @@ impl SlotTable {
         }
         let mut forced_splits_left = FORCED_SPLITS_MAX;
         loop {
-            let place = state.place(mixed);
-            let page = self.directory.page(place.page);
-            let fingerprint = Fingerprint::new(mixed, place.consumed);
+            let choice = state.choose_page(mixed);
+            let page = self.directory.page(choice.page);
+            let fingerprint = Fingerprint::new(mixed, choice.consumed);
             let (refused, free) = match search(page, home(mixed), fingerprint, &mut is_match) {
-                Search::Is { position, distance, address: old } => {
-                    self.store((place.page, page), position, Slot::new(fingerprint, distance, address));
+                Search::Found { position, distance, address: old } => {
+                    self.store(choice.page, page, position, Slot::new(fingerprint, distance, address));
                     return Set::Replaced(old);
                 }
-                Search::IsNot { refused, free } => (refused, free),
+                Search::Absent { refused, free } => (refused, free),
             };
-            if refused >= COLLISIONS_MAX && self.has_too_many_collisions(page, hash, place, &mut hash_of) {
+            if refused >= COLLISIONS_MAX && self.has_too_many_collisions(page, hash, choice, &mut hash_of) {
                 return Set::Overflow;
             }
             if let Some((position, distance)) = free {
-                self.store((place.page, page), position, Slot::new(fingerprint, distance, address));
-                self.count(self.len() + 1);
+                self.store(choice.page, page, position, Slot::new(fingerprint, distance, address));
+                self.set_len(self.len() + 1);
                 return Set::Inserted;
             }
-            while state.place(mixed) == place {
+            // The page is full. Pages split in a fixed order, so split until it is this page's turn.
+            while state.choose_page(mixed) == choice {
                 if forced_splits_left == 0 || !self.may_be_forced(state) {
                     return Set::Overflow;
                 }
@@ -177,14 +185,11 @@ impl SlotTable {
             return false;
         }
         let mixed = self.secret.mix(hash);
-        let (number, page, fingerprint) = self.page_to_write(mixed);
-        let Search::IsNot { free: Some((position, distance)), .. } =
-            search(page, home(mixed), fingerprint, &mut |_| true)
-        else {
-            return false;
-        };
-        self.store((number, page), position, Slot::new(fingerprint, distance, address));
-        self.count(len + 1);
+        let WriteTarget { number, page, fingerprint } = self.page_to_write(mixed);
+        let search = search(page, home(mixed), fingerprint, &mut |_| true);
+        let Search::Absent { free: Some((position, distance)), .. } = search else { return false };
+        self.store(number, page, position, Slot::new(fingerprint, distance, address));
+        self.set_len(len + 1);
         true
     }
 
@@ -192,23 +197,24 @@ impl SlotTable {
     #[inline]
     pub(crate) fn replace(&self, hash: u64, from: Address, to: Address) -> bool {
         let mixed = self.secret.mix(hash);
-        let (number, page, fingerprint) = self.page_to_write(mixed);
+        let WriteTarget { number, page, fingerprint } = self.page_to_write(mixed);
         let search = search(page, home(mixed), fingerprint, &mut |address| address == from);
-        let Search::Is { position, distance, .. } = search else { return false };
-        self.store((number, page), position, Slot::new(fingerprint, distance, to));
+        let Search::Found { position, distance, .. } = search else { return false };
+        self.store(number, page, position, Slot::new(fingerprint, distance, to));
         true
     }
 
-    /// Like [`Self::replace`], but needs no search if the entry is still in the slot of `hint`.
+    /// Changes the address of an entry, without a search if the entry is still in the slot of `hint`. Returns whether
+    /// the entry was found.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn replace_at(&self, hint: SlotHint, hash: u64, from: Address, to: Address) -> bool {
-        if let Some((number, position)) = hint.place()
+        if let Some((number, position)) = hint.page_and_position()
             && let Some(page) = self.directory.in_memory(number)
         {
             // The writer sees each address in at most one slot.
             let slot = page.load(position);
             if slot.is_entry() && slot.address() == from {
-                self.store((number, page), position, slot.with_address(to));
+                self.store(number, page, position, slot.with_address(to));
                 return true;
             }
         }
@@ -219,12 +225,12 @@ impl SlotTable {
     /// Removes the entry at an address. Returns whether it was found. Does not read the log.
     pub(crate) fn remove(&self, hash: u64, address: Address) -> bool {
         let mixed = self.secret.mix(hash);
-        let (number, page, fingerprint) = self.page_to_write(mixed);
+        let WriteTarget { number, page, fingerprint } = self.page_to_write(mixed);
         let search = search(page, home(mixed), fingerprint, &mut |candidate| candidate == address);
-        let Search::Is { position, .. } = search else { return false };
+        let Search::Found { position, .. } = search else { return false };
         self.freeze.before_change(number, page);
         page.erase(position);
-        self.count(self.len() - 1);
+        self.set_len(self.len() - 1);
         true
     }
 
@@ -236,43 +242,43 @@ impl SlotTable {
         mut hash_of: impl FnMut(Address) -> Option<u64>,
     ) -> Option<Address> {
         let mixed = self.secret.mix(hash);
-        let place = self.state().place(mixed);
-        let fingerprint = Fingerprint::new(mixed, place.consumed);
-        let wrong = self.directory.with_page(place.page, |page| {
+        let choice = self.state().choose_page(mixed);
+        let fingerprint = Fingerprint::new(mixed, choice.consumed);
+        let wrong = self.directory.with_page(choice.page, |page| {
             let slots = page.probe(home(mixed)).flat_map(|(_, words)| words);
             slots.filter(|slot| fingerprint.matches(*slot)).find(|slot| {
-                hash_of(slot.address()).is_some_and(|other| !self.may_share(mixed, place, *slot, other))
+                hash_of(slot.address()).is_some_and(|other| !self.may_share(mixed, choice, *slot, other))
             })
         })?;
         // While a split rewrites the page, the bits of a fingerprint are ambiguous.
-        let is_settled = !place.is_rewritten && self.state().place(mixed) == place;
+        let is_settled = !choice.is_rewritten && self.state().choose_page(mixed) == choice;
         is_settled.then(|| wrong.address())
     }
 
     /// Whether an entry with the hash `other` can be in a slot that matches a lookup of `mixed`.
-    fn may_share(&self, mixed: Mixed, place: Place, slot: Slot, other: u64) -> bool {
-        let bits = place.consumed + slot.known();
+    fn may_share(&self, mixed: Mixed, choice: PageChoice, slot: Slot, other: u64) -> bool {
+        let bits = choice.consumed + slot.hash_bits();
         (mixed.0 ^ self.secret.mix(other).0) >> (u64::BITS - bits) == 0
     }
 
-    /// Like [`Self::first`], but skips the entries of other keys. `hash_of_another` returns the hash of an
-    /// entry if its key is readable and is not the sought key.
+    /// The first candidate for a hash that is not known to belong to another key. `hash_of_another` returns the hash of
+    /// an entry if its key is readable and is not the sought key.
     pub(crate) fn first_after_others(
         &self,
         hash: u64,
         mut hash_of_another: impl FnMut(Address) -> Option<u64>,
     ) -> Probe {
-        let PendingProbe { mixed, state, place, .. } = self.start(hash);
-        if place.is_rewritten {
+        let PendingProbe { mixed, state, choice, .. } = self.start(hash);
+        if choice.is_rewritten {
             return Probe::Unsure;
         }
-        let fingerprint = Fingerprint::new(mixed, place.consumed);
-        self.directory.with_page(place.page, |page| {
+        let fingerprint = Fingerprint::new(mixed, choice.consumed);
+        self.directory.with_page(choice.page, |page| {
             for (_, words) in page.probe(home(mixed)) {
                 for slot in fingerprint.among(&words).map(|number| words[number % LINE_SLOTS]) {
                     match hash_of_another(slot.address()) {
                         None => return Probe::At(slot.address()),
-                        Some(other) if self.may_share(mixed, place, slot, other) => {}
+                        Some(other) if self.may_share(mixed, choice, slot, other) => {}
                         // The key does not fit its slot, so it was corrupted.
                         Some(_) => return Probe::Unsure,
                     }
@@ -294,7 +300,7 @@ impl SlotTable {
         self.start_for_write(hash);
     }
 
-    /// The same, and starts [`Self::first`].
+    /// Starts [`Self::first`], and prefetches the home line of the hash and the next line.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn start_for_write(&self, hash: u64) -> PendingProbe<'_> {
         let started = self.start_ahead(hash);
@@ -311,7 +317,7 @@ impl SlotTable {
         if let Some(page) = started.in_memory {
             page.prefetch(home(started.mixed));
         } else {
-            self.prefetch_mapped(started.place.page, home(started.mixed));
+            self.prefetch_mapped(started.choice.page, home(started.mixed));
         }
         started
     }
@@ -321,8 +327,8 @@ impl SlotTable {
     pub(crate) fn start(&self, hash: u64) -> PendingProbe<'_> {
         let mixed = self.secret.mix(hash);
         let state = self.state();
-        let place = state.place(mixed);
-        PendingProbe { mixed, state, place, in_memory: self.directory.in_memory(place.page) }
+        let choice = state.choose_page(mixed);
+        PendingProbe { mixed, state, choice, in_memory: self.directory.in_memory(choice.page) }
     }
 
     /// Finishes a started [`Self::first`].
@@ -335,18 +341,18 @@ impl SlotTable {
     /// Finishes a started [`Self::first`], and also returns the hint for [`Self::replace_at`].
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn first_with_hint(&self, started: &PendingProbe<'_>) -> (Probe, SlotHint) {
-        let PendingProbe { mixed, state, place, in_memory } = *started;
-        if place.is_rewritten {
+        let PendingProbe { mixed, state, choice, in_memory } = *started;
+        if choice.is_rewritten {
             std::hint::cold_path();
             return (Probe::Unsure, SlotHint::NONE);
         }
         let home = home(mixed);
-        let fingerprint = Fingerprint::new(mixed, place.consumed);
+        let fingerprint = Fingerprint::new(mixed, choice.consumed);
         if let Some(page) = in_memory {
             if let Some((address, position)) = page.first_with_position(home, fingerprint) {
-                return (Probe::At(address), SlotHint::new(place.page, position));
+                return (Probe::At(address), SlotHint::new(choice.page, position));
             }
-        } else if let Some(address) = self.first_mapped(place.page, home, fingerprint) {
+        } else if let Some(address) = self.first_mapped(choice.page, home, fingerprint) {
             return (Probe::At(address), SlotHint::NONE);
         }
         // A miss counts only if no split happened meanwhile.
@@ -369,7 +375,7 @@ impl SlotTable {
         State(self.state.load(Ordering::Acquire))
     }
 
-    fn count(&self, len: u64) {
+    fn set_len(&self, len: u64) {
         self.len.0.store(len, Ordering::Relaxed);
     }
 
@@ -377,15 +383,15 @@ impl SlotTable {
     fn search_page(
         &self,
         mixed: Mixed,
-        place: Place,
+        choice: PageChoice,
         mut is_match: impl FnMut(Address) -> bool,
     ) -> Option<Address> {
-        let fingerprint = Fingerprint::new(mixed, place.consumed);
-        match self.directory.in_memory(place.page) {
-            Some(page) if !place.is_rewritten => {
+        let fingerprint = Fingerprint::new(mixed, choice.consumed);
+        match self.directory.in_memory(choice.page) {
+            Some(page) if !choice.is_rewritten => {
                 page.find(home(mixed), |words| fingerprint.among(words), is_match)
             }
-            _ => self.search_any_page(mixed, place, &mut is_match),
+            _ => self.search_any_page(mixed, choice, &mut is_match),
         }
     }
 
@@ -394,26 +400,27 @@ impl SlotTable {
     fn search_any_page(
         &self,
         mixed: Mixed,
-        place: Place,
+        choice: PageChoice,
         is_match: &mut dyn FnMut(Address) -> bool,
     ) -> Option<Address> {
-        let [old, new] =
-            [0, u32::from(place.is_rewritten)].map(|more| Fingerprint::new(mixed, place.consumed + more));
-        self.directory.with_page(place.page, |page| {
+        // While a split rewrites the page, a fingerprint may or may not have lost its first bit.
+        let old = Fingerprint::new(mixed, choice.consumed);
+        let new = Fingerprint::new(mixed, choice.consumed + u32::from(choice.is_rewritten));
+        self.directory.with_page(choice.page, |page| {
             page.find(home(mixed), |words| old.among(words).or(new.among(words)), is_match)
         })
     }
 
-    /// Only for the writer, which never sees a split in progress.
+    /// Finds the page of a hash. Only the writer may call this, because it never sees a split in progress.
     #[cfg_attr(optimized, inline(always))]
-    fn page_to_write(&self, mixed: Mixed) -> (u64, &Page, Fingerprint) {
-        let place = self.state().place(mixed);
-        let page = self.directory.page(place.page);
-        (place.page, page, Fingerprint::new(mixed, place.consumed))
+    fn page_to_write(&self, mixed: Mixed) -> WriteTarget<'_> {
+        let choice = self.state().choose_page(mixed);
+        let page = self.directory.page(choice.page);
+        WriteTarget { number: choice.page, page, fingerprint: Fingerprint::new(mixed, choice.consumed) }
     }
 
     #[inline]
-    fn store(&self, (number, page): (u64, &Page), position: SlotPosition, slot: Slot) {
+    fn store(&self, number: u64, page: &Page, position: SlotPosition, slot: Slot) {
         self.freeze.before_store(number, page, position);
         page.store(position, slot);
     }
@@ -431,12 +438,13 @@ impl SlotTable {
         state: State,
         mut hash_of: impl FnMut(Address) -> H,
     ) -> Option<State> {
-        let (old, consumed, new) = state.next_split();
-        if new >= PAGES_MAX {
+        let NextSplit { old_page, consumed, new_page } = state.next_split();
+        if new_page >= PAGES_MAX {
             return None;
         }
-        self.freeze.before_change(old, self.directory.page(old));
-        let (old, new) = (self.directory.page(old), self.directory.make(new));
+        self.freeze.before_change(old_page, self.directory.page(old_page));
+        let old = self.directory.page(old_page);
+        let new = self.directory.make(new_page);
         let hash_of = |address| hash_of(address).into().map(|hash| self.secret.mix(hash));
         let split = Split::plan(old, consumed, hash_of)?;
         split.fill(new);
@@ -452,11 +460,11 @@ impl SlotTable {
         &self,
         page: &Page,
         hash: u64,
-        place: Place,
+        choice: PageChoice,
         mut hash_of: impl FnMut(Address) -> H,
     ) -> bool {
         let mixed = self.secret.mix(hash);
-        let fingerprint = Fingerprint::new(mixed, place.consumed);
+        let fingerprint = Fingerprint::new(mixed, choice.consumed);
         let mut same = 0;
         for (distance, words) in page.probe(home(mixed)) {
             let line = after(home(mixed), distance);
@@ -466,12 +474,9 @@ impl SlotTable {
                 if own == hash {
                     same += 1;
                 } else {
-                    let fingerprint = Fingerprint::new(self.secret.mix(own), place.consumed);
-                    self.store(
-                        (place.page, page),
-                        SlotPosition { line, slot },
-                        word.with_fingerprint(fingerprint),
-                    );
+                    let fingerprint = Fingerprint::new(self.secret.mix(own), choice.consumed);
+                    let position = SlotPosition { line, slot };
+                    self.store(choice.page, page, position, word.with_fingerprint(fingerprint));
                 }
             }
         }
@@ -498,12 +503,12 @@ impl SlotTable {
 
 /// The result of the writer's search.
 enum Search {
-    Is {
+    Found {
         position: SlotPosition,
         distance: usize,
         address: Address,
     },
-    IsNot {
+    Absent {
         /// The number of candidates that belonged to other keys.
         refused: usize,
         /// The first free slot, and how far it is from home.
@@ -511,6 +516,7 @@ enum Search {
     },
 }
 
+/// The writer's search in a page: finds the entry that `is_match` accepts, or else the first free slot.
 #[cfg_attr(optimized, inline(always))]
 fn search(
     page: &Page,
@@ -526,7 +532,7 @@ fn search(
         for slot in fingerprint.among(&words) {
             let address = words[slot % LINE_SLOTS].address();
             if is_match(address) {
-                return Search::Is { position: SlotPosition { line, slot }, distance, address };
+                return Search::Found { position: SlotPosition { line, slot }, distance, address };
             }
             refused += 1;
         }
@@ -538,5 +544,5 @@ fn search(
             break;
         }
     }
-    Search::IsNot { refused, free }
+    Search::Absent { refused, free }
 }

@@ -37,7 +37,8 @@ impl Pair {
 
     fn set(&mut self, key: u64) {
         let address = self.write(key);
-        let (hash, log) = (self.hash, &self.log);
+        let hash = self.hash;
+        let log = &self.log;
         let set = self.table.set(
             hash(key),
             address,
@@ -115,7 +116,8 @@ impl Pair {
 }
 
 fn run(secret: u64, hash: fn(u64) -> u64, keys: u64, steps: u64) -> Pair {
-    let (mut pair, mut random) = (Pair::new(secret, hash), Random::new(secret));
+    let mut pair = Pair::new(secret, hash);
+    let mut random = Random::new(secret);
     for growth in [9, 5, 2, 7] {
         pair.run(&mut random, steps, keys, growth);
         pair.check(keys);
@@ -143,10 +145,13 @@ fn f15_keys_that_share_few_hashes_agree_with_a_map_and_the_rest_is_refused() {
 
 #[test]
 fn nothing_is_left_of_keys_that_were_removed() {
-    let (mut pair, mut random) = (Pair::new(5, spread), Random::new(5));
+    let mut pair = Pair::new(5, spread);
+    let mut random = Random::new(5);
     for _ in 0..20 {
         pair.run(&mut random, 20_000, 10_000, 6);
-        (0..10_000).for_each(|key| pair.remove(key));
+        for key in 0..10_000 {
+            pair.remove(key);
+        }
         let is_bare = |(_, page): (u64, &crate::index::hash::page::Page)| {
             (0..crate::index::hash::page::LINES)
                 .all(|line| page.line(line).iter().all(|slot| slot.is_empty()))

@@ -48,11 +48,11 @@ fn check_entry(
     passed: &mut [bool; LINES],
 ) {
     let mixed = table.mixed(hashes[&slot.address().get()]);
-    let place = table.state().place(mixed);
-    assert_eq!(place.page, number, "an entry in the wrong page");
-    assert!(!place.is_rewritten, "a split has not ended");
-    assert!(Fingerprint::new(mixed, place.consumed).matches(slot), "an entry with wrong bits");
-    assert!((1..=12).contains(&slot.known()), "a fingerprint of {} bits", slot.known());
+    let choice = table.state().choose_page(mixed);
+    assert_eq!(choice.page, number, "an entry in the wrong page");
+    assert!(!choice.is_rewritten, "a split has not ended");
+    assert!(Fingerprint::new(mixed, choice.consumed).matches(slot), "an entry with wrong bits");
+    assert!((1..=12).contains(&slot.hash_bits()), "a fingerprint of {} bits", slot.hash_bits());
     let mut distance = 0;
     while after(home(mixed), distance) != line {
         let on_the_way = after(home(mixed), distance);

@@ -91,7 +91,8 @@ fn keys_that_share_only_a_fingerprint_do_not_overflow() {
     // The oldest entries have fingerprints of one bit, and all are equal.
     let table = SlotTable::new(4);
     let mut hashes: Vec<u64> = hashes_for(4, Some(9), 5, 12).take(42).collect();
-    let (first, second) = (hashes.pop().unwrap(), hashes.pop().unwrap());
+    let first = hashes.pop().unwrap();
+    let second = hashes.pop().unwrap();
     insert(&table, &hashes);
     let mut asked = 0;
     let mut hash_of = |address: Address| {

@@ -15,7 +15,9 @@ fn insert(table: &SlotTable, key: u64) {
 
 fn table_of(keys: u64) -> SlotTable {
     let table = SlotTable::new(3);
-    (1..=keys).for_each(|key| insert(&table, key));
+    for key in 1..=keys {
+        insert(&table, key);
+    }
     table
 }
 
@@ -34,13 +36,15 @@ fn header(table: &SlotTable, mut between: impl FnMut()) -> Vec<u8> {
 #[test]
 fn a_checkpoint_has_the_table_of_its_beginning_whatever_is_changed_meanwhile() {
     for (changes, kinds) in [(10, 3), (1000, 100), (10_000, 2), (10_000, 1000)] {
-        let (mut keys, mut random) = (23_000, Random::new(changes));
+        let mut keys = 23_000;
+        let mut random = Random::new(changes);
         let table = table_of(keys);
         let expected = header(&table, || ());
         let mut change = || {
             // Few keys, so that a slot changes several times.
             let key = 1 + random.below(500);
-            let (here, there) = (Address::new(key), Address::new(key + MOVED));
+            let here = Address::new(key);
+            let there = Address::new(key + MOVED);
             match random.below(kinds) {
                 2 => _ = table.remove(spread(key), here),
                 kind if kind.is_multiple_of(2) => {
@@ -59,6 +63,8 @@ fn a_checkpoint_has_the_table_of_its_beginning_whatever_is_changed_meanwhile() {
 fn a_load_during_a_checkpoint_copies_no_page() {
     let table = table_of(30_000);
     table.freeze(Scratch::unbounded());
-    (30_001..33_000).for_each(|key| insert(&table, key));
+    for key in 30_001..33_000 {
+        insert(&table, key);
+    }
     assert_eq!(table.frozen_copies(), 0);
 }

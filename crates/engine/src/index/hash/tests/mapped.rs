@@ -37,7 +37,9 @@ fn insert(table: &SlotTable, key: u64) {
 /// A table without every seventh key, the table of its checkpoint, and that checkpoint.
 fn tables() -> (SlotTable, SlotTable, Arc<Encoded>) {
     let table = SlotTable::new(3);
-    (1..=KEYS).for_each(|key| insert(&table, key));
+    for key in 1..=KEYS {
+        insert(&table, key);
+    }
     assert!((7..=KEYS).step_by(7).all(|key| table.remove(spread(key), Address::new(key))));
     let header = table.freeze(Scratch::unbounded());
     let encode = |group| {

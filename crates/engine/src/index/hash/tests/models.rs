@@ -38,7 +38,9 @@ impl World {
             hashes.extend(hash);
         }
         let world = Self { table: SlotTable::new(SECRET), hashes };
-        (0..set).for_each(|key| world.set(key));
+        for key in 0..set {
+            world.set(key);
+        }
         world
     }
 
@@ -69,7 +71,7 @@ fn found_during(keys: &'static [(usize, u64)], set: usize, look_up: &[usize], wr
     looked_up_during(keys, set, look_up, write, |world, key| world.find(key) == Some(place(key)));
 }
 
-/// The same, but `is_found` performs the lookup.
+/// Looks up the keys in turn with `is_found` while another thread writes.
 fn looked_up_during(
     keys: &'static [(usize, u64)],
     set: usize,
@@ -80,7 +82,8 @@ fn looked_up_during(
     for key in look_up.iter().copied() {
         loom::model(move || {
             let world = Arc::new(World::new(keys, set));
-            let (written, read) = (Arc::clone(&world), Arc::clone(&world));
+            let written = Arc::clone(&world);
+            let read = Arc::clone(&world);
             let writer = thread::spawn(move || write(&written));
             let reader = thread::spawn(move || {
                 assert!(is_found(&read, key), "key {key} is missed");
@@ -152,7 +155,8 @@ fn loom_a_key_is_found_while_its_neighbours_go_and_come() {
 fn loom_a_key_that_moves_in_the_log_is_found_at_one_of_its_places() {
     loom::model(|| {
         let world = Arc::new(World::new(&FULL, 3));
-        let (written, read) = (Arc::clone(&world), world);
+        let written = Arc::clone(&world);
+        let read = world;
         let places = [place(2), Address::new(100), Address::new(101)];
         let writer = thread::spawn(move || {
             let hash = written.hashes[2];
@@ -173,7 +177,9 @@ fn loom_a_key_is_found_after_an_insertion_that_split_pages() {
     loom::model(|| {
         let world = Arc::new(World::new(&FULL, 4));
         let is_set = Arc::new(AtomicBool::new(false));
-        let (written, tell, read) = (Arc::clone(&world), Arc::clone(&is_set), Arc::clone(&world));
+        let written = Arc::clone(&world);
+        let tell = Arc::clone(&is_set);
+        let read = Arc::clone(&world);
         let writer = thread::spawn(move || {
             written.set(4);
             tell.store(true, Ordering::Release);

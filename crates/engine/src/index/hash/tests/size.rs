@@ -10,7 +10,9 @@ use crate::index::hash::{Probe, Set, SlotTable};
 fn a_million_insertions_need_little_memory_and_few_reads_of_the_log() {
     const KEYS: u64 = 1_000_000;
     let table = SlotTable::new(6);
-    let (mut asked, mut asked_at_once, mut looked) = (0_u64, 0, 0_u64);
+    let mut asked = 0_u64;
+    let mut asked_at_once = 0;
+    let mut looked = 0_u64;
     for number in 1..=KEYS {
         let before = asked;
         let set = table.set(

@@ -77,7 +77,11 @@ fn no_reader_misses_a_key_or_finds_another_while_the_table_grows() {
         let [found, missed] = [const { AtomicU64::new(0) }; 2];
         thread::scope(|scope| {
             for reader in 0..3 {
-                let (table, versions, done, found, missed) = (&table, &versions, &done, &found, &missed);
+                let table = &table;
+                let versions = &versions;
+                let done = &done;
+                let found = &found;
+                let missed = &missed;
                 scope.spawn(move || {
                     let mut random = Random::new(reader);
                     while !done.load(Ordering::Relaxed) {
@@ -137,7 +141,9 @@ fn keys_that_stay_are_found_while_others_come_and_go_around_them() {
             set(key);
         }
         for reader in 0..3 {
-            let (table, done, looked) = (&table, &done, &looked);
+            let table = &table;
+            let done = &done;
+            let looked = &looked;
             scope.spawn(move || {
                 let mut random = Random::new(reader);
                 while !done.load(Ordering::Relaxed) {
