@@ -14,9 +14,9 @@ use crate::numbers::Sequence;
 use crate::planted::{Bug, planted};
 
 /// In a large group, the slots of this many changes are prefetched together.
-const TOGETHER: usize = 64;
+const PREFETCHED_CHANGES: usize = 64;
 /// Up to this many changes, the slots are still in the cache from [`Index::resolve`].
-const WARM: usize = 256;
+const CACHED_CHANGES_MAX: usize = 256;
 
 impl<E: Entries> Index<E> {
     /// Adds the versions of one or more commits, in log order. No view includes them until the caller
@@ -43,9 +43,10 @@ impl<E: Entries> Index<E> {
         self.append_records(changes);
         let mut last = Sequence(0);
         for (at, change) in changes.iter().enumerate() {
-            if changes.len() > WARM && at.is_multiple_of(TOGETHER) {
-                let next = &changes[at..changes.len().min(at + TOGETHER)];
-                next.iter().for_each(|change| self.slots.fetch(change.hash));
+            if changes.len() > CACHED_CHANGES_MAX && at.is_multiple_of(PREFETCHED_CHANGES) {
+                for next in &changes[at..changes.len().min(at + PREFETCHED_CHANGES)] {
+                    self.slots.fetch(next.hash);
+                }
             }
             if change.is_hidden {
                 dropped(&change.version.extent());
@@ -63,15 +64,16 @@ impl<E: Entries> Index<E> {
                 }
                 continue;
             }
-            last = change.rank.0;
+            let (sequence, _) = change.rank;
+            last = sequence;
             if let Some(before) = before {
-                garbage.push_older(change.rank.0, before.extent());
+                garbage.push_older(sequence, before.extent());
             }
             if change.version.is_tombstone() {
                 if planted(Bug::TombstoneForgottenEarly) {
                     self.forget(change.hash, change.version.address);
                 }
-                garbage.push_tombstone(change.rank.0, change.hash, change.version.extent());
+                garbage.push_tombstone(sequence, change.hash, change.version.extent());
             }
             // An expired key counts until it is reaped. A key in a deleted range has already left the count.
             let counted = before.filter(|before| !ranges.hides_from_any(change.space, change.key, before));
@@ -84,6 +86,7 @@ impl<E: Entries> Index<E> {
     /// Gives the changes to the ordered indexes of their spaces.
     #[cfg_attr(optimized, inline(always))]
     fn append_records(&self, changes: &[Change<'_>]) {
+        // One bit for each space that has a change.
         let mut spaces = changes.iter().fold(0_u8, |spaces, change| spaces | 1 << change.space as u8);
         while spaces != 0 {
             let space = Space::ALL[spaces.trailing_zeros() as usize];
@@ -91,7 +94,9 @@ impl<E: Entries> Index<E> {
             self.note_records_in(space);
             let visible = changes.iter().filter(|change| change.space == space && !change.is_hidden);
             let records = visible.map(|change| (change.key, change.version.address, change.version.kind));
-            if self.ordered(space).append(records, &self.keys_of(space), &self.merge_filter(space)) {
+            let is_flush_due =
+                self.ordered(space).append(records, &self.keys_of(space), &self.merge_filter(space));
+            if is_flush_due {
                 self.flush_is_due.fire();
             }
         }
@@ -117,26 +122,26 @@ impl<E: Entries> Index<E> {
         before.filter(|before| !before.is_tombstone())
     }
 
-    /// Like [`Self::place`], but looks the key up. The key is new, or its resolved version is stale: an
+    /// The slow path of [`Self::place`], which looks the key up. The key is new, or its resolved version is stale: an
     /// earlier commit of the group replaced it, compaction moved it, or garbage collection removed it.
     #[inline(never)]
     fn place_by_lookup(&self, change: &Change<'_>, space: Space, key: &[u8], hash: u64) -> Option<Version> {
-        let (address, rank) = (change.version.address, change.rank);
+        let address = change.version.address;
+        let rank = change.rank;
         let in_bucket = self.buckets.change(hash, |bucket| bucket.set(space, key, address, rank));
         if let Some(before) = in_bucket {
             return before.and_then(|before| self.version_at(before));
         }
         let mut before = None;
         let is_match = |address| {
-            self.entries
-                .show(address, |entry| {
-                    let same = entry.is(space, key);
-                    if same {
-                        before = Some(Version::of(address, entry));
-                    }
-                    same
-                })
-                .unwrap_or(false)
+            let is_same_key = self.entries.show(address, |entry| {
+                let is_same_key = entry.is(space, key);
+                if is_same_key {
+                    before = Some(Version::of(address, entry));
+                }
+                is_same_key
+            });
+            is_same_key.unwrap_or(false)
         };
         match self.slots.set(hash, address, is_match, |address| self.hash_at(address)) {
             Set::Replaced(_) => before,
@@ -152,19 +157,19 @@ impl<E: Entries> Index<E> {
     /// key of `change`.
     pub(super) fn move_to_bucket(&self, change: &Change<'_>) {
         let Change { space, key, hash, version, rank, .. } = *change;
-        let mut held = Vec::new();
-        self.slots.candidates(hash, |address| held.push(address));
-        held.sort_unstable();
-        held.dedup();
-        held.retain(|address| self.hash_at(*address) == Some(hash));
+        let mut colliding = Vec::new();
+        self.slots.candidates(hash, |address| colliding.push(address));
+        colliding.sort_unstable();
+        colliding.dedup();
+        colliding.retain(|address| self.hash_at(*address) == Some(hash));
         let mut bucket = Bucket::default();
-        for &address in &held {
-            let held = self.entries.rank(address).unwrap_or_default();
-            self.entries.show(address, |entry| bucket.set(entry.space, entry.key, address, held));
+        for &address in &colliding {
+            let rank = self.entries.rank(address).unwrap_or_default();
+            self.entries.show(address, |entry| bucket.set(entry.space, entry.key, address, rank));
         }
         bucket.set(space, key, version.address, rank);
         self.buckets.list(hash, bucket);
-        for address in held {
+        for address in colliding {
             self.slots.remove(hash, address);
         }
     }

@@ -148,7 +148,9 @@ impl<E: Entries> Index<E> {
 
     /// Verifies the parts of the checkpoint that no call has used yet, and loads all runs.
     pub(crate) fn verify_checkpoint(&self) {
-        Space::ALL.into_iter().for_each(|space| self.load_runs(space));
+        for space in Space::ALL {
+            self.load_runs(space);
+        }
         self.slots.verify();
     }
 
@@ -197,10 +199,22 @@ impl<E: Entries> Index<E> {
             }
             *index.ordered_mut(space) = OrderedIndex::deferring(Arc::clone(&parts.runs), space);
         }
+        index.restore_buckets(buckets)?;
+        let mut garbage = index.writer();
+        for (hash, address) in parts.tombstones {
+            // The bytes of the tombstone are not counted as live any more.
+            garbage.push_tombstone(Sequence(0), hash, Extent { address, bytes: 0 });
+        }
+        drop(garbage);
+        Some(index)
+    }
+
+    /// Rebuilds the collision buckets of a checkpoint. Returns `None` if one of their keys is unreadable.
+    fn restore_buckets(&self, entries: Vec<BucketEntry>) -> Option<()> {
         let mut by_hash: HashMap<u64, Bucket> = HashMap::new();
-        for BucketEntry { hash, address, rank } in buckets {
+        for BucketEntry { hash, address, rank } in entries {
             let bucket = by_hash.entry(hash).or_default();
-            let is_set = index.entries.show(address, |entry| {
+            let is_set = self.entries.show(address, |entry| {
                 if !entry.is_damaged {
                     bucket.set(entry.space, entry.key, address, rank);
                 }
@@ -210,13 +224,9 @@ impl<E: Entries> Index<E> {
                 return None;
             }
         }
-        by_hash.into_iter().for_each(|(hash, bucket)| index.buckets.list(hash, bucket));
-        let mut garbage = index.writer();
-        for (hash, address) in parts.tombstones {
-            // Its bytes are not counted as live any more.
-            garbage.push_tombstone(Sequence(0), hash, Extent { address, bytes: 0 });
+        for (hash, bucket) in by_hash {
+            self.buckets.list(hash, bucket);
         }
-        drop(garbage);
-        Some(index)
+        Some(())
     }
 }

@@ -37,27 +37,34 @@ impl<E: Entries> Index<E> {
                 if let Some(GarbageItem::Tombstone { hash, .. }) = due.get(at + PREFETCH_AHEAD) {
                     self.slots.fetch(*hash);
                 }
-                match item {
-                    GarbageItem::Older(extent) => dropped(extent),
-                    GarbageItem::Tombstone { hash, extent } => {
-                        self.forget(*hash, extent.address);
-                        dropped(extent);
-                    }
-                    GarbageItem::Expired(deadline) => {
-                        // If the version was replaced meanwhile, its successor has queued it. Keys with the
-                        // same hash and deadline are queued separately.
-                        let due = self.newest_until(*deadline).into_iter();
-                        for version in due.filter(|version| oldest_snapshot.includes(version.commit_position))
-                        {
-                            self.forget(deadline.hash, version.address);
-                            dropped(&version.extent());
-                        }
+                self.drop_garbage(item, oldest_snapshot, dropped);
+            }
+        }
+    }
+
+    /// Drops the versions of one due item of the garbage queue. The caller holds the writer lock.
+    #[inline]
+    fn drop_garbage(&self, item: &GarbageItem, oldest_snapshot: View, dropped: &mut dyn FnMut(&Extent)) {
+        match item {
+            GarbageItem::Older(extent) => dropped(extent),
+            GarbageItem::Tombstone { hash, extent } => {
+                self.forget(*hash, extent.address);
+                dropped(extent);
+            }
+            GarbageItem::Expired(deadline) => {
+                // If the version was replaced meanwhile, its successor has queued it. Keys with the same hash and
+                // deadline are queued separately.
+                for version in self.newest_until(*deadline) {
+                    if oldest_snapshot.includes(version.commit_position) {
+                        self.forget(deadline.hash, version.address);
+                        dropped(&version.extent());
                     }
                 }
             }
         }
     }
 
+    /// Removes the version at `address` from the hash index, or from its collision bucket. Returns whether it was there.
     pub(super) fn forget(&self, hash: u64, address: Address) -> bool {
         let in_bucket = self.buckets.change(hash, |bucket| {
             let shown = self.entries.show(address, |entry| bucket.remove(entry.space, entry.key, address));
@@ -84,11 +91,15 @@ impl<E: Entries> Index<E> {
         let garbage = self.writer();
         let mut hidden = 0;
         let ranges = self.range_tombstones();
-        let by_range = ranges.iter().find(|one| {
-            hidden += one.bytes;
-            hidden + garbage.bytes_until(one.id.0) >= bytes
-        });
-        let by_range = by_range.map(|one| one.id.0);
+        let mut by_range = None;
+        for range in ranges.iter() {
+            let (sequence, _) = range.id;
+            hidden += range.bytes;
+            if hidden + garbage.bytes_until(sequence) >= bytes {
+                by_range = Some(sequence);
+                break;
+            }
+        }
         garbage.due_for(bytes).into_iter().chain(by_range).min()
     }
 }

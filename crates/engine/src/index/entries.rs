@@ -35,20 +35,20 @@ pub(crate) struct Entry<'a> {
 }
 
 impl Entry<'_> {
-    /// Whether it is an entry of this key.
+    /// Whether this is a readable entry of `key`.
     #[inline]
     pub(crate) fn is(&self, space: Space, key: &[u8]) -> bool {
         !self.is_damaged && self.space == space && self.key == key
     }
 
-    /// Its [size under a bound](super::entry_size).
+    /// The [size of the entry under a bound](super::entry_size).
     #[inline]
     pub(crate) fn size(&self) -> u64 {
         let expanded = self.value.filter(|value| value.is_compressed).and_then(|value| value.length_hint());
         super::size_in(self.space, self.key, expanded.unwrap_or(self.stored_length))
     }
 
-    /// The hash under which the hash index stores it.
+    /// The hash under which the hash index stores the entry.
     #[inline]
     pub(crate) fn hash(&self) -> u64 {
         self.space.hash(self.key)
@@ -106,12 +106,12 @@ pub(crate) trait LogReader: Debug {
     /// May prefetch an entry that will be read soon.
     fn fetch(&mut self, address: Address);
 
-    /// Like [`Self::fetch`], for a caller that reads no value.
+    /// May prefetch an entry whose key will be read soon, but not its value.
     fn fetch_key(&mut self, address: Address) {
         self.fetch(address);
     }
 
-    /// Whether it is certain to see all entries that were written or moved since its creation.
+    /// Whether the reader is certain to see all entries that were written or moved since its creation.
     fn is_current(&self) -> bool;
 
     /// Updates the reader to the current segments.

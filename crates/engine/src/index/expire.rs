@@ -116,29 +116,43 @@ impl<E: Entries> Index<E> {
         let reaped = self.live_keys().reap(now, SLICE);
         self.fetch_expired(&reaped);
         let is_logging = self.live_keys().expiry_log.is_on();
-        let (mut logged_expiries, mut sized) = (Vec::new(), Vec::with_capacity(reaped.len()));
+        let mut logged_expiries = Vec::new();
+        // For each key: the bytes that its version takes in the log, and the size that it had under a bound.
+        let mut held = Vec::with_capacity(reaped.len());
         let mut freed = Vec::with_capacity(reaped.len());
         for same in reaped.chunk_by(|one, next| one == next) {
             let newest = self.newest_until(same[0]);
             let bytes = newest.iter().map(|version| version.bytes).max().unwrap_or(0);
             freed.extend(same.iter().zip(&newest).map(|(deadline, version)| (*deadline, version.size)));
-            sized.extend(same.iter().map(|deadline| (*deadline, bytes)));
-            for version in newest.iter().filter(|_| is_logging) {
-                let key = self.entries.show(version.address, |entry| {
-                    let is_logged = matches!(entry.space, Space::Keys | Space::Named);
-                    is_logged.then(|| (entry.space, Bytes::copy_from_slice(entry.key)))
-                });
-                logged_expiries.extend(key.flatten().map(|key| (key, same[0])));
+            held.extend(same.iter().map(|deadline| (*deadline, bytes)));
+            if is_logging {
+                for version in &newest {
+                    if let Some(key) = self.key_for_expiry_log(version.address) {
+                        logged_expiries.push((key, same[0]));
+                    }
+                }
             }
         }
         let mut live_keys = self.live_keys();
         for (deadline, size) in freed {
             live_keys.sizes.add_expiring(deadline.keyspace, deadline.at, size.cast_signed().wrapping_neg());
         }
-        sized.into_iter().for_each(|(deadline, bytes)| live_keys.hold_expired(deadline, bytes));
-        logged_expiries.into_iter().for_each(|(key, deadline)| live_keys.log_expiry(key, deadline));
+        for (deadline, bytes) in held {
+            live_keys.hold_expired(deadline, bytes);
+        }
+        for (key, deadline) in logged_expiries {
+            live_keys.log_expiry(key, deadline);
+        }
         self.logged_expiries.store(live_keys.expiry_log.end(), Ordering::Release);
         reaped.len()
+    }
+
+    /// The space and the key of an entry, if the expiry log records that space.
+    fn key_for_expiry_log(&self, address: Address) -> Option<(Space, Bytes)> {
+        self.entries.show(address, |entry| {
+            let is_logged = matches!(entry.space, Space::Keys | Space::Named);
+            is_logged.then(|| (entry.space, Bytes::copy_from_slice(entry.key)))
+        })?
     }
 
     /// Runs one round of merges of long runs of deadlines. Returns whether it merged any.
@@ -183,7 +197,9 @@ impl<E: Entries> Index<E> {
     /// Prefetches the slots and entries of these keys, so that the waits for memory and disk overlap.
     pub(super) fn fetch_expired(&self, deadlines: &[Deadline]) {
         if deadlines.len() > 1 {
-            deadlines.iter().for_each(|deadline| self.slots.fetch(deadline.hash));
+            for deadline in deadlines {
+                self.slots.fetch(deadline.hash);
+            }
             let mut addresses = Vec::with_capacity(deadlines.len());
             for deadline in deadlines {
                 self.slots.candidates(deadline.hash, |address| addresses.push(address));
@@ -191,18 +207,20 @@ impl<E: Entries> Index<E> {
             // Keys that expire together were usually written together. In address order, readahead works.
             addresses.sort_unstable();
             let mut reader = self.entries.reader();
-            addresses.into_iter().for_each(|address| reader.fetch(address));
+            for address in addresses {
+                reader.fetch(address);
+            }
         }
     }
 
     /// The newest versions that have this hash, keyspace and deadline. Usually there is at most one.
     pub(super) fn newest_until(&self, deadline: Deadline) -> Vec<Version> {
         let Deadline { at, hash, keyspace } = deadline;
-        let mut held = Vec::new();
+        let mut candidates = Vec::new();
         let in_bucket =
-            self.buckets.read(hash, |bucket| held.extend(bucket.by_rank().map(|(_, address)| address)));
+            self.buckets.read(hash, |bucket| candidates.extend(bucket.by_rank().map(|(_, address)| address)));
         if in_bucket.is_none() {
-            self.slots.candidates(hash, |address| held.push(address));
+            self.slots.candidates(hash, |address| candidates.push(address));
         }
         let newest = |address: Address| {
             let shown = self.entries.show(address, |entry| {
@@ -212,6 +230,6 @@ impl<E: Entries> Index<E> {
             });
             shown.flatten().filter(|version| version.deadline() == Some(at))
         };
-        held.into_iter().filter_map(newest).collect()
+        candidates.into_iter().filter_map(newest).collect()
     }
 }

@@ -30,7 +30,7 @@ impl<'a> IndexKey<'a> {
         Self { space, key, hash: space.hash(key) }
     }
 
-    /// Like [`Self::of`], without computing the hash.
+    /// The space and the index key of an entry, without the hash of that key. A hash is encoded into `buffer`.
     pub(crate) fn encode(subject: Subject<'a>, buffer: &'a mut KeyBuffer) -> (Space, &'a [u8]) {
         match subject {
             Subject::Key(key) => (Space::Keys, key),

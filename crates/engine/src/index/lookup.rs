@@ -20,7 +20,25 @@ use super::visibility::Visibility;
 use crate::format::address::Address;
 use crate::format::keyspace::{Keyspace, key_hash};
 use crate::format::space::Space;
+use crate::numbers::LogOffset;
 use crate::planted::{Bug, planted};
+
+/// The version of a key that a view sees, with that key.
+struct LiveEntry {
+    space: Space,
+    key: Arc<[u8]>,
+    version: Version,
+}
+
+impl LiveEntry {
+    /// The offset of the entry in the log, unless compaction has moved the entry.
+    fn log_offset(&self) -> Option<LogOffset> {
+        match self.version.commit_position {
+            CommitPosition::Offset(offset) => Some(offset),
+            CommitPosition::Sequence(_) => None,
+        }
+    }
+}
 
 impl<E: Entries> Index<E> {
     /// The most recently written live entry of a keyspace with this key hash, with or without a key. In a
@@ -33,42 +51,50 @@ impl<E: Entries> Index<E> {
     ) -> Option<(Space, Arc<[u8]>, Version)> {
         let hash = keyspace.mixed(key_hash);
         let range_deletes = self.range_tombstones();
-        let in_bucket = |bucket: &Bucket| {
-            let mut live = Vec::new();
-            for ((space, key), address) in
-                bucket.by_rank().filter(|((space, key), _)| space.keyspace(key) == keyspace)
-            {
-                let is_above =
-                    self.version_at(address).is_none_or(|newest| !view.includes(newest.commit_position));
-                if let Some(version) = self.visible((*space, key), address, view, &range_deletes) {
-                    live.push((*space, Arc::clone(key), version));
-                    if !is_above {
-                        break;
-                    }
-                }
-            }
-            live
-        };
+        let in_bucket = |bucket: &Bucket| self.newest_in_bucket(bucket, keyspace, view, &range_deletes);
         let unreadable = std::cell::Cell::new(None);
         let in_slots = || {
-            self.all_in_slots((keyspace, hash), view, &range_deletes, |address| unreadable.set(Some(address)))
+            self.all_in_slots(keyspace, hash, view, &range_deletes, |address| unreadable.set(Some(address)))
         };
         let mut found = self.among(hash, in_bucket, in_slots);
         // An unreadable entry may be the newest. An error is better than a wrong entry.
         if let Some(version) = unreadable.get().and_then(|address| self.version_at(address)) {
             return Some((keyspace.hashes(), Arc::from(keyspace.hash_key(key_hash)), version));
         }
-        let offset = |(_, _, version): &(Space, Arc<[u8]>, Version)| match version.commit_position {
-            CommitPosition::Offset(offset) => Some(offset),
-            CommitPosition::Sequence(_) => None,
-        };
-        if found.iter().all(|one| offset(one).is_some()) {
+        if found.iter().all(|entry| entry.log_offset().is_some()) {
             // The log has the order of the writes. A rank would cost a walk through the frame.
-            found.sort_by_key(offset);
+            found.sort_by_key(LiveEntry::log_offset);
         } else if found.len() > 1 {
-            found.sort_by_cached_key(|(_, _, version)| self.rank(version));
+            found.sort_by_cached_key(|entry| self.rank(&entry.version));
         }
-        found.pop()
+        let LiveEntry { space, key, version } = found.pop()?;
+        Some((space, key, version))
+    }
+
+    /// The candidates for the newest live entry of a keyspace in a collision bucket. The search goes backward through
+    /// the writes, and ends at the first live key that was not written after the view.
+    fn newest_in_bucket(
+        &self,
+        bucket: &Bucket,
+        keyspace: Keyspace,
+        view: View,
+        range_deletes: &RangeTombstoneSet,
+    ) -> Vec<LiveEntry> {
+        let mut live = Vec::new();
+        for ((space, key), address) in bucket.by_rank() {
+            if space.keyspace(key) != keyspace {
+                continue;
+            }
+            let is_written_later =
+                self.version_at(address).is_none_or(|newest| !view.includes(newest.commit_position));
+            if let Some(version) = self.visible((*space, key), address, view, range_deletes) {
+                live.push(LiveEntry { space: *space, key: Arc::clone(key), version });
+                if !is_written_later {
+                    break;
+                }
+            }
+        }
+        live
     }
 
     /// All live entries of a keyspace with this key hash, with or without a key, in no particular order.
@@ -83,13 +109,17 @@ impl<E: Entries> Index<E> {
         let in_bucket = |bucket: &Bucket| {
             let live = |((space, key), address): (&(Space, Arc<[u8]>), Address)| {
                 let version = self.visible((*space, key), address, view, &range_deletes)?;
-                (space.keyspace(key) == keyspace).then(|| (*space, Arc::clone(key), version))
+                (space.keyspace(key) == keyspace).then(|| LiveEntry {
+                    space: *space,
+                    key: Arc::clone(key),
+                    version,
+                })
             };
             bucket.by_rank().filter_map(live).collect()
         };
-        let found =
-            self.among(hash, in_bucket, || self.all_in_slots((keyspace, hash), view, &range_deletes, |_| ()));
-        found.into_iter().map(|(space, key, _)| (space, key)).collect()
+        let in_slots = || self.all_in_slots(keyspace, hash, view, &range_deletes, |_| ());
+        let found = self.among(hash, in_bucket, in_slots);
+        found.into_iter().map(|entry| (entry.space, entry.key)).collect()
     }
 
     /// The most recently written live entry of a keyspace. Scans all keys.
@@ -141,7 +171,7 @@ impl<E: Entries> Index<E> {
         have_stayed.then_some(is_newer)
     }
 
-    /// The newer one of the live entry of `key` and the hash-only entry under its hash, with its space.
+    /// The live entry of `key` or the hash-only entry under its hash, whichever is newer, with its space.
     pub(crate) fn find_key_or_hash(
         &self,
         keyspace: Keyspace,
@@ -159,6 +189,7 @@ impl<E: Entries> Index<E> {
             if !of_key.is_readable() {
                 return keyed;
             }
+            // If compaction has moved an entry, look both up again, unless the addresses have stayed the same.
             let addresses = Some([of_key.address, of_hash.address]);
             match self.is_newer(&of_hash, &of_key) {
                 Some(true) => return hashed,
@@ -211,7 +242,8 @@ impl<E: Entries> Index<E> {
             // The oldest snapshot may have passed an unregistered view. Its version may then be gone while an
             // older one remains.
             Visibility::TooNew => {
-                self.find_older(space, key, view).filter(|_| self.is_at_or_after_oldest_snapshot(view))
+                let older = self.find_older(space, key, view)?;
+                self.is_at_or_after_oldest_snapshot(view).then_some(older)
             }
         }
     }
@@ -242,14 +274,14 @@ impl<E: Entries> Index<E> {
         if let Some(found) = self.buckets.read(hash, |bucket| bucket.find(space, key)) {
             let Some(address) = found else { return ControlFlow::Break(None) };
             let seen = self.entries.show(address, |entry| see(address, entry));
-            return if seen.is_none() && dangling.is_first_miss(address) {
-                ControlFlow::Continue(())
-            } else {
-                ControlFlow::Break(seen)
-            };
+            if seen.is_none() && dangling.is_first_miss(address) {
+                return ControlFlow::Continue(());
+            }
+            return ControlFlow::Break(seen);
         }
         let mut newest = None;
-        let (mut is_stale, mut is_other) = (false, false);
+        let mut is_stale = false;
+        let mut has_other_entry = false;
         let mut unreadable = None;
         let found = self.slots.find(hash, |address| {
             let shown = self.entries.show(address, |entry| {
@@ -262,15 +294,18 @@ impl<E: Entries> Index<E> {
                 }
                 is_match
             });
-            is_stale |= shown.is_none() && dangling.is_first_miss(address);
-            is_other |= shown == Some(false);
-            shown.unwrap_or(false)
+            match shown {
+                Some(true) => return true,
+                Some(false) => has_other_entry = true,
+                None => is_stale |= dangling.is_first_miss(address),
+            }
+            false
         });
         // The key may also have moved into a new collision bucket.
         if found.is_none() && (is_stale || self.buckets.has(hash)) {
             return ControlFlow::Continue(());
         }
-        if found.is_none() && is_other {
+        if found.is_none() && has_other_entry {
             // An unreadable entry, or one whose key was corrupted, may be the wanted one. An error is better
             // than "absent". The entry is flagged as damaged, so that no caller takes its contents for the
             // value of this key.
@@ -299,7 +334,9 @@ impl<E: Entries> Index<E> {
         }
         let addresses = self.ordered(space).versions(key, &self.keys_of(space));
         #[cfg(any(test, feature = "sim"))]
-        addresses.iter().for_each(|_| crate::env::sim::steps::count());
+        for _ in &addresses {
+            crate::env::sim::steps::count();
+        }
         self.row((space, key), &addresses, view, &range_deletes)
     }
 
@@ -334,10 +371,10 @@ impl<E: Entries> Index<E> {
         addresses: &[Address],
         mut select: impl FnMut(&mut dyn Iterator<Item = Version>) -> R,
     ) -> R {
-        let mut held = Cow::Borrowed(addresses);
+        let mut addresses = Cow::Borrowed(addresses);
         loop {
             let mut is_stale = false;
-            let mut versions = held.iter().map_while(|address| {
+            let mut versions = addresses.iter().map_while(|address| {
                 let version = self.version_at(*address);
                 is_stale |= version.is_none();
                 version
@@ -347,11 +384,11 @@ impl<E: Entries> Index<E> {
                 return selected;
             }
             let again = self.ordered(space).versions(key, &self.keys_of(space));
-            if *held == *again {
+            if *addresses == *again {
                 // Compaction removed the segment without moving the entry, so no view needs it.
                 return selected;
             }
-            held = Cow::Owned(again);
+            addresses = Cow::Owned(again);
         }
     }
 
@@ -363,27 +400,26 @@ impl<E: Entries> Index<E> {
         view: View,
         range_deletes: &RangeTombstoneSet,
     ) -> Option<Version> {
-        match self
-            .version_at(address)
-            .map(|newest| (newest, newest.visibility((space, key), view, range_deletes)))
-        {
-            Some((newest, Visibility::Live)) => Some(newest),
-            Some((_, Visibility::Dead)) => None,
-            Some((_, Visibility::TooNew)) | None => self.find_older(space, key, view),
+        let Some(newest) = self.version_at(address) else { return self.find_older(space, key, view) };
+        match newest.visibility((space, key), view, range_deletes) {
+            Visibility::Live => Some(newest),
+            Visibility::Dead => None,
+            Visibility::TooNew => self.find_older(space, key, view),
         }
     }
 
     /// The live entries of a hash without a collision bucket. Calls `unreadable` with the damaged candidates.
     fn all_in_slots(
         &self,
-        (keyspace, hash): (Keyspace, u64),
+        keyspace: Keyspace,
+        hash: u64,
         view: View,
         range_deletes: &RangeTombstoneSet,
         unreadable: impl Fn(Address),
-    ) -> Vec<(Space, Arc<[u8]>, Version)> {
+    ) -> Vec<LiveEntry> {
         let mut dangling = DanglingAddresses::default();
         loop {
-            let mut held = Vec::new();
+            let mut candidates = Vec::new();
             let mut is_stale = false;
             self.slots.candidates(hash, |address| {
                 let shown = self.entries.show(address, |entry| {
@@ -391,19 +427,21 @@ impl<E: Entries> Index<E> {
                         unreadable(address);
                     } else if entry.space.keyspace(entry.key) == keyspace && entry.hash() == hash {
                         let name: (Space, Arc<[u8]>) = (entry.space, Arc::from(entry.key));
-                        if !held.iter().any(|(held, _)| *held == name) {
-                            held.push((name, address));
+                        if !candidates.iter().any(|(other, _)| *other == name) {
+                            candidates.push((name, address));
                         }
                     }
                 });
-                is_stale |= shown.is_none() && dangling.is_first_miss(address);
+                if shown.is_none() {
+                    is_stale |= dangling.is_first_miss(address);
+                }
             });
             if !is_stale {
                 let visible = |((space, key), address): ((Space, Arc<[u8]>), Address)| {
-                    self.visible((space, &key), address, view, range_deletes)
-                        .map(|version| (space, key, version))
+                    let version = self.visible((space, &key), address, view, range_deletes)?;
+                    Some(LiveEntry { space, key, version })
                 };
-                return held.into_iter().filter_map(visible).collect();
+                return candidates.into_iter().filter_map(visible).collect();
             }
         }
     }

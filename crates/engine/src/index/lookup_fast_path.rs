@@ -26,15 +26,20 @@ pub(crate) enum Newest<'l> {
 
 /// A key in its keyspace. Unlike the full key, it needs no allocation.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct UserKey<'k>(pub(crate) Keyspace, pub(crate) &'k [u8]);
+pub(crate) struct UserKey<'k> {
+    pub(crate) keyspace: Keyspace,
+    pub(crate) key: &'k [u8],
+}
 
 impl<'k> UserKey<'k> {
-    /// `None` for a space without the keys of users.
+    /// Splits a full key of the index. Returns `None` for a space without the keys of users.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn of_full(space: Space, full: &'k [u8]) -> Option<Self> {
         match space {
-            Space::Keys => Some(Self(Keyspace::OWN, full)),
-            Space::Named => Some(Self(Keyspace::of_full(full), full.get(Keyspace::BYTES..)?)),
+            Space::Keys => Some(Self { keyspace: Keyspace::OWN, key: full }),
+            Space::Named => {
+                Some(Self { keyspace: Keyspace::of_full(full), key: full.get(Keyspace::BYTES..)? })
+            }
             Space::Hashes | Space::NamedHashes | Space::System => None,
         }
     }
@@ -42,7 +47,7 @@ impl<'k> UserKey<'k> {
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn matches(self, entry: &Entry<'_>) -> bool {
         match UserKey::of_full(entry.space, entry.key) {
-            Some(other) if self.0 == other.0 => are_equal(self.1, other.1),
+            Some(other) if self.keyspace == other.keyspace => are_equal(self.key, other.key),
             _ => {
                 std::hint::cold_path();
                 false
@@ -153,7 +158,8 @@ impl<E: Entries> Index<E> {
         PendingLookup { hash, started: Some(self.slots.start_ahead(hash)), ..PendingLookup::default() }
     }
 
-    /// The same for a key that may well be absent. Its lookup passes every full line.
+    /// The first step of a lookup for a write: prefetches the line of the slot and the next line. The key may well be
+    /// absent, and its lookup then passes every full line.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn begin_for_write(&self, hash: u64) -> PendingLookup<'_> {
         PendingLookup { hash, started: Some(self.slots.start_for_write(hash)), ..PendingLookup::default() }
@@ -168,7 +174,7 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// The same for a caller that needs no value.
+    /// The second step of a lookup for a write: prefetches the key of the entry, but not its value.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn prefetch_key(&self, pending: &mut PendingLookup<'_>, reader: &mut impl LogReader) {
         let Some(started) = &pending.started else { return };
@@ -180,7 +186,7 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// Both steps at once, for a single key.
+    /// The first two steps of a lookup for a write at once, for a single key.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn look_up_key(&self, hash: u64, reader: &mut impl LogReader) -> PendingLookup<'_> {
         let (first, slot) = self.slots.first_with_hint(&self.slots.start(hash));
@@ -223,23 +229,34 @@ impl<E: Entries> Index<E> {
     /// The only entry that may have this hash.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn only_candidate(&self, hash: u64) -> Probe {
-        let (mut count, mut last) = (0, None);
-        self.slots.candidates(hash, |address| (count, last) = (count + 1, Some(address)));
+        let mut count = 0;
+        let mut last = None;
+        self.slots.candidates(hash, |address| {
+            count += 1;
+            last = Some(address);
+        });
         let only = if count > 1 { self.only_among_several(hash) } else { last };
-        // The other keys of the hash may have moved into a collision bucket.
-        only.filter(|_| !self.buckets.may_have(hash)).map_or(Probe::Unsure, Probe::At)
+        match only {
+            // The other keys of the hash may have moved into a collision bucket.
+            Some(address) if !self.buckets.may_have(hash) => Probe::At(address),
+            _ => Probe::Unsure,
+        }
     }
 
     /// Reads the candidates of a hash, and returns the only one that is not known to have another hash.
     #[inline(never)]
     fn only_among_several(&self, hash: u64) -> Option<Address> {
-        let (mut count, mut last) = (0, None);
+        let mut count = 0;
+        let mut last = None;
         self.slots.candidates(hash, |address| {
-            if self.entries.show(address, |entry| !entry.is_damaged && entry.hash() != hash) != Some(true) {
-                (count, last) = (count + 1, Some(address));
+            let has_other_hash =
+                self.entries.show(address, |entry| !entry.is_damaged && entry.hash() != hash);
+            if has_other_hash != Some(true) {
+                count += 1;
+                last = Some(address);
             }
         });
-        last.filter(|_| count == 1)
+        if count == 1 { last } else { None }
     }
 
     #[cfg_attr(optimized, inline(always))]

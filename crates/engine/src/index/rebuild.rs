@@ -16,7 +16,7 @@ use super::expiry::Deltas;
 use super::hash::Set;
 use super::key::{Change, IndexKey};
 use super::ordered::{Keys, OrderedIndex, Run, RunBuilder, SpaceKeys};
-use super::sort::{Item, Sorter};
+use super::sort::{Item, Sorted, Sorter};
 use super::state::Index;
 use super::version::{CommitPosition, Extent, Version, VersionKind};
 use crate::env::Scratch;
@@ -68,8 +68,10 @@ impl Item for ScannedEntry {
 
     fn decode(bytes: &mut &[u8]) -> Option<Self> {
         let mut number = || take_varint(bytes, 10);
-        let (address, sequence) = (Address::checked(number()?)?, Sequence(number()?));
-        let (ordinal, bytes) = (u32::try_from(number()?).ok()?, number()?);
+        let address = Address::checked(number()?)?;
+        let sequence = Sequence(number()?);
+        let ordinal = u32::try_from(number()?).ok()?;
+        let bytes = number()?;
         let size = number()?;
         let kind = match number()? {
             0 => VersionKind::Tombstone,
@@ -82,32 +84,35 @@ impl Item for ScannedEntry {
 
 /// The scanned entries, by space.
 #[derive(Debug)]
-pub(crate) struct ScannedEntries([Sorter<ScannedEntry>; Space::ALL.len()]);
+pub(crate) struct ScannedEntries {
+    by_space: [Sorter<ScannedEntry>; Space::ALL.len()],
+}
 
 impl ScannedEntries {
     pub(crate) fn new(scratch: &Scratch) -> Self {
-        Self(Space::ALL.map(|_| Sorter::new(0, scratch)))
+        Self { by_space: Space::ALL.map(|_| Sorter::new(0, scratch)) }
     }
 
     pub(crate) fn push(&mut self, space: Space, key: &[u8], scanned: ScannedEntry) {
-        self.0[space as usize].push(key, scanned);
+        self.by_space[space as usize].push(key, scanned);
     }
 
-    /// Calls `visit` with the newest entry of each key, until it fails. Fails with `unreadable` if a key is.
+    /// Calls `visit` with the newest entry of each key, until it fails. Fails with the result of `unreadable` if a key is
+    /// unreadable.
     pub(crate) fn each_newest<F>(
         self,
         entries: &impl Entries,
         unreadable: impl Fn() -> F,
         mut visit: impl FnMut(Space, &[u8], &ScannedEntry) -> Result<(), F>,
     ) -> Result<(), F> {
-        for (space, scanned) in Space::ALL.into_iter().zip(self.0) {
+        for (space, scanned) in Space::ALL.into_iter().zip(self.by_space) {
             let keys = SpaceKeys { entries, space };
             let mut current = CurrentKey::default();
             scanned.finish().merge(
                 |scanned| keys.key(scanned.address).map(Some).map_err(|_| unreadable()),
                 |key, scanned| match current.advance(key, scanned.sequence) {
-                    Some(None) => visit(space, key, &scanned),
-                    _ => Ok(()),
+                    Role::Newest => visit(space, key, &scanned),
+                    Role::ReplacedBy(_) | Role::Invisible => Ok(()),
                 },
             )?;
         }
@@ -122,12 +127,13 @@ impl ScannedEntries {
         mut keeps: impl FnMut(Space, &[u8], &ScannedEntry) -> bool,
     ) -> Option<Vec<Run>> {
         let run_of = |(space, scanned): (Space, Sorter<ScannedEntry>)| {
-            let (scanned, mut current) = (scanned.finish(), CurrentKey::default());
+            let scanned = scanned.finish();
+            let mut current = CurrentKey::default();
             let mut run = RunBuilder::new(scanned.len(), KEY_BYTES * scanned.len(), entries.scratch());
             let merged = scanned.merge(
                 |scanned| SpaceKeys { entries, space }.key(scanned.address).map(Some),
                 |key, scanned| {
-                    let is_newest = current.advance(key, scanned.sequence) == Some(None);
+                    let is_newest = current.advance(key, scanned.sequence) == Role::Newest;
                     if is_newest && scanned.kind != VersionKind::Tombstone && keeps(space, key, &scanned) {
                         run.push((key, scanned.address, scanned.kind));
                     }
@@ -136,7 +142,7 @@ impl ScannedEntries {
             );
             merged.ok().map(|()| run.finish())
         };
-        Space::ALL.into_iter().zip(self.0).map(run_of).collect()
+        Space::ALL.into_iter().zip(self.by_space).map(run_of).collect()
     }
 }
 
@@ -144,7 +150,9 @@ impl ScannedEntries {
 impl<'k> FromIterator<(Space, &'k [u8], ScannedEntry)> for ScannedEntries {
     fn from_iter<I: IntoIterator<Item = (Space, &'k [u8], ScannedEntry)>>(entries: I) -> Self {
         let mut all = Self::new(Scratch::unbounded());
-        entries.into_iter().for_each(|(space, key, scanned)| all.push(space, key, scanned));
+        for (space, key, scanned) in entries {
+            all.push(space, key, scanned);
+        }
         all
     }
 }
@@ -163,73 +171,85 @@ impl<E: Entries> Index<E> {
         kept: &mut dyn FnMut(&Extent),
     ) -> Self {
         let mut index = Self::new(secret, entries);
-        let mut waiting_versions = Vec::new();
-        for (space, scanned) in Space::ALL.into_iter().zip(scanned.0.map(Sorter::finish)) {
-            let mut run = RunBuilder::new(scanned.len(), KEY_BYTES * scanned.len(), index.entries.scratch());
-            let (mut current, mut newest) = (CurrentKey::default(), Vec::with_capacity(TOGETHER));
-            let mut take = |key: &[u8], scanned: ScannedEntry| {
-                let Some(address) = readdress(scanned.address) else { return };
-                let Some(newer) = current.advance(key, scanned.sequence) else { return };
-                current.is_decided = scanned.sequence <= oldest || !space.is_versioned();
-                let ScannedEntry { bytes, size, kind, sequence, .. } = scanned;
-                let version = Version {
-                    address,
-                    bytes,
-                    size,
-                    kind,
-                    commit_position: CommitPosition::Sequence(sequence),
-                };
-                if version.is_tombstone() {
-                    if current.is_decided {
-                        return;
-                    }
-                    waiting_versions.push(Waiting {
-                        due: sequence,
-                        hash: Some(space.hash(key)),
-                        extent: version.extent(),
-                    });
-                } else if let Some(due) = newer {
-                    waiting_versions.push(Waiting { due, hash: None, extent: version.extent() });
-                }
-                if newer.is_none() {
-                    let rank = (sequence, scanned.ordinal);
-                    newest.push(Newest {
-                        keyspace: space.keyspace(key),
-                        hash: space.hash(key),
-                        rank,
-                        version,
-                    });
-                    if newest.len() == TOGETHER {
-                        index.enter_newest(space, &mut newest);
-                    }
-                }
-                run.push((key, address, kind));
-                kept(&version.extent());
-            };
-            let key_at = |address| index.keys_of(space).key(address).expect(STAYS);
-            let Ok(()) = scanned.merge::<Infallible>(
-                |scanned| Ok(readdress(scanned.address).map(key_at)),
-                |key, scanned| {
-                    take(key, scanned);
-                    Ok(())
-                },
-            );
-            index.enter_newest(space, &mut newest);
-            *index.ordered_mut(space) = OrderedIndex::of_runs(vec![run.finish()]);
+        let mut garbage = Vec::new();
+        for (space, scanned) in Space::ALL.into_iter().zip(scanned.by_space.map(Sorter::finish)) {
+            let run = index.rebuild_space(space, &scanned, &readdress, oldest, &mut garbage, kept);
+            *index.ordered_mut(space) = OrderedIndex::of_runs(vec![run]);
             if index.ordered(space).current_records() > 0 {
                 index.note_records_in(space);
             }
         }
-        index.queue(waiting_versions);
+        index.queue(garbage);
         index.reap(now);
         index
     }
 
+    /// Enters the newest versions of one space into the hash index, and returns the run of all its visible versions.
+    /// Appends the replaced versions and the tombstones to `garbage`. [`Index::rebuild`] explains the other arguments.
+    fn rebuild_space(
+        &self,
+        space: Space,
+        scanned: &Sorted<ScannedEntry>,
+        readdress: &impl Fn(Address) -> Option<Address>,
+        oldest: Sequence,
+        garbage: &mut Vec<PendingGarbage>,
+        kept: &mut dyn FnMut(&Extent),
+    ) -> Run {
+        let mut run = RunBuilder::new(scanned.len(), KEY_BYTES * scanned.len(), self.entries.scratch());
+        let mut current = CurrentKey::default();
+        let mut newest = Vec::with_capacity(TOGETHER);
+        let mut take = |key: &[u8], scanned: ScannedEntry| {
+            let ScannedEntry { bytes, size, kind, sequence, ordinal, .. } = scanned;
+            let Some(address) = readdress(scanned.address) else { return };
+            let role = current.advance(key, sequence);
+            if role == Role::Invisible {
+                return;
+            }
+            current.is_decided = sequence <= oldest || !space.is_versioned();
+            let commit_position = CommitPosition::Sequence(sequence);
+            let version = Version { address, bytes, size, kind, commit_position };
+            let extent = version.extent();
+            if version.is_tombstone() {
+                // Every view includes this tombstone, and the older versions are omitted too.
+                if current.is_decided {
+                    return;
+                }
+                garbage.push(PendingGarbage { due: sequence, hash: Some(space.hash(key)), extent });
+            } else if let Role::ReplacedBy(due) = role {
+                garbage.push(PendingGarbage { due, hash: None, extent });
+            }
+            if role == Role::Newest {
+                let keyspace = space.keyspace(key);
+                newest.push(NewestVersion {
+                    keyspace,
+                    hash: space.hash(key),
+                    rank: (sequence, ordinal),
+                    version,
+                });
+                if newest.len() == TOGETHER {
+                    self.enter_newest(space, &mut newest);
+                }
+            }
+            run.push((key, address, kind));
+            kept(&extent);
+        };
+        let key_at = |address| self.keys_of(space).key(address).expect(STAYS);
+        let Ok(()) = scanned.merge::<Infallible>(
+            |scanned| Ok(readdress(scanned.address).map(key_at)),
+            |key, scanned| {
+                take(key, scanned);
+                Ok(())
+            },
+        );
+        self.enter_newest(space, &mut newest);
+        run.finish()
+    }
+
     /// Fills the garbage queue as [`Index::apply`] would have.
-    fn queue(&self, mut waiting_versions: Vec<Waiting>) {
-        waiting_versions.sort_by_key(|waiting| waiting.due);
+    fn queue(&self, mut pending: Vec<PendingGarbage>) {
+        pending.sort_by_key(|version| version.due);
         let mut garbage = self.writer();
-        for Waiting { due, hash, extent } in waiting_versions {
+        for PendingGarbage { due, hash, extent } in pending {
             match hash {
                 Some(hash) => garbage.push_tombstone(due, hash, extent),
                 None => garbage.push_older(due, extent),
@@ -238,20 +258,26 @@ impl<E: Entries> Index<E> {
     }
 
     /// Drains the newest versions of some keys into the hash index and the count of live keys.
-    fn enter_newest(&self, space: Space, newest: &mut Vec<Newest>) {
-        newest.iter().for_each(|newest| self.slots.fetch(newest.hash));
-        let (mut deltas, mut last) = (Deltas::default(), Sequence(0));
-        for Newest { keyspace, hash, rank, version } in newest.drain(..) {
+    fn enter_newest(&self, space: Space, newest: &mut Vec<NewestVersion>) {
+        for version in newest.iter() {
+            self.slots.fetch(version.hash);
+        }
+        let mut deltas = Deltas::default();
+        let mut last = Sequence(0);
+        for NewestVersion { keyspace, hash, rank, version } in newest.drain(..) {
             deltas.replace(keyspace, hash, None, Some(version));
-            last = last.max(rank.0);
+            let (sequence, _) = rank;
+            last = last.max(sequence);
             let key = || self.entries.show(version.address, |entry| entry.key.to_vec()).unwrap_or_default();
             // Each key comes once, so nothing is replaced, and no key has to be compared.
             let in_bucket = self.buckets.change(hash, |bucket| {
                 bucket.set(space, &key(), version.address, rank);
             });
-            if in_bucket.is_none()
-                && self.slots.set(hash, version.address, |_| false, |at| self.hash_at(at)) == Set::Overflow
-            {
+            if in_bucket.is_some() {
+                continue;
+            }
+            let set = self.slots.set(hash, version.address, |_| false, |at| self.hash_at(at));
+            if set == Set::Overflow {
                 self.move_to_bucket(&Change::new(IndexKey { space, key: &key(), hash }, version, rank));
             }
         }
@@ -265,29 +291,42 @@ impl<E: Entries> Index<E> {
 #[derive(Debug, Default)]
 struct CurrentKey {
     key: Vec<u8>,
-    /// The commit of its last version; `None` before the first key.
+    /// The commit of the version that was processed last; `None` before the first key.
     newer: Option<Sequence>,
     /// No view sees an older version.
     is_decided: bool,
 }
 
+/// The role of a version among the versions of its key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Role {
+    Newest,
+    /// This commit wrote the next newer version.
+    ReplacedBy(Sequence),
+    /// No view sees the version.
+    Invisible,
+}
+
 impl CurrentKey {
-    /// Advances to the next version. Returns `None` if no view sees it. Otherwise returns the commit of the
-    /// next newer version of its key, if there is one.
-    fn advance(&mut self, key: &[u8], sequence: Sequence) -> Option<Option<Sequence>> {
-        let newer = self.newer.replace(sequence).filter(|_| self.key == key);
-        if newer.is_none() {
-            key.clone_into(&mut self.key);
-            self.is_decided = false;
+    /// Advances to the next version, which the commit `sequence` wrote.
+    fn advance(&mut self, key: &[u8], sequence: Sequence) -> Role {
+        match self.newer.replace(sequence) {
+            Some(newer) if self.key == key => {
+                // An equal commit means an earlier operation of that commit, or a duplicate of the entry.
+                if self.is_decided || newer == sequence { Role::Invisible } else { Role::ReplacedBy(newer) }
+            }
+            _ => {
+                key.clone_into(&mut self.key);
+                self.is_decided = false;
+                Role::Newest
+            }
         }
-        // An equal commit means an earlier operation of that commit, or a duplicate of the entry.
-        (!self.is_decided && newer != Some(sequence)).then_some(newer)
     }
 }
 
-/// The newest version of a key before a write.
+/// The newest version of a key, on its way into the hash index.
 #[derive(Debug)]
-struct Newest {
+struct NewestVersion {
     keyspace: Keyspace,
     hash: u64,
     rank: Rank,
@@ -296,7 +335,7 @@ struct Newest {
 
 /// A replaced version, or a tombstone with the hash of its key, and the commit that it waits for.
 #[derive(Debug)]
-struct Waiting {
+struct PendingGarbage {
     due: Sequence,
     hash: Option<u64>,
     extent: Extent,

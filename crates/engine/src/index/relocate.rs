@@ -22,8 +22,8 @@ pub(crate) struct Move {
 }
 
 /// The facts about a copy that its relocation needs.
-struct Copied {
-    /// The position of its [`Move`].
+struct CopiedEntry {
+    /// The position of its [`Move`] in the list of moves.
     number: usize,
     space: Space,
     key: Range<usize>,
@@ -50,7 +50,9 @@ impl<E: Entries> Index<E> {
         /// The number of entries that are checked under one hold of the lock.
         const SLICE: usize = 64;
         for slice in entries.chunks(SLICE) {
-            slice.iter().for_each(|(hash, _)| self.slots.fetch(*hash));
+            for (hash, _) in slice {
+                self.slots.fetch(*hash);
+            }
             // The lock prevents page splits and new collision buckets, during which a lookup could miss an
             // entry.
             let mut garbage = self.writer();
@@ -98,13 +100,19 @@ impl<E: Entries> Index<E> {
     ) -> usize {
         let spaces = [&self.keys, &self.named];
         let step = (spaces.iter().map(|space| space.current_records()).sum::<usize>() / count).max(length);
-        spaces.iter().for_each(|space| space.sample(step, length, show));
+        for space in spaces {
+            space.sample(step, length, show);
+        }
         step
     }
 
     /// Calls `show` with the address of every version of a space. Does not read the log.
-    pub(crate) fn each_address(&self, space: Space, show: impl FnMut(Address)) {
-        self.ordered(space).all().iter().flat_map(|run| run.addresses()).for_each(show);
+    pub(crate) fn each_address(&self, space: Space, mut show: impl FnMut(Address)) {
+        for run in self.ordered(space).all().iter() {
+            for address in run.addresses() {
+                show(address);
+            }
+        }
     }
 
     /// Calls `read` with the entry at `address`. Returns `None` if its segment was removed.
@@ -119,9 +127,12 @@ impl<E: Entries> Index<E> {
     pub(crate) fn relocate(&self, moves: &[Move], mut count_live: impl FnMut(usize, u64)) {
         let mut keys = Vec::new();
         let mut copies = self.read_copies(moves, &mut keys);
-        copies.iter().for_each(|copy| self.slots.fetch(copy.hash));
-        let key = |copy: &Copied| &keys[copy.key.clone()];
+        for copy in &copies {
+            self.slots.fetch(copy.hash);
+        }
+        let key = |copy: &CopiedEntry| &keys[copy.key.clone()];
         let mut garbage = self.writer();
+        // Update the garbage queue, and keep only the copies that the index needs.
         copies.retain_mut(|copy| {
             let Move { from, to, only_hides } = moves[copy.number];
             if only_hides {
@@ -138,6 +149,7 @@ impl<E: Entries> Index<E> {
             count_live(copy.number, copy.bytes);
             true
         });
+        // As in a commit, the ordered index changes before the hash index.
         for copies in copies.chunk_by(|copy, next| copy.space == next.space) {
             let records =
                 copies.iter().map(|copy| (key(copy), moves[copy.number].from, moves[copy.number].to));
@@ -147,18 +159,23 @@ impl<E: Entries> Index<E> {
             let Move { from, to, .. } = moves[copy.number];
             let in_bucket =
                 self.buckets.change(copy.hash, |bucket| bucket.replace(copy.space, key(copy), to));
-            in_bucket.unwrap_or_else(|| self.slots.replace(copy.hash, from, to));
+            if in_bucket.is_none() {
+                self.slots.replace(copy.hash, from, to);
+            }
         }
     }
 
     /// Reads the copies, and appends their keys to `keys`.
-    fn read_copies(&self, moves: &[Move], keys: &mut Vec<u8>) -> Vec<Copied> {
-        let (mut reader, mut copies) = (self.entries.reader(), Vec::with_capacity(moves.len()));
-        moves.iter().for_each(|moved| reader.fetch(moved.to));
+    fn read_copies(&self, moves: &[Move], keys: &mut Vec<u8>) -> Vec<CopiedEntry> {
+        let mut reader = self.entries.reader();
+        let mut copies = Vec::with_capacity(moves.len());
+        for moved in moves {
+            reader.fetch(moved.to);
+        }
         for (number, moved) in moves.iter().enumerate() {
             let mut add = |entry: &Entry<'_>| {
                 keys.extend_from_slice(entry.key);
-                copies.push(Copied {
+                copies.push(CopiedEntry {
                     number,
                     space: entry.space,
                     key: keys.len() - entry.key.len()..keys.len(),
@@ -169,9 +186,10 @@ impl<E: Entries> Index<E> {
                     is_newest: false,
                 });
             };
-            match reader.plain(moved.to) {
-                Some(entry) => add(&entry),
-                None => _ = self.entries.show(moved.to, add),
+            if let Some(entry) = reader.plain(moved.to) {
+                add(&entry);
+            } else {
+                self.entries.show(moved.to, add);
             }
         }
         copies

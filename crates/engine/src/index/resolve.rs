@@ -28,7 +28,7 @@ pub(crate) struct PreviousVersion {
     pub(crate) version: Version,
     /// The key revision, if its entry records it.
     pub(crate) revision: Option<KeyRevision>,
-    /// Its slot in the hash index.
+    /// The slot of the version in the hash index.
     pub(crate) slot: SlotHint,
 }
 
@@ -45,7 +45,7 @@ const TOGETHER: usize = 16;
 /// fourth makes the length a power of two.
 const RING: usize = 4 * TOGETHER;
 
-/// Looks up a series of keys. It prefetches for the later ones, so their cache misses overlap with the caller's work.
+/// Looks up a series of keys. It prefetches for the later keys, so their cache misses overlap with the caller's work.
 pub(crate) struct Resolver<'i, E, L, H> {
     index: &'i Index<E>,
     reader: L,
@@ -153,7 +153,8 @@ impl<E: Entries> Index<E> {
             let (earlier, rest) = changes.split_at_mut(at);
             let change = &mut rest[0];
             change.set_previous(resolver.previous(&change.name()));
-            repeats.note(&change.name(), change.rank.0, earlier);
+            let (sequence, _) = change.rank;
+            repeats.note(&change.name(), sequence, earlier);
         }
     }
 
@@ -206,7 +207,8 @@ impl<E: Entries> Index<E> {
         }
         let mut dangling = DanglingAddresses::default();
         loop {
-            let (mut previous, mut is_stale) = (None, false);
+            let mut previous = None;
+            let mut is_stale = false;
             self.slots.find(hash, |address| {
                 let shown = self.entries.show(address, |entry| {
                     let is_match = entry.is(space, key);
@@ -215,7 +217,9 @@ impl<E: Entries> Index<E> {
                     }
                     is_match
                 });
-                is_stale |= shown.is_none() && dangling.is_first_miss(address);
+                if shown.is_none() {
+                    is_stale |= dangling.is_first_miss(address);
+                }
                 shown.unwrap_or(false)
             });
             if previous.is_some() || !is_stale {

@@ -38,9 +38,16 @@ impl<E: Entries> Index<E> {
         // Take the range tombstones before the runs: a sweep removes the hidden versions first, and then the
         // tombstone.
         let range_deletes = self.range_tombstones().for_scan(space, (lower, upper), view);
-        let (entries, reader) = (&self.entries, self.entries.reader());
-        let (is_decided, last, reached) = (false, None, None);
-        let mut live = LiveVisitor { entries, reader, view, range_deletes, visit, is_decided, last, reached };
+        let mut live = LiveVisitor {
+            entries: &self.entries,
+            reader: self.entries.reader(),
+            view,
+            range_deletes,
+            visit,
+            is_decided: false,
+            last: None,
+            reached: None,
+        };
         self.ordered(space).walk(Some(&view), (lower, upper), direction, &self.keys_of(space), &mut live);
         self.wake_merger_if_requested(space);
     }
@@ -113,7 +120,8 @@ impl<E: Entries> Index<E> {
     }
 }
 
-/// See [`Visitor::is_too_new`]. Reads only entries of compacted segments that end after the view.
+/// Whether the view certainly does not include the version at `address`. Reads the entry only if its segment is compacted
+/// and ends after the view, or if the reader lacks that segment.
 fn is_too_new(entries: &impl Entries, reader: &impl LogReader, address: Address, view: View) -> bool {
     match reader.latest_position(address) {
         Some(latest) if view.includes(latest) => false,
@@ -136,7 +144,7 @@ struct LiveVisitor<'a, E, L, V> {
     is_decided: bool,
     /// The address of the last decided version, if the log reader has it. Its key then need not be copied.
     last: Option<Address>,
-    /// Otherwise, the key of that version.
+    /// The key of the last decided version, if `last` is `None`.
     reached: Option<Vec<u8>>,
 }
 

@@ -64,6 +64,7 @@ pub(crate) struct Sorted<T> {
     records: SpillVec<u8>,
     batches: Vec<Range<usize>>,
     count: usize,
+    /// The common prefix of all keys.
     prefix: Vec<u8>,
     item: std::marker::PhantomData<T>,
 }
@@ -71,18 +72,23 @@ pub(crate) struct Sorted<T> {
 impl<T: Item> Sorter<T> {
     /// Reserves space for about `bytes` of records.
     pub(crate) fn new(bytes: usize, scratch: &Scratch) -> Self {
-        let (records, (batches, count, prefix, item)) =
-            (SpillVec::with_capacity(bytes, scratch), Default::default());
         Self {
             unsorted: Unsorted { items: Vec::new(), keys: Vec::new() },
             batch_bytes: FIRST_BATCH_BYTES,
             sorted_bytes: 0,
-            sorted: Sorted { records, batches, count, prefix, item },
+            sorted: Sorted {
+                records: SpillVec::with_capacity(bytes, scratch),
+                batches: Vec::new(),
+                count: 0,
+                prefix: Vec::new(),
+                item: std::marker::PhantomData,
+            },
         }
     }
 
     pub(crate) fn push(&mut self, key: &[u8], item: T) {
-        let (Sorted { count, prefix, .. }, Unsorted { items, keys }) = (&mut self.sorted, &mut self.unsorted);
+        let Sorted { count, prefix, .. } = &mut self.sorted;
+        let Unsorted { items, keys } = &mut self.unsorted;
         if *count == 0 {
             prefix.extend_from_slice(key);
         }
@@ -122,23 +128,40 @@ impl<T: Item> Unsorted<T> {
         self.items.len() * size_of::<(T, Range<usize>, u64, usize)>() + self.keys.len()
     }
 
-    fn at(&self, position: usize) -> (&T, &[u8]) {
-        let (item, key) = &self.items[position];
-        (item, &self.keys[key.clone()])
+    fn item_at(&self, position: usize) -> &T {
+        let (item, _) = &self.items[position];
+        item
     }
 
-    fn write_sorted(&self, records: &mut SpillVec<u8>) {
-        let key = |position| self.at(position).1;
-        let mut order = sort_positions(0..self.items.len(), key);
-        for same in order.chunk_by_mut(|one, next| one.0 == next.0 && key(one.1) == key(next.1)) {
-            same.sort_unstable_by_key(|(_, at)| self.at(*at).0.rank());
+    fn key_at(&self, position: usize) -> &[u8] {
+        let (_, key) = &self.items[position];
+        &self.keys[key.clone()]
+    }
+
+    /// The positions of the items, by key and then by rank. Each comes with a word from [`sort_positions`].
+    fn sorted_positions(&self) -> Vec<(u64, usize)> {
+        let mut order = sort_positions(0..self.items.len(), |at| self.key_at(at));
+        let is_same_key = |&(word, at): &(u64, usize), &(next_word, next): &(u64, usize)| {
+            word == next_word && self.key_at(at) == self.key_at(next)
+        };
+        for same in order.chunk_by_mut(is_same_key) {
+            same.sort_unstable_by_key(|(_, at)| self.item_at(*at).rank());
         }
-        let (mut record, mut copied, mut credit) = (Vec::new(), &b""[..], 0);
-        for (item, key) in order.iter().map(|(_, at)| self.at(*at)) {
+        order
+    }
+
+    /// Sorts the items, and appends their records to `records`.
+    fn write_sorted(&self, records: &mut SpillVec<u8>) {
+        let mut record = Vec::new();
+        let mut copied: &[u8] = &[];
+        // The bytes of keys that may still be copied. Each item adds to them.
+        let mut credit = 0;
+        for (_, at) in self.sorted_positions() {
+            let key = self.key_at(at);
             let (common, own) = key.split_at(shared(copied, key));
             credit += KEY_BYTES;
             record.clear();
-            item.encode(&mut record);
+            self.item_at(at).encode(&mut record);
             // A zero stands for a key that is not copied.
             if own.len() > credit {
                 record.push(0);
@@ -146,7 +169,8 @@ impl<T: Item> Unsorted<T> {
                 put_varint(&mut record, length_u64(common.len() + 1));
                 put_varint(&mut record, length_u64(own.len()));
                 record.extend_from_slice(own);
-                (copied, credit) = (key, credit - own.len());
+                copied = key;
+                credit -= own.len();
             }
             records.extend_from_slice(&record);
         }
@@ -169,23 +193,23 @@ impl<T: Item> Sorted<T> {
         let mut heads = BinaryHeap::with_capacity(self.batches.len());
         for batch in &self.batches {
             let mut reader = Reader::new(&self.records[batch.clone()]);
-            heads.extend(
-                reader
-                    .next(&key_of)?
-                    .map(|item| Box::new(Head { key_word: key_word(&reader), item, reader })),
-            );
+            if let Some(item) = reader.next(&key_of)? {
+                heads.push(Box::new(Head { key_word: key_word(&reader), item, reader }));
+            }
         }
         while let Some(mut head) = heads.peek_mut() {
             show(head.reader.key(), head.item)?;
-            match head.reader.next(&key_of)? {
-                Some(item) => (head.item, head.key_word) = (item, key_word(&head.reader)),
-                None => drop(PeekMut::pop(head)),
+            if let Some(item) = head.reader.next(&key_of)? {
+                head.item = item;
+                head.key_word = key_word(&head.reader);
+            } else {
+                PeekMut::pop(head);
             }
         }
         Ok(())
     }
 
-    /// Like [`Self::merge`], for items with short keys whose entries must be read. `request` prefetches an
+    /// Merges items with short keys whose entries must be read, in the order of [`Self::merge`]. `request` prefetches an
     /// entry, and `read` gets its result a few items later.
     pub(crate) fn merge_ahead<R, E>(
         &self,

@@ -51,7 +51,7 @@ pub(crate) struct Index<E> {
     /// Whether a hash-only entry was ever added.
     // Relaxed: it is set before the commit is published.
     has_seen_hash_only: AtomicBool,
-    /// The same for an entry with a user's key.
+    /// Whether an entry with a user's key was ever added.
     has_seen_key: AtomicBool,
     /// The range tombstones that still hide a version.
     pub(super) ranges: RangeTombstones,
@@ -115,7 +115,9 @@ impl<E: Entries> Index<E> {
     pub(crate) fn release(&self) {
         let scratch = self.entries.scratch();
         self.slots.release();
-        Space::ALL.into_iter().for_each(|space| self.ordered(space).clear());
+        for space in Space::ALL {
+            self.ordered(space).clear();
+        }
         *self.writer() = GarbageQueue::new(scratch);
         self.live_keys().release(scratch);
     }
@@ -127,18 +129,20 @@ impl<E: Entries> Index<E> {
     /// since the last write; a longer time justifies larger merges. `current` is a view of the newest commit.
     /// Versions that only older views can see move to history runs.
     pub(crate) fn maintain(&self, current: View, idle: Duration) -> bool {
-        self.merge_round(current, idle, false)
+        self.merge_round(current, idle, None)
     }
 
-    /// Like [`Index::maintain`], for the merger task. [`Index::stop_merger`] aborts its merges.
+    /// Runs one round of [`Index::maintain`] for the merger task. [`Index::stop_merger`] aborts its merges.
     pub(crate) fn maintain_until_close(&self, current: View, idle: Duration) -> bool {
-        self.merge_round(current, idle, true)
+        self.merge_round(current, idle, Some(&self.is_closing))
     }
 
     /// Sorts the long write buffers into runs, so that no commit has to.
     pub(crate) fn flush_buffers(&self) {
         for space in Space::ALL {
-            if self.ordered(space).flush_if_due(&self.keys_of(space), &self.merge_filter(space)) {
+            let has_flushed =
+                self.ordered(space).flush_if_due(&self.keys_of(space), &self.merge_filter(space));
+            if has_flushed {
                 self.merge_may_be_due.fire();
             }
         }
@@ -149,18 +153,14 @@ impl<E: Entries> Index<E> {
         OrderedIndex::idle_time_for(self.current_records()).max(STUCK_RETRY)
     }
 
-    fn merge_round(&self, current: View, idle: Duration, is_merger: bool) -> bool {
+    /// Runs one round of merges, which end early when `stop` is set. Returns whether more work may remain.
+    fn merge_round(&self, current: View, idle: Duration, stop: Option<&AtomicBool>) -> bool {
         self.current.raise(current);
-        // Versions also stay if their commit was not yet published when the merge took its view.
-        let sequence = current.sequence.0;
-        if idle >= STUCK_RETRY && self.retried_at.swap(sequence, Ordering::Relaxed) != sequence {
-            self.stuck.iter().for_each(|stuck| stuck.store(0, Ordering::Relaxed));
+        if idle >= STUCK_RETRY {
+            self.retry_stuck_versions(current.sequence);
         }
         let maintain = |space, dead_share| {
-            let merge_filter = VisibilityFilter {
-                stop: is_merger.then_some(&self.is_closing),
-                ..self.merge_filter_of(space)
-            };
+            let merge_filter = VisibilityFilter { stop, ..self.merge_filter_of(space) };
             let outcome = self.ordered(space).maintain(&self.keys_of(space), &merge_filter, idle, dead_share);
             // The records in the gaps have left the current runs, unless they wait for the sweep of a range.
             if outcome.removed.is_some() && self.range_tombstones().iter().all(|one| one.span.space != space)
@@ -170,7 +170,7 @@ impl<E: Entries> Index<E> {
             outcome
         };
         let mut is_more = maintain(Space::System, DeadShare::default()).is_more;
-        if !(is_merger && self.is_closing.load(Ordering::Relaxed)) {
+        if !stop.is_some_and(|stop| stop.load(Ordering::Relaxed)) {
             is_more |= self.merge_deadlines();
         }
         for ((spaces, dead_share), stuck) in GROUPS.into_iter().zip(self.dead_shares()).zip(&self.stuck) {
@@ -183,6 +183,17 @@ impl<E: Entries> Index<E> {
             }
         }
         is_more
+    }
+
+    /// Lets the dead versions that merges had to keep trigger a merge again, once for each commit. Versions also stay if
+    /// their commit was not yet published when the merge took its view.
+    fn retry_stuck_versions(&self, sequence: Sequence) {
+        let last_retry = self.retried_at.swap(sequence.0, Ordering::Relaxed);
+        if last_retry != sequence.0 {
+            for stuck in &self.stuck {
+                stuck.store(0, Ordering::Relaxed);
+            }
+        }
     }
 
     /// Merges the current runs if many of their records are dead, so that a checkpoint does not store those.
@@ -220,11 +231,12 @@ impl<E: Entries> Index<E> {
         let _writer = self.writer();
         let own = self.live_keys().counts.live(Keyspace::OWN);
         let named = self.total_len() - own;
-        let mut live = [own, named].map(|live| usize::try_from(live).unwrap_or(usize::MAX)).into_iter();
-        GROUPS.map(|spaces| {
+        let dead_share = |spaces: [Space; 2], live: u64| {
             let records: usize = spaces.iter().map(|space| self.ordered(*space).current_records()).sum();
-            DeadShare { dead: records - records.min(live.next().unwrap_or(records)), records }
-        })
+            DeadShare { dead: records.saturating_sub(usize::try_from(live).unwrap_or(usize::MAX)), records }
+        };
+        let [own_spaces, named_spaces] = GROUPS;
+        [dead_share(own_spaces, own), dead_share(named_spaces, named)]
     }
 
     /// Removes all versions that no view can see from the ordered indexes. Compaction must call this before

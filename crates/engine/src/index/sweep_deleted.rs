@@ -40,25 +40,7 @@ impl<E: Entries> Index<E> {
                     let is_enough = keys.len() >= SLICE && !key.is_empty();
                     if is_enough { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
                 });
-                let ranges = self.range_tombstones();
-                let _writer = self.writer();
-                let mut deltas = Deltas::default();
-                for key in keys.iter().filter(|key| space.keyspace(key) == keyspace) {
-                    let hash = space.hash(key);
-                    // A tombstone waits in the queue, and an unreadable entry may belong to another key.
-                    let newest = self.newest(space, key, hash);
-                    let newest = newest.filter(|newest| newest.is_readable() && !newest.is_tombstone());
-                    if let Some(newest) = newest
-                        && self.forget(hash, newest.address)
-                    {
-                        dropped(&newest.extent());
-                        // A key in a deleted range has already left the count.
-                        let counted =
-                            Some(newest).filter(|newest| !ranges.hides_from_any(space, key, newest));
-                        deltas.replace(keyspace, hash, counted, None);
-                    }
-                }
-                self.apply_deltas(Sequence(0), deltas);
+                self.sweep_keys(keyspace, space, &keys, dropped);
                 match keys.last() {
                     Some(last) if keys.len() >= SLICE && !last.is_empty() => {
                         lower = Bound::Excluded(last.clone())
@@ -70,6 +52,35 @@ impl<E: Entries> Index<E> {
         self.raise_oldest_snapshot(oldest_snapshot);
         self.live_keys().counts.remove(keyspace);
         self.live_keys().sizes.remove(keyspace);
+    }
+
+    /// Removes the newest versions of some keys of a dropped namespace, under one hold of the lock.
+    fn sweep_keys(
+        &self,
+        keyspace: Keyspace,
+        space: Space,
+        keys: &[Vec<u8>],
+        dropped: &mut dyn FnMut(&Extent),
+    ) {
+        let ranges = self.range_tombstones();
+        let _writer = self.writer();
+        let mut deltas = Deltas::default();
+        for key in keys.iter().filter(|key| space.keyspace(key) == keyspace) {
+            let hash = space.hash(key);
+            let Some(newest) = self.newest(space, key, hash) else { continue };
+            // A tombstone waits in the queue, and an unreadable entry may belong to another key.
+            if !newest.is_readable() || newest.is_tombstone() {
+                continue;
+            }
+            let was_removed = self.forget(hash, newest.address);
+            if was_removed {
+                dropped(&newest.extent());
+                // A key in a deleted range has already left the count.
+                let counted = if ranges.hides_from_any(space, key, &newest) { None } else { Some(newest) };
+                deltas.replace(keyspace, hash, counted, None);
+            }
+        }
+        self.apply_deltas(Sequence(0), deltas);
     }
 
     /// The current range tombstones. Take them before looking up the versions to check against them.
@@ -173,7 +184,8 @@ impl<E: Entries> Index<E> {
         let mut after: Option<Vec<u8>> = None;
         loop {
             let lower = after.as_deref().map_or(lower, Bound::Excluded);
-            let (mut keys, mut is_end) = (Vec::new(), true);
+            let mut keys = Vec::new();
+            let mut is_end = true;
             self.each(span.space, None, (lower, upper), Direction::Forward, &mut |key, _| {
                 keys.push(key.to_vec());
                 // An unreadable key appears as "", and the scan could not resume after it.
@@ -183,13 +195,13 @@ impl<E: Entries> Index<E> {
             let _writer = self.writer();
             for key in &keys {
                 let hash = span.space.hash(key);
+                let Some(newest) = self.newest(span.space, key, hash) else { continue };
                 // Tombstones of single keys wait in the garbage queue.
-                let newest = self
-                    .newest(span.space, key, hash)
-                    .filter(|newest| !newest.is_tombstone() && due.hides_from_any(span.space, key, newest));
-                if let Some(newest) = newest
-                    && self.forget(hash, newest.address)
-                {
+                if newest.is_tombstone() || !due.hides_from_any(span.space, key, &newest) {
+                    continue;
+                }
+                let was_removed = self.forget(hash, newest.address);
+                if was_removed {
                     dropped(&newest.extent());
                 }
             }

@@ -32,7 +32,8 @@ impl<E: Entries> Index<E> {
         });
     }
 
-    /// The same until `visit` breaks.
+    /// Calls `visit` with the keys of the system entries between the bounds, in order, until it breaks. It passes the
+    /// address of each unreadable entry that may lie in the range as an error.
     pub(crate) fn try_each_system(
         &self,
         bounds: (Bound<&[u8]>, Bound<&[u8]>),

@@ -21,7 +21,7 @@ use crate::error::Result;
 use crate::format::space::Space;
 
 impl<E: Entries> Index<E> {
-    /// Verifies all runs. Also fails after any earlier damage, like the next two methods.
+    /// Verifies all runs. Also fails after any earlier damage.
     pub(crate) fn verify_runs(&self) -> Result<()> {
         let is_intact = |space| self.ordered(space).all().iter().all(|run| run.is_intact());
         if !Space::ALL.into_iter().all(is_intact) {
@@ -30,6 +30,7 @@ impl<E: Entries> Index<E> {
         self.entries.scratch().check()
     }
 
+    /// Verifies the deadlines. Also fails after any earlier damage.
     pub(crate) fn verify_deadlines(&self) -> Result<()> {
         let frozen = self.live_keys().freeze(std::iter::empty());
         if !frozen.is_intact() {
@@ -38,7 +39,7 @@ impl<E: Entries> Index<E> {
         self.entries.scratch().check()
     }
 
-    /// Verifies the garbage queue. Commits continue between its chunks.
+    /// Verifies the garbage queue. Commits continue between its chunks. Also fails after any earlier damage.
     pub(crate) fn verify_garbage(&self) -> Result<()> {
         let count = self.writer().chunk_count();
         // Backwards, because a collection moves the chunks to the front.

@@ -76,13 +76,13 @@ impl VersionKind {
         if let Self::Value { deadline } = self { deadline } else { None }
     }
 
-    /// Whether it is a value that has not expired at `time`.
+    /// Whether this is a value that has not expired at `time`.
     #[inline]
     pub(crate) fn is_live_at(self, time: Timestamp) -> bool {
         self.is_live(|| time)
     }
 
-    /// The same with the time from `now`, which is called only if there is a deadline.
+    /// Whether this is a value that has not expired at the time from `now`, which is called only if there is a deadline.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn is_live(self, now: impl FnOnce() -> Timestamp) -> bool {
         match self {
@@ -101,7 +101,7 @@ pub(super) struct Watermark {
 }
 
 impl Watermark {
-    /// Raises it to this view.
+    /// Raises each field to at least its value in `view`.
     pub(super) fn raise(&self, view: View) {
         for (word, value) in
             [(&self.sequence, view.sequence.0), (&self.tail, view.tail.0), (&self.time, view.time.0)]
@@ -135,7 +135,7 @@ pub(crate) struct Version {
     pub(crate) address: Address,
     /// The size on disk of the whole entry.
     pub(crate) bytes: u64,
-    /// Its [size under a bound](super::entry_size).
+    /// The [size of the entry under a bound](super::entry_size).
     pub(crate) size: u64,
     pub(crate) kind: VersionKind,
     pub(crate) commit_position: CommitPosition,

@@ -39,7 +39,8 @@ impl VersionsPage {
     }
 
     pub(crate) fn keys(&self) -> impl Iterator<Item = (&[u8], &[Version])> {
-        let (mut keys, mut versions) = (&self.keys[..], &self.versions[..]);
+        let mut keys = &self.keys[..];
+        let mut versions = &self.versions[..];
         self.lengths
             .iter()
             .map_while(move |&(key, count)| keys.split_off(..key).zip(versions.split_off(..count)))
@@ -62,19 +63,21 @@ impl<E: Entries> Index<E> {
     ) -> bool {
         let VersionsPage { keys, versions, lengths, rest } = page;
         let Some((lower, upper)) = rest.take() else { return false };
-        let (before, bounds) =
-            (lengths.len(), (lower.as_ref().map(Vec::as_slice), upper.as_ref().map(Vec::as_slice)));
+        let before = lengths.len();
+        let upper_bound = upper.as_ref().map(Vec::as_slice);
+        let bounds = (lower.as_ref().map(Vec::as_slice), upper_bound);
         // The runs may still hold versions of a swept range.
-        let (gone, reader) = (self.range_tombstones().swept(), self.entries.reader());
+        let swept = self.range_tombstones().swept();
+        let reader = self.entries.reader();
         self.each(space, None, bounds, Direction::Forward, &mut |key, addresses| {
             // Beside an unreadable record, a run may yield keys of the next range, without their other versions.
-            if !key.is_empty() && !RangeBounds::<[u8]>::contains(&(Bound::Unbounded, bounds.1), key) {
+            if !key.is_empty() && !RangeBounds::<[u8]>::contains(&(Bound::Unbounded, upper_bound), key) {
                 return ControlFlow::Continue(());
             }
             let first = versions.len();
             // Returns whether older versions may be needed.
             let add = |versions: &mut Vec<Version>, version: Version| {
-                if gone.hides_version(space, key, &version, oldest_snapshot) {
+                if swept.hides_version(space, key, &version, oldest_snapshot) {
                     return false;
                 }
                 // An unreadable version may belong to another key, so it hides nothing.
@@ -92,7 +95,12 @@ impl<E: Entries> Index<E> {
             } else {
                 self.with_versions(space, key, addresses, |shown| {
                     versions.truncate(first);
-                    while shown.next().is_some_and(|version| add(versions, version)) {}
+                    for version in shown {
+                        let needs_older = add(versions, version);
+                        if !needs_older {
+                            break;
+                        }
+                    }
                 });
             }
             if versions.len() > first {

@@ -51,7 +51,7 @@ impl Entry<'_> {
         self.visibility_at(view, range_deletes, || view.time)
     }
 
-    /// The same with the time from `now`.
+    /// The meaning of this entry for a view whose time comes from `now`. `now` is called only if the entry has a deadline.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn visibility_at(
         &self,

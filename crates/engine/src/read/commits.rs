@@ -30,6 +30,17 @@ pub struct CommitRecord {
     pub changes: Vec<(Bytes, Option<Value>)>,
 }
 
+/// The changes that a read of a commit returns.
+#[derive(Clone, Copy, Debug)]
+struct ChangeFilter {
+    keyspace: Keyspace,
+    /// Whether to include the keys that range tombstones deleted.
+    with_range_deletes: bool,
+}
+
+/// The position of the frame after a commit, at which a search for the next commit looks first.
+type PositionHint = (SegmentId, u64);
+
 impl StoreState {
     /// Reads a retained commit, without the keys that range tombstones deleted. `None` if it is not retained
     /// or does not exist yet.
@@ -38,17 +49,17 @@ impl StoreState {
         keyspace: Keyspace,
         sequence: Sequence,
     ) -> Result<Option<CommitRecord>> {
-        Ok(self.commit_record_with_hint((keyspace, false), sequence, None)?.map(|(record, _)| record))
+        let filter = ChangeFilter { keyspace, with_range_deletes: false };
+        Ok(self.commit_record_with_hint(filter, sequence, None)?.map(|(record, _)| record))
     }
 
-    /// The same with a hint: `hint` is the end of the previous commit. Also returns the end of this one. `of`
-    /// is a keyspace, and whether to include the keys that range tombstones deleted.
+    /// Reads a retained commit, and returns it with its end. `hint` is the end of the previous commit.
     fn commit_record_with_hint(
         &self,
-        of: (Keyspace, bool),
+        filter: ChangeFilter,
         sequence: Sequence,
-        hint: Option<(SegmentId, u64)>,
-    ) -> Result<Option<(CommitRecord, (SegmentId, u64))>> {
+        hint: Option<PositionHint>,
+    ) -> Result<Option<(CommitRecord, PositionHint)>> {
         self.lifecycle.check_open()?;
         if sequence > self.published.sequence() {
             return Ok(None);
@@ -58,18 +69,18 @@ impl StoreState {
             // The commit was dropped and compacted since it was found.
             return Ok(None);
         };
-        let record = self.read_retained(of, &segment, &place)?;
+        let record = self.read_retained(filter, &segment, &place)?;
         Ok(record.map(|record| (record, (place.segment, place.end()))))
     }
 
     /// Reads a commit from its segment; `None` if it was dropped and compacted meanwhile.
     fn read_retained(
         &self,
-        of: (Keyspace, bool),
+        filter: ChangeFilter,
         segment: &Arc<Segment>,
         place: &CommitLocation,
     ) -> Result<Option<CommitRecord>> {
-        match self.read_commit(of, segment, place) {
+        match self.read_commit(filter, segment, place) {
             // A stream segment is removed together with the last segment that refers to it.
             Err(_) if self.log.segments.get(segment.id).is_none() => Ok(None),
             read => read.map(Some),
@@ -78,7 +89,7 @@ impl StoreState {
 
     fn read_commit(
         &self,
-        (keyspace, with_deletes): (Keyspace, bool),
+        ChangeFilter { keyspace, with_range_deletes }: ChangeFilter,
         segment: &Arc<Segment>,
         place: &CommitLocation,
     ) -> Result<CommitRecord> {
@@ -93,7 +104,9 @@ impl StoreState {
         {
             return Ok(record(changes));
         }
-        let (mut found, mut numbers, mut lists) = (Vec::new(), Vec::new(), DeletedKeyLists::default());
+        let mut found = Vec::new();
+        let mut numbers = Vec::new();
+        let mut lists = DeletedKeyLists::default();
         frames
             .entries(place.offset, &place.header, &mut |head, layout| {
                 let number = lists.note(head, layout);
@@ -105,20 +118,21 @@ impl StoreState {
             })
             .map_err(|e| Error::io("read", &segment.path, &e))?;
         let of = (self, segment, keyspace);
-        lists.add_to(of, &mut found, &numbers, &(0..usize::MAX), |_| with_deletes, |key| (key, None))?;
-        let changes = found
-            .into_iter()
-            .map(|(key, at)| {
-                let value = at
-                    .map(|at| {
-                        let subject = keyspace.keys().owned_subject(&keyspace.full(&key));
-                        self.payload_in(segment, at, &subject)?.value()
-                    })
-                    .transpose()?;
-                Ok((key, value))
-            })
-            .collect::<Result<_>>()?;
-        Ok(record(changes))
+        lists.add_to(
+            of,
+            &mut found,
+            &numbers,
+            &(0..usize::MAX),
+            |_| with_range_deletes,
+            |key| (key, None),
+        )?;
+        let with_value = |(key, offset): (Bytes, Option<u64>)| {
+            let Some(offset) = offset else { return Ok((key, None)) };
+            let subject = keyspace.keys().owned_subject(&keyspace.full(&key));
+            let value = self.payload_in(segment, offset, &subject)?.value()?;
+            Ok((key, Some(value)))
+        };
+        found.into_iter().map(with_value).collect::<Result<_>>().map(record)
     }
 
     /// The fast path: the keys and values in place, if every entry is a plain value that passes its checksum.
@@ -128,7 +142,8 @@ impl StoreState {
         place: &CommitLocation,
     ) -> Option<Vec<(Bytes, Option<Value>)>> {
         let entries = usize::try_from(place.header.entries).ok()?;
-        let (mut at, mut changes) = (place.offset + frame::LENGTH, Vec::with_capacity(entries));
+        let mut at = place.offset + frame::LENGTH;
+        let mut changes = Vec::with_capacity(entries);
         for _ in 0..entries {
             let (plain, entry) = plain_parts(segment, at, self.log.identity.alignment.bytes())?;
             if plain.is_named() || plain.deadline.is_some() {
@@ -153,12 +168,25 @@ pub struct Commits {
     next: Sequence,
     last: Sequence,
     /// The end of the last commit.
-    hint: Option<(SegmentId, u64)>,
+    hint: Option<PositionHint>,
 }
 
 impl Commits {
     pub(crate) fn new(state: Arc<StoreState>, keyspace: Keyspace, next: Sequence, last: Sequence) -> Self {
         Self { state, keyspace, next, last, hint: None }
+    }
+
+    /// Reads a commit that existed when the iterator was made.
+    fn read(&mut self, sequence: Sequence) -> Result<CommitRecord> {
+        let filter = ChangeFilter { keyspace: self.keyspace, with_range_deletes: true };
+        let Some((record, hint)) = self.state.commit_record_with_hint(filter, sequence, self.hint.take())?
+        else {
+            let oldest = self.state.batches.oldest_or_next();
+            let text = format!("commit {sequence} was pruned; the oldest is {oldest}");
+            return Err(Error::new(ErrorKind::NotRetained, text));
+        };
+        self.hint = Some(hint);
+        Ok(record)
     }
 }
 
@@ -171,19 +199,7 @@ impl Iterator for Commits {
         }
         let sequence = self.next;
         self.next = sequence.next();
-        Some(self.state.commit_record_with_hint((self.keyspace, true), sequence, self.hint.take()).and_then(
-            |found| {
-                let (record, hint) = found.ok_or_else(|| {
-                    let oldest = self.state.batches.oldest_or_next();
-                    Error::new(
-                        ErrorKind::NotRetained,
-                        format!("commit {sequence} was pruned; the oldest is {oldest}"),
-                    )
-                })?;
-                self.hint = Some(hint);
-                Ok(record)
-            },
-        ))
+        Some(self.read(sequence))
     }
 }
 
@@ -211,7 +227,14 @@ mod tests {
         let segment = state.log.segments.get(place.segment).unwrap();
         assert!(
             state
-                .read_retained((crate::format::keyspace::Keyspace::OWN, true), &segment, &place)
+                .read_retained(
+                    super::ChangeFilter {
+                        keyspace: crate::format::keyspace::Keyspace::OWN,
+                        with_range_deletes: true
+                    },
+                    &segment,
+                    &place
+                )
                 .unwrap()
                 .is_some()
         );
@@ -219,7 +242,14 @@ mod tests {
         store.compact().unwrap();
         assert!(
             state
-                .read_retained((crate::format::keyspace::Keyspace::OWN, true), &segment, &place)
+                .read_retained(
+                    super::ChangeFilter {
+                        keyspace: crate::format::keyspace::Keyspace::OWN,
+                        with_range_deletes: true
+                    },
+                    &segment,
+                    &place
+                )
                 .unwrap()
                 .is_none()
         );

@@ -24,7 +24,7 @@ pub(crate) struct DeletedKeyLists {
     /// The number of entries so far.
     entries: u32,
     /// The offsets of the lists.
-    pub(super) places: Vec<u64>,
+    pub(super) offsets: Vec<u64>,
 }
 
 impl StoreState {
@@ -39,15 +39,17 @@ impl DeletedKeyLists {
     /// Processes the next entry of the frame. Returns its number in the frame.
     pub(crate) fn note(&mut self, head: &EntryHead<'_>, layout: &Layout) -> u32 {
         if head.subject == Subject::System(DELETED_KEYS) && !head.is_tombstone() {
-            self.places.push(layout.start);
+            self.offsets.push(layout.start);
         }
         self.entries += 1;
         self.entries - 1
     }
 
-    /// Adds deleted keys to the other changes of a frame: those of a keyspace that `is_wanted` accepts,
-    /// converted by `of`. `numbers` has the entry number of each other change. Keeps only the changes in
-    /// `window`, and returns whether there are more after it.
+    /// Merges the deleted keys into `changes`, which holds the other changes of the frame. `numbers` has the entry
+    /// number of each other change.
+    ///
+    /// Takes only the keys of `keyspace` that `is_wanted` accepts, and converts them with `to_change`. Keeps only the
+    /// changes whose positions lie in `window`, and returns whether there are more after it.
     pub(crate) fn add_to<T>(
         &self,
         (state, segment, keyspace): (&StoreState, &Arc<Segment>, Keyspace),
@@ -55,27 +57,27 @@ impl DeletedKeyLists {
         numbers: &[u32],
         window: &Range<usize>,
         is_wanted: impl Fn(&[u8]) -> bool,
-        of: impl Fn(Bytes) -> T,
+        to_change: impl Fn(Bytes) -> T,
     ) -> Result<bool> {
-        if self.places.is_empty() {
+        if self.offsets.is_empty() {
             return Ok(false);
         }
         let mut others = std::mem::take(changes).into_iter().zip(numbers).peekable();
         let mut at = 0;
-        // Changes outside the window are not converted.
-        let mut is_next = || {
+        // Counts a change, and returns whether it lies in the window. Changes outside the window are not converted.
+        let mut count_change = || {
             at += 1;
             window.contains(&(at - 1))
         };
-        for &place in &self.places {
-            let value = state.deleted_key_list(segment, place)?;
+        for &offset in &self.offsets {
+            let value = state.deleted_key_list(segment, offset)?;
             let corrupt = || {
                 let text = "the list of the keys that a commit deleted is corrupt";
-                Error::damaged(&segment.path, place, text)
+                Error::damaged(&segment.path, offset, text)
             };
             let list = DeletedKeys::new(&value).ok_or_else(corrupt)?;
             while let Some((change, _)) = others.next_if(|(_, number)| **number < list.position) {
-                if is_next() {
+                if count_change() {
                     changes.push(change);
                 }
             }
@@ -83,15 +85,18 @@ impl DeletedKeyLists {
                 continue;
             }
             let visit = |key: &[u8]| {
-                if is_wanted(key) && is_next() {
-                    changes.push(of(Bytes::copy_from_slice(key)));
+                if is_wanted(key) {
+                    let is_in_window = count_change();
+                    if is_in_window {
+                        changes.push(to_change(Bytes::copy_from_slice(key)));
+                    }
                 }
                 ControlFlow::Continue(())
             };
             list.each(visit).ok_or_else(corrupt)?;
         }
         for (change, _) in others {
-            if is_next() {
+            if count_change() {
                 changes.push(change);
             }
         }

@@ -62,7 +62,8 @@ impl StoreState {
     fn system_keys_of(&self, commit: Sequence) -> Result<Option<Vec<Vec<u8>>>> {
         let Some(place) = self.find_commit(commit, None)? else { return Ok(None) };
         let Some(segment) = self.log.segments.get(place.segment) else { return Ok(None) };
-        let (map, alignment) = (segment.map()?, self.log.identity.alignment.bytes());
+        let map = segment.map()?;
+        let alignment = self.log.identity.alignment.bytes();
         place.check(&segment, alignment)?;
         let mut keys = Vec::new();
         FrameReader::up_to(&segment, &map, alignment, segment.end())

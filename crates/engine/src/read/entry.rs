@@ -23,13 +23,13 @@ use crate::state::store_state::StoreState;
 /// The metadata of an entry, without its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EntryInfo {
-    /// The commit that wrote it.
+    /// The commit that wrote the entry.
     pub sequence: Sequence,
     /// The commit that created the key, which was absent before: never written, deleted or expired. `None` if
     /// this is unknown, because a version of Pentad with format 1 wrote the key since.
     pub created: Option<Sequence>,
-    /// The number of versions of the key since then, this one included; `None` as above. Saturates at
-    /// 4,294,967,295.
+    /// The number of versions of the key since its creation, this version included; `None` if
+    /// [`created`](Self::created) is unknown. Saturates at 4,294,967,295.
     pub versions: Option<u32>,
     /// The XXH3-64 hash of its key.
     pub key_hash: u64,
@@ -64,7 +64,8 @@ impl StoreState {
     /// The commit that wrote a version; 0 if its frame is no longer readable. Costs a short walk over the
     /// log.
     pub(crate) fn sequence_of(&self, version: &Version) -> Sequence {
-        let (alignment, offset) = (self.log.identity.alignment.bytes(), version.address.offset());
+        let alignment = self.log.identity.alignment.bytes();
+        let offset = version.address.offset();
         let sequence = self.segment_of(version).and_then(|segment| sequence_at(&segment, alignment, offset));
         sequence.unwrap_or_default()
     }
@@ -95,7 +96,7 @@ impl StoreState {
         self.stored_in(segment, offset, subject)?.expanded()
     }
 
-    /// Like [`Self::payload_in`], but does not decompress the value.
+    /// The value of the entry at `offset` of `segment` as it is stored, so perhaps compressed.
     pub(crate) fn stored_in(
         &self,
         segment: &Arc<Segment>,
@@ -126,12 +127,9 @@ impl StoreState {
             map,
         };
         let is_gone = |kind: SegmentKind, id: SegmentId| {
-            let (kind, name) = (kind.extension(), escape_key(&name_of(subject)));
-            Error::damaged(
-                &segment.path,
-                offset,
-                format!("the {kind} segment {:016x} of {name} is gone", id.0),
-            )
+            let name = escape_key(&name_of(subject));
+            let text = format!("the {} segment {:016x} of {name} is gone", kind.extension(), id.0);
+            Error::damaged(&segment.path, offset, text)
         };
         match head.place {
             Place::Inline { length, checksum } | Place::Compressed { length, checksum } => {
@@ -200,12 +198,24 @@ impl StoreState {
         map: &'a StoreMap,
         offset: u64,
     ) -> Result<Subject<'a>> {
-        let is_verified = segment.verify_key(offset, self.log.identity.alignment.bytes());
-        let decoded =
-            segment.head_at(map, offset, self.log.identity.alignment.bytes()).filter(|_| is_verified);
-        let (head, _) = decoded
+        let (head, _) = self
+            .verified_head(segment, map, offset)
             .ok_or_else(|| Error::damaged(&segment.path, offset, "the entry cannot be read any more"))?;
         Ok(head.subject)
+    }
+
+    /// The head of the entry at `offset` of `segment`, if its key passes verification.
+    #[inline]
+    fn verified_head<'a>(
+        &self,
+        segment: &Segment,
+        map: &'a StoreMap,
+        offset: u64,
+    ) -> Option<(EntryHead<'a>, Layout)> {
+        let alignment = self.log.identity.alignment.bytes();
+        let is_verified = segment.verify_key(offset, alignment);
+        let decoded = segment.head_at(map, offset, alignment);
+        if is_verified { decoded } else { None }
     }
 
     /// The head of an entry, after checking that it belongs to `subject`.
@@ -216,10 +226,8 @@ impl StoreState {
         offset: u64,
         subject: &OwnedSubject,
     ) -> Result<(EntryHead<'a>, Layout)> {
-        let is_verified = segment.verify_key(offset, self.log.identity.alignment.bytes());
-        let decoded = segment
-            .head_at(map, offset, self.log.identity.alignment.bytes())
-            .filter(|_| is_verified)
+        let decoded = self
+            .verified_head(segment, map, offset)
             .filter(|(head, layout)| head.subject == subject.as_subject() && layout.end <= segment.end());
         decoded.ok_or_else(|| {
             let sequence = sequence_around(segment, self.log.identity.alignment.bytes(), offset);

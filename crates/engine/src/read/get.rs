@@ -38,7 +38,7 @@ pub(crate) struct PointReader<'a> {
     view: Option<&'a View>,
 }
 
-/// What a lookup must find out.
+/// The part of an entry that a lookup needs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Need {
     /// Any entry with the key or the hash of the target will do.
@@ -49,7 +49,7 @@ enum Need {
 
 /// A verified value.
 #[derive(Debug)]
-enum Found<'a> {
+enum VerifiedValue<'a> {
     /// The bytes are at the offset `start` of `map`.
     Borrowed {
         bytes: &'a [u8],
@@ -60,7 +60,7 @@ enum Found<'a> {
     Owned(Value),
 }
 
-impl Found<'_> {
+impl VerifiedValue<'_> {
     #[inline]
     fn bytes(&self) -> &[u8] {
         match self {
@@ -124,7 +124,8 @@ impl<'a> PointReader<'a> {
         self.state.lifecycle.check_open().map(|()| found.is_some())
     }
 
-    /// An unreadable entry may be a tombstone or belong to another key, so it gives the error of its read.
+    /// Whether a target exists, by the general path. An unreadable entry may be a tombstone or belong to another key, so
+    /// the result is then the error of its read.
     fn contains_any(self, target: Target<'_>) -> Result<bool> {
         let check =
             |hit: &Hit| if hit.version.is_readable() { Ok(()) } else { self.state.payload_of(hit).map(drop) };
@@ -147,7 +148,7 @@ impl<'a> PointReader<'a> {
         target_of: impl Fn(&T) -> Target<'_>,
     ) -> Result<Vec<Option<Value>>> {
         let mut values = Vec::with_capacity(items.len());
-        Self::read_many(pinned, items, target_of, |found| values.push(found.map(Found::into_value)))?;
+        Self::read_many(pinned, items, target_of, |found| values.push(found.map(VerifiedValue::into_value)))?;
         Ok(values)
     }
 
@@ -161,7 +162,7 @@ impl<'a> PointReader<'a> {
             pinned,
             keys,
             |key| Target::Key(key.as_ref()),
-            |found| read(found.as_ref().map(Found::bytes)),
+            |found| read(found.as_ref().map(VerifiedValue::bytes)),
         )
     }
 
@@ -220,8 +221,9 @@ impl<'a> PointReader<'a> {
         }
     }
 
+    /// Passes the value of a target to `read`. Tries the fast path, and then the general path.
     #[cfg_attr(optimized, inline(always))]
-    fn read_one<R>(self, target: Target<'_>, read: impl FnOnce(Found<'_>) -> R) -> Result<Option<R>> {
+    fn read_one<R>(self, target: Target<'_>, read: impl FnOnce(VerifiedValue<'_>) -> R) -> Result<Option<R>> {
         self.state.lifecycle.check_open()?;
         let mut read = Some(read);
         let key_hash = target.hash();
@@ -243,11 +245,16 @@ impl<'a> PointReader<'a> {
         let read = read.expect("the fast path answers if it has lent a value");
         let Self { state, keyspace, view } = self;
         let value = target.cold_call(move |target| Self { state, keyspace, view }.value(target))?;
-        Ok(value.map(Found::Owned).map(read))
+        Ok(value.map(VerifiedValue::Owned).map(read))
     }
 
-    /// Passes the live entry of a target to `see`. Returns `Some(None)` if there is none, and `None` if the general path
-    /// must decide.
+    /// Passes the live entry of a target to `see`.
+    ///
+    /// | result | meaning |
+    /// | --- | --- |
+    /// | `Some(Some(_))` | the result of `see` |
+    /// | `Some(None)` | the target is absent |
+    /// | `None` | the general path must decide, also if `see` returns `None` |
     #[cfg_attr(optimized, inline(always))]
     fn fast_path<T>(
         self,
@@ -277,6 +284,7 @@ impl<'a> PointReader<'a> {
         } else {
             reach_key(segment, address.offset());
         }
+        // A read by hash needs the newest of all entries with that hash, so the candidate must be the only one.
         let is_enough = need == Need::Existence
             || !self.is_by_hash(target)
             || matches!(index.only_candidate(hash), Probe::At(only) if only == address);
@@ -305,7 +313,7 @@ impl<'a> PointReader<'a> {
         self.answer(target, &entry, &range_deletes, before, see)
     }
 
-    /// Skips the candidates of other keys and hashes.
+    /// Finds a candidate for the target after the first candidate has failed. Skips the entries of other keys and hashes.
     fn search(self, target: Target<'_>) -> Probe {
         let hash = self.hash_of(target);
         match self.key_of(target) {
@@ -341,11 +349,11 @@ impl<'a> PointReader<'a> {
         before: Option<Sequence>,
         see: impl FnOnce(&Entry<'_>) -> Option<T>,
     ) -> Option<Option<T>> {
-        match likely_some!(self.exists(target, entry, range_deletes)) {
-            _ if before != self.sequence_for(target) => None,
-            true => see(entry).map(Some),
-            false => Some(None),
+        let exists = likely_some!(self.exists(target, entry, range_deletes));
+        if before != self.sequence_for(target) {
+            return None;
         }
+        if exists { see(entry).map(Some) } else { Some(None) }
     }
 
     /// Whether other entries with the hash of the target may answer for it.
@@ -362,7 +370,7 @@ impl<'a> PointReader<'a> {
     #[cfg_attr(optimized, inline(always))]
     fn key_of(self, target: Target<'_>) -> Option<UserKey<'_>> {
         match target {
-            Target::Key(key) | Target::KeyOrHash(key) => Some(UserKey(self.keyspace, key)),
+            Target::Key(key) | Target::KeyOrHash(key) => Some(UserKey { keyspace: self.keyspace, key }),
             Target::Hash(_) => None,
         }
     }
@@ -374,6 +382,7 @@ impl<'a> PointReader<'a> {
         (self.is_by_hash(target) && self.view.is_none()).then(|| self.state.published.sequence())
     }
 
+    /// Whether an entry belongs to the keyspace of this reader.
     #[cfg_attr(optimized, inline(always))]
     fn owns(self, entry: &Entry<'_>) -> bool {
         entry.space.keyspace(entry.key) == self.keyspace
@@ -385,13 +394,14 @@ impl<'a> PointReader<'a> {
         pinned: &'a PinnedView,
         items: &[T],
         target_of: impl Fn(&T) -> Target<'_>,
-        mut each: impl FnMut(Option<Found<'_>>),
+        mut each: impl FnMut(Option<VerifiedValue<'_>>),
     ) -> Result<()> {
         let reader = Self::at(pinned);
         reader.state.lifecycle.check_open()?;
-        let one_by_one = |target: Target<'_>| reader.get(target).map(|value| value.map(Found::Owned));
+        let one_by_one = |target: Target<'_>| reader.get(target).map(|value| value.map(VerifiedValue::Owned));
         let index = &reader.state.index;
-        let (range_deletes, mut log) = (index.range_tombstones(), index.reader());
+        let range_deletes = index.range_tombstones();
+        let mut log = index.reader();
         let mut lookups = [PendingLookup::default(); TOGETHER];
         let mut key_hashes = [0; TOGETHER];
         for items in items.chunks(TOGETHER) {
@@ -402,7 +412,9 @@ impl<'a> PointReader<'a> {
                 *key_hash = target_of(item).hash();
                 *lookup = index.begin(reader.keyspace.mixed(*key_hash));
             }
-            lookups.iter_mut().take(items.len()).for_each(|lookup| index.prefetch_entry(lookup, &mut log));
+            for lookup in lookups.iter_mut().take(items.len()) {
+                index.prefetch_entry(lookup, &mut log);
+            }
             for ((target, lookup), key_hash) in items.iter().map(&target_of).zip(&lookups).zip(&key_hashes) {
                 let newest = match reader.key_of(target) {
                     _ if reader.may_be_shadowed(target) => Newest::Unsure,
@@ -481,16 +493,16 @@ impl<'a> PointReader<'a> {
 
     /// The value of an entry, if it lies in one piece and passes its checksum.
     #[cfg_attr(optimized, inline(always))]
-    fn verified<'e>(self, entry: &Entry<'e>, key_hash: u64) -> Option<Found<'e>> {
+    fn verified<'e>(self, entry: &Entry<'e>, key_hash: u64) -> Option<VerifiedValue<'e>> {
         let place = likely_some!(entry.value);
         if place.is_compressed {
             std::hint::cold_path();
             let alignment = self.state.log.identity.alignment.bytes();
             let value = place.to_value(self.state.options.verify_reads, alignment)?;
-            return Some(Found::Owned(value.with_key_hash(key_hash)));
+            return Some(VerifiedValue::Owned(value.with_key_hash(key_hash)));
         }
         let bytes = likely_some!(place.verified(self.state.options.verify_reads));
-        Some(Found::Borrowed { bytes, map: place.map, start: place.start, key_hash })
+        Some(VerifiedValue::Borrowed { bytes, map: place.map, start: place.start, key_hash })
     }
 }
 

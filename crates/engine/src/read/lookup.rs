@@ -7,6 +7,8 @@ use std::ops::ControlFlow;
 use super::entry::EntryInfo;
 use super::unpinned::{look_up_unpinned, read_unmoved};
 use crate::error::Result;
+use crate::format::address::Address;
+use crate::format::entry::Subject;
 use crate::format::keyspace::{Keyspace, key_hash};
 use crate::index::{IndexKey, KeyBuffer, Version, View};
 use crate::log::frame_entry::OwnedSubject;
@@ -32,7 +34,8 @@ pub(crate) enum Target<'a> {
 }
 
 impl Target<'_> {
-    /// Makes a rare call with a copy. If that call took the target itself, the fast path would keep it in memory.
+    /// Makes a rare call with a copy of the target. If that call took the target itself, the fast path would keep the
+    /// target in memory.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn cold_call<T>(self, call: impl FnOnce(Self) -> T) -> T {
         #[cold]
@@ -160,23 +163,15 @@ impl StoreState {
             if place.check(&segment, self.log.identity.alignment.bytes()).is_err() {
                 break;
             }
-            let io = |e| crate::Error::io("read", &segment.path, &e);
             let mut newest = None;
-            frames
-                .entries(place.offset, &place.header, &mut |head, layout| {
-                    let at = segment.address(layout.start);
-                    let mut key_buffer = KeyBuffer::default();
-                    let IndexKey { space, key, hash } = IndexKey::of(head.subject, &mut key_buffer);
-                    if space.keyspace(key) != keyspace {
-                        return;
-                    }
-                    let found = self.index.find(space, key, hash, view);
-                    if let Some(version) = found.filter(|version| version.address == at) {
-                        let subject = OwnedSubject::from(head.subject);
-                        newest = Some(Hit { version, subject, hash: keyspace.mixed(hash) });
-                    }
-                })
-                .map_err(io)?;
+            let read = frames.entries(place.offset, &place.header, &mut |head, layout| {
+                if let Some(hit) =
+                    self.hit_if_live(head.subject, segment.address(layout.start), keyspace, view)
+                {
+                    newest = Some(hit);
+                }
+            });
+            read.map_err(|e| crate::Error::io("read", &segment.path, &e))?;
             if newest.is_some() {
                 return Ok(newest);
             }
@@ -186,5 +181,22 @@ impl StoreState {
             let hash = keyspace.mixed(space.hash(&key));
             Hit { version, subject: space.owned_subject(&key), hash }
         }))
+    }
+
+    /// The entry at `address`, if it belongs to `keyspace` and is the version of `subject` that the view sees.
+    fn hit_if_live(
+        &self,
+        subject: Subject<'_>,
+        address: Address,
+        keyspace: Keyspace,
+        view: View,
+    ) -> Option<Hit> {
+        let mut key_buffer = KeyBuffer::default();
+        let IndexKey { space, key, hash } = IndexKey::of(subject, &mut key_buffer);
+        if space.keyspace(key) != keyspace {
+            return None;
+        }
+        let version = self.index.find(space, key, hash, view).filter(|version| version.address == address)?;
+        Some(Hit { version, subject: OwnedSubject::from(subject), hash: keyspace.mixed(hash) })
     }
 }

@@ -13,7 +13,7 @@ use super::lookup::Hit;
 use super::snapshot::{PinnedView, Snapshot};
 use crate::error::{Error, Result};
 use crate::format::address::Address;
-use crate::format::entry::Subject;
+use crate::format::entry::{EntryHead, Layout, Subject};
 use crate::format::keyspace::key_hash;
 use crate::format::segment_header;
 use crate::index::{Direction, IndexKey, KeyBuffer, Rank};
@@ -29,7 +29,7 @@ use crate::value::Value;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Entry {
-    /// The commit that wrote it.
+    /// The commit that wrote the entry.
     pub sequence: Sequence,
     /// Its key; `None` if it was stored under a hash alone.
     pub key: Option<Bytes>,
@@ -85,7 +85,8 @@ impl Snapshot {
     /// The addresses of all live entries, keyed and hash-only.
     fn addresses(&self) -> Vec<(Rank, Address)> {
         let state = &self.pinned.state;
-        let (keyspace, view) = (self.pinned.keyspace, self.pinned.view);
+        let keyspace = self.pinned.keyspace;
+        let view = self.pinned.view;
         let mut found = Vec::new();
         if !state.namespaces.is_visible(keyspace, view) {
             return found;
@@ -104,7 +105,8 @@ impl Snapshot {
 /// Finds the rank of each of these entries of one segment. `places` is sorted by address.
 fn rank(state: &StoreState, segment: &Segment, places: &mut [(Rank, Address)]) -> Result<()> {
     let map = segment.map()?;
-    let (end, alignment) = (segment.end(), state.log.identity.alignment.bytes());
+    let end = segment.end();
+    let alignment = state.log.identity.alignment.bytes();
     let mut frames = FrameReader::up_to(segment, &map, alignment, end);
     let io = |e| Error::io("read", &segment.path, &e);
     let mut remaining = places.iter_mut().peekable();
@@ -121,22 +123,19 @@ fn rank(state: &StoreState, segment: &Segment, places: &mut [(Rank, Address)]) -
                 return Err(Error::damaged(&segment.path, wanted, "an entry cannot be read any more"));
             }
             let mut ordinal = 0;
-            let visit = &mut |head: &crate::format::entry::EntryHead<'_>,
-                              layout: &crate::format::entry::Layout| {
+            let visit = &mut |head: &EntryHead<'_>, layout: &Layout| {
                 if let Some((rank, _)) = remaining.next_if(|(_, address)| address.offset() == layout.start) {
-                    *rank = head
-                        .moved
-                        .map_or((header.sequence, ordinal), |moved| (moved.sequence, moved.ordinal));
+                    *rank = match head.moved {
+                        Some(moved) => (moved.sequence, moved.ordinal),
+                        None => (header.sequence, ordinal),
+                    };
                 }
                 ordinal += 1;
             };
             frames.entries(offset, &header, visit).map_err(io)?;
             if remaining.peek().is_some_and(|(_, address)| address.offset() < frame_end) {
-                return Err(Error::damaged(
-                    &segment.path,
-                    offset,
-                    "an entry of this frame cannot be read any more",
-                ));
+                let text = "an entry of this frame cannot be read any more";
+                return Err(Error::damaged(&segment.path, offset, text));
             }
         }
         offset = frame_end;
@@ -145,7 +144,7 @@ fn rank(state: &StoreState, segment: &Segment, places: &mut [(Rank, Address)]) -
 }
 
 impl Entries {
-    fn read(&self, rank: Rank, address: Address) -> Result<Entry> {
+    fn read(&self, (sequence, _): Rank, address: Address) -> Result<Entry> {
         let state = &self.pinned.state;
         state.lifecycle.check_open()?;
         let segment =
@@ -172,7 +171,7 @@ impl Entries {
             }
             payload => payload?.value()?,
         };
-        Ok(Entry { sequence: rank.0, key, key_hash, value })
+        Ok(Entry { sequence, key, key_hash, value })
     }
 
     /// Reads a value at its new address. Holding a segment does not keep the files of its short streams.

@@ -75,7 +75,7 @@ impl StoreState {
         self.read_with_retry(|| Ok(self.look_up_system(key)), |hit| self.value_of(hit))
     }
 
-    /// The same for entries that the store itself relies on: always verified, whatever the options say.
+    /// The value of a system entry that the store itself relies on. It is always verified, whatever the options say.
     pub(crate) fn verified_system_value(&self, key: &[u8]) -> Result<Option<Value>> {
         let read = |hit: &Hit| PayloadRef { policy: VerifyReads::Always, ..self.payload_of(hit)? }.value();
         self.read_with_retry(|| Ok(self.look_up_system(key)), read)

@@ -66,9 +66,9 @@ struct Counter {
 enum Status {
     #[default]
     Published,
-    /// Only by expiries.
+    /// Only expiries have changed the count.
     Reaped,
-    /// By a commit that no view includes yet.
+    /// A commit that no view includes yet has changed the count.
     Written,
 }
 
@@ -94,23 +94,30 @@ impl Counter {
             live: self.count.live,
             commits: self.since..=published,
             from: self.last_reaped,
-            until: next_deadline.filter(|_| self.count.expiring > 0),
+            until: if self.count.expiring > 0 { next_deadline } else { None },
         }
     }
 
     fn apply(&mut self, step: Step) {
-        let (live, expiring, status) = match step {
-            Step::Plain(keys) => (keys, 0, Status::Written),
-            Step::Expiring(keys) => (keys, keys, Status::Written),
-            Step::Reaped(deadline) => {
-                self.last_reaped = self.last_reaped.max(deadline);
-                (-1, -1, Status::Reaped)
+        // A damaged key or deadline may have been counted in another keyspace, so the counts saturate.
+        let Count { live, expiring } = &mut self.count;
+        match step {
+            Step::Plain(keys) => {
+                *live = live.saturating_add_signed(keys);
+                self.status = Status::Written;
             }
-        };
-        // A damaged key or deadline may have been counted in another keyspace.
-        self.count.live = self.count.live.saturating_add_signed(live);
-        self.count.expiring = self.count.expiring.saturating_add_signed(expiring);
-        self.status = self.status.max(status);
+            Step::Expiring(keys) => {
+                *live = live.saturating_add_signed(keys);
+                *expiring = expiring.saturating_add_signed(keys);
+                self.status = Status::Written;
+            }
+            Step::Reaped(deadline) => {
+                *live = live.saturating_sub(1);
+                *expiring = expiring.saturating_sub(1);
+                self.last_reaped = self.last_reaped.max(deadline);
+                self.status = self.status.max(Status::Reaped);
+            }
+        }
     }
 
     /// Drops the saved numbers that no view needs. Runs only when the list is full, so that many snapshots do
@@ -232,7 +239,7 @@ impl KeyCounts {
         named.chain([(Keyspace::OWN, self.own.count)])
     }
 
-    /// Omits the saved numbers.
+    /// An estimate of the bytes held, without the saved numbers.
     pub(super) fn memory_bytes(&self) -> u64 {
         table_bytes(self.named.capacity(), size_of::<(Keyspace, Counter)>())
     }

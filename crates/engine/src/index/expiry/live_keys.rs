@@ -54,7 +54,7 @@ pub(crate) struct LiveKeys {
     pub(crate) sizes: Sizes,
     /// The words of each [`Deadline`].
     pub(crate) deadlines: Multiset<3>,
-    /// Empty between commits. It keeps the memory for the new deadlines of a short one.
+    /// A buffer for the new deadlines of a commit. It is empty between commits, and keeps enough memory for a short commit.
     added: Vec<[u64; 3]>,
     /// The deadline and the size of each reaped version that may still be in the index.
     pub(crate) expired: Multiset<4>,
@@ -116,10 +116,12 @@ pub(crate) struct Deltas {
     /// commits change one keyspace, and so allocate nothing. A sum of zero counts as a change, because the views
     /// between the commits of a group may differ.
     plain: Option<(Keyspace, i64)>,
-    /// The same for the keyspaces before it, in order.
+    /// The earlier values of `plain`, for other keyspaces, in order.
     earlier: Vec<(Keyspace, i64)>,
-    /// The same two for the sizes of these keys. An overwrite changes no count.
+    /// The change in the total size of the keys without a deadline, in the keyspace whose size changed last. An
+    /// overwrite changes the size, but no count.
     growth: Option<(Keyspace, i64)>,
+    /// The earlier values of `growth`, for other keyspaces, in order.
     earlier_growth: Vec<(Keyspace, i64)>,
     /// The added and removed keys with a deadline, in order.
     expiring: Vec<(Deadline, Transition)>,
@@ -167,8 +169,12 @@ impl Deltas {
 
     /// Appends the changes of `others`.
     pub(crate) fn add(&mut self, others: Self) {
-        others.plain().for_each(|(keyspace, keys)| self.add_plain(keyspace, keys));
-        others.growth().for_each(|(keyspace, bytes)| self.add_growth(keyspace, bytes));
+        for (keyspace, keys) in others.plain() {
+            self.add_plain(keyspace, keys);
+        }
+        for (keyspace, bytes) in others.growth() {
+            self.add_growth(keyspace, bytes);
+        }
         self.expiring.extend(others.expiring);
     }
 
@@ -370,7 +376,8 @@ impl LiveKeys {
     pub(crate) fn freeze(&self, waiting: impl Iterator<Item = Deadline>) -> FrozenLiveKeys {
         let mut waiting: Vec<_> = waiting.map(Deadline::words).collect();
         waiting.sort_unstable();
-        let (deadlines, expired) = (self.deadlines.snapshot(), self.expired.snapshot());
+        let deadlines = self.deadlines.snapshot();
+        let expired = self.expired.snapshot();
         let live = self.counts.total() + length_u64(waiting.len() + expired.len());
         FrozenLiveKeys {
             live,

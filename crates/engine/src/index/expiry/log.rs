@@ -26,7 +26,7 @@ pub(crate) struct Expiry {
     /// The key as the index encodes it.
     pub(crate) key: Bytes,
     pub(crate) deadline: Timestamp,
-    /// The last commit before it.
+    /// The last commit before the expiry.
     pub(crate) after: Sequence,
 }
 
@@ -83,6 +83,7 @@ impl ExpiryLog {
         }
     }
 
+    /// Drops the oldest items while the log exceeds a limit, but no item that arrived after `until`.
     fn trim(&mut self, count_max: usize, bytes_max: usize, until: Timestamp) {
         while (self.kept.len() > count_max || self.bytes > bytes_max)
             && let Some((oldest, _)) = self.kept.pop_front_if(|(_, arrival)| *arrival <= until)
@@ -122,14 +123,18 @@ mod tests {
         log_expiry(&mut log, b"first");
         let first = log.get(0).unwrap().unwrap();
         assert_eq!((&first.key[..], first.deadline, first.after), (&b"first"[..], Timestamp(5), Sequence(7)));
-        (0..COUNT_MAX).for_each(|_| log_expiry(&mut log, b"more"));
+        for _ in 0..COUNT_MAX {
+            log_expiry(&mut log, b"more");
+        }
         log.advance(Timestamp(BURST_NS));
         assert_eq!(log.get(0), Ok(Some(first)), "a watch has time to read a burst");
         log.advance(Timestamp(2 * BURST_NS));
         assert_eq!(log.get(0), Err(Forgotten));
         assert!(log.get(1).unwrap().is_some() && log.get(log.end()) == Ok(None));
         let long = vec![b'k'; 65_535];
-        (0..1_100).for_each(|_| log_expiry(&mut log, &long));
+        for _ in 0..1_100 {
+            log_expiry(&mut log, &long);
+        }
         assert!(log.bytes <= BURST_BYTES_MAX);
         log.advance(Timestamp(3 * BURST_NS));
         assert!(log.kept.len() < 70 && log.bytes <= crate::index::expiry::log::BYTES_MAX);

@@ -19,7 +19,7 @@ use crate::index::memory::{bytes_of, tree_bytes};
 const TREE_ITEMS: usize = if cfg!(test) { 4 } else { 1 << 14 };
 /// This many items of one commit become a run at once, which costs less than their way through the tree.
 const RUN_ITEMS_MIN: usize = if cfg!(test) { 3 } else { 512 };
-/// [`Multiset::insert`] merges runs up to this length. Longer ones wait for [`Multiset::plan_merge`].
+/// [`Multiset::insert`] merges runs up to this length. Longer runs wait for [`Multiset::plan_merge`].
 const SHORT_ITEMS: usize = 2 * TREE_ITEMS;
 /// A merge needs at least this many runs of similar length.
 const RUNS_PER_MERGE: usize = 4;
@@ -31,26 +31,30 @@ const STEP_ITEMS: usize = 1 << 13;
 pub(crate) struct Multiset<const N: usize> {
     /// Each item with its count. A new deadline is usually the greatest, and a node is searched from its front.
     tree: BTreeMap<Reverse<[u64; N]>, usize>,
-    /// Longest first. None is empty.
+    /// The runs, longest first. No run is empty.
     runs: Vec<Run<N>>,
     /// Whether a merge of long runs is in progress.
     is_merging: bool,
     scratch: Scratch,
 }
 
-/// Clones share the array, and have their own marks.
+/// A sorted array of items. Clones share the array, and have their own marks.
 #[derive(Clone, Debug)]
 struct Run<const N: usize> {
     words: Arc<Slab<u64>>,
+    /// One bit for each item, which marks it as removed.
     removed: Vec<u64>,
-    /// The position of the first item that was not removed, and the number of such items.
+    /// The position of the first item that was not removed.
     front: usize,
+    /// The number of items that were not removed.
     left: usize,
 }
 
 /// The items of a set at one moment.
 #[derive(Debug)]
-pub(crate) struct Snapshot<const N: usize>(Vec<Run<N>>);
+pub(crate) struct Snapshot<const N: usize> {
+    runs: Vec<Run<N>>,
+}
 
 /// Some runs, and the run that replaces them.
 #[derive(Debug)]
@@ -81,7 +85,9 @@ impl<const N: usize> Multiset<N> {
     /// Inserts all `items`, and leaves that list empty.
     pub(crate) fn insert_all(&mut self, items: &mut Vec<[u64; N]>) {
         if items.len() < RUN_ITEMS_MIN {
-            items.drain(..).for_each(|item| self.insert(item));
+            for item in items.drain(..) {
+                self.insert(item);
+            }
             return;
         }
         // The items of a commit usually have one deadline, and then differ in their second word.
@@ -136,7 +142,7 @@ impl<const N: usize> Multiset<N> {
 
     /// Copies the tree, and a bit for each other item.
     pub(crate) fn snapshot(&self) -> Snapshot<N> {
-        Snapshot(self.runs.iter().cloned().chain([self.tree_as_run()]).collect())
+        Snapshot { runs: self.runs.iter().cloned().chain([self.tree_as_run()]).collect() }
     }
 
     /// Long runs that are worth a merge. The caller merges them without a lock, and calls
@@ -150,7 +156,8 @@ impl<const N: usize> Multiset<N> {
         Some(inputs)
     }
 
-    /// Takes time in proportion to the removals since the last [`Merge::follow`].
+    /// Replaces the inputs of a merge by its output. Takes time in proportion to the removals since the last
+    /// [`Merge::follow`].
     pub(crate) fn finish_merge(&mut self, merge: Merge<N>) {
         self.is_merging = false;
         self.replace(merge);
@@ -161,7 +168,7 @@ impl<const N: usize> Multiset<N> {
         bytes_of(runs, 1) + tree_bytes(self.tree.len(), size_of::<([u64; N], usize)>())
     }
 
-    /// Verifies them first, because their items have changed the count of live keys.
+    /// Drops the runs without items. Verifies these runs first, because their items have changed the count of live keys.
     fn drop_empty_runs(&mut self) {
         if self.runs.iter().any(|run| run.left == 0 && !run.words.is_intact()) {
             self.scratch.report_damage();
@@ -170,7 +177,7 @@ impl<const N: usize> Multiset<N> {
     }
 
     fn first_in_tree(&self) -> Option<[u64; N]> {
-        self.tree.last_key_value().map(|(first, _)| first.0)
+        self.tree.last_key_value().map(|(Reverse(first), _)| *first)
     }
 
     fn remove_from_tree(&mut self, item: [u64; N]) -> bool {
@@ -185,7 +192,9 @@ impl<const N: usize> Multiset<N> {
     fn tree_as_run(&self) -> Run<N> {
         let mut words = Vec::with_capacity(self.tree.len() * N);
         for (Reverse(item), count) in self.tree.iter().rev() {
-            (0..*count).for_each(|_| words.extend_from_slice(item));
+            for _ in 0..*count {
+                words.extend_from_slice(item);
+            }
         }
         Run::new(words.into())
     }
@@ -202,47 +211,55 @@ impl<const N: usize> Multiset<N> {
     fn choose(&self, is_allowed: impl Fn(&Run<N>) -> bool) -> Option<Snapshot<N>> {
         let mut runs: Vec<&Run<N>> = self.runs.iter().filter(|run| is_allowed(run)).collect();
         runs.sort_by_key(|run| run.left);
-        let mut lighter = 0;
-        let is_like = |run: &&Run<N>| {
-            lighter += run.left;
-            2 * run.left <= lighter
-        };
-        let like = runs.iter().map(is_like).enumerate().filter(|(_, is_like)| *is_like).last();
-        let chosen = match like {
-            Some((last, _)) if last + 1 >= RUNS_PER_MERGE => &runs[..=last],
-            _ => std::slice::from_ref(runs.iter().find(|run| run.left < run.items().len() / 2)?),
-        };
-        Some(Snapshot(chosen.iter().copied().cloned().collect()))
+        // Find the longest prefix of the list in which the last run has at most half of the items.
+        let mut items = 0;
+        let mut count = 0;
+        for (at, run) in runs.iter().enumerate() {
+            items += run.left;
+            if 2 * run.left <= items {
+                count = at + 1;
+            }
+        }
+        if count >= RUNS_PER_MERGE {
+            return Some(Snapshot { runs: runs[..count].iter().copied().cloned().collect() });
+        }
+        let sparse = runs.into_iter().find(|run| run.left < run.items().len() / 2)?;
+        Some(Snapshot { runs: vec![sparse.clone()] })
     }
 
     fn replace(&mut self, mut merge: Merge<N>) {
         merge.follow_runs(&self.runs);
-        self.runs.retain(|run| !merge.inputs.0.iter().any(|input| input.is(run)));
+        self.runs.retain(|run| !merge.inputs.runs.iter().any(|input| input.is(run)));
         self.add(merge.output);
     }
 }
 
 impl<const N: usize> Snapshot<N> {
     pub(crate) fn len(&self) -> usize {
-        self.0.iter().map(|run| run.left).sum()
+        self.runs.iter().map(|run| run.left).sum()
     }
 
     /// The items in ascending order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = [u64; N]> {
-        ascending(self.0.iter().map(Run::iter).collect())
+        ascending(self.runs.iter().map(Run::iter).collect())
     }
 
     /// See [`Slab::is_intact`].
     pub(crate) fn is_intact(&self) -> bool {
-        self.0.iter().all(|run| run.words.is_intact())
+        self.runs.iter().all(|run| run.words.is_intact())
     }
 
     /// Writes the items into one run.
     pub(crate) fn merge(self, scratch: &Scratch) -> Merge<N> {
         let mut words = SpillVec::with_capacity(self.len() * N, scratch);
-        match self.consecutive_items() {
-            Some(parts) => parts.iter().for_each(|items| words.extend_from_slice(items.as_flattened())),
-            None => self.iter().for_each(|item| words.extend_from_slice(&item)),
+        if let Some(parts) = self.consecutive_items() {
+            for items in parts {
+                words.extend_from_slice(items.as_flattened());
+            }
+        } else {
+            for item in self.iter() {
+                words.extend_from_slice(&item);
+            }
         }
         if !self.is_intact() {
             scratch.report_damage();
@@ -252,9 +269,9 @@ impl<const N: usize> Snapshot<N> {
     }
 
     /// The items of each run in ascending order, if a merge only has to join them. That is usual for deadlines,
-    /// because later commits have later ones.
+    /// because later commits have later deadlines.
     fn consecutive_items(&self) -> Option<Vec<&[[u64; N]]>> {
-        let mut parts = self.0.iter().map(Run::items_without_gaps).collect::<Option<Vec<_>>>()?;
+        let mut parts = self.runs.iter().map(Run::items_without_gaps).collect::<Option<Vec<_>>>()?;
         parts.retain(|items| !items.is_empty());
         parts.sort_unstable_by_key(|items| items.first());
         parts.windows(2).all(|pair| pair[0].last() <= pair[1].first()).then_some(parts)
@@ -264,11 +281,11 @@ impl<const N: usize> Snapshot<N> {
 impl<const N: usize> Merge<N> {
     /// Applies to the output the removals that happened in the inputs up to a later snapshot of their set.
     pub(crate) fn follow(&mut self, later: &Snapshot<N>) {
-        self.follow_runs(&later.0);
+        self.follow_runs(&later.runs);
     }
 
     fn follow_runs(&mut self, later: &[Run<N>]) {
-        for input in &mut self.inputs.0 {
+        for input in &mut self.inputs.runs {
             // A run leaves its set when all its items are removed.
             let marks = later.iter().find(|run| run.is(input)).map(|run| &run.removed);
             for word in input.front / 64..input.removed.len() {
@@ -300,10 +317,10 @@ impl<const N: usize> Run<N> {
         self.words.as_chunks().0
     }
 
-    /// The remaining items, if they are in memory and no removed one lies between them.
+    /// The remaining items, if they are in memory and no removed item lies between them.
     fn items_without_gaps(&self) -> Option<&[[u64; N]]> {
-        Some(&self.items()[self.front..])
-            .filter(|items| items.len() == self.left && self.words.heap_bytes() > 0)
+        let items = &self.items()[self.front..];
+        (items.len() == self.left && self.words.heap_bytes() > 0).then_some(items)
     }
 
     fn is_removed(&self, at: usize) -> bool {
@@ -327,7 +344,8 @@ impl<const N: usize> Run<N> {
         if self.first().is_none_or(|first| item < first) || items.last().is_none_or(|last| *last < item) {
             return false;
         }
-        let (mut start, mut end) = (self.front, items.len());
+        let mut start = self.front;
+        let mut end = items.len();
         while start < end {
             let middle = start.midpoint(end);
             // One of these comes next, and a long run does not fit into the caches.
@@ -358,16 +376,18 @@ impl<const N: usize> Run<N> {
     }
 }
 
-/// Merges ascending sequences.
+/// Merges ascending sequences, with a heap of their next items.
 pub(super) fn ascending<T: Ord, I: Iterator<Item = T>>(mut sequences: Vec<I>) -> impl Iterator<Item = T> {
     let head = |(number, sequence): (usize, &mut I)| Some(Reverse((sequence.next()?, number)));
     let mut heads: BinaryHeap<_> = sequences.iter_mut().enumerate().filter_map(head).collect();
     std::iter::from_fn(move || {
         let mut head = heads.peek_mut()?;
-        Some(match sequences[head.0.1].next() {
-            Some(next) => std::mem::replace(&mut head.0.0, next),
-            None => PeekMut::pop(head).0.0,
-        })
+        let Reverse((item, number)) = &mut *head;
+        if let Some(next) = sequences[*number].next() {
+            return Some(std::mem::replace(item, next));
+        }
+        let Reverse((last, _)) = PeekMut::pop(head);
+        Some(last)
     })
 }
 
@@ -380,12 +400,14 @@ mod tests {
     fn the_set_follows_a_sorted_list_while_it_is_merged() {
         let mut random = pentad_testkit::Random::new(7);
         let mut roll = |end| random.below(end);
-        let (scratch, mut merges) = (Scratch::unbounded(), 0);
+        let scratch = Scratch::unbounded();
+        let mut merges = 0;
         for _ in 0..40 {
             let mut model: Vec<[u64; 2]> = (0..roll(200)).map(|_| [roll(20), roll(3)]).collect();
             model.sort_unstable();
             let mut set = Multiset::new(model.as_flattened().to_vec().into(), scratch);
-            let (mut now, mut merge) = (0, None);
+            let mut now = 0;
+            let mut merge = None;
             for step in 0..1000 {
                 let item = [now + roll(20), roll(3)];
                 let insertions = if step % 400 < 200 { 20 } else { 5 };
@@ -432,7 +454,8 @@ mod tests {
     fn replacing_items_for_ever_keeps_few_runs_and_copies_each_item_a_few_times() {
         const ITEMS: u64 = 4000;
         let item = |number: u64| [number.wrapping_mul(0x9e37_79b9_7f4a_7c15)];
-        let (mut set, mut copied) = (Multiset::new(Slab::default(), Scratch::unbounded()), 0);
+        let mut set = Multiset::new(Slab::default(), Scratch::unbounded());
+        let mut copied = 0;
         for number in 0..10 * ITEMS {
             set.insert(item(number));
             assert!(number < ITEMS || set.remove(item(number - ITEMS)));

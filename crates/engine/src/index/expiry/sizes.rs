@@ -19,7 +19,7 @@ pub fn entry_size(key_length: usize, value_length: u64) -> u64 {
     value_length.saturating_add(HEADER_BYTES + key_length as u64)
 }
 
-/// The same for a key of the index, which may begin with the number of its namespace.
+/// The [`entry_size`] for a key of the index, which may begin with the number of its namespace.
 #[inline]
 pub(crate) fn size_in(space: Space, key: &[u8], value_length: u64) -> u64 {
     let prefix = if matches!(space, Space::Named | Space::NamedHashes) { size_of::<u32>() } else { 0 };
@@ -28,12 +28,12 @@ pub(crate) fn size_in(space: Space, key: &[u8], value_length: u64) -> u64 {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Sizes {
-    /// Apart from the map, because most commits change only this sum.
+    /// The sum of the default keyspace. It is not in the map, because most commits change only this sum.
     own: u64,
     named: BTreeMap<Keyspace, u64>,
     /// The dropped namespaces in `named`. A checkpoint omits them, because the log has their drops.
     dropped: BTreeSet<Keyspace>,
-    /// Without the dropped namespaces.
+    /// The total of all keyspaces, without the dropped namespaces.
     total: u64,
     /// The entries that expire up to this time have left the sums.
     pub(crate) expired_until: Timestamp,
@@ -48,7 +48,7 @@ impl Sizes {
         if keyspace.is_own() { self.own } else { self.named.get(&keyspace).copied().unwrap_or(0) }
     }
 
-    /// Saturates, because a damaged value can report another length than it had.
+    /// Changes the sum of a keyspace. Saturates, because a damaged value can report another length than it had.
     #[inline]
     pub(crate) fn add(&mut self, keyspace: Keyspace, bytes: i64) {
         let sum = if keyspace.is_own() { &mut self.own } else { self.named.entry(keyspace).or_default() };
@@ -59,7 +59,7 @@ impl Sizes {
         }
     }
 
-    /// The same for an entry with a deadline.
+    /// Changes the sum of a keyspace for an entry with a deadline, unless that entry has already left the sums.
     pub(crate) fn add_expiring(&mut self, keyspace: Keyspace, deadline: Timestamp, bytes: i64) {
         if deadline > self.expired_until {
             self.add(keyspace, bytes);

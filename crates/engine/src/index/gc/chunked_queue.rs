@@ -68,7 +68,8 @@ impl<const N: usize> ChunkedQueue<N> {
         }
         if self.chunks.is_empty() {
             self.chunks.shrink_to_fit();
-            self.newest.drain(..std::mem::take(&mut self.skipped));
+            self.newest.drain(..self.skipped);
+            self.skipped = 0;
             if self.newest.capacity() > SMALL && self.newest.len() < self.newest.capacity() / 4 {
                 self.newest.shrink_to(self.newest.len() * 2);
             }
@@ -128,7 +129,9 @@ mod tests {
 
     #[test]
     fn items_keep_their_positions_in_chunks_and_on_the_heap() {
-        let (mut queue, mut start, mut end) = (ChunkedQueue::<2>::default(), 0, 0);
+        let mut queue = ChunkedQueue::<2>::default();
+        let mut start = 0;
+        let mut end = 0;
         for round in 0..200 {
             for _ in 0..round * 7 % 31 {
                 queue.push([end, 0]);

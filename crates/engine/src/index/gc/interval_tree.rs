@@ -17,13 +17,14 @@ use crate::numbers::Sequence;
 pub(super) struct Commits {
     pub(super) first: Sequence,
     pub(super) last: Sequence,
-    /// Includes every version that one of them deletes.
+    /// A view that includes every version that one of the tombstones deletes.
     pub(super) before: View,
 }
 
 impl Commits {
     fn of(tombstone: &RangeTombstone) -> Self {
-        Self { first: tombstone.id.0, last: tombstone.id.0, before: tombstone.before }
+        let (sequence, _) = tombstone.id;
+        Self { first: sequence, last: sequence, before: tombstone.before }
     }
 
     fn add(&mut self, other: Self) {
@@ -37,11 +38,12 @@ impl Commits {
 /// The conditions on a wanted tombstone.
 pub(super) struct Search<'k, L, C> {
     pub(super) space: Space,
-    /// Its range ends after this key.
+    /// The range of the tombstone must end after this key.
     pub(super) key: &'k [u8],
-    /// Accepts its lower bound. It must also accept all lower ones.
+    /// Tests the lower bound of a tombstone. If it accepts a bound, it must also accept all lower bounds.
     pub(super) accepts_lower: L,
-    /// Accepts its commit. It must also accept all sums that include the commit.
+    /// Tests the commits of a tombstone or a subtree. If it accepts a commit, it must also accept every subtree with
+    /// that commit.
     pub(super) accepts_commits: C,
 }
 

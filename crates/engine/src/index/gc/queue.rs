@@ -57,57 +57,93 @@ pub(crate) struct GarbageQueue {
 /// A log offset or sequence, and the deadline of a key.
 type ExpiredKey = (u64, Deadline);
 
-/// Twice the position of a version in its queue, plus 1 if it is a tombstone.
-type Locator = u64;
+/// One of the two queues of versions.
+#[derive(Clone, Copy)]
+enum Queue {
+    Older = 0,
+    Tombstones = 1,
+}
+
+/// The queue of a version in the lowest bit, and its position in that queue in the other bits.
+#[derive(Clone, Copy, Debug)]
+struct Locator(u64);
+
+impl Locator {
+    fn new(queue: Queue, position: u64) -> Self {
+        Self(2 * position + queue as u64)
+    }
+
+    fn queue(self) -> Queue {
+        if self.0.is_multiple_of(2) { Queue::Older } else { Queue::Tombstones }
+    }
+
+    fn position(self) -> u64 {
+        self.0 / 2
+    }
+}
 
 /// Finds the queued versions of some segments by address. It may have stale items for versions that were
 /// collected or moved.
 #[derive(Debug, Default)]
 pub(crate) struct AddressIndex {
-    /// The segment slots that it covers.
-    segment_slots: BTreeSet<usize>,
-    /// For each of the two queues, the position up to which it is indexed.
-    ends: [u64; 2],
+    coverage: Coverage,
     /// The pairs of an address and a locator from the initial listing, ascending.
     sorted: Option<SpillVec<[u64; 2]>>,
+    /// The versions that were indexed or moved after the initial listing.
     later: HashMap<Address, Locator>,
     /// The value of [`GarbageQueue::moves`] when the listing began.
     moves: u64,
 }
 
+/// The part of the two queues that an [`AddressIndex`] covers.
+#[derive(Debug, Default)]
+struct Coverage {
+    segment_slots: BTreeSet<usize>,
+    /// For each [`Queue`], the position up to which it is indexed.
+    ends: [u64; 2],
+}
+
 impl AddressIndex {
-    /// Call this after the last [`GarbageQueue::list`]. It needs no lock.
+    /// An empty address index for these segments.
+    fn of(segment_slots: BTreeSet<usize>) -> Self {
+        Self { coverage: Coverage { segment_slots, ends: [0; 2] }, ..Self::default() }
+    }
+
+    /// Sorts the initial listing. Call this after the last [`GarbageQueue::list`]. It needs no lock.
     pub(crate) fn sort(&mut self) {
-        self.sorted.iter_mut().for_each(SpillVec::sort);
+        if let Some(sorted) = &mut self.sorted {
+            sorted.sort();
+        }
     }
 
     fn find(&self, address: Address) -> Option<Locator> {
-        self.later.get(&address).copied().or_else(|| {
-            let sorted = self.sorted.as_ref()?;
-            Some(sorted[sorted.binary_search_by_key(&address.get(), |[address, _]| *address).ok()?][1])
-        })
+        if let Some(locator) = self.later.get(&address) {
+            return Some(*locator);
+        }
+        let sorted = self.sorted.as_ref()?;
+        let at = sorted.binary_search_by_key(&address.get(), |[address, _]| *address).ok()?;
+        let [_, locator] = sorted[at];
+        Some(Locator(locator))
     }
+}
 
-    /// Advances over the next `limit` versions of a queue, and returns those in the covered segments.
-    fn next<'a, const N: usize>(
-        (segment_slots, end): (&'a BTreeSet<usize>, &'a mut u64),
-        (queue, number): (&'a ChunkedQueue<N>, u64),
+impl Coverage {
+    /// Advances over the next `limit` versions of a queue, and calls `show` with those in the covered segments.
+    fn advance<const N: usize>(
+        &mut self,
+        queue: Queue,
+        versions: &ChunkedQueue<N>,
         limit: usize,
-    ) -> impl Iterator<Item = (Address, Locator)> {
-        let versions = queue.since(*end).take(limit).inspect(|(position, _)| *end = position + 1);
-        let spots = versions.map(move |(position, words)| (extent(words).address, 2 * position + number));
-        spots.filter(|(address, _)| segment_slots.contains(&address.segment_slot()))
-    }
-
-    /// Calls `show` with the versions that are not indexed yet. Reads at most `limit` versions of each queue.
-    fn pass(
-        (segment_slots, [older_end, tombstones_end]): (&BTreeSet<usize>, &mut [u64; 2]),
-        (older, tombstones): (&ChunkedQueue<3>, &ChunkedQueue<4>),
-        limit: usize,
-        show: impl FnMut((Address, Locator)),
+        mut show: impl FnMut(Address, Locator),
     ) {
-        let older = Self::next((segment_slots, older_end), (older, 0), limit);
-        older.chain(Self::next((segment_slots, tombstones_end), (tombstones, 1), limit)).for_each(show);
+        let end = &mut self.ends[queue as usize];
+        for (position, words) in versions.since(*end).take(limit) {
+            *end = position + 1;
+            let address = extent(words).address;
+            if self.segment_slots.contains(&address.segment_slot()) {
+                show(address, Locator::new(queue, position));
+            }
+        }
     }
 }
 
@@ -185,19 +221,26 @@ impl GarbageQueue {
         segment_slots: BTreeSet<usize>,
         scratch: &Scratch,
     ) -> Option<AddressIndex> {
-        let is_new = !segment_slots.is_subset(&self.address_index.segment_slots);
-        let sorted = Some(SpillVec::new(scratch));
-        is_new.then(|| AddressIndex { segment_slots, sorted, moves: self.moves, ..AddressIndex::default() })
+        if segment_slots.is_subset(&self.address_index.coverage.segment_slots) {
+            return None;
+        }
+        Some(AddressIndex {
+            sorted: Some(SpillVec::new(scratch)),
+            moves: self.moves,
+            ..AddressIndex::of(segment_slots)
+        })
     }
 
     /// Adds the next `limit` versions of each queue to a new address index. Returns whether more remain.
     pub(crate) fn list(&self, address_index: &mut AddressIndex, limit: usize) -> bool {
-        let AddressIndex { segment_slots, ends, sorted: Some(sorted), .. } = address_index else {
+        let AddressIndex { coverage, sorted: Some(sorted), .. } = address_index else {
             return false;
         };
-        let enter = |(address, locator): (Address, Locator)| sorted.push([address.get(), locator]);
-        AddressIndex::pass((segment_slots, ends), (&self.older, &self.tombstones), limit, enter);
-        self.older.since(ends[0]).next().is_some() || self.tombstones.since(ends[1]).next().is_some()
+        let mut enter = |address: Address, locator: Locator| sorted.push([address.get(), locator.0]);
+        coverage.advance(Queue::Older, &self.older, limit, &mut enter);
+        coverage.advance(Queue::Tombstones, &self.tombstones, limit, &mut enter);
+        let [older_end, tombstones_end] = coverage.ends;
+        self.older.since(older_end).next().is_some() || self.tombstones.since(tombstones_end).next().is_some()
     }
 
     /// Installs a sorted address index, unless a relocation happened since its listing began.
@@ -217,15 +260,14 @@ impl GarbageQueue {
         let Some((locator, words)) = self.find(from) else { return };
         let before = words[BYTES];
         for (word, value) in [(ADDRESS, to.address.get()), (BYTES, to.bytes)] {
-            if locator % 2 == 0 {
-                self.older.set(locator / 2, word, value);
-            } else {
-                self.tombstones.set(locator / 2, word, value);
+            match locator.queue() {
+                Queue::Older => self.older.set(locator.position(), word, value),
+                Queue::Tombstones => self.tombstones.set(locator.position(), word, value),
             }
         }
         self.bytes = self.bytes - before + to.bytes;
         self.moves += 1;
-        if self.address_index.segment_slots.contains(&to.address.segment_slot()) {
+        if self.address_index.coverage.segment_slots.contains(&to.address.segment_slot()) {
             self.address_index.later.insert(to.address, locator);
         }
     }
@@ -235,22 +277,25 @@ impl GarbageQueue {
     fn find(&mut self, address: Address) -> Option<(Locator, &[u64])> {
         let Self { address_index, older, tombstones, .. } = self;
         let is_stale = address_index.later.len() > 2 * (older.len() + tombstones.len());
-        if address_index.segment_slots.insert(address.segment_slot()) || is_stale {
-            *address_index = AddressIndex {
-                segment_slots: std::mem::take(&mut address_index.segment_slots),
-                ..AddressIndex::default()
-            };
+        let is_new_segment = address_index.coverage.segment_slots.insert(address.segment_slot());
+        if is_new_segment || is_stale {
+            *address_index = AddressIndex::of(std::mem::take(&mut address_index.coverage.segment_slots));
         }
-        let AddressIndex { segment_slots, ends, later, .. } = address_index;
-        if *ends != [older.end(), tombstones.end()] {
-            AddressIndex::pass((segment_slots, ends), (older, tombstones), usize::MAX, |pair| {
-                later.extend([pair])
-            });
-            *ends = [older.end(), tombstones.end()];
+        let AddressIndex { coverage, later, .. } = address_index;
+        let ends = [older.end(), tombstones.end()];
+        if coverage.ends != ends {
+            let mut enter = |address, locator| {
+                later.insert(address, locator);
+            };
+            coverage.advance(Queue::Older, older, usize::MAX, &mut enter);
+            coverage.advance(Queue::Tombstones, tombstones, usize::MAX, &mut enter);
+            coverage.ends = ends;
         }
         let locator = address_index.find(address)?;
-        let words: &[u64] =
-            if locator % 2 == 0 { older.at(locator / 2)? } else { tombstones.at(locator / 2)? };
+        let words: &[u64] = match locator.queue() {
+            Queue::Older => older.at(locator.position())?,
+            Queue::Tombstones => tombstones.at(locator.position())?,
+        };
         (words[ADDRESS] == address.get()).then_some((locator, words))
     }
 
@@ -262,12 +307,16 @@ impl GarbageQueue {
     /// Verifies one chunk of each queue; see [`SpillVec::verify`].
     pub(crate) fn verify_chunk(&self, number: usize) {
         for chunks in [self.older.chunks(), self.tombstones.chunks()] {
-            chunks.get(number).into_iter().for_each(SpillVec::verify);
+            if let Some(chunk) = chunks.get(number) {
+                chunk.verify();
+            }
         }
     }
 
     pub(crate) fn verify_address_index(&self) {
-        self.address_index.sorted.iter().for_each(SpillVec::verify);
+        if let Some(sorted) = &self.address_index.sorted {
+            sorted.verify();
+        }
     }
 
     /// Frees the address index.
@@ -323,11 +372,13 @@ impl GarbageQueue {
     /// there are not that many bytes.
     pub(crate) fn due_for(&self, bytes: u64) -> Option<Sequence> {
         let mut free = 0;
-        let enough = self.older.iter().find(|words| {
+        for words in self.older.iter() {
             free += words[BYTES];
-            free >= bytes
-        });
-        enough.map(|words| Sequence(words[DUE]))
+            if free >= bytes {
+                return Some(Sequence(words[DUE]));
+            }
+        }
+        None
     }
 
     pub(crate) fn memory_bytes(&self) -> u64 {

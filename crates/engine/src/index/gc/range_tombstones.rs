@@ -23,16 +23,16 @@ use crate::index::version::{CommitPosition, Version, View};
 pub(crate) struct RangeTombstone {
     pub(crate) id: RangeId,
     pub(crate) span: KeySpan,
-    /// The view just before its commit.
+    /// The view just before the commit of the delete.
     pub(crate) before: View,
-    /// The total size of the live versions that it deleted.
+    /// The total size of the live versions that the tombstone deleted.
     pub(crate) bytes: u64,
-    /// Whether the versions that it hides have left the hash index. The runs may still hold them.
+    /// Whether the hidden versions have left the hash index. The runs may still hold them.
     pub(crate) is_swept: bool,
 }
 
 impl RangeTombstone {
-    /// Whether it deletes a version of this key.
+    /// Whether the tombstone deletes a version of this key.
     #[inline]
     pub(crate) fn deletes(&self, space: Space, key: &[u8], commit_position: CommitPosition) -> bool {
         self.before.includes(commit_position) && self.span.holds(space, key)
@@ -107,7 +107,8 @@ impl RangeTombstoneSet {
         })
     }
 
-    /// Like [`Self::hides`]. An unreadable version is never hidden, because its key is unknown.
+    /// Whether a range tombstone hides `version` from a view. An unreadable version is never hidden, because its key is
+    /// unknown.
     #[inline]
     pub(crate) fn hides_version(&self, space: Space, key: &[u8], version: &Version, view: View) -> bool {
         !self.is_empty() && version.is_readable() && self.hides(space, key, version.commit_position, view)

@@ -61,7 +61,9 @@ fn a_relocated_version_is_found_only_at_its_new_address() {
 fn a_list_that_was_made_without_the_lock_misses_no_later_change() {
     for is_moved_meanwhile in [false, true] {
         let mut garbage = GarbageQueue::default();
-        (1..=3).for_each(|commit| garbage.push_older(Sequence(commit), extent(commit, 1)));
+        for commit in 1..=3 {
+            garbage.push_older(Sequence(commit), extent(commit, 1));
+        }
         garbage.push_tombstone(Sequence(3), 9, extent(4, 1));
         garbage.take(oldest_snapshot(1, 0), 9);
         let mut address_index = garbage.new_address_index([0].into(), Scratch::unbounded()).unwrap();

@@ -15,7 +15,7 @@ pub(crate) struct Repeats {
 impl Repeats {
     const NONE: u32 = u32::MAX;
 
-    /// Begins a group in which `count` changes may have equal keys. A single one needs no table.
+    /// Begins a group in which `count` changes may have equal keys. A single change needs no table.
     #[inline]
     pub(crate) fn reset(&mut self, count: usize) {
         self.slots.clear();
@@ -34,7 +34,8 @@ impl Repeats {
     ) -> Option<usize> {
         let is_same = |at: usize| earlier[at].space == name.space && earlier[at].key == name.key;
         let at = self.replace(name.hash, earlier.len(), is_same)?;
-        earlier[at].is_hidden = earlier[at].rank.0 == commit;
+        let (earlier_commit, _) = earlier[at].rank;
+        earlier[at].is_hidden = earlier_commit == commit;
         Some(at)
     }
 
@@ -46,7 +47,7 @@ impl Repeats {
         let mut at = usize::try_from(hash & mask as u64).expect("below the number of places");
         loop {
             let (other, bits) = self.slots[at];
-            let earlier = usize::try_from(other).ok().filter(|_| other != Self::NONE);
+            let earlier = if other == Self::NONE { None } else { usize::try_from(other).ok() };
             if earlier.is_none_or(|earlier| bits == upper && is_same(earlier)) {
                 self.slots[at] = (u32::try_from(number).expect("a group has fewer entries"), upper);
                 return earlier;

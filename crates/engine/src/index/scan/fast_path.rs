@@ -1,6 +1,6 @@
 //! The fast path of scans: yields the address of the newest version of each key in a range.
 //!
-//! Invariant: it skips no key. If it cannot determine the next key, it stops, and [`Index::scan`] must
+//! Invariant: the fast path skips no key. If it cannot determine the next key, it stops, and [`Index::scan`] must
 //! continue.
 
 use std::ops::Bound;

@@ -18,7 +18,8 @@ use crate::index::version::{CommitPosition, View};
 use crate::index::visibility::Visibility;
 
 impl<E: Entries> Index<E> {
-    /// Like [`Index::scan`], but only the key, the kind and the damage of each entry are meaningful.
+    /// Calls `visit` with the live keys of a view between the bounds, in key order, until it breaks. Only the key, the kind
+    /// and the damage of each entry are meaningful.
     pub(crate) fn scan_keys(
         &self,
         space: Space,
@@ -54,7 +55,7 @@ impl<E: Entries> Index<E> {
             needs_exact_commits: !range_deletes.is_empty(),
         };
         self.decide_keys(scan, bounds, Direction::Forward, |_, entry| {
-            // It may belong to another key, so the newest version of this key may follow.
+            // A damaged entry may belong to another key, so the newest version of this key may follow.
             if entry.is_damaged {
                 return None;
             }

@@ -42,8 +42,11 @@ fn check_in_batches(keys: Vec<Vec<u8>>) -> usize {
     let reads = Cell::new(0);
     let mut sorter = Sorter::new(0, Scratch::unbounded());
     let mut expected = Vec::from_iter(keys.iter().cloned().zip((1..).map(met)));
-    expected.iter().for_each(|(key, met)| sorter.push(key, *met));
-    let (sorted, mut found) = (sorter.finish(), Vec::new());
+    for (key, met) in expected.iter() {
+        sorter.push(key, *met);
+    }
+    let sorted = sorter.finish();
+    let mut found = Vec::new();
     let key_of = |met: &ScannedEntry| {
         reads.update(|reads| reads + usize::from(is_kept(met)));
         Ok::<_, ()>(is_kept(met).then(|| keys[usize::try_from(met.address.get()).unwrap() - 1].clone()))

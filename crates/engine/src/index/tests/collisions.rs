@@ -8,7 +8,8 @@ use crate::numbers::Timestamp;
 #[test]
 fn f15_two_keys_with_one_hash_and_the_entry_stored_under_it_stay_apart() {
     let mut store = Store::default();
-    let (keys, hash) = (flooded_keys(3), flooded_hash());
+    let keys = flooded_keys(3);
+    let hash = flooded_hash();
     // The eight bytes of the hash are an ordinary key as well, with a hash of its own.
     let encoded = hash.to_be_bytes();
     store.write(&[keyed(&keys[0], PLAIN)]);
@@ -39,7 +40,8 @@ fn f15_two_keys_with_one_hash_and_the_entry_stored_under_it_stay_apart() {
 fn f15_a_flood_of_one_hash_is_found_key_by_key_and_leaves_again() {
     const KEYS: u32 = 20_000;
     let mut store = Store::default();
-    let (keys, hash) = (flooded_keys(KEYS), flooded_hash());
+    let keys = flooded_keys(KEYS);
+    let hash = flooded_hash();
     let count = u64::from(KEYS);
     let put = |kind, keys: &'_ [Vec<u8>], store: &mut Store| {
         store.write(&keys.iter().map(|key| keyed(key, kind)).collect::<Vec<_>>());

@@ -63,6 +63,8 @@ pub(super) fn compact(
     index.collect(index.oldest_snapshot(), dropped);
     // Histories compact arbitrary segments, so a tombstone may be removed before the version that it hides.
     index.drop_invisible();
-    inputs.iter().for_each(|&slot| log.remove(slot));
+    for &slot in inputs.iter() {
+        log.remove(slot);
+    }
     moved
 }

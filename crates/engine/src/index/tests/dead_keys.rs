@@ -126,7 +126,8 @@ fn a_key_that_is_written_into_a_stretch_of_dead_ones_is_found() {
 fn sessions_that_come_and_expire_take_as_much_after_an_hour_as_after_a_minute() {
     const LIVE: u64 = 1000;
     let mut store = Store::default();
-    let (mut steps, mut bytes) = (Vec::new(), Vec::new());
+    let mut steps = Vec::new();
+    let mut bytes = Vec::new();
     for now in 0..60 * LIVE {
         let session = now.wrapping_mul(0x9E37_79B9_7F4A_7C15).to_be_bytes();
         let oldest_snapshot = store.view(now.saturating_sub(LIVE), now.saturating_sub(LIVE));
@@ -149,10 +150,12 @@ fn sessions_that_come_and_expire_take_as_much_after_an_hour_as_after_a_minute() 
             bytes.push(store.index.memory_bytes());
         }
     }
-    let (early, late) = (&steps[5..10], &steps[50..]);
+    let early = &steps[5..10];
+    let late = &steps[50..];
     assert!(late.iter().max() <= early.iter().max().map(|most| most * 11 / 10).as_ref(), "{steps:?}");
     assert!(late.iter().all(|steps| *steps <= LIVE * 3 / 2), "{steps:?}");
-    let (early, late) = (&bytes[5..10], &bytes[50..]);
+    let early = &bytes[5..10];
+    let late = &bytes[50..];
     assert!(late.iter().max() <= early.iter().max().map(|most| most * 5 / 4).as_ref(), "{bytes:?}");
 }
 
@@ -233,7 +236,8 @@ fn merges_and_scans_of_keys_read_no_entry() {
 #[test]
 fn closing_ends_the_merges_of_the_merger_and_no_others() {
     let (store, commits) = store_of_paths();
-    let (records, rows) = (store.index.current_records(), store.rows(commits, 0, Direction::Forward));
+    let records = store.index.current_records();
+    let rows = store.rows(commits, 0, Direction::Forward);
     store.index.stop_merger();
     assert!(!store.index.maintain_until_close(store.newest(0), Duration::MAX));
     assert_eq!(store.index.current_records(), records);

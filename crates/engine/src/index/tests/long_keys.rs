@@ -16,7 +16,7 @@ use crate::numbers::{Sequence, Timestamp};
 #[derive(Debug)]
 struct HoldingLog(FakeLog);
 
-/// It has the entries as of its creation.
+/// A reader that has the entries as of its creation.
 #[derive(Debug)]
 struct HoldingReader {
     log: FakeLog,

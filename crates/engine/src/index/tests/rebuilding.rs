@@ -18,9 +18,10 @@ fn reopen(store: &mut Store, first: usize, now: u64) -> Vec<u64> {
     reopen_to(store, first, (u64::MAX, now))
 }
 
-/// The same, for views at a commit and later.
+/// Reopens the store for views at the commit `oldest` and later, and returns the names of the kept versions.
 fn reopen_to(store: &mut Store, first: usize, (oldest, now): (u64, u64)) -> Vec<u64> {
-    let (log, scanned) = (store.log.clone(), scanned(&store.log, first));
+    let log = store.log.clone();
+    let scanned = scanned(&store.log, first);
     let until = (Sequence(oldest), Timestamp(now));
     names(|kept| store.index = Index::rebuild(7, log, (scanned, Some), until, kept))
 }
@@ -58,7 +59,8 @@ fn a_rebuild_reads_next_to_nothing_of_the_log_again() {
     for kind in [PLAIN, until(100)] {
         store.write(&Vec::from_iter(keys.iter().map(|key| keyed(key.as_bytes(), kind))));
     }
-    let (log, scanned) = (store.log.clone(), scanned(&store.log, KEYS / 2));
+    let log = store.log.clone();
+    let scanned = scanned(&store.log, KEYS / 2);
     let before = log.reads();
     store.index = Index::rebuild(7, log, (scanned, Some), (Sequence(2), Timestamp(0)), &mut |_| {});
     let reads = store.log.reads() - before;

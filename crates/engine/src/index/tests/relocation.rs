@@ -22,12 +22,15 @@ fn f11_the_key_revision_of_a_version_that_moved_after_its_lookup_is_known() {
     store.write(&keys.iter().map(|key| keyed(key, PLAIN)).collect::<Vec<_>>());
     let name = IndexKey { space: Space::Keys, key: &keys[0], hash: hash_of(Space::Keys, &keys[0]) };
     let before = store.index.resolver([name.hash].into_iter(), 1).previous(&name).expect("it was written");
-    let (reader, first) = (store.index.reader(), KeyRevision::first(Sequence(1)));
+    let reader = store.index.reader();
+    let first = KeyRevision::first(Sequence(1));
     assert_eq!(store.index.revision(&name, &before, &reader), first);
 
     let inputs = store.log.oldest(1, 1);
     compaction::compact(&store.log, &store.index, &inputs, &mut |_| ());
-    inputs.iter().for_each(|&slot| store.log.remove(slot));
+    for &slot in inputs.iter() {
+        store.log.remove(slot);
+    }
     assert_eq!(
         store.log.at(before.version.address).map(|stored| stored.bytes),
         None,
@@ -78,7 +81,9 @@ fn f11_a_version_that_is_dropped_while_it_is_copied_is_not_relocated() {
     let mut wanted: Vec<u64> = wanted.iter().map(|moved| moved.to.bytes).collect();
     wanted.sort_unstable();
     assert_eq!(wanted, (5..=16).collect::<Vec<_>>());
-    inputs.iter().for_each(|&slot| store.log.remove(slot));
+    for &slot in inputs.iter() {
+        store.log.remove(slot);
+    }
     let found: Vec<_> = keys.iter().map(|key| store.get(key, 2, 0)).collect();
     let expected = [Some(21), None, Some(23), None].into_iter().chain((5..=20).map(Some));
     assert_eq!(found, expected.collect::<Vec<_>>());

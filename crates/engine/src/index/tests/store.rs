@@ -132,7 +132,8 @@ impl Store {
 
     /// The keys that a view sees.
     pub(super) fn rows(&self, sequence: u64, time: u64, direction: Direction) -> Vec<Vec<u8>> {
-        let (all, view) = (Bound::Unbounded, self.view(sequence, time));
+        let all = Bound::Unbounded;
+        let view = self.view(sequence, time);
         let rows = self.index.page(all, all, view, usize::MAX, direction);
         rows.into_iter().map(|(key, _)| key.to_vec()).collect()
     }

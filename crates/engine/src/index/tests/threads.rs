@@ -73,7 +73,9 @@ impl World {
         let inputs = self.log.oldest(usize::try_from(segments).unwrap(), published);
         let moved =
             compaction::compact(&self.log, &self.index, &inputs, &mut |version| self.drop_one(version));
-        moved.iter().for_each(|moved| self.count(&moved.to.extent(), 1));
+        for moved in moved.iter() {
+            self.count(&moved.to.extent(), 1);
+        }
     }
 
     fn check_keys(&self, plan: &Plan, view: View, random: &mut Random) {
@@ -112,7 +114,8 @@ impl World {
         let mut expected =
             keys.into_iter().filter_map(|(key, number)| Some((key.clone(), plan.expected(*number, view)?)));
         for _ in 0..4 {
-            let (lower, upper) = (bounds.0.as_ref().map(Vec::as_slice), bounds.1.as_ref().map(Vec::as_slice));
+            let lower = bounds.0.as_ref().map(Vec::as_slice);
+            let upper = bounds.1.as_ref().map(Vec::as_slice);
             let page = self.index.page(lower, upper, view, 50, direction);
             let rows: Vec<_> =
                 page.iter().map(|(key, found)| (key.to_vec(), sequence_of(found.bytes))).collect();
@@ -148,12 +151,16 @@ fn f12_f13_every_reader_sees_exactly_its_view_while_all_else_moves() {
     let running = || !done.load(Ordering::Acquire);
     thread::scope(|scope| {
         scope.spawn(|| {
-            plan.commits.iter().zip(1..).for_each(|(commit, sequence)| world.commit(sequence, commit));
+            for (commit, sequence) in plan.commits.iter().zip(1..) {
+                world.commit(sequence, commit);
+            }
             wait_for(&[&pinned, &unpinned, &moved]);
             done.store(true, Ordering::Release);
         });
         for seed in 0..2 {
-            let (world, plan, pinned) = (&world, &plan, &pinned);
+            let world = &world;
+            let plan = &plan;
+            let pinned = &pinned;
             scope.spawn(move || {
                 let mut random = Random::new(100 + seed);
                 while running() {
@@ -273,7 +280,8 @@ fn a_key_written_again_while_its_tombstone_is_collected_is_not_lost() {
     let done = AtomicBool::new(false);
     let numbers: Vec<u64> = (COLLIDING..COLLIDING + TOGETHER).collect();
     let freed = || world.dropped.lock().unwrap().len();
-    let (mut rounds, mut sequence) = (0, 0);
+    let mut rounds = 0;
+    let mut sequence = 0;
     let mut commit = |numbers: &[u64], kind: VersionKind| {
         sequence += 1;
         world.commit(sequence, &numbers.iter().map(|number| (*number, kind)).collect::<Vec<_>>());
@@ -290,7 +298,9 @@ fn a_key_written_again_while_its_tombstone_is_collected_is_not_lost() {
         let lost = (0..10_000).find_map(|_| {
             let before = freed();
             commit(&numbers, DELETE);
-            numbers.iter().rev().for_each(|number| commit(&[*number], PLAIN));
+            for number in numbers.iter().rev() {
+                commit(&[*number], PLAIN);
+            }
             rounds += u64::from(freed() > before);
             let view = world.views.published();
             let is_lost = |number: &&u64| {

@@ -127,7 +127,8 @@ impl World {
 
     /// Collects garbage, and checks that only invisible versions are dropped.
     pub(super) fn collect(&mut self) {
-        let (oldest_snapshot, dropped) = (self.oldest_snapshot(), &mut self.dropped);
+        let oldest_snapshot = self.oldest_snapshot();
+        let dropped = &mut self.dropped;
         self.index.collect(oldest_snapshot, &mut |version| {
             assert!(dropped.insert(version.bytes), "twice: {version:?}")
         });

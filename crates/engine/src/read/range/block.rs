@@ -40,7 +40,7 @@ enum Stop {
 
 /// The place of a verified row in its segment.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct RowPlace {
+pub(super) struct RowLocation {
     slot: usize,
     key_start: u64,
     key_length: u64,
@@ -52,10 +52,10 @@ pub(super) struct RowPlace {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct MappedRow<'t> {
     map: &'t StoreMap,
-    place: RowPlace,
+    place: RowLocation,
 }
 
-impl RowPlace {
+impl RowLocation {
     /// The row, unless compaction or a close has removed its segment.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn row_in(self, table: &Table) -> Option<MappedRow<'_>> {
@@ -83,7 +83,7 @@ impl<'t> MappedRow<'t> {
     }
 }
 
-/// With `expect`, the compiler prepares the messages for each row.
+/// Panics out of line. With `expect`, the compiler would prepare the message for each row.
 #[cold]
 #[inline(never)]
 pub(super) fn lost_row() -> ! {
@@ -113,7 +113,7 @@ pub(super) struct Blocks {
     pub(super) direction: Direction,
     versions: NewestVersions,
     /// The current block, and how many of its rows were returned.
-    rows: Vec<RowPlace>,
+    rows: Vec<RowLocation>,
     given: usize,
     /// The rows of the earlier blocks since the last seek.
     passed: usize,
@@ -141,7 +141,7 @@ impl Blocks {
 
     /// The place of the next row. `None` after the last block, and if the store is closed.
     #[cfg_attr(optimized, inline(always))]
-    pub(super) fn next(&mut self, pinned: &PinnedView, table: &Table) -> Option<RowPlace> {
+    pub(super) fn next(&mut self, pinned: &PinnedView, table: &Table) -> Option<RowLocation> {
         // A closed store may have released its index, which must not look like the end of the range.
         likely_some!(pinned.state.lifecycle.check_open().ok());
         if self.given >= self.rows.len() {
@@ -208,7 +208,7 @@ impl Blocks {
                 break;
             }
             likely_ok!(value.verified(policy).ok_or(Stop::Undecided));
-            self.rows.push(RowPlace {
+            self.rows.push(RowLocation {
                 slot,
                 key_start: plain.key,
                 key_length: plain.key_length,
@@ -232,7 +232,7 @@ impl Blocks {
     ) -> Option<()> {
         // The caller may seek again after one row.
         self.passed = 0;
-        let is_row_inside = |place: &RowPlace| Some(is_inside(place.row_in(table)?.full_key()));
+        let is_row_inside = |place: &RowLocation| Some(is_inside(place.row_in(table)?.full_key()));
         if let Some(last) = self.rows[self.given..].last()
             && is_row_inside(last)?
         {

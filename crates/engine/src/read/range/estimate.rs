@@ -49,7 +49,8 @@ impl Snapshot {
 
     /// The number of entries, if it is known without a scan.
     pub(super) fn recorded_len(&self) -> Option<u64> {
-        let (state, view) = (&self.pinned.state, self.pinned.view);
+        let state = &self.pinned.state;
+        let view = self.pinned.view;
         let keyspace = self.pinned.keyspace;
         if !state.namespaces.is_visible(keyspace, view) {
             return Some(0);
@@ -70,7 +71,7 @@ impl Snapshot {
     pub fn count<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Result<u64> {
         let state = &self.pinned.state;
         let bounds = bounds_of(&bounds);
-        if matches!(borrowed(&bounds), (Bound::Unbounded | Bound::Included([]), Bound::Unbounded))
+        if is_everything(&bounds)
             && let Some(len) = self.recorded_len()
             && !state.index.may_have_hash_only(self.pinned.keyspace, self.pinned.view)
         {
@@ -95,8 +96,7 @@ impl Snapshot {
             return Ok(Estimate::default());
         }
         let bounds = bounds_of(&bounds);
-        let is_whole =
-            matches!(borrowed(&bounds), (Bound::Unbounded | Bound::Included([]), Bound::Unbounded));
+        let is_whole = is_everything(&bounds);
         let bounds = keyspace.bounds(bounds);
         state.note_expiries();
         let live = state.index.total_len();
@@ -168,7 +168,8 @@ impl StoreState {
 
     /// The number of keys between the bounds that a view sees, and whether all were readable.
     fn count_between(&self, keyspace: Keyspace, view: View, bounds: Bounds) -> (u64, bool) {
-        let (mut count, mut is_readable) = (0, true);
+        let mut count = 0;
+        let mut is_readable = true;
         if self.namespaces.is_visible(keyspace, view) {
             let bounds = keyspace.bounds(bounds);
             self.index.scan_keys(keyspace.keys(), borrowed(&bounds), view, Direction::Forward, |_, entry| {
@@ -189,6 +190,11 @@ impl StoreState {
         }
         count
     }
+}
+
+/// Whether the bounds include every key.
+fn is_everything(bounds: &Bounds) -> bool {
+    matches!(borrowed(bounds), (Bound::Unbounded | Bound::Included([]), Bound::Unbounded))
 }
 
 fn borrowed((lower, upper): &Bounds) -> (Bound<&[u8]>, Bound<&[u8]>) {
@@ -226,7 +232,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let open = || Options::new().range_tombstone_keys(1).open(dir.path()).unwrap();
         open().put("a", "").unwrap();
-        let (store, reader) = (open(), Options::new().open_read_only(dir.path()).unwrap());
+        let store = open();
+        let reader = Options::new().open_read_only(dir.path()).unwrap();
         let mut snapshots = Vec::new();
         let mut expect = |len| {
             for snapshot in [&store, &reader].map(|store| store.snapshot().unwrap()) {

@@ -17,12 +17,12 @@ impl Snapshot {
         let keyspace = self.pinned.keyspace;
         let view = self.pinned.view;
         let (lower, upper) = keyspace.bounds((Bound::Unbounded, Bound::Unbounded));
-        let (lower, upper) = (lower.as_ref().map(Vec::as_slice), upper.as_ref().map(Vec::as_slice));
+        let lower = lower.as_ref().map(Vec::as_slice);
+        let upper = upper.as_ref().map(Vec::as_slice);
         let is_small = keys <= PLACES as u64 * ENTRIES_PER_PLACE;
-        let (dividers, entries_max) = match is_small {
-            true => (Vec::new(), u64::MAX),
-            false => (state.index.dividers(keyspace.keys(), (lower, upper), PLACES), ENTRIES_PER_PLACE),
-        };
+        let dividers =
+            if is_small { Vec::new() } else { state.index.dividers(keyspace.keys(), (lower, upper), PLACES) };
+        let entries_max = if is_small { u64::MAX } else { ENTRIES_PER_PLACE };
         let mut entries = 0;
         let mut bytes = 0;
         let starts = [lower].into_iter().chain(dividers.iter().map(|key| Bound::Included(&key[..])));

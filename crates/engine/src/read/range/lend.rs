@@ -10,7 +10,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use super::block::RowPlace;
+use super::block::RowLocation;
 use super::{Range, shared_key};
 use crate::error::Result;
 use crate::index::Direction;
@@ -43,7 +43,7 @@ impl Range {
 
     /// The next row of the fast path, in the segments of the loan. After `None`, the general path continues.
     #[cfg_attr(optimized, inline(always))]
-    fn next_to_lend(&mut self, direction: Direction) -> Option<RowPlace> {
+    fn next_to_lend(&mut self, direction: Direction) -> Option<RowLocation> {
         if !self.prepare_fast_path(direction) {
             std::hint::cold_path();
             return None;
@@ -101,7 +101,7 @@ impl Range {
         Some(self.general_row(direction)?.map(|(key, value)| convert(&key, &value)))
     }
 
-    /// For typed tables: the same with a value that stays in place.
+    /// For typed tables: converts the next row of one end, with a value that stays in place.
     #[doc(hidden)]
     #[cfg_attr(optimized, inline(always))]
     pub fn next_with_value<T>(
@@ -144,7 +144,7 @@ impl Range {
     ///
     /// At the first row whose value fails its checksum, and after the store was closed.
     pub fn visit<B>(self, visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<B>) -> Result<Option<B>> {
-        self.visit_from(false, visit)
+        self.visit_from(Direction::Forward, visit)
     }
 
     /// [`Range::visit`] in descending order.
@@ -153,15 +153,15 @@ impl Range {
     ///
     /// As [`Range::visit`].
     pub fn visit_back<B>(self, visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<B>) -> Result<Option<B>> {
-        self.visit_from(true, visit)
+        self.visit_from(Direction::Backward, visit)
     }
 
     fn visit_from<B>(
         mut self,
-        is_back: bool,
+        direction: Direction,
         mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<B>,
     ) -> Result<Option<B>> {
-        while let Some((key, value)) = self.lend(is_back)? {
+        while let Some((key, value)) = self.lend(direction == Direction::Backward)? {
             if let ControlFlow::Break(end) = visit(key, value) {
                 return Ok(Some(end));
             }

@@ -146,9 +146,10 @@ impl StoreState {
             return Err(Error::new(ErrorKind::InvalidInput, text));
         }
         let after = Bound::Excluded(token.key.clone());
+        let (lower, upper) = bounds;
         Ok(match order {
-            Order::Forward => (after, bounds.1.clone()),
-            Order::Backward => (bounds.0.clone(), after),
+            Order::Forward => (after, upper.clone()),
+            Order::Backward => (lower.clone(), after),
         })
     }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::block::{MappedRow, RowPlace, lost_row};
+use super::block::{MappedRow, RowLocation, lost_row};
 use crate::env::Proven;
 use crate::format::keyspace::Bounds;
 use crate::index::Direction;
@@ -23,7 +23,7 @@ pub(super) type BorrowedBounds<'b> = (Bound<&'b [u8]>, Bound<&'b [u8]>);
 #[derive(Debug)]
 pub(super) struct Rest {
     whole: Bounds,
-    /// These replace the bounds of `whole`, once their ends have moved.
+    /// `lower` and `upper` replace the bounds of `whole`, once their ends have moved.
     lower: Option<Bound<Vec<u8>>>,
     upper: Option<Bound<Vec<u8>>>,
     loan: Option<Proven<Box<Loan>>>,
@@ -36,7 +36,7 @@ pub(super) struct Loan {
     /// The number of changes to the segments before `table` was taken.
     changes: u64,
     /// The last row, if it comes from a block. Its key replaces the bound of the end that reads in this direction.
-    last: Option<(Direction, RowPlace)>,
+    last: Option<(Direction, RowLocation)>,
     /// The last row of the general path.
     pub(super) general_row: Option<(Bytes, Value)>,
 }
@@ -62,13 +62,15 @@ impl Rest {
 
     /// The bounds before any end has moved.
     pub(super) fn whole(&self) -> BorrowedBounds<'_> {
-        (borrowed(&self.whole.0), borrowed(&self.whole.1))
+        let (lower, upper) = &self.whole;
+        (borrowed(lower), borrowed(upper))
     }
 
     #[inline]
     pub(super) fn bounds(&self) -> BorrowedBounds<'_> {
-        let lower = self.lower.as_ref().unwrap_or(&self.whole.0);
-        let upper = self.upper.as_ref().unwrap_or(&self.whole.1);
+        let (whole_lower, whole_upper) = &self.whole;
+        let lower = self.lower.as_ref().unwrap_or(whole_lower);
+        let upper = self.upper.as_ref().unwrap_or(whole_upper);
         match self.last_row() {
             None => (borrowed(lower), borrowed(upper)),
             Some((Direction::Forward, row)) => (Bound::Excluded(row.full_key()), borrowed(upper)),
@@ -89,13 +91,13 @@ impl Rest {
 
     /// Whether the loan has the segment of a row.
     #[cfg_attr(optimized, inline(always))]
-    pub(super) fn can_lend(&self, place: RowPlace) -> bool {
+    pub(super) fn can_lend(&self, place: RowLocation) -> bool {
         self.loan.as_ref().is_some_and(|loan| place.row_in(&loan.table).is_some())
     }
 
     /// Moves one end past a row for which [`Self::can_lend`] holds, and returns that row.
     #[cfg_attr(optimized, inline(always))]
-    pub(super) fn lend(&mut self, place: RowPlace, direction: Direction) -> MappedRow<'_> {
+    pub(super) fn lend(&mut self, place: RowLocation, direction: Direction) -> MappedRow<'_> {
         let Some(loan) = &mut self.loan else { lost_row() };
         let loan: &mut Loan = loan;
         let Some(row) = place.row_in(&loan.table) else { lost_row() };
@@ -166,7 +168,8 @@ fn exclude(end: &mut Option<Bound<Vec<u8>>>, key: &[u8]) {
     }
 }
 
-/// Neighbouring keys often have one length. A short one then needs no call, which would cost more than its copy.
+/// Replaces `passed` by `key`. Neighbouring keys often have the same length. A short key is then copied without a call,
+/// which would cost more than the copy.
 #[cfg_attr(optimized, inline(always))]
 fn overwrite(passed: &mut Vec<u8>, key: &[u8]) {
     const HALF_BYTES: usize = 16;

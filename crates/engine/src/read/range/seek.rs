@@ -64,9 +64,10 @@ impl Range {
             return Some(());
         }
         let holds = |key: &[u8]| RangeBounds::<[u8]>::contains(&bounds, key);
+        let (new_lower, new_upper) = bounds;
         let is_ahead = match (fast.direction, rest) {
-            (Direction::Forward, (Bound::Excluded(last), upper)) => upper == bounds.1 && !holds(last),
-            (Direction::Backward, (lower, Bound::Excluded(last))) => lower == bounds.0 && !holds(last),
+            (Direction::Forward, (Bound::Excluded(last), upper)) => upper == new_upper && !holds(last),
+            (Direction::Backward, (lower, Bound::Excluded(last))) => lower == new_lower && !holds(last),
             _ => false,
         };
         if !is_ahead {

@@ -136,7 +136,8 @@ fn loom_a_stream_that_a_commit_has_just_put_is_not_taken_for_unused() {
         let lease = Arc::new(AtomicU64::new(1));
         let noted = Arc::new(Mutex::new(false));
         let commit = {
-            let (lease, noted) = (Arc::clone(&lease), Arc::clone(&noted));
+            let lease = Arc::clone(&lease);
+            let noted = Arc::clone(&noted);
             thread::spawn(move || {
                 *noted.lock().unwrap() = true;
                 // As `Arc` does when the staged stream is dropped.

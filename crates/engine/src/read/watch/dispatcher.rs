@@ -28,7 +28,7 @@ use crate::state::watched_keys::WatchedKeys;
 
 /// The dispatcher waits for commits like a watch with this number, which no watch has.
 const DISPATCHER: u64 = 0;
-/// Fewer watches read the log sooner than they sort its keys.
+/// With fewer watches than this, reading the log costs less than sorting its keys into a summary.
 const SUMMARY_WATCHES_MIN: u64 = 8;
 /// A summary ends at a multiple of this sequence, or with the commit that takes it beyond this size.
 const SUMMARY_COMMITS: u64 = 128;
@@ -68,6 +68,8 @@ impl StoreState {
         self.wakeups.register(DISPATCHER, &Arc::new(Dispatcher(Arc::downgrade(self))).into());
     }
 
+    /// Passes the expiry or the commit at `from`, and adds the wakers of the watches that it affects. Returns the next
+    /// position, or `None` if the affected keys are unknown.
     fn dispatch(&self, from: Position, to: Position, wakers: &mut Vec<Waker>) -> Option<Position> {
         let mut visit = |keyspace, key: &[u8]| self.idle_watches.take_affected(keyspace, key, wakers);
         if from.expiry < to.expiry {
@@ -100,7 +102,7 @@ impl StoreState {
         from
     }
 
-    /// A summary of the first of these commits.
+    /// A summary of these commits, or of as many of the first ones as fit.
     fn summarise(&self, commits: Range<Sequence>) -> KeySummary {
         let mut changes = Vec::new();
         let mut bytes = size_of::<KeySummary>();
@@ -142,7 +144,7 @@ impl StoreState {
             visit_subject(head.subject, visit);
         });
         read.ok()?;
-        for &offset in &lists.places {
+        for &offset in &lists.offsets {
             let encoded = self.deleted_key_list(&segment, offset).ok()?;
             let list = DeletedKeys::new(&encoded)?;
             let keyspace = Keyspace::numbered(list.namespace).unwrap_or(Keyspace::OWN);

@@ -29,12 +29,22 @@ const PART_CHANGES: usize = 4_096;
 /// The position of the frame after a commit.
 pub(super) type PositionHint = (SegmentId, u64);
 
+/// The form of the events of a watch.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct EventOptions {
+    /// Whether a large commit may come in several events.
+    pub(super) in_parts: bool,
+    /// Whether each change has the previous value of its key.
+    pub(super) with_previous: bool,
+}
+
 /// The result of the lookup of a commit.
 #[derive(Debug)]
 pub(super) enum CommitLookup {
-    /// The commit, and the position at which to look for the next one first; no position if changes of this
-    /// one are left.
-    Commit(WatchedCommit, Option<PositionHint>),
+    /// The commit or its last part, and the position at which to look for the next commit first.
+    Complete(WatchedCommit, PositionHint),
+    /// A part of the commit. Further changes of this commit are left.
+    Part(WatchedCommit),
     /// The commit is no longer retained.
     Pruned,
     /// The commit is retained, but the previous values are not.
@@ -55,11 +65,12 @@ impl StoreState {
         place: &CommitLocation,
         keys: &WatchedKeys,
         reported: usize,
-        in_parts: bool,
-        with_previous: bool,
+        options: EventOptions,
     ) -> Result<CommitLookup> {
         #[cfg(any(test, feature = "sim"))]
         crate::env::sim::steps::count();
+        // The previous value of a change may come from any earlier change of its commit.
+        let in_parts = options.in_parts && !options.with_previous;
         let Some(segment) = self.log.segments.get(place.segment) else { return Ok(CommitLookup::Pruned) };
         let (mut commit, has_more) = match self.changes_of(&segment, place, keys, reported, in_parts) {
             Ok(commit) => commit,
@@ -67,16 +78,20 @@ impl StoreState {
             Err(_) if self.log.segments.get(place.segment).is_none() => return Ok(CommitLookup::Pruned),
             Err(error) => return Err(error),
         };
-        if with_previous
-            && !commit.changes.is_empty()
-            && !self.add_previous(keys.keyspace, &mut commit, place)?
-        {
-            return Ok(CommitLookup::PreviousNotRetained);
+        if options.with_previous && !commit.changes.is_empty() {
+            let are_retained = self.add_previous(keys.keyspace, &mut commit, place)?;
+            if !are_retained {
+                return Ok(CommitLookup::PreviousNotRetained);
+            }
         }
-        let hint = (!has_more).then(|| (place.segment, place.end()));
-        Ok(CommitLookup::Commit(commit, hint))
+        Ok(if has_more {
+            CommitLookup::Part(commit)
+        } else {
+            CommitLookup::Complete(commit, (place.segment, place.end()))
+        })
     }
 
+    /// Reads the next event of a commit after the first `reported` changes. Also returns whether changes are left.
     fn changes_of(
         &self,
         segment: &std::sync::Arc<Segment>,
@@ -89,7 +104,8 @@ impl StoreState {
         let map = segment.map()?;
         let end = segment.end();
         let mut frames = FrameReader::up_to(segment, &map, self.log.identity.alignment.bytes(), end);
-        let (mut found, mut numbers) = (Vec::new(), Vec::new());
+        let mut found = Vec::new();
+        let mut numbers = Vec::new();
         let window = next_window(reported, in_parts);
         // The window also counts the keys in lists of deleted keys. A frame with such lists may need a second pass.
         let mut kept = if in_parts { window.clone() } else { 0..usize::MAX };
@@ -109,7 +125,7 @@ impl StoreState {
                 count += 1;
             });
             read.map_err(|e| Error::io("read", &segment.path, &e))?;
-            if lists.places.is_empty() {
+            if lists.offsets.is_empty() {
                 break count > kept.end;
             }
             if found.len() == count {
@@ -160,7 +176,8 @@ impl StoreState {
             let previous = match last_change.insert(key.clone(), at) {
                 Some(earlier) => {
                     let earlier = &commit.changes[earlier];
-                    earlier.value.clone().filter(|_| earlier.deadline.is_none_or(|at| at > commit.time))
+                    let is_live = earlier.deadline.is_none_or(|deadline| deadline > commit.time);
+                    if is_live { earlier.value.clone() } else { None }
                 }
                 None => {
                     let look_up = || Ok(self.look_up(keyspace, Target::Key(&key), view));
