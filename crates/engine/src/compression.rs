@@ -40,7 +40,8 @@ impl Compression {
         if self == Self::None || !LENGTHS.contains(&(value.len() as u64)) {
             return None;
         }
-        Some(lz4_flex::compress_prepend_size(value)).filter(|stored| stored.len() <= value.len() / 8 * 7)
+        let stored = lz4_flex::compress_prepend_size(value);
+        (stored.len() <= value.len() / 8 * 7).then_some(stored)
     }
 }
 

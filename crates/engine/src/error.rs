@@ -99,17 +99,17 @@ impl Error {
         Self::of(kind, text, Some(error.kind()))
     }
 
-    /// The same error with another kind, for example when an I/O error poisons the store.
+    /// A copy of this error with another kind, for example when an I/O error poisons the store.
     pub(crate) fn with_kind(&self, kind: ErrorKind) -> Self {
         Self::of(kind, self.inner.text.clone(), self.inner.io)
     }
 
-    /// The same error, with the key of the entry added to the message.
+    /// A copy of this error, with the key of the entry added to the message.
     pub(crate) fn reading(&self, key: &[u8]) -> Self {
         self.with_context(&format!("the value of {} cannot be read", escape_key(key)))
     }
 
-    /// The same error, with `context` before its message.
+    /// A copy of this error, with `context` before its message.
     pub(crate) fn with_context(&self, context: &str) -> Self {
         Self::of(self.inner.kind, format!("{context}: {}", self.inner.text), self.inner.io)
     }

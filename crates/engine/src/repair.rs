@@ -118,6 +118,7 @@ pub fn repair<A: Answer>(
     Ok(report)
 }
 
+/// Creates the new store at `path`, copies the entries of `source` into it, and closes it.
 fn fill(
     source: &Store,
     path: &Path,
@@ -223,18 +224,29 @@ impl<'a> Copier<'a> {
         let streams = segments.iter().filter(|segment| segment.kind == SegmentKind::Stream);
         let total_bytes = source.state().live_bytes() + streams.map(|segment| segment.end()).sum::<u64>();
         let report = RepairReport { skipped: source.skipped().to_vec(), ..RepairReport::default() };
-        let (batch, batch_bytes, done_bytes) = (Batch::new(), 0, 0);
-        Self { source, target, progress, total_bytes, done_bytes, batch, batch_bytes, report }
+        Self {
+            source,
+            target,
+            progress,
+            total_bytes,
+            done_bytes: 0,
+            batch: Batch::new(),
+            batch_bytes: 0,
+            report,
+        }
     }
 
     fn run(&mut self) -> Result<()> {
-        let (state, mut has_namespaces) = (&self.source.state(), false);
+        let state = &self.source.state();
+        let mut has_namespaces = false;
         each_entry(state, self.live_locations()?, |entry| {
-            if entry.space != Space::System && !std::mem::replace(&mut has_namespaces, true) {
+            // The system entries come first. After the last of them, the new store can load its namespaces.
+            if entry.space != Space::System && !has_namespaces {
+                has_namespaces = true;
                 self.commit()?;
                 load_namespaces(&self.target.state())?;
             }
-            self.entry(&entry)
+            self.copy_entry(&entry)
         })?;
         self.commit()
     }
@@ -243,13 +255,17 @@ impl<'a> Copier<'a> {
     /// larger than memory, so it is never read in key order.
     fn all_locations(&self) -> Sorter<Location> {
         let state = &self.source.state();
-        let (table, mut locations) = (state.log.segments.now(), Sorter::new(0, &state.scratch));
+        let table = state.log.segments.now();
+        let mut locations = Sorter::new(0, &state.scratch);
         for space in Space::ALL {
             state.index.each_address(space, |address| {
-                let log =
-                    table.in_slot(address.segment_slot()).filter(|segment| segment.kind == SegmentKind::Log);
-                let in_log = log.map(|segment| 1 << 63 | segment.log_offset(address.offset()).0);
-                locations.push(&in_log.unwrap_or(address.get()).to_be_bytes(), Location { space, address });
+                let sort_key = match table.in_slot(address.segment_slot()) {
+                    Some(segment) if segment.kind == SegmentKind::Log => {
+                        1 << 63 | segment.log_offset(address.offset()).0
+                    }
+                    _ => address.get(),
+                };
+                locations.push(&sort_key.to_be_bytes(), Location { space, address });
             });
         }
         locations
@@ -259,15 +275,22 @@ impl<'a> Copier<'a> {
     /// The others follow oldest first, because reads by hash depend on which of two entries is newer.
     fn live_locations(&self) -> Result<Sorter<Location>> {
         let state = &self.source.state();
-        let (view, hidden, mut ranker) =
-            (state.view(), state.index.range_tombstones(), state.index.entries.ranker());
-        let (mut live, mut count, mut before) = (Sorter::new(0, &state.scratch), 0, Rank::default());
+        let view = state.view();
+        let range_deletes = state.index.range_tombstones();
+        let mut ranker = state.index.entries.ranker();
+        let mut live = Sorter::new(0, &state.scratch);
+        let mut count = 0;
+        let mut highest_rank = Rank::default();
         each_entry(state, self.all_locations(), |Entry { space, key, version }| {
+            let is_visible = || match space {
+                // A moved system entry has the number of its frame, which no view can judge.
+                Space::System => !version.is_tombstone(),
+                _ => version.visibility((space, &key), view, &range_deletes) == Visibility::Live,
+            };
             let is_live = || {
                 state.index.is_newest(space, &key, space.hash(&key), version.address)
                     && state.namespaces.copy_needs(space, &key, view)
-                    // A moved system entry has the number of its frame, which no view can judge.
-&& if space == Space::System { !version.is_tombstone() } else { version.visibility((space, &key), view, &hidden) == Visibility::Live }
+                    && is_visible()
             };
             // The copy reports an entry that has become unreadable since the open.
             if version.is_readable() && !is_live() {
@@ -276,19 +299,21 @@ impl<'a> Copier<'a> {
             let mut rank = ranker(version.address).unwrap_or_default();
             // If the frame of an entry is unreadable, its position in the log says which entries are older.
             if space != Space::System && matches!(version.commit_position, CommitPosition::Offset(_)) {
-                before = before.max(rank);
-                rank = before;
+                highest_rank = highest_rank.max(rank);
+                rank = highest_rank;
             }
             count += 1;
-            let key =
-                [u64::from(space != Space::System), rank.0.0, rank.1.into(), count].map(u64::to_be_bytes);
-            live.push(key.as_flattened(), Location { space, address: version.address });
+            let (sequence, ordinal) = rank;
+            let sort_key =
+                [u64::from(space != Space::System), sequence.0, ordinal.into(), count].map(u64::to_be_bytes);
+            live.push(sort_key.as_flattened(), Location { space, address: version.address });
             Ok(())
         })?;
         Ok(live)
     }
 
-    fn entry(&mut self, entry: &Entry) -> Result<()> {
+    /// Copies one entry, or reports it as left out.
+    fn copy_entry(&mut self, entry: &Entry) -> Result<()> {
         if entry.space == Space::System && is_unlisted(&entry.key) {
             // The new store records its settings itself, and needs no receipts.
             return Ok(());
@@ -304,7 +329,8 @@ impl<'a> Copier<'a> {
         };
         let bytes = entry.key.len() as u64 + payload.length();
         let is_stream = payload.segment.kind == SegmentKind::Stream;
-        let (file, start) = (payload.path().to_owned(), payload.start);
+        let file = payload.path().to_owned();
+        let start = payload.start;
         let value = if is_stream { self.stream(payload) } else { self.inline(payload, bytes) };
         self.done_bytes += bytes;
         let value = value?;
@@ -313,6 +339,16 @@ impl<'a> Copier<'a> {
             Copied::Good(value) => value,
             Copied::Bad { at, error } => return self.leave_out(entry, file, start + at, error),
         };
+        self.put(entry, value)?;
+        self.report.entries += 1;
+        self.report.bytes += bytes;
+        self.report.streams += u64::from(is_stream);
+        self.batch_bytes += bytes;
+        if self.batch.contents.entries() >= BATCH_ENTRIES { self.commit() } else { Ok(()) }
+    }
+
+    /// Adds an entry to the batch, in its keyspace.
+    fn put(&mut self, entry: &Entry, value: Payload<'static>) -> Result<()> {
         let keyspace = entry.space.keyspace(&entry.key);
         if entry.space != Space::System {
             if !self.target.state().namespaces.exists(keyspace) {
@@ -333,11 +369,7 @@ impl<'a> Copier<'a> {
                 self.batch.contents.put_system(&entry.key, value);
             }
         }
-        self.report.entries += 1;
-        self.report.bytes += bytes;
-        self.report.streams += u64::from(is_stream);
-        self.batch_bytes += bytes;
-        if self.batch.contents.entries() >= BATCH_ENTRIES { self.commit() } else { Ok(()) }
+        Ok(())
     }
 
     /// Registers a namespace whose name is lost under a new name, so that its keys are not lost too.
@@ -353,7 +385,8 @@ impl<'a> Copier<'a> {
             "namespace {number} has an entry here, but its name is lost; in the new store its entries are in the namespace {}",
             escape_key(name.as_bytes())
         );
-        let (file, offset) = (self.file_of(entry), entry.version.address.offset());
+        let file = self.file_of(entry);
+        let offset = entry.version.address.offset();
         self.report.left_out.push(Damage { file, offset, sequence: None, key: None, what });
         Ok(())
     }

@@ -124,7 +124,7 @@ impl Store {
         self.handle.command(&Command::Maintain).map(drop)
     }
 
-    /// Like [`Store::maintain`], but as the threads do it while writes keep arriving. For crash tests.
+    /// Does the work of [`Store::maintain`] as the threads do it while writes keep arriving. For crash tests.
     ///
     /// # Errors
     ///

@@ -8,6 +8,7 @@ use crate::check::scrub::ScrubStats;
 use crate::format::segment_header::SegmentKind;
 use crate::format::{identity, names};
 use crate::log::reserve::DiskSpace;
+use crate::log::segment::Segment;
 use crate::numbers::{LogOffset, Sequence};
 use crate::progress::Progress;
 
@@ -119,27 +120,50 @@ pub struct Stats {
     pub poisoned: bool,
 }
 
+/// The sums over the segments of a store. The fields have the meanings of those in [`Stats`].
+#[derive(Default)]
+struct SegmentTotals {
+    segments: u64,
+    stream_segments: u64,
+    log_bytes: u64,
+    compacted_bytes: u64,
+    stream_bytes: u64,
+    linked_bytes: u64,
+    hiding_bytes: u64,
+    dictionary_bytes: u64,
+    /// The memory of the segments, which counts towards [`Stats::index_bytes`].
+    memory_bytes: u64,
+}
+
+impl SegmentTotals {
+    fn add(&mut self, segment: &Segment) {
+        self.dictionary_bytes += segment.dictionary_bytes();
+        self.memory_bytes += segment.memory_bytes();
+        self.hiding_bytes += segment.hiding_bytes();
+        if segment.kind == SegmentKind::Stream {
+            self.stream_segments += 1;
+        } else {
+            self.segments += 1;
+        }
+        let bytes = match segment.kind {
+            SegmentKind::Stream => &mut self.stream_bytes,
+            SegmentKind::Log => &mut self.log_bytes,
+            SegmentKind::Compacted => &mut self.compacted_bytes,
+            SegmentKind::Linked => &mut self.linked_bytes,
+        };
+        *bytes += segment.end();
+    }
+}
+
 /// # Statistics
 impl Store {
     /// Sizes and counts of the store. Does not touch the disk.
     pub fn stats(&self) -> Stats {
         let state = self.state();
         let maintenance = &state.0.maintenance;
-        let (mut segments, mut streams, mut touched_bytes, mut hiding_bytes) = (0, 0, 0, 0);
-        let (mut log_bytes, mut compacted_bytes, mut stream_bytes, mut linked_bytes) = (0, 0, 0, 0);
-        let mut dictionary_bytes = 0;
+        let mut totals = SegmentTotals::default();
         for segment in state.log.segments.all() {
-            dictionary_bytes += segment.dictionary_bytes();
-            touched_bytes += segment.memory_bytes();
-            hiding_bytes += segment.hiding_bytes();
-            let (count, bytes) = match segment.kind {
-                SegmentKind::Stream => (&mut streams, &mut stream_bytes),
-                SegmentKind::Log => (&mut segments, &mut log_bytes),
-                SegmentKind::Compacted => (&mut segments, &mut compacted_bytes),
-                SegmentKind::Linked => (&mut segments, &mut linked_bytes),
-            };
-            *count += 1;
-            *bytes += segment.end();
+            totals.add(&segment);
         }
         let live_bytes = state.live_bytes();
         let oldest = state.pins.oldest();
@@ -167,21 +191,21 @@ impl Store {
             live_bytes,
             held_bytes: state.index.held_bytes(),
             snapshot_bytes: state.snapshot_bytes(),
-            dead_bytes: (log_bytes + compacted_bytes + linked_bytes)
-                .saturating_sub(live_bytes + dictionary_bytes),
-            hiding_bytes,
-            log_bytes,
-            compacted_bytes,
-            stream_bytes,
-            linked_bytes,
-            segments,
-            stream_segments: streams,
+            dead_bytes: (totals.log_bytes + totals.compacted_bytes + totals.linked_bytes)
+                .saturating_sub(live_bytes + totals.dictionary_bytes),
+            hiding_bytes: totals.hiding_bytes,
+            log_bytes: totals.log_bytes,
+            compacted_bytes: totals.compacted_bytes,
+            stream_bytes: totals.stream_bytes,
+            linked_bytes: totals.linked_bytes,
+            segments: totals.segments,
+            stream_segments: totals.stream_segments,
             commits,
             evicted_entries: state.size.evicted_entries.load(Ordering::Relaxed),
             groups,
             syncs,
             written_bytes: state.counters.appended(self.tail()),
-            index_bytes: state.index.memory_bytes() + touched_bytes,
+            index_bytes: state.index.memory_bytes() + totals.memory_bytes,
             index_file_bytes: state.scratch.file_bytes(),
             snapshots: state.pins.count(),
             oldest_snapshot: oldest.map(|(sequence, _)| sequence),

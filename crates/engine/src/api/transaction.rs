@@ -40,16 +40,17 @@ use crate::write::batch::{Expiry, Payload, PayloadSource, StoreKeyspace};
 #[derive(Debug)]
 pub struct Transaction {
     store: Store,
-    /// The keyspace of `store` comes first.
+    /// One scope for each keyspace that was selected. The keyspace of `store` comes first.
     scopes: Vec<Scope>,
     /// The positions of the other scopes.
     positions: HashMap<StoreKeyspace, usize>,
+    /// The position of the scope that the next calls use.
     selected: usize,
     /// The newest namespace before the snapshot was taken.
     last_namespace: Keyspace,
     /// Whether a selected namespace may have replaced one that the snapshot sees.
     is_outdated: bool,
-    /// Applies to `range`, `prefix` and `iter`.
+    /// The part of a range on which the commit depends. Applies to `range`, `prefix` and `iter`.
     dependency: Dependency,
     durability: Option<Durability>,
 }
@@ -130,29 +131,41 @@ impl Transaction {
     /// fails with [`ErrorKind::KeyNotFound`] if the namespace was dropped. A namespace that was dropped and made
     /// again since the transaction began is a conflict.
     pub fn in_namespace(&mut self, handle: &Store) -> &mut Self {
-        let (place, home) = (handle.place(), self.scopes[0].place());
+        let keyspace = handle.place();
+        let home = self.scopes[0].place();
         self.selected =
-            if place == home { 0 } else { *self.positions.entry(place).or_insert(self.scopes.len()) };
+            if keyspace == home { 0 } else { *self.positions.entry(keyspace).or_insert(self.scopes.len()) };
         if self.selected < self.scopes.len() {
             return self;
         }
-        if place.incarnation == home.incarnation {
-            self.is_outdated |= place.keyspace > self.last_namespace
-                && handle.namespace_name().is_none_or(|name| {
-                    !handle.state().namespaces.drops_after(self.sequence(), &name).is_empty()
-                });
-            let mut snapshot = self.scopes[0].snapshot.clone();
-            snapshot.pinned.keyspace = place.keyspace;
-            self.scopes.push(Scope::new(snapshot));
+        if keyspace.incarnation == home.incarnation {
+            self.add_scope(handle);
         } else {
-            let text = format!(
-                "the transaction uses a namespace of another store than {}; nothing was written",
-                self.store.path().display()
-            );
-            self.scopes.push(Scope::new(Snapshot { pinned: handle.pinned() }));
-            self.scope().failure.0.get_or_init(|| Error::new(ErrorKind::InvalidInput, text));
+            self.add_foreign_scope(handle);
         }
         self
+    }
+
+    /// Adds the scope for another keyspace of the transaction's store.
+    fn add_scope(&mut self, handle: &Store) {
+        let is_new = handle.keyspace() > self.last_namespace;
+        self.is_outdated |= is_new
+            && handle
+                .namespace_name()
+                .is_none_or(|name| !handle.state().namespaces.drops_after(self.sequence(), &name).is_empty());
+        let mut snapshot = self.scopes[0].snapshot.clone();
+        snapshot.pinned.keyspace = handle.keyspace();
+        self.scopes.push(Scope::new(snapshot));
+    }
+
+    /// Adds the scope for a keyspace of another store, which makes the commit fail.
+    fn add_foreign_scope(&mut self, handle: &Store) {
+        let text = format!(
+            "the transaction uses a namespace of another store than {}; nothing was written",
+            self.store.path().display()
+        );
+        self.scopes.push(Scope::new(Snapshot { pinned: handle.pinned() }));
+        self.scope().failure.record(|| Error::new(ErrorKind::InvalidInput, text));
     }
 
     /// The value of `key`: the transaction's own write, or else the value in its snapshot. In the latter case

@@ -25,7 +25,9 @@ impl Store {
     ///
     /// See [`Store::commit`].
     pub fn put<'v>(&self, key: impl AsRef<[u8]>, value: impl Into<Payload<'v>>) -> Result<Outcome> {
-        self.commit_with(|batch| _ = batch.put(key, value))
+        self.commit_with(|batch| {
+            batch.put(key, value);
+        })
     }
 
     /// Deletes `key`, if it exists, in a commit of its own.
@@ -34,7 +36,9 @@ impl Store {
     ///
     /// See [`Store::commit`].
     pub fn delete(&self, key: impl AsRef<[u8]>) -> Result<Outcome> {
-        self.commit_with(|batch| _ = batch.delete(key))
+        self.commit_with(|batch| {
+            batch.delete(key);
+        })
     }
 
     /// Commits a batch and waits until it is durable at the level of the batch, or else of the store. Commits
@@ -61,7 +65,7 @@ impl Store {
         self.run(self.job(fill))
     }
 
-    /// The same if `fill` can fail. Nothing is committed then.
+    /// Commits the batch that `fill` fills. If `fill` fails, commits nothing and returns that error.
     #[doc(hidden)]
     #[inline]
     pub fn try_commit_with<E>(
@@ -81,7 +85,8 @@ impl Store {
     #[doc(hidden)]
     pub fn result_of_request(&self, id: Bytes) -> Option<Result<Outcome>> {
         let state = self.state();
-        Receipt::Request(id).find(&state).filter(|_| state.lifecycle.check_open().is_ok())
+        let result = Receipt::Request(id).find(&state)?;
+        state.lifecycle.check_open().is_ok().then_some(result)
     }
 
     #[inline]
@@ -107,7 +112,8 @@ impl Store {
     /// As [`Store::commit`], for all batches together, when the store accepts no writes.
     pub fn commit_all(&self, batches: Vec<Batch>) -> Result<Vec<Result<Outcome>>> {
         let handle = self.writable()?;
-        let (mut refused, mut jobs) = (Vec::with_capacity(batches.len()), Vec::with_capacity(batches.len()));
+        let mut refused = Vec::with_capacity(batches.len());
+        let mut jobs = Vec::with_capacity(batches.len());
         for job in batches.into_iter().map(|batch| self.job_of(Box::new(batch))) {
             let checked = handle.check(&job);
             if checked.is_ok() {
@@ -207,7 +213,9 @@ impl Store {
         value: impl Into<Payload<'v>>,
         expiry: impl Into<Expiry>,
     ) -> Result<Outcome> {
-        self.commit_with(|batch| _ = batch.put_expiring(key, value, expiry))
+        self.commit_with(|batch| {
+            batch.put_expiring(key, value, expiry);
+        })
     }
 
     /// Stores `value` under `key` and returns the previous value, in one commit.
@@ -216,7 +224,10 @@ impl Store {
     ///
     /// As [`Store::commit`].
     pub fn replace<'v>(&self, key: impl AsRef<[u8]>, value: impl Into<Payload<'v>>) -> Result<Option<Bytes>> {
-        Ok(self.commit_with(|batch| _ = batch.put(key, value).with_previous())?.previous.pop().flatten())
+        let mut outcome = self.commit_with(|batch| {
+            batch.put(key, value).with_previous();
+        })?;
+        Ok(outcome.previous.pop().flatten())
     }
 
     /// Deletes `key` and returns its value, in one commit.
@@ -225,7 +236,10 @@ impl Store {
     ///
     /// As [`Store::commit`].
     pub fn take(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
-        Ok(self.commit_with(|batch| _ = batch.delete(key).with_previous())?.previous.pop().flatten())
+        let mut outcome = self.commit_with(|batch| {
+            batch.delete(key).with_previous();
+        })?;
+        Ok(outcome.previous.pop().flatten())
     }
 
     /// Adds `delta` to the decimal number at `key` and returns the sum; see [`Batch::increment`].
@@ -235,7 +249,10 @@ impl Store {
     /// As [`Store::commit`], and [`ErrorKind::WrongType`](crate::ErrorKind::WrongType) when the value is not
     /// a number.
     pub fn increment(&self, key: impl AsRef<[u8]>, delta: i64) -> Result<i64> {
-        Ok(self.commit_with(|batch| _ = batch.increment(key, delta))?.counter.unwrap_or(delta))
+        let outcome = self.commit_with(|batch| {
+            batch.increment(key, delta);
+        })?;
+        Ok(outcome.counter.unwrap_or(delta))
     }
 
     /// Changes the expiry of `key`, keeps its value, and returns whether the key exists. See
@@ -245,7 +262,10 @@ impl Store {
     ///
     /// As [`Store::commit`].
     pub fn set_expiry(&self, key: impl AsRef<[u8]>, expiry: impl Into<Expiry>) -> Result<bool> {
-        Ok(self.commit_with(|batch| _ = batch.set_expiry(key, expiry))?.renewed > 0)
+        let outcome = self.commit_with(|batch| {
+            batch.set_expiry(key, expiry);
+        })?;
+        Ok(outcome.renewed > 0)
     }
 
     /// Deletes every key in `bounds` in one commit and returns how many they were; see
@@ -255,7 +275,10 @@ impl Store {
     ///
     /// As [`Store::commit`].
     pub fn delete_range<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Result<u64> {
-        Ok(self.commit_with(|batch| _ = batch.delete_range(bounds))?.deleted)
+        let outcome = self.commit_with(|batch| {
+            batch.delete_range(bounds);
+        })?;
+        Ok(outcome.deleted)
     }
 
     /// Deletes every key that starts with `prefix` in one commit and returns how many they were.
@@ -264,6 +287,9 @@ impl Store {
     ///
     /// As [`Store::commit`].
     pub fn delete_prefix(&self, prefix: impl AsRef<[u8]>) -> Result<u64> {
-        Ok(self.commit_with(|batch| _ = batch.delete_prefix(prefix))?.deleted)
+        let outcome = self.commit_with(|batch| {
+            batch.delete_prefix(prefix);
+        })?;
+        Ok(outcome.deleted)
     }
 }

@@ -1,7 +1,7 @@
 //! Writes LZ4 blocks for short values that share a dictionary. `lz4_flex` decodes them.
 //!
-//! Its own encoder hashes the dictionary again for each value, and tries one match at each position. This one hashes
-//! it once, and takes the longest of several matches.
+//! The encoder of `lz4_flex` hashes the dictionary again for each value, and tries one match at each position. This
+//! encoder hashes the dictionary once, into hash chains, and greedily takes the longest of several matches.
 //!
 //! Invariant: a block depends only on the dictionary and the value.
 
@@ -58,7 +58,9 @@ impl Encoder {
             let rest = &value[at..value.len() - LAST_LITERALS];
             let mut best = self.longest_match(rest, hash);
             best.distance += at;
-            let earlier = usize::from(std::mem::replace(&mut seen[hash % seen.len()], narrow(at)));
+            let last_seen = &mut seen[hash % seen.len()];
+            let earlier = usize::from(*last_seen);
+            *last_seen = narrow(at);
             let length = if earlier < at { common_prefix(&value[earlier..], rest) } else { 0 };
             if length > best.length {
                 best = Match { length, distance: at - earlier };
@@ -74,7 +76,7 @@ impl Encoder {
         put_sequence(block, &value[literals..], None);
     }
 
-    /// The distance counts from the end of the dictionary.
+    /// The longest match for `bytes` in the dictionary. Its distance counts from the end of the dictionary.
     fn longest_match(&self, bytes: &[u8], hash: usize) -> Match {
         let mut best = Match::default();
         let mut candidate = usize::from(self.last[hash]);

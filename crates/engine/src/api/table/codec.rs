@@ -98,7 +98,8 @@ mod tests {
     /// Existing stores depend on these bytes.
     #[test]
     fn the_bytes_of_values_do_not_change_and_every_table_reads_them() {
-        let (value, postcard) = ((300, "tea".to_owned()), JSON.with_codec(Codec::Postcard));
+        let value = (300, "tea".to_owned());
+        let postcard = JSON.with_codec(Codec::Postcard);
         for (table, bytes) in [(JSON, &b"[300,\"tea\"]"[..]), (postcard, b"\xf5\xac\x02\x03tea")] {
             assert_eq!(table.row(&1, &value).unwrap().1, bytes);
             assert!([JSON, postcard].iter().all(|table| table.read_value(b"", bytes).unwrap() == value));

@@ -62,7 +62,19 @@ pub struct TableDefinition<K, V> {
 }
 
 /// The conversions of a value to bytes and back.
-type RawCodec<V> = (fn(&V) -> &[u8], fn(Bytes) -> V);
+struct RawCodec<V> {
+    as_bytes: fn(&V) -> &[u8],
+    from_bytes: fn(Bytes) -> V,
+}
+
+// A derived `Clone` would require the type of the values to be `Clone` as well.
+impl<V> Clone for RawCodec<V> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<V> Copy for RawCodec<V> {}
 
 impl<K, V> TableDefinition<K, V> {
     /// The table `name`. It needs no creation: it exists as soon as it has a row.
@@ -80,7 +92,7 @@ impl<K, V> TableDefinition<K, V> {
         Self { name, codec: Codec::Json, decoder: None, raw: None, key_type: None, types: PhantomData }
     }
 
-    /// The same table, which writes its values with `codec`. Each write also decodes its value once, and refuses
+    /// A definition of this table that writes its values with `codec`. Each write also decodes its value once, and refuses
     /// the value if that fails.
     #[must_use]
     pub const fn with_codec(self, codec: Codec) -> Self
@@ -90,17 +102,17 @@ impl<K, V> TableDefinition<K, V> {
         Self { codec, decoder: Some(decode::<V>), raw: None, ..self }
     }
 
-    /// The same table, which writes the bytes of its values as they are. With values of the type `Bytes`, a read through
-    /// `pentad-any` copies nothing.
+    /// A definition of this table that writes the bytes of its values as they are. With values of the type `Bytes`, a read
+    /// through `pentad-any` copies nothing.
     #[must_use]
     pub const fn raw(self) -> Self
     where
         V: AsRef<[u8]> + From<Bytes>,
     {
-        Self { raw: Some((V::as_ref, V::from)), ..self }
+        Self { raw: Some(RawCodec { as_bytes: V::as_ref, from_bytes: V::from }), ..self }
     }
 
-    /// For `pentad-any`: the same values under another type of keys.
+    /// For `pentad-any`: a definition of this table with another type of keys.
     #[doc(hidden)]
     pub fn with_keys<L>(self) -> TableDefinition<L, V> {
         let Self { name, codec, decoder, raw, key_type, .. } = self;
@@ -184,7 +196,7 @@ impl<K: TableKey, V: Serialize> TableDefinition<K, V> {
         Self::new("unnamed").check_length(key, limit)
     }
 
-    /// For `pentad-any`: the same for the keys of this table.
+    /// For `pentad-any`: refuses a stored key of this table beyond `limit`, and names its row in the error.
     #[doc(hidden)]
     pub fn check_length(self, key: &[u8], limit: usize) -> Result<()> {
         if key.len() <= limit {
@@ -204,12 +216,12 @@ impl<K: TableKey, V: Serialize> TableDefinition<K, V> {
         self.write_value_with(Vec::new(), key, value)
     }
 
-    /// The same, and may reuse the memory of `buffer`.
+    /// Encodes the value for the stored key `key`, and may reuse the memory of `buffer`.
     #[doc(hidden)]
     pub fn write_value_with(self, mut buffer: Vec<u8>, key: &[u8], value: &V) -> Result<Vec<u8>> {
         self.check_length(key, crate::KEY_BYTES_MAX)?;
         buffer.clear();
-        if let Some((as_bytes, _)) = self.raw {
+        if let Some(RawCodec { as_bytes, .. }) = self.raw {
             let bytes = as_bytes(value);
             buffer.reserve_exact(1 + bytes.len());
             buffer.push(RAW);
@@ -229,7 +241,9 @@ impl<K: TableKey, V: DeserializeOwned> TableDefinition<K, V> {
     ///
     /// [`ErrorKind::WrongType`] if it is not of the table's type.
     pub fn read_value(self, key: &[u8], value: &[u8]) -> Result<V> {
-        if let (Some((_, from_bytes)), [RAW, bytes @ ..]) = (self.raw, value) {
+        if let Some(RawCodec { from_bytes, .. }) = self.raw
+            && let [RAW, bytes @ ..] = value
+        {
             return Ok(from_bytes(Bytes::copy_from_slice(bytes)));
         }
         decode(value).map_err(|error| {
@@ -250,7 +264,7 @@ impl<K: TableKey, V: DeserializeOwned> TableDefinition<K, V> {
     #[inline]
     pub fn take_value(self, key: &[u8], mut value: Bytes) -> Result<V> {
         match (self.raw, &value[..]) {
-            (Some((_, from_bytes)), [RAW, ..]) => {
+            (Some(RawCodec { from_bytes, .. }), [RAW, ..]) => {
                 value.advance(1);
                 Ok(from_bytes(value))
             }
@@ -274,10 +288,13 @@ impl<K: TableKey, V: DeserializeOwned> TableDefinition<K, V> {
     /// As [`TableDefinition::read_value`].
     pub fn read_key(self, key: &[u8]) -> Result<K::Read> {
         let mut rest = key.get(self.name.len() + 1..).unwrap_or_default();
-        K::read(&mut rest, true).filter(|_| rest.is_empty()).ok_or_else(|| {
-            let text = format!("{} is not a key of the table {:?}", escape_key(key), self.name);
-            Error::new(ErrorKind::WrongType, text)
-        })
+        if let Some(read) = K::read(&mut rest, true)
+            && rest.is_empty()
+        {
+            return Ok(read);
+        }
+        let text = format!("{} is not a key of the table {:?}", escape_key(key), self.name);
+        Err(Error::new(ErrorKind::WrongType, text))
     }
 }
 

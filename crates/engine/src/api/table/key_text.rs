@@ -16,11 +16,15 @@ pub(super) fn describe_row(key_type: &str, stored_key: &[u8]) -> String {
     format!("{text} in the table {:?}", String::from_utf8_lossy(table))
 }
 
+/// Formats an encoded key. `key_type` has the names of its parts with commas between them, such as `str,u32,[16]`.
 fn key_text(key_type: &str, mut key: &[u8]) -> Option<String> {
     let last = key_type.matches(',').count();
     let parts = key_type.split(',').enumerate().map(|(at, name)| part_text(name, &mut key, at == last));
     let text = parts.collect::<Option<Vec<_>>>()?.join(", ");
-    key.is_empty().then(|| if last == 0 { text } else { format!("({text})") })
+    if !key.is_empty() {
+        return None;
+    }
+    Some(if last == 0 { text } else { format!("({text})") })
 }
 
 fn part_text(name: &str, key: &mut &[u8], is_last: bool) -> Option<String> {

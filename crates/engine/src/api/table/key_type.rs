@@ -34,8 +34,9 @@ impl KeyType {
     }
 
     const fn append(mut self, text: &[u8]) -> Self {
-        let free = self.name.split_at_mut(self.length).1;
-        free.split_at_mut(text.len()).0.copy_from_slice(text);
+        let (_, free) = self.name.split_at_mut(self.length);
+        let (target, _) = free.split_at_mut(text.len());
+        target.copy_from_slice(text);
         self.length += text.len();
         self
     }
@@ -48,7 +49,8 @@ impl KeyType {
     /// For `pentad-any`: the names of the parts, with commas between them.
     #[doc(hidden)]
     pub const fn name(&self) -> &str {
-        match str::from_utf8(self.name.split_at(self.length).0) {
+        let (name, _) = self.name.split_at(self.length);
+        match str::from_utf8(name) {
             Ok(name) => name,
             Err(_) => panic!("the names are ASCII"),
         }

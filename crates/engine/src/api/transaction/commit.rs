@@ -18,6 +18,13 @@ use crate::read::snapshot::Snapshot;
 use crate::write::batch::{Batch, Expect, Expiry, Outcome, StoreKeyspace, Validation};
 use crate::write::turns::written_keys;
 
+/// How the commit of a transaction has ended, unless it has failed with an error.
+pub(super) enum CommitAttempt {
+    Committed(Outcome),
+    /// Another commit has changed data that the transaction read. Nothing was written.
+    Conflict(Footprint),
+}
+
 /// The keys of a run that had a conflict.
 #[derive(Debug, Default)]
 pub(super) struct Footprint {
@@ -27,6 +34,21 @@ pub(super) struct Footprint {
 }
 
 impl Footprint {
+    /// The keys of these scopes that were read, together with the `written` keys.
+    fn of(store: &Store, scopes: &[Scope], written: KeySet) -> Self {
+        let mut footprint = Self { keys: written, requested: KeySet::default() };
+        for scope in scopes {
+            let name = namespace_name(store, scope);
+            for span in scope.draft.reads.spans(false) {
+                footprint.keys.add(&name, span);
+            }
+            for span in scope.draft.reads.spans(true) {
+                footprint.requested.add(&name, span);
+            }
+        }
+        footprint
+    }
+
     pub(super) fn add_to(self, keys: &mut KeySet, has_whole_ranges: bool) {
         keys.extend(self.keys);
         if has_whole_ranges {
@@ -46,20 +68,21 @@ impl Transaction {
     /// again. If a read of the store has failed, the commit fails with that error, even without writes.
     pub fn commit(self) -> Result<Outcome> {
         let text = "another commit changed data that the transaction read; nothing was written, run it again";
-        self.commit_in(None)?.map_err(|_| Error::new(ErrorKind::Conflict, text))
+        match self.commit_in(None)? {
+            CommitAttempt::Committed(outcome) => Ok(outcome),
+            CommitAttempt::Conflict(_) => Err(Error::new(ErrorKind::Conflict, text)),
+        }
     }
 
-    /// Commits in a turn, given by its id and its claim. The inner error is a conflict.
-    pub(super) fn commit_in(self, turn: Option<(u64, &Claim)>) -> Result<Result<Outcome, Footprint>> {
+    /// Commits in a turn, given by its id and its claim.
+    pub(super) fn commit_in(self, turn: Option<(u64, &Claim)>) -> Result<CommitAttempt> {
         let Self { store, mut scopes, durability, is_outdated, dependency, .. } = self;
-        if let Some(failure) = scopes.iter().find_map(|scope| scope.failure.0.get().cloned()) {
-            return Err(failure);
+        if let Some(failure) = scopes.iter().find_map(|scope| scope.failure.get()) {
+            return Err(failure.clone());
         }
         if is_outdated {
-            return Ok(Err(Footprint::default()));
+            return Ok(CommitAttempt::Conflict(Footprint::default()));
         }
-        let name_of =
-            |scope: &Scope| store.state().namespaces.name_of(scope.place().keyspace).unwrap_or_default();
         let lock = turn.map(|(_, claim)| claim).filter(|claim| claim.is_lock());
         let mut batch = store.batch_of_transaction(durability, turn.map(|(id, _)| id));
         if scopes.iter().any(|scope| !scope.draft.writes.is_empty()) {
@@ -68,34 +91,45 @@ impl Transaction {
                 let writes = scope.draft.take_writes();
                 begin_keyspace(&mut batch, &scope.snapshot, writes.deleted_ranges());
                 batch.contents.append_sorted(writes.into_log(), |expiry| expiry);
-                let reads = &scope.draft.reads;
-                let lock = lock.map(|claim| (claim, name_of(scope)));
-                let is_locked = |span| lock.as_ref().is_some_and(|(claim, name)| claim.covers(name, &span));
-                if store.handle.is_shared() {
-                    add_conditions(&mut batch, reads, &scope.snapshot, is_locked)?;
-                } else if !reads.is_empty() {
-                    batch.require_unchanged(Validation::new(&scope.snapshot, reads));
-                    // Only `transact` hides this conflict.
-                    batch.deletes_live_since =
-                        (dependency == Dependency::PartRead).then_some(scope.snapshot.pinned.view);
-                    batch.admission.are_reads_locked &= lock.is_some() && reads.spans(false).all(is_locked);
-                }
+                require_reads_unchanged(&mut batch, &store, scope, lock, dependency)?;
             }
         }
         // The commit takes the batch, and a first run should not pay for a list of its keys.
         let written = turn.map(|_| written_keys(&store.state(), [&batch]));
         let outcome = store.commit(batch)?;
         if outcome.applied {
-            return Ok(Ok(outcome));
+            return Ok(CommitAttempt::Committed(outcome));
         }
-        let (mut keys, mut requested) = (written.unwrap_or_default(), KeySet::default());
-        for scope in &scopes {
-            let name = name_of(scope);
-            scope.draft.reads.spans(false).for_each(|span| keys.add(&name, span));
-            scope.draft.reads.spans(true).for_each(|span| requested.add(&name, span));
-        }
-        Ok(Err(Footprint { keys, requested }))
+        Ok(CommitAttempt::Conflict(Footprint::of(&store, &scopes, written.unwrap_or_default())))
     }
+}
+
+/// The name of the namespace of a scope. It is empty for the store's own keyspace, and for a dropped namespace.
+fn namespace_name(store: &Store, scope: &Scope) -> String {
+    store.state().namespaces.name_of(scope.place().keyspace).unwrap_or_default()
+}
+
+/// Makes the batch depend on the reads of one scope. `lock` is the claim of the transaction's turn, if it is a lock.
+#[inline]
+fn require_reads_unchanged(
+    batch: &mut Batch,
+    store: &Store,
+    scope: &Scope,
+    lock: Option<&Claim>,
+    dependency: Dependency,
+) -> Result<()> {
+    let reads = &scope.draft.reads;
+    let lock = lock.map(|claim| (claim, namespace_name(store, scope)));
+    let is_locked = |span| lock.as_ref().is_some_and(|(claim, name)| claim.covers(name, &span));
+    if store.handle.is_shared() {
+        add_conditions(batch, reads, &scope.snapshot, is_locked)?;
+    } else if !reads.is_empty() {
+        batch.require_unchanged(Validation::new(&scope.snapshot, reads));
+        // Only `transact` hides this conflict.
+        batch.deletes_live_since = (dependency == Dependency::PartRead).then_some(scope.snapshot.pinned.view);
+        batch.admission.are_reads_locked &= lock.is_some() && reads.spans(false).all(is_locked);
+    }
+    Ok(())
 }
 
 /// For `pentad-local-backend`, whose transactions have drafts of their own.
@@ -113,7 +147,7 @@ impl Store {
         batch
     }
 
-    /// The same in place.
+    /// Prepares an empty batch for the drafts of one transaction, in place.
     #[inline]
     pub fn prepare_for_transaction(
         &self,
@@ -165,12 +199,13 @@ fn begin_keyspace(batch: &mut Batch, snapshot: &Snapshot, deleted_ranges: Vec<Sp
         batch.contents.enter(StoreKeyspace::of(snapshot));
     }
     for span in deleted_ranges {
-        batch.delete_range(Cut::bounds(span)).has_distinct_keys = false;
+        batch.delete_range(Cut::bounds(span));
+        batch.has_distinct_keys = false;
     }
 }
 
-/// The leader of a shared store may be another process, in which the snapshot pins nothing. An expiry would fail
-/// a condition, so locked keys get a fence instead.
+/// Adds a condition for each key and range that was read. A shared store needs these, because its leader may be another
+/// process, in which the snapshot pins nothing. An expiry would fail a condition, so locked keys get a fence instead.
 fn add_conditions(
     batch: &mut Batch,
     reads: &Reads,
@@ -180,14 +215,15 @@ fn add_conditions(
     let mut needs_fence = false;
     // A longer key can never exist, and its condition would be refused.
     for key in reads.keys().iter().filter(|key| key.len() <= crate::KEY_BYTES_MAX) {
-        match snapshot.entry_info(key)? {
+        let expected = match snapshot.entry_info(key)? {
             Some(info) if info.deadline.is_some() && is_locked(Cut::around(Bytes::copy_from_slice(key))) => {
-                needs_fence = true
+                needs_fence = true;
+                continue;
             }
-            info => {
-                _ = batch.when(key, info.map_or(Expect::Absent, |info| Expect::Unmodified(info.sequence)))
-            }
-        }
+            Some(info) => Expect::Unmodified(info.sequence),
+            None => Expect::Absent,
+        };
+        batch.when(key, expected);
     }
     for span in reads.ranges() {
         if is_locked(span.clone()) {

@@ -6,6 +6,7 @@ use pentad_draft::Dependency;
 use pentad_turns::{Claim, Retries, holding};
 
 use super::Transaction;
+use super::commit::CommitAttempt;
 use crate::api::store::Store;
 use crate::error::{Error, ErrorKind, Result};
 use crate::processes::turns::Turn;
@@ -87,11 +88,17 @@ impl Store {
             let mut transaction = Transaction::begin(self, Dependency::PartRead)?;
             let result = holding(id, || run(&mut transaction))?;
             retries.begin_commit();
-            let Err(footprint) = transaction.commit_in(id.zip(retries.claim()))? else { return Ok(result) };
+            let footprint = match transaction.commit_in(id.zip(retries.claim()))? {
+                CommitAttempt::Committed(_) => return Ok(result),
+                CommitAttempt::Conflict(footprint) => footprint,
+            };
             drop(turn);
             let lost = retries.lose(|keys, has_whole_ranges| footprint.add_to(keys, has_whole_ranges));
             lost.map_err(|text| Error::new(ErrorKind::Conflict, text))?;
-            turn = retries.claim().map_or(Ok(None), |claim| self.writable()?.turn_blocking(claim))?;
+            turn = match retries.claim() {
+                Some(claim) => self.writable()?.turn_blocking(claim)?,
+                None => None,
+            };
             retries.begin_run();
         }
     }

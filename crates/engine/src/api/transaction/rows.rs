@@ -21,17 +21,26 @@ use crate::write::batch::bounds_of_span;
 
 /// The first reason why a transaction must not commit. Its ranges share it, and may move to other threads.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Failure(pub(super) Arc<OnceLock<Error>>);
+pub(super) struct Failure(Arc<OnceLock<Error>>);
 
 impl Failure {
+    #[inline]
+    pub(super) fn get(&self) -> Option<&Error> {
+        self.0.get()
+    }
+
+    /// Records an error, unless there is an earlier error.
+    pub(super) fn record(&self, error: impl FnOnce() -> Error) {
+        self.0.get_or_init(error);
+    }
+
     /// Passes on the result of a read, and records its error.
     #[inline]
     pub(super) fn check<T>(&self, read: Result<T>) -> Result<T> {
-        read.inspect_err(|error| {
-            self.0.get_or_init(|| {
-                error.with_context("a read of the transaction failed, so nothing was written")
-            });
-        })
+        if let Err(error) = &read {
+            self.record(|| error.with_context("a read of the transaction failed, so nothing was written"));
+        }
+        read
     }
 }
 
@@ -53,7 +62,7 @@ pub(super) fn own_value(key: &[u8], value: Option<Bytes>) -> Result<Bytes> {
 #[derive(Debug)]
 pub struct Rows {
     pub(super) merge: Merge<StoredRows>,
-    /// It applies once the range is dropped.
+    /// The part of the range on which the commit depends, once the range is dropped.
     pub(super) dependency: Dependency,
 }
 

@@ -29,34 +29,28 @@ impl Scope {
         StoreKeyspace::of(&self.snapshot)
     }
 
-    /// The result of reading `key`; `None` if the snapshot decides it.
-    fn written(&mut self, key: &[u8]) -> Option<Result<Option<Bytes>>> {
-        match self.draft.writes.read(key)? {
-            OwnValue::Put(value) => Some(own_value(key, value).map(Some)),
-            OwnValue::Deleted => Some(Ok(None)),
-        }
-    }
-
     pub(super) fn get(&mut self, key: &[u8]) -> Result<Option<Bytes>> {
-        self.written(key).unwrap_or_else(|| {
-            self.draft.reads.add_key(key);
-            Ok(self.failure.check(self.snapshot.get(key))?.map(Bytes::from))
-        })
+        if let Some(own) = self.draft.writes.read(key) {
+            return read_own(key, own);
+        }
+        self.draft.reads.add_key(key);
+        let stored = self.failure.check(self.snapshot.get(key))?;
+        Ok(stored.map(Bytes::from))
     }
 
     pub(super) fn get_many<K: AsRef<[u8]>>(&mut self, keys: &[K]) -> Result<Vec<Option<Bytes>>> {
-        let written: Vec<_> = keys.iter().map(|key| self.written(key.as_ref())).collect();
-        let others: Vec<_> = keys
-            .iter()
-            .zip(&written)
-            .filter_map(|(key, own)| own.is_none().then_some(key.as_ref()))
-            .collect();
-        others.iter().for_each(|key| self.draft.reads.add_key(key));
-        let mut stored = self.failure.check(self.snapshot.get_many(&others))?.into_iter();
-        written
-            .into_iter()
-            .map(|own| own.unwrap_or_else(|| Ok(stored.next().flatten().map(Bytes::from))))
-            .collect()
+        let keys = keys.iter().map(AsRef::as_ref);
+        // For each key, the result of reading the transaction's own write, if it has one.
+        let written: Vec<_> =
+            keys.clone().map(|key| self.draft.writes.read(key).map(|own| read_own(key, own))).collect();
+        let unwritten: Vec<_> =
+            keys.zip(&written).filter(|(_, own)| own.is_none()).map(|(key, _)| key).collect();
+        for key in &unwritten {
+            self.draft.reads.add_key(key);
+        }
+        let mut stored = self.failure.check(self.snapshot.get_many(&unwritten))?.into_iter();
+        let mut next_stored = || Ok(stored.next().flatten().map(Bytes::from));
+        written.into_iter().map(|own| own.unwrap_or_else(&mut next_stored)).collect()
     }
 
     pub(super) fn rows(&mut self, span: Span, dependency: Dependency) -> Rows {
@@ -66,6 +60,15 @@ impl Scope {
 
     pub(super) fn pop(&mut self, prefix: &[u8], end: End) -> Result<Option<(Bytes, Bytes)>> {
         self.draft.pop(prefix, end, |span| stored_rows(&self.snapshot, span, &self.failure)).transpose()
+    }
+}
+
+/// The result of reading a key that the transaction itself has written.
+#[inline]
+fn read_own(key: &[u8], own: OwnValue) -> Result<Option<Bytes>> {
+    match own {
+        OwnValue::Put(value) => own_value(key, value).map(Some),
+        OwnValue::Deleted => Ok(None),
     }
 }
 

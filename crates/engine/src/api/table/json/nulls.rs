@@ -3,16 +3,18 @@
 use serde::ser::{self, Serialize, Serializer};
 use serde_json::{Error, Result};
 
-/// Describes each such part, in an order that does not depend on the order of a set.
+/// Describes each part of `value` that JSON would turn into `null`, in an order that does not depend on the order of a set.
 pub(crate) fn lossy_nulls<V: Serialize>(value: &V) -> Result<Vec<&'static str>> {
-    let mut finder = Finder(Vec::new());
+    let mut finder = Finder { lossy_parts: Vec::new() };
     value.serialize(&mut finder)?;
-    finder.0.sort_unstable();
-    Ok(finder.0)
+    finder.lossy_parts.sort_unstable();
+    Ok(finder.lossy_parts)
 }
 
 /// A serializer that returns whether a value is a true `null`.
-struct Finder(Vec<&'static str>);
+struct Finder {
+    lossy_parts: Vec<&'static str>,
+}
 
 macro_rules! leaves {
     ($is_null:literal: $($method:ident($($argument:ty),*))*) => {$(
@@ -59,9 +61,9 @@ impl Serializer for &mut Finder {
 
     fn serialize_f64(self, number: f64) -> Result<bool> {
         match number {
-            f64::INFINITY => self.0.push("infinity"),
-            f64::NEG_INFINITY => self.0.push("negative infinity"),
-            _ if number.is_nan() => self.0.push("NaN"),
+            f64::INFINITY => self.lossy_parts.push("infinity"),
+            f64::NEG_INFINITY => self.lossy_parts.push("negative infinity"),
+            _ if number.is_nan() => self.lossy_parts.push("NaN"),
             _ => {}
         }
         Ok(false)
@@ -70,7 +72,7 @@ impl Serializer for &mut Finder {
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<bool> {
         let is_null = value.serialize(&mut *self)?;
         if is_null {
-            self.0.push("`Some` of an empty value, such as `Some(None)`");
+            self.lossy_parts.push("`Some` of an empty value, such as `Some(None)`");
         }
         Ok(is_null)
     }

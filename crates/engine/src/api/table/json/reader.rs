@@ -11,7 +11,7 @@ use serde::{Deserialize, forward_to_deserialize_any};
 use serde_json::value::RawValue;
 use serde_json::{Error, Number, Result, Value};
 
-/// If both attempts fail, returns the error of the first, which has a position.
+/// Reads a value from JSON. If both attempts fail, returns the error of the first attempt, which has a position.
 pub(crate) fn read<V: DeserializeOwned>(bytes: &[u8]) -> Result<V> {
     serde_json::from_slice(bytes).or_else(|error| read_with_scalar_keys(bytes).map_err(|_| error))
 }
@@ -31,7 +31,7 @@ pub(super) fn is_scalar(text: &str) -> bool {
 /// A value or a key.
 struct Node<'a> {
     written: &'a RawValue,
-    /// The same, but a key that looks like a number or a boolean lacks its quotes.
+    /// The text of `written`, but a key that looks like a number or a boolean lacks its quotes.
     unquoted: &'a RawValue,
 }
 
