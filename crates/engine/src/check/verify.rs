@@ -17,6 +17,7 @@ use crate::format::catalog::Catalog;
 use crate::format::identity::Identity;
 use crate::format::{identity, names};
 use crate::log::catalog_file::read_file;
+use crate::log::checkpoint::reader::CheckpointFault;
 use crate::log::recovery::followed::Ignore;
 use crate::log::recovery::policy::RecoveryPolicy;
 use crate::log::recovery::{Checkpointed, recover};
@@ -57,8 +58,8 @@ pub(crate) fn verify_locked(store: &mut LockedStore, progress: &mut OnProgress<'
     for (file, what) in faults {
         verifier.add_damage(&file, 0, None, None, what);
     }
-    for (file, at, what) in checkpoint::reader::faults(disk, dir, identity.store_id)? {
-        verifier.add_damage(&file, at, None, None, what);
+    for CheckpointFault { file, offset, what } in checkpoint::reader::faults(disk, dir, identity.store_id)? {
+        verifier.add_damage(&file, offset, None, None, what);
     }
     verifier.run()
 }
@@ -117,25 +118,30 @@ pub(super) fn metadata_damage(state: &StoreState) -> Result<Vec<Damage>> {
         None => found(path, "the identity is missing; the copy in the catalog says the same"),
         Some(bytes) => match Identity::decode(&bytes) {
             // The version and the features can have been raised since.
-            Ok(identity)
-                if Identity {
-                    version: state.log.identity.version,
-                    features: state.log.identity.features,
-                    ..identity
-                } == state.log.identity => {}
-            Ok(_) => found(path, "the identity is another store's"),
+            Ok(identity) => {
+                let expected = state.log.identity;
+                if (Identity { version: expected.version, features: expected.features, ..identity })
+                    != expected
+                {
+                    found(path, "the identity is another store's");
+                }
+            }
             Err(_) => found(path, "the identity cannot be read; the copy in the catalog says the same"),
         },
     }
     let mut loaded = catalog_file::load(disk, &state.dir)?;
     if !loaded.is_whole() {
-        // They may have been replaced between two reads. Holding the catalog prevents this for the second
+        // The copies may have been replaced between two reads. Holding the catalog prevents this for the second
         // attempt.
         let _still = state.log.catalog.current();
         loaded = catalog_file::load(disk, &state.dir)?;
     }
-    loaded.faults().for_each(|(path, what)| found(path, what));
-    for (file, offset, what) in checkpoint::reader::faults(disk, &state.dir, state.log.identity.store_id)? {
+    for (path, what) in loaded.faults() {
+        found(path, what);
+    }
+    for CheckpointFault { file, offset, what } in
+        checkpoint::reader::faults(disk, &state.dir, state.log.identity.store_id)?
+    {
         damage.push(Damage { file, offset, sequence: None, key: None, what: what.to_owned() });
     }
     Ok(damage)

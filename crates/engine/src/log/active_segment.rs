@@ -26,7 +26,7 @@ const PRESYNC_FREE_BYTES: RangeInclusive<u64> = 128 << 10..=8 << 20;
 #[derive(Debug)]
 pub(crate) struct ActiveSegment {
     pub(crate) segment: Arc<Segment>,
-    /// The sealer and maintenance sync it too.
+    /// Shared, because the sealer and maintenance sync the file too.
     pub(crate) file: Arc<dyn File>,
     /// The length of the file, for which blocks are reserved.
     pub(crate) capacity: u64,
@@ -74,7 +74,8 @@ impl ActiveSegment {
     /// Moves the tail after a write.
     #[inline]
     pub(super) fn advance(&mut self, tail: u64, sealing: Sealing) {
-        let free_before = self.longest.saturating_sub(std::mem::replace(&mut self.tail, tail));
+        let free_before = self.longest.saturating_sub(self.tail);
+        self.tail = tail;
         if sealing == Sealing::AtOnce
             && is_presync_due(free_before, self.longest.saturating_sub(tail), tail - self.synced_end)
         {
@@ -84,12 +85,12 @@ impl ActiveSegment {
 
     /// Prepares the next blocks for further syncs like the coming one.
     pub(super) fn fill_ahead(&mut self) -> Result<(), WriteFailure> {
-        let due = self.zero_fill.before_sync(self.synced_end..self.tail, self.capacity);
-        match due.map(|bytes| uninterrupted(|| self.file.fill_with_zeros(bytes.clone()))) {
+        let Some(bytes) = self.zero_fill.before_sync(self.synced_end..self.tail, self.capacity) else {
+            return Ok(());
+        };
+        match uninterrupted(|| self.file.fill_with_zeros(bytes.clone())) {
             // XFS needs new blocks after a reflink, and the zeros only save time.
-            Some(Err(e)) if !is_full(&e) => {
-                Err(WriteFailure::Fatal(Error::io("write to", &self.segment.path, &e)))
-            }
+            Err(e) if !is_full(&e) => Err(WriteFailure::Fatal(Error::io("write to", &self.segment.path, &e))),
             _ => Ok(()),
         }
     }

@@ -29,7 +29,7 @@ impl AlignedWriter {
         Self { start, buffer: Vec::new(), short_step_bytes: None }
     }
 
-    /// The same for appends that may be very short.
+    /// Appends from `start` on, and also buffers the beginning of the file. This suits very short appends.
     pub(crate) fn buffered(start: u64) -> Self {
         Self { short_step_bytes: Some(64 << 10), ..Self::new(start) }
     }
@@ -57,8 +57,8 @@ impl AlignedWriter {
             };
             let step = usize::try_from(step_bytes - self.start % step_bytes).expect("a step is short");
             let free = step - self.buffer.len();
-            let part;
-            (part, bytes) = bytes.split_at(free.min(bytes.len()));
+            let (part, rest) = bytes.split_at(free.min(bytes.len()));
+            bytes = rest;
             self.buffer.reserve_exact(free);
             self.buffer.extend_from_slice(part);
             if part.len() == free {

@@ -64,7 +64,9 @@ impl Pending {
     /// The catalog without the pending compactions.
     fn undo(&self, mut catalog: Catalog) -> Catalog {
         catalog.segments.retain(|record| !self.unlisted.contains(&record.id));
-        self.obsolete.iter().for_each(|record| catalog.add(record.clone()));
+        for record in &self.obsolete {
+            catalog.add(record.clone());
+        }
         catalog
     }
 }
@@ -127,16 +129,16 @@ pub(crate) fn load(disk: &dyn Disk, dir: &Path) -> Result<Loaded> {
     Ok(loaded)
 }
 
-/// Reads a whole file; `None` if it does not exist. Reads at most one byte more than `most`, because a longer
+/// Reads a whole file; `None` if it does not exist. Reads at most one byte more than `bytes_max`, because a longer
 /// file may belong to another program.
-pub(crate) fn read_file(disk: &dyn Disk, path: &Path, most: u64) -> Result<Option<Vec<u8>>> {
+pub(crate) fn read_file(disk: &dyn Disk, path: &Path, bytes_max: u64) -> Result<Option<Vec<u8>>> {
     let read = || {
         let file = match disk.open(path, Access::Read) {
             Ok(file) => file,
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             Err(e) => return Err(e),
         };
-        let length = file.length()?.min(most.saturating_add(1));
+        let length = file.length()?.min(bytes_max.saturating_add(1));
         let length = usize::try_from(length).map_err(std::io::Error::other)?;
         let mut bytes = vec![0; length];
         let read = file.read_full_at(&mut bytes, 0)?;
@@ -196,7 +198,7 @@ impl CatalogFile {
         self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// It never waits for an update.
+    /// The summary of the current catalog. This never waits for an update.
     pub(crate) fn summary(&self) -> Summary {
         *self.summary.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -242,8 +244,8 @@ impl CatalogFile {
         pending.obsolete = listed;
     }
 
-    /// Like [`Self::update`], and includes the pending compactions. Returns their obsolete segments, which the
-    /// caller must remove.
+    /// Writes the next generation, with `change` and the pending compactions, to both copies. Returns the segments
+    /// that those compactions have replaced, which the caller must remove.
     pub(crate) fn commit(
         &self,
         change: impl FnOnce(&mut Catalog),
@@ -291,9 +293,11 @@ pub(crate) fn replace(
     let sync = !planted(Bug::NoSyncBeforeRename);
     let temporaries = names::CATALOGS_NEW.map(|name| dir.join(name));
     // Both files are written before either is renamed, so that a full disk cannot stop the update half-way.
-    if let Err(error) = temporaries.iter().try_for_each(|temporary| write_file(disk, temporary, &bytes, sync))
-    {
-        temporaries.iter().for_each(|temporary| drop(disk.remove_file(temporary)));
+    let written = temporaries.iter().try_for_each(|temporary| write_file(disk, temporary, &bytes, sync));
+    if let Err(error) = written {
+        for temporary in &temporaries {
+            drop(disk.remove_file(temporary));
+        }
         return Err(WriteFailure::Refused(error));
     }
     for (temporary, name) in temporaries.iter().zip(names::CATALOGS) {

@@ -38,12 +38,12 @@ impl ClosedStore {
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::Locked`] if it is open. As an open, if `path` has no store.
+    /// [`ErrorKind::Locked`] if the store is open. If `path` has no store, the same errors as for an open.
     pub fn lock(environment: &Environment, path: &Path) -> Result<Self> {
         let plan = Plan { kind: LogKind::Commits, alignment: Default::default() };
         find_or_create(environment, path, plan, false)?;
         let (dir, environment) = hold(environment, path, names::IDENTITY)?;
-        let open = |purpose| {
+        let already_open = |purpose| {
             let text = format!(
                 "{} is open {purpose}in another process or by another handle; close it there",
                 dir.display()
@@ -51,12 +51,12 @@ impl ClosedStore {
             Error::new(ErrorKind::Locked, text)
         };
         let lock = WriterLock::take(&environment.disk, &dir, false)
-            .map_err(|error| if error.kind() == ErrorKind::Locked { open("") } else { error })?;
+            .map_err(|error| if error.kind() == ErrorKind::Locked { already_open("") } else { error })?;
         if let Some(publisher) = &lock.publisher {
             // Later readers wait while this flag is raised.
             publisher.flags.raise(Flag::Changing)?;
             if publisher.flags.is_raised(Flag::Reader)? {
-                return Err(open("for reading "));
+                return Err(already_open("for reading "));
             }
         }
         ownership::take(&environment, &dir, &Fence::new(&dir))?;
@@ -93,11 +93,14 @@ pub(crate) fn trim_sealed(disk: &dyn Disk, dir: &Path) -> Result<()> {
     if disk.truncates_mapped_files() {
         return Ok(());
     }
-    let killed = catalog_file::load(disk, dir)?.catalog.filter(|catalog| !catalog.closed);
-    killed.map_or(Ok(()), |catalog| trim(disk, dir, &catalog))
+    match catalog_file::load(disk, dir)?.catalog {
+        Some(catalog) if !catalog.closed => trim(disk, dir, &catalog),
+        _ => Ok(()),
+    }
 }
 
-/// Truncates the segments that were mapped until the close. Those of living values keep their length.
+/// Truncates the segments that were mapped until the close. A segment that a living value still maps keeps its
+/// length.
 pub(crate) fn trim_after_close(disk: &dyn Disk, dir: &Path) -> Result<()> {
     if disk.truncates_mapped_files() {
         return Ok(());
@@ -107,7 +110,9 @@ pub(crate) fn trim_after_close(disk: &dyn Disk, dir: &Path) -> Result<()> {
         Err(error) if error.kind() == ErrorKind::Locked => return Ok(()),
         lock => lock?,
     };
-    catalog_file::load(disk, dir)?.catalog.map_or(Ok(()), |catalog| trim(disk, dir, &catalog))?;
+    if let Some(catalog) = catalog_file::load(disk, dir)?.catalog {
+        trim(disk, dir, &catalog)?;
+    }
     // This also ends the removals that had to wait for the maps.
     uninterrupted(|| disk.sync_dir(dir)).map_err(|e| Error::io("sync the directory", dir, &e))
 }
@@ -118,7 +123,8 @@ fn trim(disk: &dyn Disk, dir: &Path, catalog: &Catalog) -> Result<()> {
         let path = dir.join(names::segment(record.id, record.kind));
         let end = record.sealed.map_or(catalog.active_end, |sealed| sealed.length);
         let trim = || {
-            let (file, mut header) = (disk.open(&path, Access::Read)?, [0; segment_header::BYTES]);
+            let file = disk.open(&path, Access::Read)?;
+            let mut header = [0; segment_header::BYTES];
             // The open reports a missing or exchanged file, and must leave it as it is.
             if file.length()? > end
                 && file.read_full_at(&mut header, 0)? == header.len()

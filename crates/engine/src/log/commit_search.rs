@@ -90,16 +90,24 @@ impl CommitSearch {
         is_before: impl Fn(&CommitLocation) -> bool,
     ) -> Result<Option<CommitLocation>> {
         // An unreadable position does not say on which side it is, so the search skips it.
-        let side = |at, offset| Some(self.walk(at, offset).ok()?.is_some_and(|place| is_before(&place)));
+        let is_before_at = |index, offset| {
+            let next = self.walk(index, offset).ok()?;
+            Some(next.is_some_and(|commit| is_before(&commit)))
+        };
+        // Find the last segment that begins before the wanted commit.
         let logs = self.table.logs();
-        let at = count_before(logs.len(), |at| side(at, segment_header::LENGTH));
-        let Some(at) = at.checked_sub(1) else { return self.walk(0, segment_header::LENGTH) };
-        let starts = logs[at].frame_starts();
-        let start = count_before(starts.count(), |index| side(at, starts.get(index)?));
-        let start = start.checked_sub(1).and_then(|index| starts.get(index));
-        let mut found = self.walk(at, start.unwrap_or(segment_header::LENGTH))?;
-        while let Some(place) = found.filter(|place| is_before(place)) {
-            found = self.next_from(place.segment, place.end())?;
+        let logs_before = count_before(logs.len(), |index| is_before_at(index, segment_header::LENGTH));
+        let Some(log_index) = logs_before.checked_sub(1) else { return self.walk(0, segment_header::LENGTH) };
+        // In that segment, find the last such frame start.
+        let starts = logs[log_index].frame_starts();
+        let starts_before = count_before(starts.count(), |index| is_before_at(log_index, starts.get(index)?));
+        let start = starts_before.checked_sub(1).and_then(|index| starts.get(index));
+        // Read header by header from there.
+        let mut found = self.walk(log_index, start.unwrap_or(segment_header::LENGTH))?;
+        while let Some(commit) = found
+            && is_before(&commit)
+        {
+            found = self.next_from(commit.segment, commit.end())?;
         }
         Ok(found)
     }
@@ -137,9 +145,11 @@ fn next_commit_in(segment: &Segment, mut offset: u64) -> Result<Option<CommitLoc
     Ok(None)
 }
 
-/// How many of `count` positions are on the near side. Positions that return `None` are skipped.
+/// A binary search for the first of `count` positions at which `is_before` is false. It skips the positions for which
+/// `is_before` returns `None`.
 fn count_before(count: usize, is_before: impl Fn(usize) -> Option<bool>) -> usize {
-    let (mut low, mut high) = (0, count);
+    let mut low = 0;
+    let mut high = count;
     while low < high {
         let middle = low + (high - low) / 2;
         let readable = (middle..high).find_map(|at| Some((at, is_before(at)?)));

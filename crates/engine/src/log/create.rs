@@ -123,8 +123,8 @@ pub(crate) fn remove_known(disk: &dyn Disk, dir: &Path) {
 fn create_in_place(environment: &Environment, path: &Path, plan: Plan) -> Result<()> {
     let (path, environment) = &hold(environment, path, names::IDENTITY)?;
     let disk = &*environment.disk;
-    let note = path.join(names::CREATING);
-    write_creation_marker(disk, &note)?;
+    let marker = path.join(names::CREATING);
+    write_creation_marker(disk, &marker)?;
     sync_dir(disk, path)?;
     let lock_path = path.join(names::LOCK);
     make_lock(disk, &lock_path)?;
@@ -137,7 +137,7 @@ fn create_in_place(environment: &Environment, path: &Path, plan: Plan) -> Result
     if let Directory::Empty = inspect_for(disk, path, plan.kind)? {
         fill(environment, path, plan)?;
     }
-    disk.remove_file(&note).map_err(|e| Error::io("remove", &note, &e))?;
+    disk.remove_file(&marker).map_err(|e| Error::io("remove", &marker, &e))?;
     sync_dir(disk, path)
 }
 
@@ -159,7 +159,7 @@ pub(crate) fn sync_name(disk: &dyn Disk, path: &Path) -> Result<()> {
     }
 }
 
-/// Writes the note that a store is being created. An existing note is never removed, because without it the
+/// Writes the marker that a store is being created. An existing marker is never removed, because without it the
 /// other files do not count as an unfinished store.
 fn write_creation_marker(disk: &dyn Disk, path: &Path) -> Result<()> {
     let write = || {
@@ -290,7 +290,7 @@ impl Lengths {
         Self { least, first: ahead_of(least).min(longest), longest }
     }
 
-    /// The same, but all blocks are reserved at once.
+    /// For a segment with space for `bytes` after the header, which gets all its blocks at once.
     pub(crate) fn whole(bytes: u64, longest: u64) -> Self {
         let lengths = Self::growing(bytes, longest);
         Self { first: lengths.longest, ..lengths }

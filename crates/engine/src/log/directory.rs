@@ -37,7 +37,8 @@ pub(crate) fn inspect(disk: &dyn Disk, path: &Path) -> Result<Directory> {
     inspect_for(disk, path, LogKind::Commits)
 }
 
-/// The same for a store or a record log. The kind that is not `wanted` is an error.
+/// Identifies the contents of `path`, where the caller expects the `wanted` kind of log: a store or a record log. The
+/// other kind is an error.
 pub(crate) fn inspect_for(disk: &dyn Disk, path: &Path, wanted: LogKind) -> Result<Directory> {
     let name = wanted.name();
     let text = |what: &str| format!("{} is not a Pentad {name}: {what}", path.display());
@@ -116,8 +117,9 @@ pub(crate) fn inspect_damaged(
     let bytes = read_file(disk, &identity_path, identity::LENGTH as u64)?;
     // A valid identity of a newer version, or with unknown features, is not damaged.
     let is_whole = bytes.as_ref().is_some_and(|bytes| identity::checksum_is_valid(bytes));
-    let Some(catalog) = catalog_file::load(disk, path)?.catalog.filter(|_| !is_whole) else {
-        return Err(refusal);
+    let catalog = match catalog_file::load(disk, path)?.catalog {
+        Some(catalog) if !is_whole => catalog,
+        _ => return Err(refusal),
     };
     let identity = Identity::decode(&catalog.identity).ok();
     let Some(identity) = identity.filter(|identity| identity.log_kind() == LogKind::Commits) else {
@@ -160,14 +162,14 @@ pub(super) fn take_both_locks(disk: &dyn Disk, dir: &Path, mode: LockMode) -> Re
         Err(e) if Some(e.kind()) == tolerated => Ok(None),
         Err(e) => Err(Error::io("lock", path, &e)),
     };
-    let of_dir = take(dir, disk.lock_dir(dir, mode), Some(io::ErrorKind::Unsupported))?;
+    let directory_lock = take(dir, disk.lock_dir(dir, mode), Some(io::ErrorKind::Unsupported))?;
     let path = dir.join(names::LOCK);
-    let mut of_file = take(&path, disk.lock(&path, mode), Some(io::ErrorKind::NotFound))?;
-    if of_file.is_none() && mode == LockMode::Exclusive {
+    let mut file_lock = take(&path, disk.lock(&path, mode), Some(io::ErrorKind::NotFound))?;
+    if file_lock.is_none() && mode == LockMode::Exclusive {
         make_lock(disk, &path)?;
-        of_file = take(&path, disk.lock(&path, mode), None)?;
+        file_lock = take(&path, disk.lock(&path, mode), None)?;
     }
-    Ok(StoreLock { _file: of_file, directory: of_dir })
+    Ok(StoreLock { _file: file_lock, directory: directory_lock })
 }
 
 /// Opens the directory at `path`. Returns its canonical path, and an environment in which that path always
@@ -179,13 +181,13 @@ pub(crate) fn hold(environment: &Environment, path: &Path, marker: &str) -> Resu
     Ok((dir, Environment { disk: held.unwrap_or_else(|| disk.clone()), ..environment.clone() }))
 }
 
-/// The directory around `to`, after checking that a copy of a store can be created there. `source` is the
-/// directory that is copied, with the reason for refusing a path inside it.
+/// The parent directory of `to`, after checking that a copy of a store can be created at `to`. `source` is the
+/// directory that is copied, and `inside_reason` is the reason for refusing a path inside it.
 pub(crate) fn free_parent(
     disk: &dyn Disk,
     to: &Path,
     action: &str,
-    source: (&Path, &str),
+    (source, inside_reason): (&Path, &str),
 ) -> Result<PathBuf> {
     let refused = |why: &str| {
         Err(Error::new(ErrorKind::InvalidInput, format!("cannot {action} {}: {why}", to.display())))
@@ -201,7 +203,7 @@ pub(crate) fn free_parent(
         return refused("its parent directory does not exist");
     }
     let parent = disk.canonicalize(parent).map_err(|e| Error::io("resolve", parent, &e))?;
-    if parent.starts_with(source.0) { refused(source.1) } else { Ok(parent) }
+    if parent.starts_with(source) { refused(inside_reason) } else { Ok(parent) }
 }
 
 impl Options {

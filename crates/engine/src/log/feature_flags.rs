@@ -146,11 +146,12 @@ impl FeatureFlags {
         let mut wanted = *current;
         feature.add_to(&mut wanted);
         let bytes = wanted.encode();
-        let (path, temporary) = (dir.join(names::IDENTITY), dir.join(names::IDENTITY_NEW));
-        write_file(disk, &temporary, &bytes, true).map_err(|error| {
+        let path = dir.join(names::IDENTITY);
+        let temporary = dir.join(names::IDENTITY_NEW);
+        if let Err(error) = write_file(disk, &temporary, &bytes, true) {
             drop(disk.remove_file(&temporary));
-            WriteFailure::Refused(error)
-        })?;
+            return Err(WriteFailure::Refused(error));
+        }
         disk.rename(&temporary, &path).map_err(|e| WriteFailure::Fatal(Error::io("replace", &path, &e)))?;
         // The new identity may be on disk from here on, and the next flag must not undo it.
         *current = wanted;

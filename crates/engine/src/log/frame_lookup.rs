@@ -94,11 +94,15 @@ pub(crate) fn implied_revision(segment: &Segment, offset: u64) -> KeyRevision {
         .unwrap_or(KeyRevision::UNKNOWN)
 }
 
-/// The only entry of a frame follows its header, so the headers before it need no reading.
+/// The key revision of the entry at `offset`, if it is the only entry of its frame. Such an entry directly follows the
+/// frame's header, so no earlier header is read.
 fn revision_of_only_entry(segment: &Segment, offset: u64) -> Option<KeyRevision> {
-    let start = offset.checked_sub(frame::LENGTH).filter(|_| offset < segment.end())?;
-    let (header, _) =
-        FrameHeader::decode(segment.kept_map()?.slice(start, frame::LENGTH)?, segment.nonce, start)?;
+    let start = offset.checked_sub(frame::LENGTH)?;
+    if offset >= segment.end() {
+        return None;
+    }
+    let bytes = segment.kept_map()?.slice(start, frame::LENGTH)?;
+    let (header, _) = FrameHeader::decode(bytes, segment.nonce, start)?;
     (header.entries == 1).then(|| revision_in(&header))
 }
 
@@ -107,7 +111,10 @@ fn revision_in(header: &FrameHeader) -> KeyRevision {
 }
 
 fn revision_from_headers(segment: &Segment, mut start: u64, offset: u64) -> Option<KeyRevision> {
-    let map = segment.kept_map().filter(|_| offset < segment.end())?;
+    let map = segment.kept_map()?;
+    if offset >= segment.end() {
+        return None;
+    }
     while start <= offset {
         let bytes = map.slice(start, frame::LENGTH)?;
         let header = if segment.verified_values().headers.contains(start) {
@@ -130,7 +137,10 @@ fn revision_from_headers(segment: &Segment, mut start: u64, offset: u64) -> Opti
 
 /// The commit that wrote the entry at `offset`; `None` if it is no longer readable.
 pub(crate) fn sequence_at(segment: &Segment, alignment: u64, offset: u64) -> Option<Sequence> {
-    let map = segment.kept_map().filter(|_| segment.verify_key(offset, alignment))?;
+    let map = segment.kept_map()?;
+    if !segment.verify_key(offset, alignment) {
+        return None;
+    }
     let (head, _) = segment.head_at(map, offset, alignment)?;
     if let Some(moved) = head.moved {
         return Some(moved.sequence);

@@ -145,7 +145,7 @@ impl<'m> FrameReader<MapSource<'m>> {
 }
 
 impl<S: Source> FrameReader<S> {
-    /// The header at `offset`, if it is valid.
+    /// The header at `offset` and the checksum that it records for the body; `None` if the header is invalid.
     pub(crate) fn header(&mut self, offset: u64) -> io::Result<Option<(FrameHeader, u32)>> {
         if offset + frame::LENGTH > self.end {
             return Ok(None);
@@ -176,9 +176,10 @@ impl<S: Source> FrameReader<S> {
         self.verify_body(offset, header, body_checksum, VerifyDepth::Keys, note_start)
     }
 
-    /// Verifies the frame at `offset`, whose header is damaged. The frames around it, the last valid one
-    /// before it and the one at `end`, determine its number, and the checksum of its body is valid for that
-    /// number only.
+    /// Verifies the frame at `offset`, whose header is damaged, with a header that it reconstructs from the neighbours.
+    ///
+    /// `last_frame` and `last_sequence` are the state of the log before the frame, and `next` is the first valid header
+    /// after it, at `end`. They determine the frame's number, and the checksum of the body is valid for that number only.
     pub(crate) fn verify_without_header(
         &mut self,
         offset: u64,
@@ -191,13 +192,16 @@ impl<S: Source> FrameReader<S> {
         if next.number != number.next() || *end <= body {
             return Ok(FrameStatus::NoFrame);
         }
-        let (mut at, mut entries, mut is_system) = (body, 0, true);
+        let mut at = body;
+        let mut entries = 0;
+        let mut is_system = true;
         while at < *end {
             let Some((layout, _)) = self.entry(at, *end, None)? else { return Ok(FrameStatus::NoFrame) };
             let head = self.source.slice(at, layout.payload - at)?;
-            let head = EntryHead::decode(head, at, self.alignment).map_err(|_| changed())?.0;
+            let (head, _) = EntryHead::decode(head, at, self.alignment).map_err(|_| changed())?;
             is_system &= matches!(head.subject, Subject::System(_));
-            (at, entries) = (layout.end, entries + 1);
+            at = layout.end;
+            entries += 1;
         }
         let (kind, sequence) = match next.kind {
             FrameKind::Moved => (FrameKind::Moved, Sequence(0)),
@@ -219,10 +223,10 @@ impl<S: Source> FrameReader<S> {
             sequence,
             body_length,
             durable_watermark: FrameNumber(0),
+            records_revisions: next.records_revisions && kind == FrameKind::Commit,
             ..*next
         };
-        let records_revisions = next.records_revisions && kind == FrameKind::Commit;
-        match self.verify_body(offset, FrameHeader { records_revisions, ..header }, checksum, depth, drop)? {
+        match self.verify_body(offset, header, checksum, depth, drop)? {
             FrameStatus::BadBody(_) => Ok(FrameStatus::NoFrame),
             _ if !follows => Ok(FrameStatus::NoFrame),
             status => Ok(status),
@@ -375,7 +379,7 @@ impl<S: Source> FrameReader<S> {
         Ok(())
     }
 
-    /// The number in a valid frame of that kind.
+    /// The number in the body of the frame at `offset`. The frame must be valid, and of a kind that has a number.
     pub(crate) fn number(&mut self, offset: u64) -> io::Result<u64> {
         let bytes = self.source.slice(offset + frame::LENGTH, NUMBER_BODY)?;
         bytes.try_into().map(u64::from_le_bytes).map_err(|_| changed())

@@ -72,11 +72,11 @@ pub(crate) struct FrameWriter<'a> {
     /// The long values, each with the position in the buffer before which it belongs.
     payloads: Vec<(usize, &'a [u8])>,
     payload_bytes: u64,
-    /// The parts of the buffer that the checksum of the current frame has yet to take, and the start of the
-    /// next.
+    /// The parts of the buffer that the checksum of the current frame has yet to take.
     unhashed: Vec<Range<usize>>,
+    /// The position in the buffer at which the next part for `unhashed` begins.
     hash_from: usize,
-    /// A buffer to join the salt and these parts, because a checksum call has a high fixed cost.
+    /// A buffer to join the salt and the unhashed parts, because a checksum call has a high fixed cost.
     hash_buffer: Vec<u8>,
 }
 
@@ -84,8 +84,9 @@ pub(crate) struct FrameWriter<'a> {
 #[derive(Debug)]
 pub(crate) struct OpenFrame {
     header: FrameHeader,
-    /// The offset of the header in the segment, and its position in the buffer.
+    /// The offset of the header in the segment.
     offset: u64,
+    /// The position of the header in the buffer.
     at: usize,
     hasher: crc32fast::Hasher,
 }
@@ -99,13 +100,22 @@ impl<'a> FrameWriter<'a> {
         Self::with_buffers(Buffers::default(), nonce, alignment, start)
     }
 
-    /// The same with reused buffers.
+    /// Begins without frames, at `start` of a segment, and reuses `buffers`.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn with_buffers(buffers: Buffers, nonce: Nonce, alignment: u64, start: u64) -> Self {
         let Buffers { bytes: mut buffer, unhashed, hash_buffer } = buffers;
         buffer.clear();
-        let (payloads, payload_bytes, hash_from) = (Vec::new(), 0, 0);
-        Self { nonce, alignment, start, buffer, payloads, payload_bytes, unhashed, hash_buffer, hash_from }
+        Self {
+            nonce,
+            alignment,
+            start,
+            buffer,
+            payloads: Vec::new(),
+            payload_bytes: 0,
+            unhashed,
+            hash_buffer,
+            hash_from: 0,
+        }
     }
 
     /// Allocates the buffer of a large group at once. `bytes` may include long values, which need none.
@@ -153,11 +163,14 @@ impl<'a> FrameWriter<'a> {
         mut placed: impl FnMut(EntryPosition),
     ) {
         let mut frame = self.open(header);
-        entries.for_each(|entry| placed(self.append(&mut frame, &entry)));
+        for entry in entries {
+            placed(self.append(&mut frame, &entry));
+        }
         self.close(&mut frame);
     }
 
-    /// The same for entries that consist of an encoded head and a stored value.
+    /// Appends a frame whose `entries` consist of an encoded head and a stored value. Calls `placed` with the position
+    /// of each entry, in order.
     pub(crate) fn frame_of_encoded(
         &mut self,
         header: FrameHeader,
@@ -184,7 +197,8 @@ impl<'a> FrameWriter<'a> {
     /// Begins a frame, and leaves space for its header.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn open(&mut self, header: FrameHeader) -> OpenFrame {
-        let (offset, at) = (self.position(), self.buffer.len());
+        let offset = self.position();
+        let at = self.buffer.len();
         self.buffer.extend_from_slice(&[0; frame::BYTES]);
         self.hash_from = self.buffer.len();
         self.hash_buffer.extend_from_slice(&header.salt(self.nonce, offset).bytes());
@@ -196,7 +210,7 @@ impl<'a> FrameWriter<'a> {
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn close(&mut self, OpenFrame { header, offset, at, hasher }: &mut OpenFrame) {
         self.queue_for_checksum(hasher);
-        self.sum(hasher);
+        self.hash_queued_parts(hasher);
         header.body_length = self.position() - *offset - frame::LENGTH;
         header.encode(&mut self.buffer[*at..], finish_salted(hasher.clone()), self.nonce, *offset);
     }
@@ -207,11 +221,11 @@ impl<'a> FrameWriter<'a> {
         self.unhashed.push(self.hash_from..self.buffer.len());
         self.hash_from = self.buffer.len();
         if self.unhashed.len() == HASHED_PARTS {
-            self.sum(hasher);
+            self.hash_queued_parts(hasher);
         }
     }
 
-    fn sum(&mut self, hasher: &mut crc32fast::Hasher) {
+    fn hash_queued_parts(&mut self, hasher: &mut crc32fast::Hasher) {
         for part in &self.unhashed {
             self.hash_buffer.extend_from_slice(&self.buffer[part.clone()]);
         }
@@ -324,12 +338,14 @@ impl<'a> FrameWriter<'a> {
     /// Adds all frames to the checksums of their pages.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn sum_pages(&self, sums: &mut PageSums) {
-        let (mut from, mut at) = (0, self.start);
-        for (place, payload) in &self.payloads {
-            sums.append(at, &self.buffer[from..*place]);
-            at += (place - from) as u64;
+        let mut from = 0;
+        let mut at = self.start;
+        for (position, payload) in &self.payloads {
+            sums.append(at, &self.buffer[from..*position]);
+            at += (position - from) as u64;
             sums.append_ends(at, payload);
-            (from, at) = (*place, at + payload.len() as u64);
+            at += payload.len() as u64;
+            from = *position;
         }
         sums.append(at, &self.buffer[from..]);
     }
@@ -361,13 +377,13 @@ impl<'a> FrameWriter<'a> {
 
     /// All bytes in order: the parts of the buffer, and the long values between them.
     pub(crate) fn pieces(&self) -> impl Iterator<Item = &[u8]> {
-        let last_place = self.payloads.last().map_or(0, |(place, _)| *place);
+        let last_position = self.payloads.last().map_or(0, |(position, _)| *position);
         let mut from = 0;
-        let with_payloads = self.payloads.iter().flat_map(move |&(place, payload)| {
-            let before = &self.buffer[from..place];
-            from = place;
+        let with_payloads = self.payloads.iter().flat_map(move |&(position, payload)| {
+            let before = &self.buffer[from..position];
+            from = position;
             [before, payload]
         });
-        with_payloads.chain([&self.buffer[last_place..]])
+        with_payloads.chain([&self.buffer[last_position..]])
     }
 }

@@ -38,9 +38,9 @@ pub(crate) enum Word {
     Shared = 6,
     /// The [`WriterOptions`]. Stored before the epoch.
     Options = 7,
-    /// 1 from before the write of a group until it is visible. It has a cache line of its own.
+    /// 1 from before the write of a group until the group is visible. This word has a cache line of its own.
     Writing = 8,
-    /// A writer on another mount changes it; see [`ownership`](super::directory::ownership).
+    /// A writer on another mount changes this word; see [`ownership`](super::directory::ownership).
     Takeover = 9,
 }
 
@@ -107,40 +107,40 @@ impl Head {
 /// A fact about a living process. A deposed leader keeps its flags while it is paused.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Flag {
-    /// It holds the lock of the store, and admits no other writer.
+    /// The process holds the lock of the store, and admits no other writer.
     Exclusive,
-    /// It holds the lock of the store, and takes the commits of the other members.
+    /// The process holds the lock of the store, and takes the commits of the other members.
     Leader,
-    /// It holds the lock, and has begun to change files.
+    /// The process holds the lock, and has begun to change files.
     Changing,
-    /// It holds the lock, and the head is valid.
+    /// The process holds the lock, and the head is valid.
     Publishing,
-    /// It has opened the store with `Options::shared`.
+    /// The process has opened the store with `Options::shared`.
     Member,
-    /// It follows the log, so recovery must not move a frame.
+    /// The process follows the log, so recovery must not move a frame.
     Reader,
-    /// It reads the active segment to the end of its file, or its map may become stale. So no byte of that file may
-    /// change.
+    /// The process reads the active segment to the end of its file, or its map may become stale. So no byte of that
+    /// file may change.
     Scanning,
-    /// It has found no writer without the help of a map, and relies on that for one [`LEASE`].
+    /// The process has found no writer without the help of a map, and relies on that for one [`LEASE`].
     Polling,
-    /// It has raised `Changing`, and has not published yet. Older versions lack this flag and the next one.
+    /// The process has raised `Changing`, and has not published yet. Older versions lack this flag and `Epoch`.
     Recovering,
-    /// It has published this epoch.
+    /// The process has published this epoch.
     Epoch(u64),
-    /// It has asked the leader of this epoch for the lock of an exclusive transaction, and may hold it.
+    /// The process has asked the leader of this epoch for the lock of an exclusive transaction, and may hold it.
     Lock(u64),
-    /// It serves the store to clients.
+    /// The process serves the store to clients.
     Server,
-    /// It wanted to share the store, but the directory takes no socket.
+    /// The process wanted to share the store, but the directory takes no socket.
     NoSocket,
-    /// It is a backup whose next round comes within seconds.
+    /// The process is a backup whose next round comes within seconds.
     FrequentBackup,
-    /// It may open this segment by its name.
+    /// The process may open this segment by its name.
     Pin(SegmentId),
-    /// It is a backup that has yet to copy the log from this segment on.
+    /// The process is a backup that has yet to copy the log from this segment on.
     Backup(SegmentId),
-    /// It is a member whose receipts have this number.
+    /// The process is a member whose receipts have this number.
     Slot(u64),
 }
 

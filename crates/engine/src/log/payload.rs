@@ -76,7 +76,7 @@ pub(crate) struct MappedValue<'a> {
     pub(crate) checksum: u32,
     /// The offset under which the segment remembers that the value was verified.
     pub(crate) entry_start: u64,
-    /// If so, the other fields describe the stored bytes.
+    /// If the value is compressed, the other fields describe the stored bytes.
     pub(crate) is_compressed: bool,
 }
 
@@ -112,14 +112,16 @@ impl<'a> MappedValue<'a> {
     fn stored(&self, policy: VerifyReads) -> Option<&'a [u8]> {
         let bytes = likely_some!(self.map.slice(self.start, self.length));
         will_read_value(bytes);
-        let holds = match policy {
+        let is_trusted = match policy {
             VerifyReads::FirstTouch => {
                 self.segment.verified_values().contains(self.entry_start..self.start + self.length)
             }
             VerifyReads::Always => false,
             VerifyReads::Never => true,
         };
-        if !holds && !verify(self.segment, bytes, self.checksum, self.entry_start..self.start + self.length) {
+        if !is_trusted
+            && !verify(self.segment, bytes, self.checksum, self.entry_start..self.start + self.length)
+        {
             std::hint::cold_path();
             return None;
         }
@@ -135,11 +137,11 @@ fn expand(segment: &Segment, stored: &[u8], alignment: u64) -> Option<Value> {
 /// Verifies a value, and remembers that for `part` of the segment.
 #[inline(never)]
 fn verify(segment: &Segment, bytes: &[u8], checksum: u32, part: Range<u64>) -> bool {
-    let holds = stored_checksum(requested(bytes)) == checksum;
-    if holds {
+    let is_valid = stored_checksum(requested(bytes)) == checksum;
+    if is_valid {
         segment.verified_values().insert(part);
     }
-    holds
+    is_valid
 }
 
 /// Whether the checksum of a chunk equals the one in the table.

@@ -38,7 +38,9 @@ impl Lock for WriterLock {}
 
 impl Drop for WriterLock {
     fn drop(&mut self) {
-        self.publisher.iter().for_each(|publisher| publisher.leadership.end());
+        if let Some(publisher) = &self.publisher {
+            publisher.leadership.end();
+        }
     }
 }
 
@@ -110,39 +112,51 @@ pub(crate) struct Publisher {
     pub(crate) flags: Arc<Flags>,
     pub(crate) leadership: Arc<Leadership>,
     disk: Arc<dyn Disk>,
-    /// The files that only a pin keeps, with their lengths.
-    pinned: Mutex<Vec<(SegmentId, PathBuf, u64)>>,
+    pinned: Mutex<Vec<PinnedFile>>,
+}
+
+/// The file of a segment that has left the catalog, and that only a reader's pin keeps.
+#[derive(Debug)]
+struct PinnedFile {
+    segment: SegmentId,
+    path: PathBuf,
+    bytes: u64,
 }
 
 impl Publisher {
     /// Publishes a recovered log. After a failure, readers treat the writer like one of an older version.
     pub(crate) fn start(&self, writer: &mut LogWriter, segment_bytes: u64, options: &Options) -> Result<()> {
-        let mut start = || {
-            let reserve = &writer.context.reserve;
-            let head = Arc::new(self.create_head(reserve)?);
-            if !options.shared && matches!(self.flags.directory.inode(names::SOCKET), Ok(Some(_))) {
-                // A killed leader leaves its socket.
-                discard(&self.disk, &self.flags.path.join(names::SOCKET));
-            }
-            let describe = || {
-                head.store(Word::Shared, (options.shared && !options.admit_shared).into())?;
-                head.store(Word::SegmentBytes, segment_bytes)?;
-                head.store(Word::Catalog, writer.context.catalog.written_generation())?;
-                head.store(Word::Options, WriterOptions::of(options).encode(writer.epoch.into()))?;
-                head.store(Word::Epoch, writer.epoch.into())?;
-                writer.store_end(&head)
-            };
-            reserve.overwrite(describe).map_err(|e| writer.head_error(&e))?;
-            writer.head = Some(head);
-            self.flags.raise(Flag::Publishing)?;
-            self.flags.raise(Flag::Epoch(writer.epoch.into()))?;
-            self.flags.lower(Flag::Recovering)?;
-            if self.flags.is_raised(Flag::Polling)? {
-                std::thread::sleep(2 * LEASE);
-            }
-            Ok(())
+        let started = self.try_start(writer, segment_bytes, options);
+        if started.is_err() {
+            self.flags.directory.lower_all();
+        }
+        started
+    }
+
+    fn try_start(&self, writer: &mut LogWriter, segment_bytes: u64, options: &Options) -> Result<()> {
+        let reserve = &writer.context.reserve;
+        let head = Arc::new(self.create_head(reserve)?);
+        if !options.shared && matches!(self.flags.directory.inode(names::SOCKET), Ok(Some(_))) {
+            // A killed leader leaves its socket.
+            discard(&self.disk, &self.flags.path.join(names::SOCKET));
+        }
+        let describe = || {
+            head.store(Word::Shared, (options.shared && !options.admit_shared).into())?;
+            head.store(Word::SegmentBytes, segment_bytes)?;
+            head.store(Word::Catalog, writer.context.catalog.written_generation())?;
+            head.store(Word::Options, WriterOptions::of(options).encode(writer.epoch.into()))?;
+            head.store(Word::Epoch, writer.epoch.into())?;
+            writer.store_end(&head)
         };
-        start().inspect_err(|_| self.flags.directory.lower_all())
+        reserve.overwrite(describe).map_err(|e| writer.head_error(&e))?;
+        writer.head = Some(head);
+        self.flags.raise(Flag::Publishing)?;
+        self.flags.raise(Flag::Epoch(writer.epoch.into()))?;
+        self.flags.lower(Flag::Recovering)?;
+        if self.flags.is_raised(Flag::Polling)? {
+            std::thread::sleep(2 * LEASE);
+        }
+        Ok(())
     }
 
     fn create_head(&self, reserve: &Reserve) -> Result<Head> {
@@ -162,7 +176,7 @@ impl Publisher {
         self.flags.map_head(true)?.ok_or_else(|| Error::io("map", &path, &io::ErrorKind::NotFound.into()))
     }
 
-    fn pinned(&self) -> MutexGuard<'_, Vec<(SegmentId, PathBuf, u64)>> {
+    fn pinned(&self) -> MutexGuard<'_, Vec<PinnedFile>> {
         self.pinned.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -178,7 +192,7 @@ impl Publisher {
         if is_pinned {
             // The length serves only the statistics.
             let bytes = self.disk.open(path, Access::Read).and_then(|file| file.length()).unwrap_or(0);
-            self.pinned().push((segment, path.to_owned(), bytes));
+            self.pinned().push(PinnedFile { segment, path: path.to_owned(), bytes });
         }
         is_pinned
     }
@@ -186,13 +200,14 @@ impl Publisher {
     /// Removes the files whose readers have moved on or ended. Returns whether any are left.
     pub(crate) fn remove_unpinned(&self) -> bool {
         let mut pinned = self.pinned();
-        let unpinned = pinned.extract_if(.., |(segment, ..)| !self.is_pinned(*segment));
-        unpinned.for_each(|(_, path, _)| discard(&self.disk, &path));
+        for file in pinned.extract_if(.., |file| !self.is_pinned(file.segment)) {
+            discard(&self.disk, &file.path);
+        }
         !pinned.is_empty()
     }
 
     pub(crate) fn pinned_bytes(&self) -> u64 {
-        self.pinned().iter().map(|(.., bytes)| bytes).sum()
+        self.pinned().iter().map(|file| file.bytes).sum()
     }
 }
 
@@ -213,7 +228,8 @@ impl LogWriter {
     pub(crate) fn publish(&mut self) -> std::result::Result<(), WriteFailure> {
         let Some(head) = &self.head else { return Ok(()) };
         let stored = self.context.reserve.overwrite(|| self.store_end(head));
-        self.active.reserved |= stored.map_err(|e| WriteFailure::Fatal(self.head_error(&e)))?;
+        let used_reserve = stored.map_err(|e| WriteFailure::Fatal(self.head_error(&e)))?;
+        self.active.reserved |= used_reserve;
         Ok(())
     }
 

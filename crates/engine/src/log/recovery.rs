@@ -4,15 +4,15 @@
 //! there. An invalid frame at or below it is corruption. Valid frames above it are *undecided*: they may
 //! exist only in the page cache. `docs/format.md` §8 has the rules.
 //!
-//! This file reads the sealed segments, and [`active`] reads the last listed one. [`unlisted`] continues in the
-//! segments that the catalog lacks. [`policy`] refuses or skips
+//! [`listed`] goes through the segments of the catalog. This file replays the sealed segments, and [`active`] reads
+//! the last listed one. [`unlisted`] continues in the segments that the catalog lacks. [`policy`] refuses or skips
 //! corruption. [`without_catalog`] reads a store that has lost both catalogs. [`counter_limits`] refuses
 //! numbers that could overflow. [`resume`] then makes the log writable. [`followed`] covers other processes.
 //!
 //! Invariant: only [`resume`] changes the disk.
 
 use std::path::Path;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use self::policy::{RecoveryPolicy, Skipped};
 use super::checkpoint::coverage::Coverage;
@@ -33,14 +33,15 @@ use crate::numbers::{FrameNumber, Sequence, Timestamp};
 mod active;
 pub(crate) mod counter_limits;
 pub(crate) mod followed;
+mod listed;
 pub(crate) mod policy;
 pub(crate) mod resume;
 mod unlisted;
 mod without_catalog;
 
 pub(crate) use self::active::ActiveTail;
-use self::active::{ActiveScan, read_active};
-use self::unlisted::{Files, Unsynced};
+use self::listed::{ListedReader, ListedSegments};
+use self::unlisted::Unsynced;
 
 /// Receives the frames and entries of a store at open: first the compacted segments, then the log in order.
 pub(crate) trait Replay {
@@ -63,6 +64,15 @@ pub(crate) struct Recovered {
     pub(crate) state: LogState,
     /// The segments that `catalog` seals, unlike the catalog on disk.
     pub(crate) unsynced: Vec<Unsynced>,
+}
+
+/// The files of the store that is being recovered.
+struct Files<'a> {
+    disk: &'a Arc<dyn Disk>,
+    dir: &'a Path,
+    identity: &'a Identity,
+    /// The least length of the map of a file that may grow.
+    map_bytes: u64,
 }
 
 /// The facts from the checkpoints of a store.
@@ -113,16 +123,9 @@ pub(crate) fn recover(
     for (path, what) in faults {
         policy.report_recovered(Skipped::at(path, 0, what));
     }
-    let mut segments = Vec::new();
-    let mut state = LogState {
-        time: catalog.time,
-        retention_watermark: catalog.retention_watermark,
-        ..LogState::default()
-    };
-    let mut highest_watermark = catalog.durable_watermark.max(checkpoint.durable_watermark);
-    let covered = checkpoint.covered.as_ref();
+    let published_frame = observed.and_then(|observed| observed.frame);
+    let has_writer = published_frame.is_some();
     // An observed catalog has the unlisted segments of a running writer already.
-    let has_writer = observed.is_some_and(|observed| observed.frame.is_some());
     let mut unlisted = if has_writer || identity.log_kind() != LogKind::Commits {
         Vec::new()
     } else {
@@ -132,100 +135,29 @@ pub(crate) fn recover(
         // A writer may have started since the observation. Its segments are not pinned, and may shrink under a map.
         unlisted.retain(|segment| segment.first_frame.is_none_or(|first| first.epoch <= catalog.epoch));
     }
-    // The only record of the last sync may be there.
+    let mut highest_watermark = catalog.durable_watermark.max(checkpoint.durable_watermark);
+    // The only record of the last sync may be in an unlisted segment.
     for first_frame in unlisted.iter().filter_map(|segment| segment.first_frame.as_ref()) {
         highest_watermark = highest_watermark.max(first_frame.durable_watermark);
     }
 
-    for record in catalog.of_kind(SegmentKind::Stream) {
-        if policy.skips() && stream_is_missing(disk, dir, record, policy)? {
-            continue;
-        }
-        segments.push(Arc::new(Segment::stream(dir, record, Arc::clone(disk), Weak::new())));
-    }
-    for record in catalog.of_kind(SegmentKind::Linked) {
-        segments.extend(
-            open_segment(disk, dir, identity, record, None, map_bytes, policy)?.map(|(segment, _)| segment),
-        );
-    }
-    for record in catalog.of_kind(SegmentKind::Compacted) {
-        let Some((segment, _)) = open_segment(disk, dir, identity, record, covered, map_bytes, policy)?
-        else {
-            continue;
-        };
-        if covered.is_none() {
-            let mut own = at_start_of(record);
-            replay_sealed(&segment, record, segment_header::LENGTH, identity, &mut own, policy, replay)?;
-            state.epoch = state.epoch.max(own.epoch);
-        }
-        segments.push(segment);
-    }
-    let mut active = None;
-    for record in catalog.of_kind(SegmentKind::Log) {
-        let Some((segment, length)) = open_segment(disk, dir, identity, record, covered, map_bytes, policy)?
-        else {
-            // The record of a sealed segment in the catalog is valid even without the file.
-            if let Some(sealed) = record.sealed {
-                (state.last_frame, state.last_sequence) = (sealed.last_frame, sealed.last_sequence);
-                highest_watermark = highest_watermark.max(sealed.last_frame);
-            }
-            continue;
-        };
-        if state.last_frame.0 != 0 && record.first_frame != state.last_frame.next() {
-            hole_before(&segment, record.first_frame, &state, policy)?;
-        }
-        // Frames that a checkpoint covers are not read. The checkpoint has the state of the log after them.
-        if let (Some(covered), Some(sealed)) = (covered, record.sealed)
-            && record.id < covered.end.0
-        {
-            state.last_frame = sealed.last_frame;
-            segments.push(segment);
-            continue;
-        }
-        let (start, epoch) = match covered {
-            Some(covered) if record.id == covered.end.0 => {
-                state = covered.state(state);
-                (covered.end.1, covered.epoch)
-            }
-            _ => {
-                state.last_frame = at_start_of(record).last_frame;
-                (segment_header::LENGTH, 0)
-            }
-        };
-        if record.sealed.is_some() {
-            replay_sealed(&segment, record, start, identity, &mut state, policy, replay)?;
-            highest_watermark = highest_watermark.max(state.last_frame);
-        } else {
-            state.durable_watermark = highest_watermark;
-            let recorded = catalog.last_sequence;
-            let scan = ActiveScan { start, epoch, length, recorded, before: FrameNumber(u64::MAX), identity };
-            let tail = match observed.and_then(|observed| observed.frame) {
-                Some(last) => followed::read_published(segment, &scan, last, &mut state, replay)?,
-                None => read_active(segment, &scan, &mut state, policy, replay)?,
-            };
-            segments.push(Arc::clone(&tail.segment));
-            active = Some(tail);
-            continue;
-        }
-        segments.push(segment);
-    }
-    if active.is_none() {
-        state.last_frame = state.last_frame.max(catalog.last_frame);
-        state.last_sequence = state.last_sequence.max(catalog.last_sequence);
-        state.durable_watermark = highest_watermark;
-        if state.last_frame < state.durable_watermark {
-            policy.report(missing_frames(dir, 0, state.last_frame, state.durable_watermark))?;
-        }
-    }
-    // After a compaction, the newest sequence and time may be in no log frame, but the catalog has them.
-    if state.last_sequence.0 == 0 {
-        state.last_sequence = catalog.last_sequence;
-    }
+    let files = Files { disk, dir, identity, map_bytes };
+    let covered = checkpoint.covered.as_ref();
+    let reader = ListedReader {
+        files: &files,
+        catalog: &catalog,
+        covered,
+        published_frame,
+        highest_watermark,
+        policy,
+        replay,
+    };
+    let ListedSegments { segments, active, state } = reader.read()?;
     let mut recovered = Recovered { catalog, segments, active, state, unsynced: Vec::new() };
     if has_writer {
         unlisted::add_last_sequences(&mut recovered);
     }
-    unlisted::follow(&Files { disk, dir, identity, map_bytes }, &unlisted, &mut recovered, policy, replay)?;
+    unlisted::follow(&files, &unlisted, &mut recovered, policy, replay)?;
     check_epoch(dir, &recovered, policy)?;
     Ok(recovered)
 }
@@ -439,7 +371,9 @@ fn replay_sealed(
             }
             FrameStatus::NoFrame => {
                 let next = frames.find_header(offset + UNIT).map_err(io)?;
-                if let Some(next) = next.as_ref().filter(|_| policy.skips()) {
+                if let Some(next @ (next_offset, _)) = &next
+                    && policy.skips()
+                {
                     let last = (state.last_frame, state.last_sequence);
                     let reconstructed =
                         frames.verify_without_header(offset, last, next, VerifyDepth::Keys).map_err(io)?;
@@ -448,7 +382,7 @@ fn replay_sealed(
                         if advance(segment, offset, &header, identity, state, policy)? {
                             replay_frame(segment, &mut frames, offset, &header, state, replay)?;
                         }
-                        offset = next.0;
+                        offset = *next_offset;
                         continue;
                     }
                 }
@@ -487,10 +421,9 @@ fn advance(
     state: &mut LogState,
     policy: &mut RecoveryPolicy,
 ) -> Result<bool> {
-    if matches!(header.kind, FrameKind::Moved | FrameKind::Dictionary)
-        != (segment.kind == SegmentKind::Compacted)
-        || !header.kind.belongs_in(identity.log_kind())
-    {
+    let is_from_compaction = matches!(header.kind, FrameKind::Moved | FrameKind::Dictionary);
+    let is_in_compacted_segment = segment.kind == SegmentKind::Compacted;
+    if is_from_compaction != is_in_compacted_segment || !header.kind.belongs_in(identity.log_kind()) {
         let what = format!("frame {} has the wrong kind for this segment", header.number);
         policy.report(Skipped::at(&segment.path, offset, what).frames(header.number, header.number))?;
         state.last_frame = state.last_frame.max(header.number);

@@ -44,7 +44,7 @@ use crate::format::{align_up, names};
 
 /// The first release for some work. Each further one is four times as large.
 const RELEASE_BYTES_MIN: u64 = 2 << 20;
-/// A segment has at least this greatest length where files cannot grow under their maps.
+/// Where files cannot grow under their maps, segments start at this length and get longer as the store grows.
 const WHOLE_SEGMENT_BYTES_MIN: u64 = 4 << 20;
 /// See [`Reserve::affords_whole_segment`].
 const LONG_SEGMENT_BYTES: u64 = 64 << 20;
@@ -74,7 +74,7 @@ pub(crate) struct Reserve {
     /// The usual length of a segment.
     segment_bytes: u64,
     segments: Arc<SegmentTable>,
-    held: Mutex<Allocation>,
+    allocation: Mutex<Allocation>,
     /// A copy of [`Allocation::bytes`]. Relaxed: it serves only the statistics.
     reported_bytes: AtomicU64,
     /// After a refused put: the available bytes with which it would have fitted. A quota shows only here. Relaxed: it
@@ -108,8 +108,8 @@ pub(crate) struct Loan(Arc<Reserve>);
 
 impl Drop for Loan {
     fn drop(&mut self) {
-        let mut held = self.0.held();
-        held.loans = held.loans.saturating_sub(1);
+        let mut allocation = self.0.allocation();
+        allocation.loans = allocation.loans.saturating_sub(1);
     }
 }
 
@@ -125,7 +125,7 @@ impl Reserve {
         let path = dir.join(names::RESERVE);
         // If the file cannot be opened, there is no reserve. The next write will report a failing disk.
         let bytes = length_of(&**disk, &path).unwrap_or(0);
-        let held = Mutex::new(Allocation {
+        let allocation = Mutex::new(Allocation {
             bytes,
             peak_bytes: bytes,
             is_allocated: false,
@@ -140,7 +140,7 @@ impl Reserve {
             kind,
             segment_bytes,
             segments: Arc::clone(segments),
-            held,
+            allocation,
             reported_bytes: bytes.into(),
             refused_below: AtomicU64::new(0),
             is_nearly_full: AtomicBool::new(false),
@@ -158,7 +158,7 @@ impl Reserve {
     /// Reads the size again, which another process may have changed.
     pub(crate) fn reload(&self) {
         let found = Self::open(&self.disk, &self.dir, self.kind, self.segment_bytes, &self.segments);
-        std::mem::swap(&mut *self.held(), &mut *found.held());
+        std::mem::swap(&mut *self.allocation(), &mut *found.allocation());
         self.is_whole.store(false, Ordering::Relaxed);
         self.set_refused_below(0);
         self.reported_bytes.store(found.bytes(), Ordering::Relaxed);
@@ -169,8 +169,8 @@ impl Reserve {
         self.reported_bytes.load(Ordering::Relaxed)
     }
 
-    fn set_bytes(&self, held: &mut Allocation, bytes: u64) {
-        held.bytes = bytes;
+    fn set_bytes(&self, allocation: &mut Allocation, bytes: u64) {
+        allocation.bytes = bytes;
         self.reported_bytes.store(bytes, Ordering::Relaxed);
     }
 
@@ -208,9 +208,10 @@ impl Reserve {
         SpaceBudget { segment_bytes, reserved: false }
     }
 
-    /// The same for a new log segment, which must leave space for the catalog that lists it.
+    /// How much an ordinary log segment may use. It must leave space for the catalog that lists it.
     fn ordinary_beside_catalog(&self) -> SpaceBudget {
-        let (usage, ordinary) = (self.usage(0), self.ordinary());
+        let usage = self.usage(0);
+        let ordinary = self.ordinary();
         let spare = usage.available_bytes().saturating_sub(usage.catalog_change_bytes());
         SpaceBudget { segment_bytes: ordinary.segment_bytes.min(whole_pages(spare)), ..ordinary }
     }
@@ -255,7 +256,7 @@ impl Reserve {
     /// The usage with the present reserve. It may wait for the disk.
     fn measure(&self) -> Usage {
         self.update_free_bytes();
-        let reserve_bytes = self.held().bytes;
+        let reserve_bytes = self.allocation().bytes;
         self.usage(reserve_bytes)
     }
 
@@ -265,11 +266,15 @@ impl Reserve {
 
     fn usage(&self, reserve_bytes: u64) -> Usage {
         let free_bytes = self.free_bytes();
-        let mut usage =
-            Usage { free_bytes, reserve_bytes, segment_bytes: self.segment_bytes, ..Usage::default() };
-        usage.is_kept_small = self.is_kept_small;
-        usage.is_compacted = self.kind == LogKind::Commits;
-        usage.creation_bytes = self.file_system.creation_bytes();
+        let mut usage = Usage {
+            free_bytes,
+            reserve_bytes,
+            segment_bytes: self.segment_bytes,
+            is_kept_small: self.is_kept_small,
+            is_compacted: self.kind == LogKind::Commits,
+            creation_bytes: self.file_system.creation_bytes(),
+            ..Usage::default()
+        };
         for segment in self.segments.held().all() {
             usage.segments += 1;
             usage.store_bytes += segment.end();
@@ -286,16 +291,17 @@ impl Reserve {
     /// Takes as much of the reserve as the disk has space for. Errors are ignored: a store works without a
     /// reserve, and the next write will report a failing disk.
     pub(crate) fn replenish(&self) {
-        let held = &mut self.held();
-        let (usage, is_short) = self.take(held);
+        let allocation = &mut self.allocation();
+        let (usage, is_short) = self.refill(allocation);
         // The free bytes do not show a raised quota, so this tries whether the refused put would fit now.
-        let trial_bytes = align_up(held.over_quota_bytes, PAGE_BYTES).max(RELEASE_BYTES_MIN);
-        let is_in_doubt = held.over_quota_bytes > 0 && usage.available_bytes() < self.refused_below();
+        let trial_bytes = align_up(allocation.over_quota_bytes, PAGE_BYTES).max(RELEASE_BYTES_MIN);
+        let is_in_doubt = allocation.over_quota_bytes > 0 && usage.available_bytes() < self.refused_below();
         let has_space = usage.free_bytes.is_some_and(|free| free >= 2 * trial_bytes);
-        let length = held.bytes;
-        if is_in_doubt && has_space && !is_short && self.extend(length + trial_bytes, held).is_ok() {
-            self.set_bytes(held, length + trial_bytes);
-            if self.shrink_to(held, length).is_ok() {
+        let length = allocation.bytes;
+        let should_try = is_in_doubt && has_space && !is_short;
+        if should_try && self.extend(length + trial_bytes, allocation).is_ok() {
+            self.set_bytes(allocation, length + trial_bytes);
+            if self.shrink_to(allocation, length).is_ok() {
                 self.set_refused_below(0);
             }
         }
@@ -307,8 +313,8 @@ impl Reserve {
     ///
     /// [`ErrorKind::DiskFull`] unless the reserve is whole, and the disk has space for it and for the data.
     pub(crate) fn admit(&self, bytes: u64, segment_bytes: u64) -> Result<(), Error> {
-        let mut held = self.held();
-        let (mut usage, is_short) = self.take(&mut held);
+        let mut allocation = self.allocation();
+        let (mut usage, is_short) = self.refill(&mut allocation);
         usage.longest_bytes = usage.longest_bytes.max(segment_bytes);
         let kept_bytes = usage.scarce_reserve_bytes();
         if !is_short && usage.available_bytes() >= kept_bytes + bytes {
@@ -374,7 +380,7 @@ impl Reserve {
         self.run_leaving(0, |_, _| 0, work)
     }
 
-    /// The same for the output of a compaction.
+    /// Runs `work` that writes the output of a compaction. It may use the reserve down to what compaction must leave.
     pub(crate) fn run_compaction<T>(
         &self,
         work: impl FnMut(SpaceBudget) -> Result<T, WriteFailure>,
@@ -382,7 +388,8 @@ impl Reserve {
         self.run_leaving(0, |usage, _| usage.kept_from_compaction(), work)
     }
 
-    /// `kept` computes the bytes that must stay available, from the usage and the peak of the reserve.
+    /// Runs `work`, and releases more and more of the reserve while the disk refuses it. `kept` computes the bytes that
+    /// must stay available, from the usage and the peak of the reserve.
     fn run_leaving<T>(
         &self,
         bytes: u64,
@@ -396,9 +403,9 @@ impl Reserve {
             }
         }
         // Locked until the work is done, so that nobody takes the reserve back before it is used.
-        let mut held = self.held();
-        let usage = self.usage(held.bytes);
-        let kept_bytes = kept(&usage, held.peak_bytes);
+        let mut allocation = self.allocation();
+        let usage = self.usage(allocation.bytes);
+        let kept_bytes = kept(&usage, allocation.peak_bytes);
         if bytes > 0 && usage.available_bytes() < kept_bytes + bytes {
             let text = format!(
                 "the delete needs {} KiB for its keys, and {} KiB are left for deletes; prune and compact the \
@@ -408,24 +415,24 @@ impl Reserve {
             );
             return Err(WriteFailure::Refused(self.no_space(&text)));
         }
-        let budget = usage.reserved_segment(held.peak_bytes);
+        let budget = usage.reserved_segment(allocation.peak_bytes);
         // The creation of a file needs these bytes free, and gives them back.
         let kept_bytes = kept_bytes.saturating_sub(usage.creation_bytes);
         let mut release_bytes = RELEASE_BYTES_MIN.max(align_up(bytes, PAGE_BYTES));
         let result = loop {
-            let rest = held.bytes.saturating_sub(release_bytes).max(kept_bytes);
-            if rest < held.bytes
-                && let Err(e) = self.shrink_to(&mut held, rest)
+            let rest = allocation.bytes.saturating_sub(release_bytes).max(kept_bytes);
+            if rest < allocation.bytes
+                && let Err(e) = self.shrink_to(&mut allocation, rest)
             {
                 break Err(WriteFailure::Refused(Error::io("release the reserve", &self.path, &e)));
             }
             let result = work(budget);
-            if !is_refused_as_full(&result) || held.bytes <= kept_bytes {
+            if !is_refused_as_full(&result) || allocation.bytes <= kept_bytes {
                 break result;
             }
             release_bytes = release_bytes.saturating_mul(4);
         };
-        self.take(&mut held);
+        self.refill(&mut allocation);
         result
     }
 
@@ -443,27 +450,28 @@ impl Reserve {
 
     #[cold]
     fn release_for(&self, write: &mut dyn FnMut() -> io::Result<()>, refusal: io::Error) -> io::Result<()> {
-        let mut held = self.held();
+        let mut allocation = self.allocation();
         let mut release_bytes = RELEASE_BYTES_MIN;
         let mut written = Err(refusal);
-        while held.bytes > 0 && written.as_ref().is_err_and(is_full) {
-            let rest = held.bytes.saturating_sub(release_bytes);
-            written = self.shrink_to(&mut held, rest).and_then(|()| write());
+        while allocation.bytes > 0 && written.as_ref().is_err_and(is_full) {
+            let rest = allocation.bytes.saturating_sub(release_bytes);
+            written = self.shrink_to(&mut allocation, rest).and_then(|()| write());
             release_bytes = release_bytes.saturating_mul(4);
         }
-        self.take(&mut held);
+        self.refill(&mut allocation);
         written
     }
 
     /// Releases some blocks for work outside the store that frees space. The next use of the reserve after the loan
     /// takes them back.
     pub(crate) fn lend(self: &Arc<Self>) -> Result<Loan, Error> {
-        let mut held = self.held();
-        if held.bytes > 0 {
-            let rest = held.bytes.saturating_sub(RELEASE_BYTES_MIN);
-            self.shrink_to(&mut held, rest).map_err(|e| Error::io("release the reserve", &self.path, &e))?;
+        let mut allocation = self.allocation();
+        if allocation.bytes > 0 {
+            let rest = allocation.bytes.saturating_sub(RELEASE_BYTES_MIN);
+            self.shrink_to(&mut allocation, rest)
+                .map_err(|e| Error::io("release the reserve", &self.path, &e))?;
         }
-        held.loans += 1;
+        allocation.loans += 1;
         Ok(Loan(Arc::clone(self)))
     }
 
@@ -475,39 +483,39 @@ impl Reserve {
 
     /// Remembers a refused put for [`Self::disk_space`]. One that exceeds a segment says little about others.
     fn note_refusal(&self, bytes: u64) {
-        let mut held = self.held();
+        let mut allocation = self.allocation();
         self.is_whole.store(false, Ordering::Relaxed);
-        let usage = self.usage(held.bytes);
+        let usage = self.usage(allocation.bytes);
         if bytes > usage.new_segment_bytes() {
             return;
         }
         let needed = usage.scarce_reserve_bytes() + bytes;
         if usage.available_bytes() < needed {
             self.set_refused_below(needed);
-            held.over_quota_bytes = 0;
+            allocation.over_quota_bytes = 0;
         } else {
             self.set_refused_below(usage.available_bytes().saturating_add(bytes.max(PAGE_BYTES)));
-            held.over_quota_bytes = bytes.max(PAGE_BYTES);
+            allocation.over_quota_bytes = bytes.max(PAGE_BYTES);
         }
     }
 
-    fn held(&self) -> MutexGuard<'_, Allocation> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    fn allocation(&self) -> MutexGuard<'_, Allocation> {
+        self.allocation.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Frees all blocks but `kept` bytes. The sync is needed because a journal may keep the blocks until
     /// then.
-    fn shrink_to(&self, held: &mut Allocation, kept: u64) -> io::Result<()> {
+    fn shrink_to(&self, allocation: &mut Allocation, kept: u64) -> io::Result<()> {
         self.is_whole.store(false, Ordering::Relaxed);
         let length = self.file_system.extent_start(&*self.disk, &self.dir, names::RESERVE, kept);
-        self.set_bytes(held, length);
+        self.set_bytes(allocation, length);
         let file = self.disk.open(&self.path, Access::Write)?;
         file.set_length(length)?;
         file.sync_whole()?;
         self.update_free_bytes();
         if length < kept {
-            match self.extend(kept, held) {
-                Ok(()) => self.set_bytes(held, kept),
+            match self.extend(kept, allocation) {
+                Ok(()) => self.set_bytes(allocation, kept),
                 // Another program or a snapshot has the blocks.
                 Err(e) if is_full(&e) => {}
                 Err(e) => return Err(e),
@@ -518,50 +526,50 @@ impl Reserve {
 
     /// Gives the reserve its wanted size, or as much of it as possible. Returns the usage before, and whether the
     /// disk is too full for the whole reserve.
-    fn take(&self, held: &mut Allocation) -> (Usage, bool) {
-        let (usage, is_short) = self.resize(held);
-        let is_whole = !is_short && held.loans == 0 && self.refused_below() == 0;
+    fn refill(&self, allocation: &mut Allocation) -> (Usage, bool) {
+        let (usage, is_short) = self.resize(allocation);
+        let is_whole = !is_short && allocation.loans == 0 && self.refused_below() == 0;
         self.is_whole.store(is_whole, Ordering::Relaxed);
         (usage, is_short)
     }
 
-    /// Does the work of [`Self::take`].
-    fn resize(&self, held: &mut Allocation) -> (Usage, bool) {
+    /// Does the work of [`Self::refill`].
+    fn resize(&self, allocation: &mut Allocation) -> (Usage, bool) {
         self.update_free_bytes();
-        let usage = self.usage(held.bytes);
+        let usage = self.usage(allocation.bytes);
         self.is_nearly_full.store(!usage.has_space_for(usage.scarce_reserve_bytes()), Ordering::Relaxed);
         let whole = usage.wanted_reserve_bytes();
-        if held.loans > 0 {
-            return (usage, held.bytes < whole);
+        if allocation.loans > 0 {
+            return (usage, allocation.bytes < whole);
         }
-        if held.is_allocated && held.bytes >= whole {
+        if allocation.is_allocated && allocation.bytes >= whole {
             // A failure is retried later.
-            if usage.is_reserve_too_long() && self.shrink_to(held, whole).is_ok() {
-                held.peak_bytes = whole;
+            if usage.is_reserve_too_long() && self.shrink_to(allocation, whole).is_ok() {
+                allocation.peak_bytes = whole;
             }
             return (usage, false);
         }
         // If puts are refused anyway, other programs keep half of the space that the reserve never had.
         let available = whole_pages(usage.available_bytes());
-        let most = if available >= whole { whole } else { held.peak_bytes.max(half(available)) };
-        let mut wanted = whole.min(most).min(available).max(held.bytes);
+        let most = if available >= whole { whole } else { allocation.peak_bytes.max(half(available)) };
+        let mut wanted = whole.min(most).min(available).max(allocation.bytes);
         let step = whole_pages(whole / 16).max(PAGE_BYTES);
-        while wanted > 0 && (wanted > held.bytes || !held.is_allocated) {
-            match self.extend(wanted, held) {
+        while wanted > 0 && (wanted > allocation.bytes || !allocation.is_allocated) {
+            match self.extend(wanted, allocation) {
                 Ok(()) => {
-                    self.set_bytes(held, wanted);
-                    held.peak_bytes = held.peak_bytes.max(wanted);
-                    held.is_allocated = true;
+                    self.set_bytes(allocation, wanted);
+                    allocation.peak_bytes = allocation.peak_bytes.max(wanted);
+                    allocation.is_allocated = true;
                 }
                 Err(e) if is_full(&e) => wanted = if wanted > step { wanted - step } else { half(wanted) },
                 Err(_) => return (usage, false),
             }
         }
-        (usage, !held.is_allocated || held.bytes < whole)
+        (usage, !allocation.is_allocated || allocation.bytes < whole)
     }
 
     /// Extends the file to `wanted` bytes. Leaves it unchanged if that fails.
-    fn extend(&self, wanted: u64, held: &Allocation) -> io::Result<()> {
+    fn extend(&self, wanted: u64, allocation: &Allocation) -> io::Result<()> {
         let file = match self.disk.open(&self.path, Access::Write) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => {
                 let new = self.disk.open(&self.path, Access::CreateNew)?;
@@ -571,12 +579,12 @@ impl Reserve {
             opened => opened?,
         };
         let longer = || {
-            file.allocate_whole(if held.is_allocated { held.bytes } else { 0 }, wanted)?;
-            if wanted > held.bytes { file.sync_whole() } else { Ok(()) }
+            file.allocate_whole(if allocation.is_allocated { allocation.bytes } else { 0 }, wanted)?;
+            if wanted > allocation.bytes { file.sync_whole() } else { Ok(()) }
         };
         let extended = longer();
         if extended.is_err() {
-            file.set_length(held.bytes)?;
+            file.set_length(allocation.bytes)?;
         }
         self.update_free_bytes();
         extended

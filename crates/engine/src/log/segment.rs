@@ -69,11 +69,11 @@ pub(crate) struct Segment {
     /// The length and checksum of the value, in a stream segment. A compacted one has the length of its dictionary.
     pub(crate) payload_length: u64,
     pub(crate) payload_checksum: u32,
-    /// While this can be upgraded, a commit may still refer to the stream segment.
+    /// While the lease can be upgraded, a commit may still refer to the stream segment.
     lease: Weak<()>,
     /// The slot in the segment table, to which addresses refer.
     slot: OnceLock<u32>,
-    /// The source of the next two fields, if a checkpoint covers the segment.
+    /// The source of `frame_starts` and `page_sums`, if a checkpoint covers the segment.
     sections: Option<SegmentSections>,
     frame_starts: OnceLock<FrameStarts>,
     page_sums: OnceLock<Mutex<PageSums>>,
@@ -160,13 +160,15 @@ impl Segment {
         self.live_bytes.store(covered.live_bytes.cast_signed(), Ordering::Relaxed);
         self.hiding_bytes.store(covered.hiding_bytes, Ordering::Relaxed);
         self.raise_last_sequence(covered.last_sequence);
-        covered.streams.iter().for_each(|stream| self.refer(*stream));
+        for stream in &covered.streams {
+            self.refer(*stream);
+        }
         self.linked_end.store(covered.linked_end.into(), Ordering::Relaxed);
         self.set_slot(covered.slot);
         Self { verified_keys: Some(VerifiedKeys::new(covered.end)), sections: Some(parts), ..self }
     }
 
-    /// The same segment with a longer map.
+    /// A copy of this segment with a longer map.
     pub(crate) fn remapped(&self, map: StoreMap) -> Self {
         Self {
             frame_starts: self.frame_starts().copy().into(),
@@ -179,7 +181,7 @@ impl Segment {
         }
     }
 
-    /// The same segment without a map, for the statistics of a closed store.
+    /// A copy of this segment without a map, for the statistics of a closed store.
     pub(crate) fn released(&self) -> Self {
         Self {
             id: self.id,
@@ -223,24 +225,27 @@ impl Segment {
                 if let Some(map) = cached.upgrade() {
                     return Ok(map);
                 }
-                let open = || {
-                    let file = disk.open(&self.path, Access::Read)?;
-                    let actual = file.length()?;
-                    Ok((if actual < *length { None } else { Some(file.map_for_store(*length)?) }, actual))
-                };
-                let (mapped, actual) = open().map_err(|e: io::Error| match e.kind() {
-                    // The file was durable before an entry referred to it.
-                    io::ErrorKind::NotFound => Error::damaged(&self.path, 0, "the file is missing"),
-                    _ => Error::io("map", &self.path, &e),
-                })?;
-                let Some(mapped) = mapped else {
-                    let text = format!("the file ends here; {length} bytes were written");
-                    return Err(Error::damaged(&self.path, actual, text));
-                };
+                let mapped = self.map_stream(&**disk, *length)?;
                 *cached = mapped.downgrade();
                 Ok(mapped)
             }
         }
+    }
+
+    /// Maps the file of a stream segment, to which `length` bytes were written.
+    fn map_stream(&self, disk: &dyn Disk, length: u64) -> Result<StoreMap> {
+        let failed = |e: io::Error| match e.kind() {
+            // The file was durable before an entry referred to it.
+            io::ErrorKind::NotFound => Error::damaged(&self.path, 0, "the file is missing"),
+            _ => Error::io("map", &self.path, &e),
+        };
+        let file = disk.open(&self.path, Access::Read).map_err(failed)?;
+        let file_length = file.length().map_err(failed)?;
+        if file_length < length {
+            let text = format!("the file ends here; {length} bytes were written");
+            return Err(Error::damaged(&self.path, file_length, text));
+        }
+        file.map_for_store(length).map_err(failed)
     }
 
     /// The map of the segment, if it stays mapped.
@@ -286,8 +291,8 @@ impl Segment {
 
     /// Assigns a slot of the segment table, which never changes.
     pub(crate) fn set_slot(&self, slot: u32) {
-        let held = self.slot.get_or_init(|| slot);
-        debug_assert_eq!(*held, slot, "a segment moved in the table");
+        let assigned = self.slot.get_or_init(|| slot);
+        debug_assert_eq!(*assigned, slot, "a segment moved in the table");
     }
 
     /// The remembered starts of frames.
@@ -300,7 +305,8 @@ impl Segment {
 
     /// Walks the headers up to `end`. A damaged header ends the walk; the reads that need it report it.
     fn find_frame_starts(&self, end: u64) -> FrameStarts {
-        let (starts, mut at) = (FrameStarts::default(), segment_header::LENGTH);
+        let starts = FrameStarts::default();
+        let mut at = segment_header::LENGTH;
         let Some(map) = self.kept_map() else { return starts };
         let mut frames = FrameReader::up_to(self, map, UNIT, end);
         while let Ok(Some((header, _))) = frames.header(at) {

@@ -69,10 +69,15 @@ impl Table {
     /// has written frames again.
     pub(crate) fn assign_linked(&self) {
         let referring = self.logs.iter().filter(|log| log.linked_end() > 0);
-        let last: BTreeMap<SegmentId, _> = referring
-            .filter_map(|log| self.linked_by(log).map(|linked| (linked.id, (log, linked))))
-            .collect();
-        last.into_values().for_each(|(log, linked)| log.adopt(linked));
+        let mut last_referrers = BTreeMap::new();
+        for log in referring {
+            if let Some(linked) = self.linked_by(log) {
+                last_referrers.insert(linked.id, (log, linked));
+            }
+        }
+        for (log, linked) in last_referrers.into_values() {
+            log.adopt(linked);
+        }
     }
 
     fn insert(&mut self, segment: Arc<Segment>) {
@@ -84,11 +89,11 @@ impl Table {
             None => segment.known_slot().unwrap_or_else(|| self.take_slot()),
         };
         segment.set_slot(slot);
-        let place = usize::try_from(slot).expect("20 bits");
-        if place >= self.by_slot.len() {
-            self.by_slot.resize(place + 1, None);
+        let index = usize::try_from(slot).expect("20 bits");
+        if index >= self.by_slot.len() {
+            self.by_slot.resize(index + 1, None);
         }
-        self.by_slot[place] = Some(Arc::clone(&segment));
+        self.by_slot[index] = Some(Arc::clone(&segment));
         if segment.kind == SegmentKind::Log {
             match self.logs.binary_search_by_key(&segment.id, |log| log.id) {
                 Ok(at) => self.logs[at] = Arc::clone(&segment),
@@ -155,7 +160,7 @@ impl SegmentTable {
         // The counter is read first. If the table changes in between, the only consequence is a superfluous
         // renewal.
         let changes = self.changes();
-        CachedTable { of: self, table: self.held(), changes }
+        CachedTable { source: self, table: self.held(), changes }
     }
 
     /// The segment with this id, unless compaction has removed it.
@@ -194,7 +199,9 @@ impl SegmentTable {
             segment.set_preload_helper(&self.warm_up_is_due);
             table.insert(segment);
         }
-        remove.iter().for_each(|&id| table.remove(id));
+        for &id in remove {
+            table.remove(id);
+        }
         let mapped = table.all().filter(|segment| segment.kept_map().is_some());
         self.bytes.set(mapped.map(|segment| segment.end()).sum());
         self.current.store(Arc::new(table));
@@ -208,7 +215,7 @@ impl SegmentTable {
 /// reader renews the table or drops it.
 #[derive(Debug)]
 pub(crate) struct CachedTable<'t> {
-    of: &'t SegmentTable,
+    source: &'t SegmentTable,
     table: Arc<Table>,
     changes: u64,
 }
@@ -223,13 +230,13 @@ impl CachedTable<'_> {
     /// Whether the table is still current.
     #[inline]
     pub(crate) fn is_current(&self) -> bool {
-        self.of.changes() == self.changes
+        self.source.changes() == self.changes
     }
 
     /// Takes the current table.
     #[cold]
     pub(crate) fn renew(&mut self) {
-        *self = self.of.for_reads();
+        *self = self.source.for_reads();
     }
 }
 

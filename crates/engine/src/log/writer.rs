@@ -148,7 +148,10 @@ impl LogWriter {
     /// Ensures space for `bytes` in the active segment. Continues in a new segment if there is too little.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn reserve(&mut self, bytes: u64, purpose: WritePurpose) -> Result<(), WriteFailure> {
-        if self.has_space(bytes, purpose) || (self.may_fill(purpose) && self.grow(bytes, purpose)?) {
+        if self.has_space(bytes, purpose) {
+            return Ok(());
+        }
+        if self.may_fill(purpose) && self.grow(bytes, purpose)? {
             return Ok(());
         }
         if self.roll_without_sync(bytes)? {
@@ -229,8 +232,9 @@ impl LogWriter {
     pub(crate) fn write(&mut self, frames: FrameWriter<'_>) -> Result<(), WriteFailure> {
         debug_assert!(frames.position() <= self.active.capacity, "space was reserved for the group");
         let written = self.context.reserve.overwrite(|| frames.write_to(&*self.active.file));
-        self.active.reserved |=
+        let used_reserve =
             written.map_err(|e| WriteFailure::Fatal(Error::io("write to", &self.active.segment.path, &e)))?;
+        self.active.reserved |= used_reserve;
         if self.context.identity.log_kind() == LogKind::Commits {
             frames.sum_pages(&mut self.active.segment.page_sums());
         }
@@ -371,7 +375,7 @@ impl LogWriter {
             Err(error) if error.kind() == ErrorKind::DiskFull => return Ok(false),
             Err(error) => return Err(WriteFailure::Refused(error)),
         };
-        // Such a writer may also fill half a segment before the next file is ready.
+        // A writer that is ahead of the disk may also fill half a segment before the next file is ready.
         let is_ahead_of_disk = context.has_full_segments();
         let sealed = self.sealed();
         let successor = new.record.clone();
@@ -498,7 +502,8 @@ pub(crate) fn new_log_segment(
 
 /// Adds a new log segment to the table and makes it the active one.
 pub(crate) fn activate(context: &LogContext, new: NewSegment, budget: SpaceBudget) -> ActiveSegment {
-    let (capacity, longest) = (new.capacity, new.map.length());
+    let capacity = new.capacity;
+    let longest = new.map.length();
     let segment = Arc::new(Segment::mapped(&context.dir, &new.record, new.map));
     segment.advise_random();
     context.segments.change([Arc::clone(&segment)], &[]);

@@ -49,8 +49,9 @@ impl SegmentSections {
     /// The frame starts; `None` if they are damaged.
     pub(in crate::log) fn starts(&self) -> Option<Vec<u32>> {
         let starts = self.file.upgrade()?.halves(SectionKind::FrameStarts, &self.starts)?;
-        (starts.is_sorted() && starts.last().is_none_or(|last| u64::from(*last) * UNIT < self.end))
-            .then_some(starts)
+        let is_inside = |start: &u32| u64::from(*start) * UNIT < self.end;
+        let is_valid = starts.is_sorted() && starts.last().is_none_or(is_inside);
+        is_valid.then_some(starts)
     }
 
     /// The checksums of the pages; `None` if they are damaged, or if an older release has written none.
@@ -60,6 +61,16 @@ impl SegmentSections {
 }
 
 impl Coverage {
+    /// The segment in which the last covered frame lies.
+    pub(in crate::log) fn end_segment(&self) -> SegmentId {
+        self.end.0
+    }
+
+    /// The offset in [`Self::end_segment`] at which the last covered frame ends.
+    pub(in crate::log) fn end_offset(&self) -> u64 {
+        self.end.1
+    }
+
     /// Whether the checkpoint matches the segments of a catalog.
     pub(crate) fn fits(&self, catalog: &Catalog) -> bool {
         if planted(Bug::StaleCheckpointBelieved) {
@@ -84,15 +95,15 @@ impl Coverage {
 
     fn fits_segment(&self, record: &SegmentRecord) -> bool {
         let covered = self.segments.get(&record.id).map(|(covered, _)| covered);
-        let is_newer = record.kind == SegmentKind::Log && record.id > self.end.0;
+        let is_newer = record.kind == SegmentKind::Log && record.id > self.end_segment();
         let Some(covered) = covered.filter(|covered| covered.nonce == record.nonce) else { return is_newer };
-        let is_last = record.kind == SegmentKind::Log && record.id == self.end.0;
+        let is_last = record.kind == SegmentKind::Log && record.id == self.end_segment();
         let ends_there = match record.sealed {
             Some(sealed) if is_last => covered.end <= sealed.length,
             Some(sealed) => covered.end == sealed.length,
             None => is_last,
         };
-        let is_at_end = !is_last || covered.end == self.end.1;
+        let is_at_end = !is_last || covered.end == self.end_offset();
         !is_newer && ends_there && is_at_end && covered.end >= segment_header::LENGTH
     }
 }

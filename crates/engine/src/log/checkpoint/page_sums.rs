@@ -25,9 +25,9 @@ pub(crate) struct PageSums {
     sums: Vec<u32>,
     /// The checksum of the page in progress without `waiting`; `None` unless the page was seen from its start.
     open: Option<crc32fast::Hasher>,
-    /// Its last short pieces. One checksum of them all costs far less than one for each short frame.
+    /// The last short pieces of the page in progress. One checksum of them all costs far less than one for each frame.
     waiting: Vec<u8>,
-    /// The offset of its next byte.
+    /// The offset of the next byte of the page in progress.
     open_end: u64,
 }
 

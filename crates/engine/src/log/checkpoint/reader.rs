@@ -47,6 +47,18 @@ fn length_of(chunks: &[Chunk]) -> u64 {
     chunks.iter().map(Chunk::length).sum()
 }
 
+/// The offset in the file of each span of a section.
+fn span_offsets(section: &Section) -> Box<[u64]> {
+    let spans = section.chunks.chunks(SPAN_CHUNKS);
+    let mut offsets = Vec::with_capacity(spans.len());
+    let mut offset = section.offset;
+    for span in spans {
+        offsets.push(offset);
+        offset += length_of(span);
+    }
+    offsets.into()
+}
+
 /// The checkpoints in a directory with their ids, newest first.
 pub(crate) fn list(disk: &dyn Disk, dir: &Path) -> Result<Vec<(SegmentId, PathBuf)>> {
     let names = disk.list(dir).map_err(|e| Error::io("list", dir, &e))?;
@@ -77,13 +89,16 @@ fn read_head(
     Ok(is_that_long.then_some((head, file)))
 }
 
-/// Damage in the checkpoints of a directory: file, offset and description. No data is lost, because the log
-/// has everything.
-pub(crate) fn faults(
-    disk: &dyn Disk,
-    dir: &Path,
-    store_id: [u8; 16],
-) -> Result<Vec<(PathBuf, u64, &'static str)>> {
+/// Damage in a checkpoint. No data is lost, because the log has everything.
+#[derive(Debug)]
+pub(crate) struct CheckpointFault {
+    pub(crate) file: PathBuf,
+    pub(crate) offset: u64,
+    pub(crate) what: &'static str,
+}
+
+/// The first damage in each checkpoint of a directory.
+pub(crate) fn faults(disk: &dyn Disk, dir: &Path, store_id: [u8; 16]) -> Result<Vec<CheckpointFault>> {
     const SECTION: &str =
         "a part of this checkpoint of the indexes fails its checksum; the next open reads the log instead";
     const HEAD: &str =
@@ -96,7 +111,9 @@ pub(crate) fn faults(
             None if disk.kind(&path).map_err(|e| Error::io("inspect", &path, &e))?.is_none() => None,
             None => Some((0, HEAD)),
         };
-        faults.extend(fault.map(|(at, what)| (path, at, what)));
+        if let Some((offset, what)) = fault {
+            faults.push(CheckpointFault { file: path, offset, what });
+        }
     }
     Ok(faults)
 }
@@ -104,24 +121,29 @@ pub(crate) fn faults(
 impl CheckpointFile {
     /// Opens a checkpoint; `None` if its head or table is damaged.
     pub(crate) fn open(disk: &dyn Disk, path: &Path, store_id: [u8; 16]) -> Result<Option<Self>> {
-        let open = || {
-            let Some((head, file)) = read_head(disk, path, store_id)? else { return Ok(None) };
-            let (map, private) = (file.map_for_store(head.length)?, file.map_private(head.length)?);
-            // Lookups read single pages. Verifications request their bytes.
-            map.advise_random();
-            let length = head.length - head.table_at;
-            map.fetch(head.table_at, length);
-            Ok(head.table(&map.share(head.table_at, length)).map(|table| (head, table, map, private)))
-        };
-        let opened = open().map_err(|e| Error::io("read", path, &e))?;
-        Ok(opened.map(|(head, table, map, private)| {
-            let spans_of = |section: &Section| {
-                let span = |at: &mut u64, chunks| Some(std::mem::replace(at, *at + length_of(chunks)));
-                section.chunks.chunks(SPAN_CHUNKS).scan(section.offset, span).collect()
-            };
-            let spans = table.sections.iter().map(spans_of).collect();
-            let preload = Preload::new(head.length);
-            Self { path: path.to_owned(), head, table, map, preload, private, spans, damage: Arc::default() }
+        Self::read(disk, path, store_id).map_err(|e| Error::io("read", path, &e))
+    }
+
+    fn read(disk: &dyn Disk, path: &Path, store_id: [u8; 16]) -> std::io::Result<Option<Self>> {
+        let Some((head, file)) = read_head(disk, path, store_id)? else { return Ok(None) };
+        let map = file.map_for_store(head.length)?;
+        let private = file.map_private(head.length)?;
+        // Lookups read single pages. Verifications request their bytes.
+        map.advise_random();
+        let table_length = head.length - head.table_at;
+        map.fetch(head.table_at, table_length);
+        let Some(table) = head.table(&map.share(head.table_at, table_length)) else { return Ok(None) };
+        let spans = table.sections.iter().map(span_offsets).collect();
+        let preload = Preload::new(head.length);
+        Ok(Some(Self {
+            path: path.to_owned(),
+            head,
+            table,
+            map,
+            preload,
+            private,
+            spans,
+            damage: Arc::default(),
         }))
     }
 
@@ -152,7 +174,9 @@ impl CheckpointFile {
 
     /// Asks the disk for a chunk, if it exists.
     pub(crate) fn will_read(&self, section: usize, chunk: usize) {
-        self.locate(section, chunk).into_iter().for_each(|(offset, length)| self.map.fetch(offset, length));
+        if let Some((offset, length)) = self.locate(section, chunk) {
+            self.map.fetch(offset, length);
+        }
     }
 
     /// Loads the extent around an address in a chunk, if reads keep missing their pages.
@@ -209,7 +233,7 @@ impl CheckpointFile {
     /// A whole section; `None` if it is damaged.
     pub(crate) fn section(&self, section: usize, helpers: Helpers) -> Option<&[u8]> {
         let Section { offset, length, .. } = self.table.sections[section];
-        self.verify(section, helpers).then(|| self.map.slice(offset, length))?
+        if self.verify(section, helpers) { self.map.slice(offset, length) } else { None }
     }
 
     /// Some bytes of a section; `None` if they exceed it, or if one of their chunks is damaged.
@@ -237,9 +261,11 @@ impl CheckpointFile {
 
     /// Some 32-bit words of the section of a kind; `None` if they are missing or damaged.
     pub(crate) fn halves(&self, kind: SectionKind, words: &Range<u64>) -> Option<Vec<u32>> {
-        let bytes =
-            self.bytes(self.of_kind(kind).next()?, words.start.checked_mul(4)?..words.end.checked_mul(4)?)?;
-        Some(bytes.as_chunks().0.iter().map(|half| u32::from_le_bytes(*half)).collect())
+        let section = self.of_kind(kind).next()?;
+        let part = words.start.checked_mul(4)?..words.end.checked_mul(4)?;
+        let bytes = self.bytes(section, part)?;
+        let (halves, _) = bytes.as_chunks();
+        Some(halves.iter().map(|half| u32::from_le_bytes(*half)).collect())
     }
 
     /// The offset of the first damaged chunk, or of the first non-zero byte between sections.

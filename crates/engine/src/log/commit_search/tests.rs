@@ -25,7 +25,10 @@ const COMMITS: u64 = 400;
 
 fn log(dir: &Path, note_starts: bool) -> Log {
     let table = SegmentTable::default();
-    let (mut places, mut base, mut number, mut sequence) = (Vec::new(), 0, 0, 0);
+    let mut places = Vec::new();
+    let mut base = 0;
+    let mut number = 0;
+    let mut sequence = 0;
     for (id, commits) in [(3, COMMITS / 2), (5, 0), (9, COMMITS / 2)] {
         let id = SegmentId(id);
         let length = 1 << 20;
@@ -39,7 +42,8 @@ fn log(dir: &Path, note_starts: bool) -> Log {
         };
         let new = create_segment(&Environment::real(), dir, [7; 16], &plan).unwrap();
         let mut writer = FrameWriter::new(new.record.nonce, 8, segment_header::LENGTH);
-        let (mut starts, last) = (Vec::new(), sequence + commits);
+        let mut starts = Vec::new();
+        let last = sequence + commits;
         for frame in 0.. {
             let is_marker = frame % 3 == 0;
             if !is_marker && sequence == last {
@@ -72,7 +76,9 @@ fn log(dir: &Path, note_starts: bool) -> Log {
         segment.set_end(writer.position());
         base += writer.position();
         if note_starts {
-            starts.iter().for_each(|start| segment.frame_starts().note(*start));
+            for start in &starts {
+                segment.frame_starts().note(*start);
+            }
         }
         table.change([Arc::new(segment)], &[]);
     }
@@ -107,7 +113,8 @@ fn a_walk_goes_from_commit_to_commit_through_all_segments() {
     let dir = tempfile::tempdir().unwrap();
     let log = log(dir.path(), true);
     let search = CommitSearch::new(log.table.held());
-    let (mut walked, mut next) = (Vec::new(), search.next_from(SegmentId(0), 77).unwrap());
+    let mut walked = Vec::new();
+    let mut next = search.next_from(SegmentId(0), 77).unwrap();
     while let Some(place) = next {
         walked.push(named(place));
         next = search.next_from(place.segment, place.end()).unwrap();

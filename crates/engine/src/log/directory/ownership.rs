@@ -25,8 +25,19 @@ use crate::log::head::{Head, Word};
 /// FUSE and virtiofs cache names and lengths for a second.
 const GRACE: Duration = Duration::from_millis(1200);
 
-/// The id of the writer's mount, and random bytes.
-type Token = [[u8; 8]; 2];
+/// The contents of the file `writer`.
+#[derive(Default, PartialEq, Eq)]
+struct Token {
+    /// The id of the writer's mount.
+    mount: [u8; 8],
+    random: [u8; 8],
+}
+
+impl Token {
+    fn write_to(&self, file: &dyn File) -> io::Result<()> {
+        overwrite(file, [self.mount, self.random].as_flattened(), 0)
+    }
+}
 
 fn taken_over() -> io::Error {
     io::Error::other(format!(
@@ -89,21 +100,24 @@ fn write_token(environment: &Environment, dir: &Path, mount: u64, fence: &Fence)
         file => file?,
     };
     let check =
-        move |file: &dyn File| if read_token(file)?[1] == random { Ok(()) } else { Err(taken_over()) };
+        move |file: &dyn File| if read_token(file)?.random == random { Ok(()) } else { Err(taken_over()) };
     let previous = read_token(&*file)?;
-    if previous[0] != mount.to_le_bytes() {
+    if previous.mount != mount.to_le_bytes() {
         // The mount comes last, so the next open repeats an interrupted takeover.
-        overwrite(&*file, [[0; 8], random].as_flattened(), 0)?;
+        Token { mount: [0; 8], random }.write_to(&*file)?;
         let has_had_writer = match disk.open(&dir.join(names::HEAD), Access::Write) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => previous != Token::default(),
-            head => overwrite(&*head?, &random, 8 * Word::Takeover as u64).map(|()| true)?,
+            head => {
+                overwrite(&*head?, &random, 8 * Word::Takeover as u64)?;
+                true
+            }
         };
         if has_had_writer {
             environment.clock.sleep(GRACE);
         }
         check(&*file)?;
     }
-    overwrite(&*file, [mount.to_le_bytes(), random].as_flattened(), 0)?;
+    Token { mount: mount.to_le_bytes(), random }.write_to(&*file)?;
     fence.arm(move || check(&*file));
     Ok(())
 }
@@ -115,14 +129,18 @@ fn shorten_reserve(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
 }
 
 fn read_token(file: &dyn File) -> io::Result<Token> {
-    let mut token = Token::default();
+    let mut fields = [[0; 8]; 2];
     file.drop_cached_pages()?;
-    match file.read_full_at(token.as_flattened_mut(), 0) {
+    match file.read_full_at(fields.as_flattened_mut(), 0) {
         // Some file systems cannot read an open file that the other side has removed.
         Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::StaleNetworkFileHandle) => {
             Ok(Token::default())
         }
-        read => read.map(|_| token),
+        Err(e) => Err(e),
+        Ok(_) => {
+            let [mount, random] = fields;
+            Ok(Token { mount, random })
+        }
     }
 }
 

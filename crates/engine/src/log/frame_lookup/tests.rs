@@ -85,9 +85,13 @@ fn the_frame_of_every_entry_is_found_with_any_remembered_starts() {
     assert!(segment.end() > 5 * SPACING, "{} bytes are few starts", segment.end());
     // First without starts, then with those of the first half, as in a remapped segment, then with all.
     check(&segment, &places);
-    places[..150].iter().for_each(|(start, _)| segment.frame_starts().note(*start));
+    for (start, _) in &places[..150] {
+        segment.frame_starts().note(*start);
+    }
     check(&segment, &places);
-    places[150..].iter().for_each(|(start, _)| segment.frame_starts().note(*start));
+    for (start, _) in &places[150..] {
+        segment.frame_starts().note(*start);
+    }
     check(&segment, &places);
     assert!(frame_of(&segment, ALIGNMENT, segment.end()).unwrap().is_none(), "behind the end");
 }
@@ -96,7 +100,9 @@ fn the_frame_of_every_entry_is_found_with_any_remembered_starts() {
 fn the_starts_that_are_remembered_are_as_far_apart_as_they_should_be() {
     let dir = tempfile::tempdir().unwrap();
     let (segment, places) = written(dir.path(), 300, None);
-    places.iter().for_each(|(start, _)| segment.frame_starts().note(*start));
+    for (start, _) in &places {
+        segment.frame_starts().note(*start);
+    }
     for (start, layouts) in &places {
         let before = segment.frame_starts().before(layouts[0].start);
         assert!(before <= *start, "the frame at {start} is looked for from {before} on");

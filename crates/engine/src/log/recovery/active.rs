@@ -64,7 +64,107 @@ enum Validity {
     BadBody,
 }
 
+/// The frames that may belong to the log, in order.
+struct Candidates {
+    frames: Vec<Candidate>,
+    /// The offset at which the search ended.
+    end: u64,
+    /// The header of the frame at `end`, if the search ended because the body of that frame is invalid.
+    bad_body_at_end: Option<FrameHeader>,
+}
+
+/// Collects all consecutive frames, even those with damaged values, and raises the durable watermark of `state` to
+/// the highest one in their headers.
+///
+/// Under [`RecoveryPolicy::Skip`], the search continues after unreadable bytes. Frames there cannot be stale, because
+/// a segment with an unfinished write is never continued.
+fn collect_candidates(
+    segment: &Segment,
+    frames: &mut FrameReader<MapSource<'_>>,
+    scan: &ActiveScan<'_>,
+    state: &mut LogState,
+    policy: &mut RecoveryPolicy,
+) -> std::io::Result<Candidates> {
+    let mut found: Vec<Candidate> = Vec::new();
+    let mut offset = scan.start;
+    let mut number = state.last_frame;
+    let mut epoch = scan.epoch;
+    let mut bad_body_at_end = None;
+    loop {
+        let (header, validity) = match frames.verify(offset, VerifyDepth::Payloads)? {
+            FrameStatus::Valid(header) => (header, Validity::Valid),
+            FrameStatus::BadPayloads(header, _) => (header, Validity::BadPayloads),
+            FrameStatus::BadBody(header) if policy.skips() => (header, Validity::BadBody),
+            FrameStatus::BadBody(header) => {
+                bad_body_at_end = Some(header);
+                break;
+            }
+            FrameStatus::NoFrame if planted(Bug::ZerosValid) && offset + frame::LENGTH <= scan.length => {
+                (header_from_zeros(number, state), Validity::Valid)
+            }
+            FrameStatus::NoFrame if policy.skips() => {
+                // Try to reconstruct the header from the frames around it.
+                let Some(next) = frames.find_header(offset + UNIT)? else { break };
+                let (next_offset, next_header) = next;
+                let last_commit = found.iter().rev().find(|frame| frame.header.kind == FrameKind::Commit);
+                let sequence = last_commit.map_or(state.last_sequence, |commit| commit.header.sequence);
+                let status =
+                    frames.verify_without_header(offset, (number, sequence), &next, VerifyDepth::Payloads)?;
+                let (header, validity) = match status {
+                    FrameStatus::Valid(header) => (header, Validity::Valid),
+                    FrameStatus::BadPayloads(header, _) => (header, Validity::BadPayloads),
+                    FrameStatus::NoFrame | FrameStatus::BadBody(_) => {
+                        offset = next_offset;
+                        continue;
+                    }
+                };
+                // Above the durable watermark, this is a torn write.
+                if header.number > state.durable_watermark.max(next_header.durable_watermark) {
+                    offset = next_offset;
+                    continue;
+                }
+                policy.report_recovered(reconstructed_header(segment, offset, &header));
+                (header, validity)
+            }
+            FrameStatus::NoFrame => break,
+        };
+        let stale = header.epoch < epoch && !planted(Bug::StaleFramesValid);
+        let follows = if policy.skips() { header.number > number } else { header.number == number.next() };
+        if !follows || stale || header.number >= scan.before {
+            break;
+        }
+        number = header.number;
+        epoch = header.epoch;
+        state.durable_watermark = state.durable_watermark.max(header.durable_watermark);
+        found.push(Candidate { offset, header, validity });
+        offset += header.frame_length();
+    }
+    Ok(Candidates { frames: found, end: offset, bad_body_at_end })
+}
+
+/// Raises the durable watermark of `state` to the highest one in the valid headers from `start` on. Their frames do not
+/// belong to the log, but their watermarks are true. Returns the end of the last such frame, or `start` if there is none.
+fn read_watermarks_from(
+    frames: &mut FrameReader<MapSource<'_>>,
+    start: u64,
+    state: &mut LogState,
+) -> std::io::Result<u64> {
+    let mut search_from = start;
+    let mut last_end = start;
+    while let Some((at, header)) = frames.find_header(search_from)? {
+        if !planted(Bug::LostMark) {
+            state.durable_watermark = state.durable_watermark.max(header.durable_watermark);
+        }
+        last_end = at + header.frame_length();
+        search_from = at + UNIT;
+    }
+    Ok(last_end)
+}
+
 /// Reads the active segment and decides where the log ends.
+///
+/// Two passes find the highest durable watermark. A third pass replays the frames up to that watermark, and lists the
+/// valid frames above it as undecided.
 pub(super) fn read_active(
     segment: Arc<Segment>,
     scan: &ActiveScan<'_>,
@@ -76,78 +176,14 @@ pub(super) fn read_active(
     let map = segment.map()?;
     let length = scan.length;
     let mut frames = frames_of(&segment, &map, length, scan.identity);
-
-    // First pass: collect all consecutive frames, even with damaged values. Under [`RecoveryPolicy::Skip`],
-    // continue after unreadable bytes. Frames there cannot be stale ones, because a segment with an
-    // unfinished write is never continued.
-    let mut found: Vec<Candidate> = Vec::new();
-    let mut offset = scan.start;
-    let (mut number, mut epoch) = (state.last_frame, scan.epoch);
-    let mut bad_body_at = None;
-    loop {
-        let (header, validity) = match frames.verify(offset, VerifyDepth::Payloads).map_err(io)? {
-            FrameStatus::Valid(header) => (header, Validity::Valid),
-            FrameStatus::BadPayloads(header, _) => (header, Validity::BadPayloads),
-            FrameStatus::BadBody(header) if policy.skips() => (header, Validity::BadBody),
-            FrameStatus::BadBody(header) => {
-                bad_body_at = Some(header);
-                break;
-            }
-            FrameStatus::NoFrame if planted(Bug::ZerosValid) && offset + frame::LENGTH <= length => {
-                (header_from_zeros(number, state), Validity::Valid)
-            }
-            FrameStatus::NoFrame if policy.skips() => match frames.find_header(offset + UNIT).map_err(io)? {
-                Some(next) => {
-                    let last = found.iter().rev().find(|frame| frame.header.kind == FrameKind::Commit);
-                    let last = last.map_or(state.last_sequence, |commit| commit.header.sequence);
-                    let status =
-                        frames.verify_without_header(offset, (number, last), &next, VerifyDepth::Payloads);
-                    let (header, validity) = match status.map_err(io)? {
-                        FrameStatus::Valid(header) => (header, Validity::Valid),
-                        FrameStatus::BadPayloads(header, _) => (header, Validity::BadPayloads),
-                        _ => {
-                            offset = next.0;
-                            continue;
-                        }
-                    };
-                    // Above the durable watermark, this is a torn write.
-                    if header.number > state.durable_watermark.max(next.1.durable_watermark) {
-                        offset = next.0;
-                        continue;
-                    }
-                    policy.report_recovered(reconstructed_header(&segment, offset, &header));
-                    (header, validity)
-                }
-                None => break,
-            },
-            FrameStatus::NoFrame => break,
-        };
-        let stale = header.epoch < epoch && !planted(Bug::StaleFramesValid);
-        let follows = if policy.skips() { header.number > number } else { header.number == number.next() };
-        if !follows || stale || header.number >= scan.before {
-            break;
-        }
-        (number, epoch) = (header.number, header.epoch);
-        state.durable_watermark = state.durable_watermark.max(header.durable_watermark);
-        found.push(Candidate { offset, header, validity });
-        offset += header.frame_length();
-    }
-    // Second pass: frames after the end do not belong to the log, but their durable watermarks are true.
-    let mut behind = offset;
-    let mut last_seen = offset;
-    while let Some((at, header)) = frames.find_header(behind).map_err(io)? {
-        if !planted(Bug::LostMark) {
-            state.durable_watermark = state.durable_watermark.max(header.durable_watermark);
-        }
-        last_seen = at + header.frame_length();
-        behind = at + UNIT;
-    }
+    let candidates = collect_candidates(&segment, &mut frames, scan, state, policy).map_err(io)?;
+    let last_seen = read_watermarks_from(&mut frames, candidates.end, state).map_err(io)?;
 
     let mut durable_end = scan.start;
     let mut durable = *state;
-    let mut undecided = Vec::new();
+    let mut undecided: Vec<(u64, FrameHeader)> = Vec::new();
     let mut end = durable_end;
-    for Candidate { offset, header, validity } in found {
+    for Candidate { offset, header, validity } in candidates.frames {
         // Only [`RecoveryPolicy::Skip`] can find a hole here. Frames up to the durable watermark were
         // acknowledged, so their loss is a finding. A hole above the durable watermark is the end of the log.
         let hole_end = FrameNumber(header.number.0 - 1).min(state.durable_watermark);
@@ -166,8 +202,7 @@ pub(super) fn read_active(
             durable_end = offset + header.frame_length();
             durable = *state;
         } else {
-            let last =
-                undecided.last().map_or(state.last_frame, |(_, header): &(u64, FrameHeader)| header.number);
+            let last = undecided.last().map_or(state.last_frame, |(_, header)| header.number);
             if validity != Validity::Valid || header.number != last.next() {
                 break;
             }
@@ -185,13 +220,14 @@ pub(super) fn read_active(
     let accepted = undecided.last().map_or(state.last_frame, |(_, header)| header.number);
     if accepted < state.durable_watermark && !planted(Bug::TrimOnAnyError) {
         let durable_watermark = state.durable_watermark;
-        policy.report(match bad_body_at {
+        let finding = match candidates.bad_body_at_end {
             Some(header) if header.number == accepted.next() => {
                 let fault = frames.body_fault(end, &header).map_err(io)?;
                 bad_body(&segment, end, &header, fault)
             }
             _ => bad_header(&segment, end, state, durable_watermark),
-        })?;
+        };
+        policy.report(finding)?;
         state.last_frame = durable_watermark;
         durable.last_frame = durable_watermark;
     }

@@ -30,7 +30,7 @@ use crate::planted::{Bug, planted};
 /// The state of a store that a reader without the lock has observed.
 #[derive(Clone, Debug)]
 pub(crate) struct Observed {
-    /// All its segments are pinned.
+    /// All segments of this catalog are pinned.
     pub(crate) catalog: Catalog,
     /// The last visible frame, which lies in these segments. `None` if no writer was running.
     pub(crate) frame: Option<FrameNumber>,
@@ -47,7 +47,8 @@ pub(crate) fn open_new_segment(
     map_bytes: u64,
 ) -> Result<Arc<Segment>> {
     let opened = open_segment(disk, dir, identity, record, None, map_bytes, &mut RecoveryPolicy::Refuse)?;
-    Ok(opened.expect("this policy skips nothing").0)
+    let (segment, _) = opened.expect("this policy skips nothing");
+    Ok(segment)
 }
 
 /// Replays the published frame at `offset`, which must follow `state` and end by `end`. Returns its header.
@@ -60,11 +61,13 @@ pub(crate) fn replay_next(
 ) -> Result<FrameHeader> {
     let map = segment.map()?;
     let mut frames = frames_of(segment, &map, end.min(map.length()), identity);
-    let (io, policy) = (|e| Error::io("read", &segment.path, &e), &mut RecoveryPolicy::Refuse);
+    let io = |e| Error::io("read", &segment.path, &e);
+    let policy = &mut RecoveryPolicy::Refuse;
     let fault = match frames.verify(offset, VerifyDepth::Keys).map_err(io)? {
         FrameStatus::Valid(header) | FrameStatus::BadPayloads(header, _) => {
             advance(segment, offset, &header, identity, state, policy)?;
-            return replay_frame(segment, &mut frames, offset, &header, state, replay).map(|()| header);
+            replay_frame(segment, &mut frames, offset, &header, state, replay)?;
+            return Ok(header);
         }
         FrameStatus::BadBody(header) => {
             bad_body(segment, offset, &header, frames.body_fault(offset, &header).map_err(io)?)
@@ -106,8 +109,14 @@ pub(crate) fn find_last_frame(
     identity: &Identity,
     mut state: LogState,
 ) -> Result<FrameNumber> {
-    let (recorded, before) = (state.last_sequence, FrameNumber(u64::MAX));
-    let scan = ActiveScan { start, epoch: 0, length, recorded, before, identity };
+    let scan = ActiveScan {
+        start,
+        epoch: 0,
+        length,
+        recorded: state.last_sequence,
+        before: FrameNumber(u64::MAX),
+        identity,
+    };
     let tail = read_active(Arc::clone(segment), &scan, &mut state, &mut RecoveryPolicy::Refuse, &mut Ignore)?;
     Ok(tail.undecided.last().map_or(state.last_frame, |(_, header)| header.number))
 }
@@ -117,7 +126,10 @@ pub(crate) fn durable_prefix(segment: &Segment, identity: &Identity, state: &Log
     let map = segment.map()?;
     let mut frames = frames_of(segment, &map, segment.end(), identity);
     let mut starts = segment.frame_starts().all().into_iter().rev().map(|start| u64::from(start) * UNIT);
-    let is_durable = |start: &u64| matches!(frames.header(*start), Ok(Some((header, _))) if header.number <= state.durable_watermark);
+    let is_durable = |start: &u64| match frames.header(*start) {
+        Ok(Some((header, _))) => header.number <= state.durable_watermark,
+        Ok(None) | Err(_) => false,
+    };
     Ok(starts.find(is_durable).unwrap_or(segment_header::LENGTH))
 }
 
@@ -152,7 +164,9 @@ pub(super) fn settle_in_place(
     let state = &mut recovered.state;
     replay_undecided(tail, &context.identity, state, &mut RecoveryPolicy::Refuse, replay)?;
     state.durable_watermark = state.last_frame;
-    (tail.durable_end, tail.durable, tail.undecided) = (tail.end, *state, Vec::new());
+    tail.durable_end = tail.end;
+    tail.durable = *state;
+    tail.undecided = Vec::new();
     recovered.catalog.closed = false;
     Ok(())
 }

@@ -1,9 +1,11 @@
 //! Makes a recovered log writable. These are the only steps of an open that change the disk.
 //!
-//! Order (`docs/format.md` §8): sync unlisted segments; record them and the new epoch in both catalogs;
-//! write undecided frames again, in their place
-//! or into a new segment; sync them; write a catalog that seals the old segment and lists the new one; only then remove
-//! files. On a full disk, files that no durable catalog lists go earlier.
+//! The order (`docs/format.md` §8):
+//! 1. Sync the unlisted segments.
+//! 2. Record them and the new epoch in both catalogs.
+//! 3. Write the undecided frames again, in their place or into a new segment, and sync them.
+//! 4. Write a catalog that seals the old segment and lists the new one.
+//! 5. Only then remove files. On a full disk, the files that no durable catalog lists are removed earlier.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -90,7 +92,7 @@ pub(crate) fn resume(
         Error::new(ErrorKind::LimitExceeded, text)
     })?;
     let epoch = if planted(Bug::ReusedEpoch) { recovered.catalog.epoch.max(1) } else { epoch };
-    next_segment_id(&context)?;
+    init_next_segment_id(&context)?;
     // The catalog in memory lists these segments, and the next step writes it.
     let may_trim = readers < Readers::Scanning;
     super::unlisted::settle(&context, &recovered.unsynced, recovered.active.as_ref(), may_trim)?;
@@ -113,28 +115,32 @@ pub(crate) fn resume(
     let writer = match recovered.active {
         Some(tail) if closed && tail.undecided.is_empty() && tail.torn_bytes == 0 => {
             let active = continue_segment(&context, tail)?;
-            LogWriter {
-                context,
-                active,
-                epoch,
-                state,
-                written_watermark: state.durable_watermark,
-                syncs: 0,
-                buffers: Buffers::default(),
-                head: None,
-                link_attempts: BTreeSet::new(),
-            }
+            new_writer(context, active, epoch, state)
         }
         Some(tail) => replace_segment(context, &tail, epoch, readers, replay)?,
         None => {
             let base = log_end(&context);
-            let new = new_segment(&context, base, state.last_frame.next(), 0)?;
-            add_to_catalog(context, new, state, epoch, None)?
+            let (new, budget) = new_segment(&context, base, state.last_frame.next(), 0)?;
+            add_to_catalog(context, new, budget, state, epoch, None)?
         }
     };
     remove_orphans(&writer.context)?;
     writer.context.reserve.replenish();
     Ok(writer)
+}
+
+fn new_writer(context: LogContext, active: ActiveSegment, epoch: u32, state: LogState) -> LogWriter {
+    LogWriter {
+        context,
+        active,
+        epoch,
+        state,
+        written_watermark: state.durable_watermark,
+        syncs: 0,
+        buffers: Buffers::default(),
+        head: None,
+        link_attempts: BTreeSet::new(),
+    }
 }
 
 /// Writes the new epoch into both catalogs.
@@ -158,7 +164,7 @@ fn record_epoch(context: &LogContext, epoch: u32) -> Result<()> {
 }
 
 /// Sets the next segment id above the ids of all files in the directory, listed or not.
-fn next_segment_id(context: &LogContext) -> Result<()> {
+fn init_next_segment_id(context: &LogContext) -> Result<()> {
     let mut next = context.catalog.current().next_segment.0;
     let checkpoints = checkpoint::reader::list(&*context.environment.disk, &context.dir)?;
     let checkpoints = checkpoints.into_iter().map(|(id, _)| (id.0, names::checkpoint(id)));
@@ -224,14 +230,14 @@ fn replace_segment(
     // Padding depends on the position, so each frame and entry may need one more alignment.
     let count: u64 = tail.undecided.iter().map(|(_, header)| 1 + u64::from(header.entries)).sum();
     let bytes = undecided + count * context.identity.alignment.bytes();
-    let new = new_segment(&context, base, tail.durable.last_frame.next(), bytes)?;
+    let (new, budget) = new_segment(&context, base, tail.durable.last_frame.next(), bytes)?;
 
     let mut state = tail.durable;
-    let end = rewrite(&context, tail, &new.0, epoch, &mut state)?;
+    let end = rewrite(&context, tail, &new, epoch, &mut state)?;
     if planted(Bug::OrphanRemovedTooEarly) {
         discard(&context.environment.disk, &old.path);
     }
-    let mut writer = add_to_catalog(context, new, state, epoch, Some(tail))?;
+    let mut writer = add_to_catalog(context, new, budget, state, epoch, Some(tail))?;
     writer.active.tail = end;
     replay_rewritten(&writer, replay)?;
     // A store may have values in frames that were synced after the last recorded durable watermark.
@@ -329,16 +335,17 @@ fn new_segment(
     first_frame: FrameNumber,
     bytes: u64,
 ) -> Result<(NewSegment, SpaceBudget)> {
-    let made = |budget: SpaceBudget| {
+    let create = |budget: SpaceBudget| {
         Ok((new_log_segment(context, base, first_frame, budget.lengths(bytes))?, budget))
     };
-    context.reserve.run_with_reserve(made).map_err(WriteFailure::into_error)
+    context.reserve.run_with_reserve(create).map_err(WriteFailure::into_error)
 }
 
 /// Adds the new segment to the catalog, and seals or drops the previous active one.
 fn add_to_catalog(
     context: LogContext,
-    (new, budget): (NewSegment, SpaceBudget),
+    new: NewSegment,
+    budget: SpaceBudget,
     state: LogState,
     epoch: u32,
     tail: Option<&ActiveTail>,
@@ -384,17 +391,7 @@ fn add_to_catalog(
         context.segments.change([], &[tail.segment.id]);
     }
     let active = activate(&context, new, budget);
-    Ok(LogWriter {
-        context,
-        active,
-        epoch,
-        state,
-        written_watermark: state.durable_watermark,
-        syncs: 0,
-        buffers: Buffers::default(),
-        head: None,
-        link_attempts: BTreeSet::new(),
-    })
+    Ok(new_writer(context, active, epoch, state))
 }
 
 /// Reads the rewritten frames back, which verifies them, and passes them to `replay`.

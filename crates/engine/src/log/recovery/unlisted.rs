@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
+use super::Files;
 use super::active::{ActiveScan, read_active};
 use super::followed::write_again;
 use super::policy::{RecoveryPolicy, Skipped};
@@ -16,7 +17,6 @@ use crate::env::{Access, Disk, uninterrupted};
 use crate::error::{Error, Result};
 use crate::format::bytes::trailing_zeros;
 use crate::format::catalog::{Sealed, SegmentRecord};
-use crate::format::identity::Identity;
 use crate::format::segment_header::{self, SegmentKind};
 use crate::format::{CHUNK_BYTES, CHUNK_SIZE, names};
 use crate::log::sealing::unlisted::Unlisted;
@@ -33,15 +33,6 @@ pub(crate) struct Unsynced {
     undecided: Range<u64>,
 }
 
-/// The files of the store that is being recovered.
-pub(super) struct Files<'a> {
-    pub(super) disk: &'a Arc<dyn Disk>,
-    pub(super) dir: &'a Path,
-    pub(super) identity: &'a Identity,
-    /// The least length of the map of a file that may grow.
-    pub(super) map_bytes: u64,
-}
-
 /// Adds the segments that continue the active one to `recovered`, whose catalog then seals their predecessors. The
 /// others count as a part of the torn tail.
 pub(super) fn follow(
@@ -53,10 +44,14 @@ pub(super) fn follow(
 ) -> Result<()> {
     let Files { disk, dir, identity, map_bytes } = *files;
     let path_of = |record: &SegmentRecord| dir.join(names::segment(record.id, record.kind));
-    let mut written = unlisted.iter().filter(|it| it.first_frame.is_some()).map(|it| &it.record);
+    let written =
+        unlisted.iter().filter(|segment| segment.first_frame.is_some()).map(|segment| &segment.record);
     let Recovered { catalog, segments, active: Some(tail), state, unsynced } = recovered else {
         let what = "continues a segment that cannot be read, so its commits are left out";
-        return written.try_for_each(|record| policy.report(Skipped::at(path_of(record), 0, what)));
+        for record in written {
+            policy.report(Skipped::at(path_of(record), 0, what))?;
+        }
+        return Ok(());
     };
     let mut dropped_bytes = 0;
     for record in written {

@@ -41,8 +41,9 @@ pub(super) fn recover(
     let mut state = LogState::default();
 
     for record in of_kind(&records, SegmentKind::Linked) {
-        segments
-            .extend(open_segment(disk, dir, identity, &record, None, 0, policy)?.map(|(segment, _)| segment));
+        if let Some((segment, _)) = open_segment(disk, dir, identity, &record, None, 0, policy)? {
+            segments.push(segment);
+        }
         catalog.add(record);
     }
     for mut record in of_kind(&records, SegmentKind::Compacted) {
@@ -79,8 +80,14 @@ pub(super) fn recover(
         state.last_frame = FrameNumber(record.first_frame.0.saturating_sub(1));
         // Only the durable watermarks in this segment prove that frames after a hole in it were acknowledged.
         state.durable_watermark = FrameNumber(0);
-        let (start, epoch, recorded) = (segment_header::LENGTH, 0, state.last_sequence);
-        let scan = ActiveScan { start, epoch, length: *length, recorded, before, identity };
+        let scan = ActiveScan {
+            start: segment_header::LENGTH,
+            epoch: 0,
+            length: *length,
+            recorded: state.last_sequence,
+            before,
+            identity,
+        };
         let tail = read_active(Arc::clone(segment), &scan, &mut state, policy, &mut replay)?;
         replay_undecided(&tail, identity, &mut state, policy, &mut replay)?;
         segments.push(Arc::clone(segment));
@@ -88,19 +95,20 @@ pub(super) fn recover(
     }
     state.durable_watermark = state.last_frame;
 
-    let named = replay.streams;
+    let referred_streams = replay.streams;
     for mut record in of_kind(&records, SegmentKind::Stream) {
         // Only entries record the length and the checksum of a stream.
-        let Some(&(length, checksum)) = named.get(&record.id) else { continue };
+        let Some(&(length, checksum)) = referred_streams.get(&record.id) else { continue };
         record.sealed = Some(Sealed { length: stream_file_length(length), ..Sealed::default() });
-        (record.payload_length, record.payload_checksum) = (length, checksum);
+        record.payload_length = length;
+        record.payload_checksum = checksum;
         if crate::log::recovery::stream_is_missing(disk, dir, &record, policy)? {
             continue;
         }
         segments.push(Arc::new(Segment::stream(dir, &record, Arc::clone(disk), Weak::new())));
         catalog.add(record);
     }
-    for segment in named.keys().filter(|id| !records.iter().any(|record| record.id == **id)) {
+    for segment in referred_streams.keys().filter(|id| !records.iter().any(|record| record.id == **id)) {
         let path = dir.join(names::segment(*segment, SegmentKind::Stream));
         policy.report(Skipped::at(path, 0, "a stream that entries refer to is missing or unreadable"))?;
     }

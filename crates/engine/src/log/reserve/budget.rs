@@ -150,7 +150,8 @@ impl Usage {
     pub(super) fn is_reserve_too_long(&self) -> bool {
         let wanted = self.wanted_reserve_bytes();
         let factor = if self.is_kept_small { 2 } else { PARTS };
-        self.reserve_bytes > if self.is_scarce() { wanted + wanted / 8 } else { factor * wanted }
+        let tolerated = if self.is_scarce() { wanted + wanted / 8 } else { factor * wanted };
+        self.reserve_bytes > tolerated
     }
 
     /// The space that deletes must leave. `peak_bytes` is the greatest length that the reserve has had.

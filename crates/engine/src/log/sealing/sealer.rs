@@ -58,7 +58,7 @@ pub(crate) struct Sealer {
     backlog: Backlog<FullSegment>,
     pub(in crate::log) throttle: Throttle,
     pub(crate) next_file: NextFile,
-    /// Threads other than the writer hold it while they change files.
+    /// Threads other than the writer hold this lock while they change files.
     is_stopped: RwLock<bool>,
     /// Fires when a segment is full, or the reserve may have to grow.
     pub(crate) is_due: Trigger,

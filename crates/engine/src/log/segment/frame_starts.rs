@@ -63,19 +63,22 @@ fn bytes(start: u32) -> u64 {
     u64::from(start) * UNIT
 }
 
-/// Encodes a key revision in a word that is never zero.
+/// Encodes a key revision in a word that is never zero: the lowest bit is set, and the others hold the sequence at which
+/// the key was created, or 0 if that is unknown.
 fn encode_revision(revision: KeyRevision) -> u64 {
     revision.known().map_or(0, |(created, _)| created.0) << 1 | 1
 }
 
 fn decode_revision(word: u64) -> Option<KeyRevision> {
-    let of =
-        |created| if created == 0 { KeyRevision::UNKNOWN } else { KeyRevision::first(Sequence(created)) };
-    (word != 0).then(|| of(word >> 1))
+    if word == 0 {
+        return None;
+    }
+    let created = word >> 1;
+    Some(if created == 0 { KeyRevision::UNKNOWN } else { KeyRevision::first(Sequence(created)) })
 }
 
 impl FrameStarts {
-    /// These starts, ascending, in units of [`UNIT`] bytes.
+    /// Takes `starts` that are ascending, and in units of [`UNIT`] bytes.
     pub(crate) fn of(starts: Vec<u32>) -> Self {
         let revisions = starts.iter().map(|_| AtomicU64::new(0)).collect();
         Self { known: RwLock::new(Starts { starts, revisions }), next_due: AtomicU64::new(0) }
@@ -117,7 +120,7 @@ impl FrameStarts {
         self.nearest(offset).start
     }
 
-    /// The same with the cached key revision.
+    /// The start of a frame at or before `offset`, with its cached key revision.
     #[inline]
     pub(in crate::log) fn nearest(&self, offset: u64) -> Nearest {
         self.read(|known| {
@@ -174,7 +177,9 @@ mod tests {
     fn a_revision_is_cached_only_for_a_frame_that_reaches_the_next_start() {
         let starts = FrameStarts::default();
         let [first, second, third] = [64, 64 + SPACING, 64 + 3 * SPACING];
-        [first, second, third].into_iter().for_each(|start| starts.note(start));
+        for start in [first, second, third] {
+            starts.note(start);
+        }
         let revision = KeyRevision::first(Sequence(7));
         let cached = |offset| starts.nearest(offset).revision;
 

@@ -53,11 +53,13 @@ impl Segment {
     /// Whether the head and the key of the entry at `offset` are valid.
     #[inline]
     pub(crate) fn verify_key(&self, offset: u64, alignment: u64) -> bool {
-        let length = || EntryHead::head_length_of(self.kept_map()?.slice(offset, Plain::BYTES)?).ok();
-        self.verified_keys().is_none_or(|verified_keys| offset >= verified_keys.end) || {
-            let verified_end = self.verified_end(offset);
-            self.verify_head(offset..offset + length().unwrap_or(Plain::BYTES), verified_end, alignment)
+        if self.verified_keys().is_none_or(|verified_keys| offset >= verified_keys.end) {
+            return true;
         }
+        let verified_end = self.verified_end(offset);
+        let fixed_part = self.kept_map().and_then(|map| map.slice(offset, Plain::BYTES));
+        let head_length = fixed_part.and_then(|bytes| EntryHead::head_length_of(bytes).ok());
+        self.verify_head(offset..offset + head_length.unwrap_or(Plain::BYTES), verified_end, alignment)
     }
 
     /// Must be called before the head at `offset` is read. Returns how far heads and keys are known to be
@@ -97,29 +99,34 @@ impl Segment {
     /// Verifies pages before their first read. If a page fails here, that read verifies its frames.
     pub(crate) fn verify_pages(&self, bytes: Range<u64>) {
         let Some(verified_keys) = self.verified_keys() else { return };
-        for page in
-            (bytes.start / PAGE..bytes.end / PAGE).filter(|page| !verified_keys.heads.contains(page * PAGE))
-        {
-            self.verify_page(verified_keys, page);
+        for page in bytes.start / PAGE..bytes.end / PAGE {
+            if !verified_keys.heads.contains(page * PAGE) {
+                self.verify_page(verified_keys, page);
+            }
         }
     }
 
     #[cold]
     fn verify_head_pages(&self, verified_keys: &VerifiedKeys, head: Range<u64>, alignment: u64) -> bool {
-        (head.start / PAGE..head.end.div_ceil(PAGE))
-            .all(|page| verified_keys.heads.contains(page * PAGE) || self.verify_page(verified_keys, page))
-            || self.verify_frame(head.start, alignment)
+        let is_valid =
+            |page| verified_keys.heads.contains(page * PAGE) || self.verify_page(verified_keys, page);
+        let mut pages = head.start / PAGE..head.end.div_ceil(PAGE);
+        pages.all(is_valid) || self.verify_frame(head.start, alignment)
     }
 
     fn verify_page(&self, verified_keys: &VerifiedKeys, page: u64) -> bool {
-        let (start, end) = (page_start(page), (page + 1) * PAGE);
-        let Some(sum) = self.page_sums().get(page).filter(|_| end <= verified_keys.end) else { return false };
+        let start = page_start(page);
+        let end = (page + 1) * PAGE;
+        let Some(sum) = self.page_sums().get(page) else { return false };
+        if end > verified_keys.end {
+            return false;
+        }
         let bytes = self.kept_map().and_then(|map| map.slice(start, end - start));
-        let holds = bytes.map(checksum::plain) == Some(sum);
-        if holds {
+        let is_valid = bytes.map(checksum::plain) == Some(sum);
+        if is_valid {
             verified_keys.heads.insert(page * PAGE);
         }
-        holds
+        is_valid
     }
 
     /// Verifies the frames that reach into the page of `offset`. Returns whether the frame at `offset` is
@@ -135,18 +142,20 @@ impl Segment {
         let page = offset / PAGE * PAGE;
         // Frames that end before the page are skipped.
         let mut at = self.frame_starts().before(page);
-        let mut whole_from = None;
-        let mut holds = false;
+        // The start of the unbroken series of valid frames that ends at `at`.
+        let mut valid_from = None;
+        let mut is_valid = false;
         while at < end && at < page + PAGE {
             // A frame with a damaged header reaches to the next valid header. The search stops at the end of
             // the page, because frames after it prove nothing about this one and may no longer exist.
             let Ok(Some((header, _))) = frames.header(at) else {
                 frames.end = end.min(page + PAGE);
                 let found = frames.find_header(at + UNIT);
-                (at, whole_from) = match found {
-                    Ok(Some((next, _))) => (next, None),
-                    _ => (frames.end, None),
+                at = match found {
+                    Ok(Some((next, _))) => next,
+                    _ => frames.end,
                 };
+                valid_from = None;
                 frames.end = end;
                 continue;
             };
@@ -156,19 +165,19 @@ impl Segment {
                     // Every page has a key. One request replaces a page fault for each.
                     map.fetch(at, header.frame_length());
                 }
-                let is_whole = matches!(
+                let is_frame_valid = matches!(
                     frames.verify(at, VerifyDepth::Keys),
                     Ok(FrameStatus::Valid(_) | FrameStatus::BadPayloads(..))
                 );
-                whole_from = if is_whole { whole_from.or(Some(at)) } else { None };
-                holds |= is_whole && (at..next).contains(&offset);
+                valid_from = if is_frame_valid { valid_from.or(Some(at)) } else { None };
+                is_valid |= is_frame_valid && (at..next).contains(&offset);
             }
             at = next;
         }
-        if let Some(start) = whole_from {
+        if let Some(start) = valid_from {
             verified_keys.note(if start <= SEGMENT_START { 0 } else { start }, at);
         }
-        holds
+        is_valid
     }
 }
 

@@ -31,9 +31,11 @@ impl VerifiedValues {
     /// Nothing is verified in a segment of `length` bytes whose values are at least `granule` bytes apart, a
     /// power of two.
     pub(crate) fn new(length: u64, granule: u64) -> Self {
-        let [long, short, headers] =
-            [granule.max(LONG_BYTES), granule, frame::LENGTH].map(|granule| Bitmap::new(length, granule));
-        Self { long, short, headers }
+        Self {
+            long: Bitmap::new(length, granule.max(LONG_BYTES)),
+            short: Bitmap::new(length, granule),
+            headers: Bitmap::new(length, frame::LENGTH),
+        }
     }
 
     #[cfg_attr(optimized, inline(always))]
