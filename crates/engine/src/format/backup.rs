@@ -64,9 +64,10 @@ pub(crate) fn encode_repository(owner: Owner) -> [u8; REPOSITORY_LENGTH] {
 
 /// Decodes the `repository` file.
 pub(crate) fn decode_repository(bytes: &[u8]) -> Result<Owner, BackupFault> {
-    let is_of_cluster = match begins_with(bytes, REPOSITORY_MAGIC) {
+    let is_of_cluster = match check_magic_and_version(bytes, REPOSITORY_MAGIC) {
         Err(BackupFault::Version(OF_CLUSTER)) => true,
-        begins => begins.map(|()| false)?,
+        Err(fault) => return Err(fault),
+        Ok(()) => false,
     };
     if bytes.len() != REPOSITORY_LENGTH
         || !footer_is_valid(bytes)
@@ -139,8 +140,10 @@ impl BackupRecord {
 
     /// The file length that a record with this beginning claims; `None` if it is not the record of a backup.
     pub(crate) fn claimed_length(head: &[u8]) -> Option<u64> {
-        let is_one = head.len() >= HEAD && head[..16] == BACKUP_MAGIC;
-        is_one.then(|| u64_at(head, 40).checked_add(length_u64(HEAD + FOOTER))).flatten()
+        if head.len() < HEAD || head[..16] != BACKUP_MAGIC {
+            return None;
+        }
+        u64_at(head, 40).checked_add(length_u64(HEAD + FOOTER))
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
@@ -166,9 +169,9 @@ impl BackupRecord {
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, BackupFault> {
-        match begins_with(bytes, BACKUP_MAGIC) {
+        match check_magic_and_version(bytes, BACKUP_MAGIC) {
             Err(BackupFault::Version(WITH_LINKED | CONTINUOUS)) => {}
-            begins => begins?,
+            checked => checked?,
         }
         let claimed = Self::claimed_length(bytes);
         if claimed != Some(length_u64(bytes.len())) || !footer_is_valid(bytes) {
@@ -205,7 +208,7 @@ pub(crate) fn length_of(segment: &SegmentRecord) -> u64 {
     segment.sealed.map_or(0, |sealed| sealed.length)
 }
 
-fn begins_with(bytes: &[u8], magic: [u8; 16]) -> Result<(), BackupFault> {
+fn check_magic_and_version(bytes: &[u8], magic: [u8; 16]) -> Result<(), BackupFault> {
     if bytes.len() < HEAD || bytes[..16] != magic {
         return Err(BackupFault::Foreign);
     }

@@ -43,8 +43,8 @@ pub(crate) fn put_varint(bytes: &mut Vec<u8>, mut number: u64) {
     bytes.push(number.to_le_bytes()[0]);
 }
 
-/// Takes such a number from the beginning of `bytes`; `None` if it does not end within `length_max` bytes,
-/// which must be at most 10.
+/// Takes a number that [`put_varint`] has written from the beginning of `bytes`; `None` if it does not end within
+/// `length_max` bytes, which must be at most 10.
 #[inline]
 pub(crate) fn take_varint(bytes: &mut &[u8], length_max: u32) -> Option<u64> {
     let mut number = 0;

@@ -160,22 +160,20 @@ impl Catalog {
     /// Checks the rules for a valid catalog: at most one active log segment, which must be the last; ids
     /// below the next id.
     fn is_valid(&self) -> bool {
-        let mut logs = self.segments.iter().filter(|s| s.kind == SegmentKind::Log).rev();
-        logs.next();
-        logs.all(|s| s.sealed.is_some())
+        let mut earlier_logs = self.of_kind(SegmentKind::Log).rev().skip(1);
+        let numbers = [
+            self.last_frame.0,
+            self.last_sequence.0,
+            self.durable_watermark.0,
+            self.retention_watermark.0,
+            self.history.0,
+            self.next_segment.0,
+        ];
+        earlier_logs.all(|s| s.sealed.is_some())
             && self.segments.iter().all(|s| s.kind == SegmentKind::Log || s.sealed.is_some())
             && self.segments.last().is_none_or(|s| s.id < self.next_segment)
             && self.segments.iter().all(SegmentRecord::is_valid)
-            && [
-                self.last_frame.0,
-                self.last_sequence.0,
-                self.durable_watermark.0,
-                self.retention_watermark.0,
-                self.history.0,
-            ]
-            .iter()
-            .all(|&number| number < NUMBERS_END)
-            && self.next_segment.0 < NUMBERS_END
+            && numbers.iter().all(|&number| number < NUMBERS_END)
     }
 
     /// The segments of one kind, ascending by id.
@@ -201,7 +199,7 @@ impl Catalog {
         self.segments.binary_search_by_key(&id, |s| s.id).ok().map(|at| &self.segments[at])
     }
 
-    /// The same for a change.
+    /// The record of a segment, for a change.
     pub(crate) fn record_mut(&mut self, id: SegmentId) -> Option<&mut SegmentRecord> {
         self.segments.binary_search_by_key(&id, |s| s.id).ok().map(|at| &mut self.segments[at])
     }

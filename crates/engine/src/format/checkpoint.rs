@@ -39,14 +39,17 @@ pub(crate) struct Head {
     pub(crate) id: SegmentId,
     /// The generation of the catalog when the checkpoint was begun.
     pub(crate) generation: u64,
-    /// The last covered frame. The next fields are as of this frame:
+    /// The last covered frame.
     pub(crate) frame: FrameNumber,
-    /// the last commit, the greatest time, the epoch, the retention watermark,
+    /// The last commit as of `frame`.
     pub(crate) sequence: Sequence,
+    /// The greatest time as of `frame`.
     pub(crate) time: Timestamp,
+    /// The epoch as of `frame`.
     pub(crate) epoch: u32,
+    /// The retention watermark as of `frame`.
     pub(crate) retention_watermark: Sequence,
-    /// and the segment and offset at which the frame ends.
+    /// The segment and offset at which `frame` ends.
     pub(crate) end: (SegmentId, u64),
     /// Every frame up to this one was durable when the file got its name.
     pub(crate) durable_watermark: FrameNumber,
@@ -56,8 +59,9 @@ pub(crate) struct Head {
     pub(crate) live: u64,
     /// The next slot to assign in the segment table.
     pub(crate) next_slot: u32,
-    /// The lengths of the two lists in the table.
+    /// The number of covered segments in the table.
     pub(crate) segments: u32,
+    /// The number of sections in the table.
     pub(crate) sections: u32,
 }
 
@@ -247,6 +251,8 @@ impl Head {
         put_at(&mut bytes, 24, &self.length.to_le_bytes());
         put_at(&mut bytes, 32, &self.table_at.to_le_bytes());
         put_at(&mut bytes, 40, &self.store_id);
+        let (end_segment, end_offset) = self.end;
+        let (index_state, index_entries) = self.slots;
         let numbers = [
             self.id.0,
             self.generation,
@@ -254,15 +260,15 @@ impl Head {
             self.sequence.0,
             self.time.0,
             self.retention_watermark.0,
-            self.end.0.0,
-            self.end.1,
+            end_segment.0,
+            end_offset,
             self.durable_watermark.0,
-            self.slots.0,
-            self.slots.1,
+            index_state,
+            index_entries,
             self.live,
         ];
-        for (place, number) in numbers.iter().enumerate() {
-            put_at(&mut bytes, 56 + 8 * place, &number.to_le_bytes());
+        for (index, number) in numbers.iter().enumerate() {
+            put_at(&mut bytes, 56 + 8 * index, &number.to_le_bytes());
         }
         put_at(&mut bytes, 152, &self.next_slot.to_le_bytes());
         put_at(&mut bytes, 156, &self.segments.to_le_bytes());
@@ -281,7 +287,7 @@ impl Head {
         if checksum::plain(&bytes[..252]) != u32_at(bytes, 252) || !is_zero(&bytes[168..252]) {
             return None;
         }
-        let number = |place: usize| u64_at(bytes, 56 + 8 * place);
+        let number = |index: usize| u64_at(bytes, 56 + 8 * index);
         let head = Self {
             version: u32_at(bytes, 16),
             epoch: u32_at(bytes, 20),
@@ -303,7 +309,9 @@ impl Head {
             sections: u32_at(bytes, 160),
             table_sum: u32_at(bytes, 164),
         };
-        let is_small = |place: usize| place == 4 || number(place) < NUMBERS_END;
+        // Only the time may be greater than `NUMBERS_END`.
+        const TIME_INDEX: usize = 4;
+        let is_small = |index: usize| index == TIME_INDEX || number(index) < NUMBERS_END;
         let is_whole = (0..12).all(is_small)
             && head.durable_watermark >= head.frame
             && head.length < NUMBERS_END
@@ -344,7 +352,9 @@ impl Table {
             }
             bytes.extend_from_slice(&[0; 16]);
         }
-        self.sections.iter().for_each(|section| bytes.extend_from_slice(&section.chunks.0));
+        for section in &self.sections {
+            bytes.extend_from_slice(&section.chunks.0);
+        }
         for stream in self.segments.iter().flat_map(|segment| &segment.streams) {
             bytes.extend_from_slice(&stream.0.to_le_bytes());
         }
@@ -392,27 +402,40 @@ impl Table {
 
     /// Whether all parts lie where the format permits them.
     fn fits(&self, head: &Head) -> bool {
-        let mut at = length_u64(HEAD_BYTES);
-        let sections = self.sections.iter().all(|section| {
-            let chunks: u64 = section.chunks.iter().map(Chunk::length).sum();
-            let is_in_order = section.offset >= at && section.offset.is_multiple_of(ALIGN);
-            at = section.offset.saturating_add(section.length);
-            is_in_order
-                && at <= head.table_at
-                && chunks == section.length
-                && section.chunks.iter().all(|chunk| chunk.length() <= CHUNK_MAX)
-        });
-        let ascend = self.segments.is_sorted_by(|one, next| one.id < next.id);
-        let numbers = |segment: &CoveredSegment| {
-            [segment.id.0, segment.end, segment.live_bytes, segment.hiding_bytes, segment.last_sequence]
-                .iter()
-                .all(|n| *n < NUMBERS_END)
-                && u64::from(segment.slot) < u64::from(crate::format::address::SLOTS)
+        self.sections_fit(head) && self.segments_are_valid()
+    }
+
+    /// Whether the sections lie in order between the head and the table, and their chunks fill them exactly.
+    fn sections_fit(&self, head: &Head) -> bool {
+        let mut end = length_u64(HEAD_BYTES);
+        for section in &self.sections {
+            let chunk_bytes: u64 = section.chunks.iter().map(Chunk::length).sum();
+            let is_in_order = section.offset >= end && section.offset.is_multiple_of(ALIGN);
+            end = section.offset.saturating_add(section.length);
+            let fits = is_in_order
+                && end <= head.table_at
+                && chunk_bytes == section.length
+                && section.chunks.iter().all(|chunk| chunk.length() <= CHUNK_MAX);
+            if !fits {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Whether the segments ascend by id, have numbers within the limits, and share no slot.
+    fn segments_are_valid(&self) -> bool {
+        let is_within_limits = |segment: &CoveredSegment| {
+            let numbers =
+                [segment.id.0, segment.end, segment.live_bytes, segment.hiding_bytes, segment.last_sequence];
+            numbers.iter().all(|number| *number < NUMBERS_END) && segment.slot < crate::format::address::SLOTS
         };
         let mut slots: Vec<u32> = self.segments.iter().map(|segment| segment.slot).collect();
         slots.sort_unstable();
         slots.dedup();
-        sections && ascend && self.segments.iter().all(numbers) && slots.len() == self.segments.len()
+        self.segments.is_sorted_by(|one, next| one.id < next.id)
+            && self.segments.iter().all(is_within_limits)
+            && slots.len() == self.segments.len()
     }
 }
 

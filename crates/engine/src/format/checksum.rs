@@ -161,7 +161,8 @@ mod tests {
         let bytes: Vec<u8> = (0..20_000u32).map(|n| u8::try_from(n * n % 251).unwrap()).collect();
         for lengths in [[1, 4, 28], [0, 255, 256], [257, 511, 512], [513, 3, 5_000]] {
             let mut buffered = BufferedHasher::new(crc32fast::Hasher::new());
-            let (mut rest, mut lengths) = (&bytes[..], lengths.iter().cycle());
+            let mut rest = &bytes[..];
+            let mut lengths = lengths.iter().cycle();
             while !rest.is_empty() {
                 let (piece, behind) = rest.split_at(rest.len().min(*lengths.next().unwrap()));
                 buffered.update(piece);

@@ -58,8 +58,10 @@ impl Placement {
 
     /// `None` unless this is a valid header of a dictionary.
     pub(crate) fn of_frame(header: &FrameHeader) -> Option<Self> {
-        let is_dictionary = header.kind == FrameKind::Dictionary && header.entries == 0;
-        Self::ALL.into_iter().find(|it| is_dictionary && it.frame_length() == header.frame_length())
+        if header.kind != FrameKind::Dictionary || header.entries != 0 {
+            return None;
+        }
+        Self::ALL.into_iter().find(|placement| placement.frame_length() == header.frame_length())
     }
 
     pub(crate) fn frame_length(self) -> u64 {

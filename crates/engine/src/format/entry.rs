@@ -2,6 +2,13 @@
 //! This module does not touch values. [`plain`] is the fast path for common entries, and [`packed`] is the
 //! short form of moved ones.
 //!
+//! A head has these parts, in this order. Each part in brackets depends on a flag.
+//!
+//! ```text
+//! fixed part  [rank]  [deadline]  [original commit]  [key revision]  [hash]  [external or linked value]  [codec]
+//! [namespace]  key
+//! ```
+//!
 //! Invariant: a head whose fields contradict each other does not decode.
 
 mod packed;
@@ -27,9 +34,9 @@ const REVISION: u16 = 1 << 11;
 const LINKED: u16 = 1 << 12;
 /// The only codec id.
 const LZ4: u16 = 1;
-/// A tombstone has no payload, so in a packed entry with one that flag means a codec.
+/// A tombstone has no payload. So in a packed entry with a payload, the flag [`TOMBSTONE`] means a codec.
 const PACKED_CODEC: u16 = TOMBSTONE;
-/// Every packed entry is a moved one, so that flag means a key revision instead.
+/// Every packed entry is a moved one, so there the flag [`MOVED`] means a key revision instead.
 const PACKED_REVISION: u16 = MOVED;
 /// The length of the fields of a moved entry that is not packed. The key revision is at their end.
 const MOVED_BYTES: u64 = 32;
@@ -296,14 +303,18 @@ impl<'a> EntryHead<'a> {
                 return None;
             }
         };
-        let revision = Some(self.revision.unwrap_or(KeyRevision::UNKNOWN))
-            .filter(|revision| self.counts_versions() && *revision != KeyRevision::first(moved.sequence));
-        let mut flags = self.flags(false) & !MOVED | revision.map_or(0, |_| PACKED_REVISION);
+        let revision = self.revision.unwrap_or(KeyRevision::UNKNOWN);
+        let is_recorded = self.counts_versions() && revision != KeyRevision::first(moved.sequence);
+        let revision = is_recorded.then_some(revision);
+        let mut flags = self.flags(false) & !MOVED;
+        if is_recorded {
+            flags |= PACKED_REVISION;
+        }
         if flags & CODEC != 0 {
             flags ^= CODEC | PACKED_CODEC;
         }
-        let lengths = (self.bare_key().len() as u64, inline);
-        let (word, rank) = Packed::new(flags, lengths, (moved.sequence, moved.ordinal))?;
+        let (word, rank) =
+            Packed::new(flags, self.bare_key().len() as u64, inline, moved.sequence, moved.ordinal)?;
         Some(Packing { word, rank, revision })
     }
 
@@ -343,21 +354,20 @@ impl<'a> EntryHead<'a> {
             Subject::NamedHash(..) => 8 + NAMESPACE_BYTES,
             Subject::System(key) => NAMESPACE_BYTES + key.len() as u64,
         };
-        FIXED as u64
-            + if self.deadline.is_some() { 8 } else { 0 }
-            + match (self.moved, self.revision) {
-                (Some(_), _) => self.packing().map_or(MOVED_BYTES, |packing| {
-                    packing.word.rank_bytes() + packing.revision.map_or(0, |_| KeyRevision::BYTES)
-                }),
-                (None, Some(_)) => KeyRevision::BYTES,
-                (None, None) => 0,
-            }
-            + match self.place {
-                Place::External { .. } | Place::Linked(_) => 16,
-                Place::Compressed { .. } => 2,
-                Place::None | Place::Inline { .. } => 0,
-            }
-            + key
+        let deadline = if self.deadline.is_some() { 8 } else { 0 };
+        let commit_and_revision = match (self.moved, self.revision) {
+            (Some(_), _) => self.packing().map_or(MOVED_BYTES, |packing| {
+                packing.word.rank_bytes() + packing.revision.map_or(0, |_| KeyRevision::BYTES)
+            }),
+            (None, Some(_)) => KeyRevision::BYTES,
+            (None, None) => 0,
+        };
+        let value_fields = match self.place {
+            Place::External { .. } | Place::Linked(_) => 16,
+            Place::Compressed { .. } => 2,
+            Place::None | Place::Inline { .. } => 0,
+        };
+        FIXED as u64 + deadline + commit_and_revision + value_fields + key
     }
 
     /// The layout of the entry if it starts at `start` of its segment.
@@ -440,9 +450,11 @@ impl<'a> EntryHead<'a> {
             return Err(EntryFault::Short);
         }
         let has = |flag: u16| fixed.flags & flag != 0;
-        let (key_length, inline) = (usize::from(fixed.key_length), fixed.inline);
+        let key_length = usize::from(fixed.key_length);
+        let inline = fixed.inline;
         let checksum = u32_at(bytes, 8);
         let head_end = usize::try_from(head_length).map_err(|_| EntryFault::Malformed)?;
+        // Read the optional fields in their order. `field` returns the offset of the next one, and moves past it.
         let mut at = FIXED;
         let mut field = |length: usize| {
             let here = at;
@@ -474,6 +486,7 @@ impl<'a> EntryHead<'a> {
         let namespace = has(NAMESPACE).then(|| Keyspace::of_full(full));
         let key = &bytes[head_end - key_length..head_end];
         let chunked = inline > super::CHUNKED_ABOVE;
+        // Refuse the combinations that the encoder never writes.
         let contradicts = has(CHUNKED) != chunked
             || (has(TOMBSTONE) && (inline != 0 || checksum != 0 || external.is_some() || deadline.is_some()))
             || (external.is_some() && inline != 0)
@@ -497,7 +510,10 @@ impl<'a> EntryHead<'a> {
                 let word = word.to_le_bytes();
                 let place =
                     LinkedPlace { segment, start: u32_at(&word, 0), length: u32_at(&word, 4), checksum };
-                Place::Linked(Some(place).filter(LinkedPlace::is_valid).ok_or(EntryFault::Malformed)?)
+                if !place.is_valid() {
+                    return Err(EntryFault::Malformed);
+                }
+                Place::Linked(place)
             }
             Some((segment, length)) => Place::External { segment, length, checksum },
             None if has(CODEC) => Place::Compressed { length: inline, checksum },

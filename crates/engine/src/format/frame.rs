@@ -12,7 +12,7 @@ use crate::numbers::{FrameNumber, Sequence, Timestamp};
 
 /// The length of a header in bytes.
 pub(crate) const LENGTH: u64 = BYTES as u64;
-/// The same, as a length in memory.
+/// The length of a header in bytes, as a length in memory.
 pub(crate) const BYTES: usize = 64;
 /// Flag: the entries of the frame record key revisions.
 const KEY_REVISIONS: u8 = 1 << 1;

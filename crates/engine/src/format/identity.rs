@@ -198,15 +198,15 @@ impl Identity {
         if bytes.len() < 20 || bytes[..16] != MAGIC {
             return Err(IdentityFault::Foreign);
         }
-        let sum_holds = checksum_is_valid(bytes);
+        let has_valid_sum = checksum_is_valid(bytes);
         let version = u32_at(bytes, 16);
         // A newer version may have another length and another position for its checksum, so its version
         // number is believed without one. But a number beyond 16 bits comes from a flipped bit, not from a
         // newer version.
-        if version > FormatVersion::NEWEST.0 && !sum_holds && version <= 0xffff {
+        if version > FormatVersion::NEWEST.0 && !has_valid_sum && version <= 0xffff {
             return Err(IdentityFault::Version(version));
         }
-        if !sum_holds {
+        if !has_valid_sum {
             return Err(IdentityFault::Damaged);
         }
         let version = FormatVersion::from_number(version).ok_or(IdentityFault::Version(version))?;

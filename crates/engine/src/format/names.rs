@@ -118,10 +118,15 @@ pub(crate) fn parse_marker(name: &str) -> Option<&str> {
 /// How many bytes of this segment the backed-up file `name` has; `None` if it belongs to another segment or
 /// is unfinished.
 fn backed_up_length(name: &str, record: &SegmentRecord) -> Option<u64> {
-    let own = backed_up(record);
-    let (beginning, (length, end)) = (own.get(..50)?, name.get(50..)?.split_once('.')?);
-    let is_own = name.starts_with(beginning) && end == record.kind.extension() && length.len() == 16;
-    is_own.then(|| u64::from_str_radix(length, 16).ok()).flatten()
+    /// The id in 16 digits and the nonce in 32, each with a hyphen after it.
+    const PREFIX_BYTES: usize = 16 + 1 + 32 + 1;
+    let own_name = backed_up(record);
+    let rest = name.strip_prefix(own_name.get(..PREFIX_BYTES)?)?;
+    let (length, extension) = rest.split_once('.')?;
+    if extension != record.kind.extension() || length.len() != 16 {
+        return None;
+    }
+    u64::from_str_radix(length, 16).ok()
 }
 
 /// Whether a backup may have created a file with this name among the segments.

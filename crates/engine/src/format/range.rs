@@ -65,7 +65,7 @@ impl KeySpan {
             && self.upper.as_ref().is_none_or(|upper| key < upper.as_slice())
     }
 
-    /// The same as bounds.
+    /// The lower and the upper bound of the range.
     pub(crate) fn bounds(&self) -> (Bound<&[u8]>, Bound<&[u8]>) {
         let upper = self.upper.as_ref().map_or(Bound::Unbounded, |upper| Bound::Excluded(upper.as_slice()));
         (Bound::Included(&self.lower), upper)
@@ -80,6 +80,12 @@ pub(crate) struct RangeKey {
 }
 
 impl RangeKey {
+    /// The commit that wrote the range tombstone.
+    pub(crate) fn sequence(&self) -> Sequence {
+        let (sequence, _) = self.id;
+        sequence
+    }
+
     /// Whether the bounds fit into a key.
     pub(crate) fn fits(span: &KeySpan) -> bool {
         let upper = span.upper.as_ref().map_or(0, Vec::len);
@@ -129,6 +135,9 @@ impl RangeKey {
 const HEAD: usize = 16;
 
 /// Builds the list of the keys that a commit deletes with a range, in order.
+///
+/// The list is front-coded: each key has the length of the prefix that it shares with the key before it, the length of
+/// the rest, and the rest. After `apple`, the key `apply` becomes `4, 1, y`.
 #[derive(Debug)]
 pub(crate) struct KeyList {
     bytes: Vec<u8>,
@@ -186,13 +195,13 @@ pub(crate) struct DeletedKeys<'a> {
 impl<'a> DeletedKeys<'a> {
     pub(crate) fn new(bytes: &'a [u8]) -> Option<Self> {
         let keys = bytes.get(HEAD..)?;
-        let (position, namespace, count) = (u32_at(bytes, 0), u32_at(bytes, 4), u64_at(bytes, 8));
-        Some(Self { position, namespace, count, keys })
+        Some(Self { position: u32_at(bytes, 0), namespace: u32_at(bytes, 4), count: u64_at(bytes, 8), keys })
     }
 
     /// Visits the keys in order until `visit` breaks; `None` if the list is invalid.
     pub(crate) fn each(&self, mut visit: impl FnMut(&[u8]) -> ControlFlow<()>) -> Option<()> {
-        let (mut rest, mut key) = (self.keys, Vec::new());
+        let mut rest = self.keys;
+        let mut key = Vec::new();
         for _ in 0..self.count {
             let shared = take_length(&mut rest)?;
             let length = take_length(&mut rest)?;
@@ -211,7 +220,7 @@ impl<'a> DeletedKeys<'a> {
     }
 }
 
-/// At most three bytes, because a key has fewer than 2^21.
+/// Takes the length of a part of a key. It has at most three bytes, because a key is shorter than 2^21 bytes.
 fn take_length(bytes: &mut &[u8]) -> Option<usize> {
     usize::try_from(take_varint(bytes, 3)?).ok()
 }
@@ -241,7 +250,9 @@ mod tests {
         let long = [7; KEY_BYTES_MAX];
         let keys: [&[u8]; 6] = [b"", b"a", b"ab", b"ac", b"b", &long];
         let mut list = KeyList::default();
-        keys.iter().for_each(|key| list.push(key));
+        for key in keys {
+            list.push(key);
+        }
         let bytes = list.finish(Keyspace::numbered(3).unwrap(), 17);
         let head = DeletedKeys::new(&bytes).unwrap();
         assert_eq!((head.position, head.namespace), (17, 3));

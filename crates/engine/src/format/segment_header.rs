@@ -9,7 +9,7 @@ use crate::numbers::{FrameNumber, LogOffset, SegmentId};
 
 /// The length of the header in bytes. The first frame, or the value of a stream, follows it.
 pub(crate) const LENGTH: u64 = BYTES as u64;
-/// The same, as a length in memory.
+/// The length of the header in bytes, as a length in memory.
 pub(crate) const BYTES: usize = 128;
 const MAGIC: [u8; 16] = magic(b"SEGM");
 

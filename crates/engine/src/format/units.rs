@@ -10,7 +10,7 @@ pub(crate) const UNIT: u64 = 8;
 pub(crate) const CHUNKED_ABOVE: u64 = 1 << 20;
 /// The part of a value that one chunk checksum covers.
 pub(crate) const CHUNK_BYTES: u64 = CHUNK_SIZE as u64;
-/// The same, as a length in memory.
+/// The part of a value that one chunk checksum covers, as a length in memory.
 pub(crate) const CHUNK_SIZE: usize = 64 << 10;
 
 /// All numbers, lengths and offsets in files are smaller, so a sum of a few of them cannot overflow. Times

@@ -5,7 +5,9 @@ use crate::numbers::{FrameNumber, SegmentId, Sequence, Timestamp};
 
 fn chunks(lengths: &[u32]) -> Chunks {
     let mut chunks = Chunks::default();
-    lengths.iter().for_each(|length| chunks.push(*length, 5));
+    for length in lengths {
+        chunks.push(*length, 5);
+    }
     chunks
 }
 

@@ -4,6 +4,14 @@
 //! Most lengths are short, so the rank fits into the bits that the lengths leave free, and the entry is as
 //! long as it was in the log.
 //!
+//! | bits | contents |
+//! | --- | --- |
+//! | 0-4 | the flags |
+//! | 5-13 | three codes: the widths of the key length, the payload length and the number within the commit |
+//! | 14 | set if the rank follows the fixed part |
+//! | 15 | set in every packed entry |
+//! | 16-63 | the key length, the payload length, and the rank if it fits |
+//!
 //! Keys of 16 bytes with values of 100, in batches of 1,000, leave enough bits for 67 million commits.
 //!
 //! Invariant: each number takes the narrowest width that holds it, so an entry has one packed form.
@@ -22,6 +30,10 @@ const WIDTHS: [u32; 8] = [0, 3, 5, 7, 10, 13, 16, 21];
 /// The first bit of the three codes, and the width of each.
 const CODES_AT: u32 = 5;
 const CODE_BITS: u32 = 3;
+/// The index of the code for each number.
+const KEY_FIELD: u32 = 0;
+const PAYLOAD_FIELD: u32 = 1;
+const ORDINAL_FIELD: u32 = 2;
 /// The first bit of the numbers.
 const NUMBERS_AT: u32 = 16;
 
@@ -34,18 +46,22 @@ impl Packed {
     /// number is too large for a packed entry.
     pub(super) fn new(
         flags: u16,
-        (key_length, payload_length): (u64, u64),
-        (sequence, ordinal): (Sequence, u32),
+        key_length: u64,
+        payload_length: u64,
+        sequence: Sequence,
+        ordinal: u32,
     ) -> Option<(Self, Option<u64>)> {
         let mut word = u64::from(PACKED | flags);
-        let mut width = |field: u32, number: u64| {
+        // Stores the code of the narrowest width for `number`, and returns that width.
+        let mut choose_width = |field: u32, number: u64| {
             let (code, width) = (0_u64..).zip(WIDTHS).find(|(_, width)| number >> width == 0)?;
             word |= code << (CODES_AT + field * CODE_BITS);
             Some(width)
         };
-        let payload_at = NUMBERS_AT + width(0, key_length)?;
-        let rank_at = payload_at + width(1, payload_length)?;
-        let rank = sequence.0.checked_mul(1 << width(2, ordinal.into())?)? | u64::from(ordinal);
+        let payload_at = NUMBERS_AT + choose_width(KEY_FIELD, key_length)?;
+        let rank_at = payload_at + choose_width(PAYLOAD_FIELD, payload_length)?;
+        let ordinal_width = choose_width(ORDINAL_FIELD, ordinal.into())?;
+        let rank = sequence.0.checked_mul(1 << ordinal_width)? | u64::from(ordinal);
         word |= key_length << NUMBERS_AT | payload_length << payload_at;
         Some(if rank.leading_zeros() >= rank_at {
             (Self(word | rank << rank_at), None)
@@ -77,21 +93,23 @@ impl Packed {
 
     #[inline]
     pub(super) fn key_length(self) -> u64 {
-        low(self.0 >> NUMBERS_AT, self.width(0))
+        low(self.0 >> NUMBERS_AT, self.width(KEY_FIELD))
     }
 
     #[inline]
     pub(super) fn payload_length(self) -> u64 {
-        low(self.0 >> (NUMBERS_AT + self.width(0)), self.width(1))
+        low(self.0 >> (NUMBERS_AT + self.width(KEY_FIELD)), self.width(PAYLOAD_FIELD))
     }
 
     /// The sequence of the entry's commit, and its number there. `behind` reads the word after the fixed
     /// part.
     #[inline]
     pub(super) fn rank(self, behind: impl FnOnce() -> Option<u64>) -> Option<(Sequence, u32)> {
-        let rank_at = NUMBERS_AT + self.width(0) + self.width(1);
+        let rank_at = NUMBERS_AT + self.width(KEY_FIELD) + self.width(PAYLOAD_FIELD);
         let rank = if self.0 & WIDE == 0 { self.0 >> rank_at } else { behind()? };
-        Some((Sequence(rank >> self.width(2)), u32::try_from(low(rank, self.width(2))).ok()?))
+        let ordinal_width = self.width(ORDINAL_FIELD);
+        let ordinal = u32::try_from(low(rank, ordinal_width)).ok()?;
+        Some((Sequence(rank >> ordinal_width), ordinal))
     }
 
     #[inline]

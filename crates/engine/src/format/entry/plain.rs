@@ -17,13 +17,13 @@ use crate::numbers::{Sequence, Timestamp};
 /// piece, under a user's key. This decoder exists for speed; `EntryHead::decode` returns the same facts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Plain {
-    /// The full key.
+    /// The offset of the full key.
     pub(crate) key: u64,
     pub(crate) key_length: u64,
     pub(crate) payload: u64,
     pub(crate) payload_length: u64,
     pub(crate) checksum: u32,
-    /// As in an entry that is not packed.
+    /// The flags, with the meanings that they have in an entry that is not packed.
     flags: u16,
     pub(crate) deadline: Option<Timestamp>,
     /// The commit, if compaction has moved the entry here.
@@ -48,7 +48,8 @@ impl Plain {
         if let Some(word) = Packed::of(fixed) {
             plain.key_length = word.key_length();
             plain.payload_length = word.payload_length();
-            plain.sequence = Some(valid(word.rank(|| word_at(&slice, plain.key))?.0)?);
+            let (sequence, _) = word.rank(|| word_at(&slice, plain.key))?;
+            plain.sequence = Some(valid(sequence)?);
             plain.key += word.rank_bytes();
             plain.flags = word.flags();
             if plain.has(PACKED_REVISION) {
@@ -148,7 +149,7 @@ impl Plain {
         self.has(CODEC)
     }
 
-    /// The key revision of `EntryHead`; `None` if it is invalid.
+    /// The value of `EntryHead::revision` for this entry. The outer `None` means that the recorded revision is invalid.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn key_revision<'b>(
         &self,
@@ -165,9 +166,8 @@ impl Plain {
     /// Decodes an entry without any flag, such as the first version of a key, from its fixed part alone.
     #[inline]
     pub(crate) fn decode_first(fixed: &[u8], start: u64, alignment: u64) -> Option<Self> {
-        Some(Self::of_fixed(fixed.first_chunk()?, start))
-            .filter(|plain| plain.flags == 0)?
-            .with_payload(alignment)
+        let plain = Self::of_fixed(fixed.first_chunk()?, start);
+        if plain.flags == 0 { plain.with_payload(alignment) } else { None }
     }
 
     /// The general layout of this entry, which starts at `start`.

@@ -103,7 +103,8 @@ proptest! {
             3 => Subject::NamedHash(crate::format::keyspace::Keyspace::of_full(&full), key),
             _ => Subject::System(&full[4..]),
         };
-        let (sequence, ordinal) = (Sequence(sequence + 1), u32::try_from(ordinal).unwrap());
+        let sequence = Sequence(sequence + 1);
+        let ordinal = u32::try_from(ordinal).unwrap();
         let is_value = kind < 4 && !is_tombstone;
         let logged = EntryHead {
             subject,
