@@ -112,7 +112,7 @@ impl ArrivingBackup {
     /// leaves this backup usable; a new one goes on where it has stopped.
     pub fn write(&mut self, number: usize, bytes: &[u8]) -> Result<()> {
         let refused = |text: &str| Err(Error::new(ErrorKind::InvalidInput, text));
-        self.failure.clone().map_or(Ok(()), Err)?;
+        self.check_not_failed()?;
         let Some(part) = self.plan.parts.get(number).cloned() else {
             return refused("the sender sent a part of the backup that was not requested");
         };
@@ -135,9 +135,20 @@ impl ArrivingBackup {
         Err(error)
     }
 
+    fn check_not_failed(&self) -> Result<()> {
+        match &self.failure {
+            Some(error) => Err(error.clone()),
+            None => Ok(()),
+        }
+    }
+
+    /// Compares the bytes that the file has already, and verifies and writes the others.
     fn write_part(&mut self, part: &Part, bytes: &[u8]) -> Result<()> {
         let writing = |e| Error::io("write", &part.path, &e);
-        let mut open = self.open.take().map_or_else(|| self.open_part(part), Ok)?;
+        let mut open = match self.open.take() {
+            Some(open) => open,
+            None => self.open_part(part)?,
+        };
         let overlap = usize::try_from(part.known.saturating_sub(open.at)).unwrap_or(usize::MAX);
         let (known, new) = bytes.split_at(overlap.min(bytes.len()));
         if !open.has_next(known, &part.path)? {
@@ -154,6 +165,11 @@ impl ArrivingBackup {
             self.open = Some(open);
             return Ok(());
         }
+        self.finish_part(part, open)
+    }
+
+    /// Syncs the file of a complete part. Gives the file its name, unless it must be read back first.
+    fn finish_part(&mut self, part: &Part, open: OpenPart) -> Result<()> {
         self.next += 1;
         if part.delivery == Delivery::Comparison {
             return Ok(());
@@ -161,7 +177,7 @@ impl ArrivingBackup {
         let synced = open.file.sync_whole();
         drop(open.file);
         // After a failed sync, a later one proves nothing. So no backup may go on with this file.
-        synced.map_err(|e| self.discard(part, writing(e)))?;
+        synced.map_err(|e| self.discard(part, Error::io("write", &part.path, &e)))?;
         self.report.copied += 1;
         if open.check.is_none() && (self.verifies || part.delivery == Delivery::Resumption) {
             self.unverified.push(part.clone());
@@ -216,9 +232,8 @@ impl ArrivingBackup {
         let mut endless = part.segment.clone();
         endless.sealed.get_or_insert_default().length = u64::MAX;
         let mut check = SegmentCheck::new(&self.round.records[0], &endless, part.path.clone(), 0)?;
-        if let Some(damage) =
-            damage_in(read_into(self.backups.disk(), &mut check, part.known, &mut |_| Ok(())))?
-        {
+        let checked = read_into(self.backups.disk(), &mut check, part.known, &mut |_| Ok(()));
+        if let Some(damage) = damage_in(checked)? {
             return self.reject_damage(&damage);
         }
         let way_out = if part.path == self.backups.segment(&part.segment) {
@@ -290,7 +305,7 @@ impl ArrivingBackup {
     }
 
     pub(super) fn complete(&mut self, on_piece: &mut OnPiece<'_>) -> Result<BackupReport> {
-        self.failure.clone().map_or(Ok(()), Err)?;
+        self.check_not_failed()?;
         if self.next != self.plan.parts.len() {
             return Err(Error::new(ErrorKind::InvalidInput, "the backup did not arrive whole"));
         }
@@ -309,7 +324,9 @@ impl ArrivingBackup {
         if !planted(Bug::BackupRecordFirst) {
             self.backups.sync(&self.backups.segments())?;
         }
-        self.round.records.iter().try_for_each(|record| self.backups.write_record(record))?;
+        for record in &self.round.records {
+            self.backups.write_record(record)?;
+        }
         Ok(self.report)
     }
 
@@ -336,7 +353,8 @@ impl ArrivingBackup {
         Ok(())
     }
 
-    /// Marks all damaged files before it fails, so that one more attempt is enough.
+    /// Verifies the files of earlier backups that the plan lists. It marks all damaged files before it fails, so that
+    /// one more attempt is enough.
     fn reread(&mut self, on_piece: &mut OnPiece<'_>) -> Result<()> {
         let mut result = Ok(());
         for segment in std::mem::take(&mut self.plan.reread) {
@@ -355,11 +373,8 @@ impl OpenPart {
     /// Whether the file goes on with `bytes`.
     fn has_next(&self, bytes: &[u8], path: &Path) -> Result<bool> {
         let mut existing = vec![0; bytes.len()];
-        match self
-            .file
-            .read_full_at(&mut existing, self.at)
-            .map_err(|e| CheckError::of_read(path, self.at, &e))
-        {
+        let read = self.file.read_full_at(&mut existing, self.at);
+        match read.map_err(|e| CheckError::of_read(path, self.at, &e)) {
             Ok(read) => Ok(existing[..read] == *bytes),
             Err(CheckError::Damage(_)) => Ok(false),
             Err(CheckError::Other(error)) => Err(error),

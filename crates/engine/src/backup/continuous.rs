@@ -71,7 +71,7 @@ impl Round {
                 Timestamp(Identity::decode(&now.catalog.identity).map_or(0, |it| it.created_ns));
         }
         let base = BackupRecord { start: Some(Start::of(&now.catalog)), ..now };
-        let Some((previous, is_newest)) = newest_continuous(backups, &base)? else {
+        let Some(Predecessor { record: previous, is_newest }) = newest_continuous(backups, &base)? else {
             return Ok(Self::of_new(base));
         };
         let markers = backups.markers()?;
@@ -149,13 +149,20 @@ fn share_of_round(base_bytes: u64, interval: Duration) -> u64 {
     u64::try_from(share).unwrap_or(u64::MAX).max(BASE_BYTES_PER_ROUND_MIN)
 }
 
-/// The newest continuous backup in the history of `now`, and whether it is the newest backup of that history.
-fn newest_continuous(backups: &Backups, now: &BackupRecord) -> Result<Option<(BackupRecord, bool)>> {
+/// The continuous backup that a round may extend.
+struct Predecessor {
+    record: BackupRecord,
+    /// Whether no other backup of its history is newer.
+    is_newest: bool,
+}
+
+/// The newest continuous backup in the history of `now`.
+fn newest_continuous(backups: &Backups, now: &BackupRecord) -> Result<Option<Predecessor>> {
     let mut is_newest = true;
     for number in backups.numbers()?.into_iter().rev() {
         match backups.record(number) {
             Ok(record) if backups.history_id(&record) != backups.history_id(now) => {}
-            Ok(record) if record.start.is_some() => return Ok(Some((record, is_newest))),
+            Ok(record) if record.start.is_some() => return Ok(Some(Predecessor { record, is_newest })),
             Ok(_) => is_newest = false,
             // A list or a restore reports the damage. It must not prevent new backups.
             Err(error) if error.kind() == ErrorKind::Damaged => is_newest = false,
@@ -167,10 +174,8 @@ fn newest_continuous(backups: &Backups, now: &BackupRecord) -> Result<Option<(Ba
 
 /// The segment of `record` that has the same file as `segment`.
 fn same_file<'a>(record: &'a BackupRecord, segment: &SegmentRecord) -> Option<&'a SegmentRecord> {
-    record
-        .catalog
-        .record(segment.id)
-        .filter(|it| it.nonce == segment.nonce && length_of(it) == length_of(segment))
+    let listed = record.catalog.record(segment.id)?;
+    (listed.nonce == segment.nonce && length_of(listed) == length_of(segment)).then_some(listed)
 }
 
 /// As [`extend`], but `None` also if the result needs a file that neither the repository nor the store has.
@@ -180,9 +185,10 @@ fn extend_if_whole(
     previous: &BackupRecord,
     now: &BackupRecord,
 ) -> Result<Option<BackupRecord>> {
-    let Some(extended) = extend(previous, now).filter(|_| !markers.is_abandoned(previous)) else {
+    let Some(extended) = extend(previous, now) else { return Ok(None) };
+    if markers.is_abandoned(previous) {
         return Ok(None);
-    };
+    }
     for segment in &extended.catalog.segments {
         if same_file(now, segment).is_none() && !backups.has_file(segment, markers)? {
             return Ok(None);
@@ -193,7 +199,8 @@ fn extend_if_whole(
 
 /// `previous` with the later log of `now`; `None` if that log does not continue it.
 fn extend(previous: &BackupRecord, now: &BackupRecord) -> Option<BackupRecord> {
-    let (old, new) = (&previous.catalog, &now.catalog);
+    let old = &previous.catalog;
+    let new = &now.catalog;
     if incarnation_of(previous) != incarnation_of(now) {
         return None;
     }
@@ -218,6 +225,7 @@ fn extend(previous: &BackupRecord, now: &BackupRecord) -> Option<BackupRecord> {
         // Only a comparison of that segment shows that the store was not set back to a copy.
         Some(_) | None => return None,
     }
+    // Add the later log, which must have no hole, and the segments with values.
     let mut last_frame = last_frame_of(last);
     for segment in &new.segments {
         match segment.kind {

@@ -38,9 +38,9 @@ pub(super) struct Cut<'a> {
     sequence: Sequence,
     time: Timestamp,
     is_reached: bool,
-    /// The streams and linked segments to which these frames refer.
+    /// The streams and linked segments to which the frames that stay refer.
     referenced: BTreeSet<SegmentId>,
-    /// The keys of the range tombstones that these frames remove.
+    /// The keys of the range tombstones that the frames that stay remove.
     removed_ranges: BTreeSet<Vec<u8>>,
 }
 
@@ -98,7 +98,7 @@ impl<'a> Cut<'a> {
         Ok(())
     }
 
-    /// Returns the end of the frames that stay.
+    /// Reads the frames up to the point of the restore. Returns the end of the frames that stay.
     fn read_frames(&mut self, file: &dyn File, path: &Path, segment: &SegmentRecord) -> Result<Sealed> {
         let io = |e| Error::io("read", path, &e);
         let mut frames = FrameReader {

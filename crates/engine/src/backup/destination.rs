@@ -3,7 +3,8 @@
 //! The store is made in a staging directory. For a new directory that is a sibling, which is renamed. An existing
 //! directory has the staging directory inside, and the files move up, the identity last.
 //!
-//! Invariant: until then no program takes the destination for a store. Neither does it look empty while it has files.
+//! Invariant: no program takes the destination for a store before the last rename. Neither does the destination look
+//! empty while it has files.
 
 use std::cell::Cell;
 use std::ffi::OsString;

@@ -47,10 +47,8 @@ pub(super) fn reused_sequences(
     if !may_have_lost {
         // A store that was set back to a copy goes on in the same segment, which can outgrow the abandoned one.
         let end = earlier.catalog.last_sequence;
-        return later
-            .start
-            .is_some_and(|start| !may_overlap && start.sequence < end)
-            .then_some(Sequence(1)..=end);
+        let overlaps = later.start.is_some_and(|start| start.sequence < end);
+        return (overlaps && !may_overlap).then_some(Sequence(1)..=end);
     }
     let shared = new.catalog.of_kind(SegmentKind::Log).filter(|segment| segment.id <= last.id);
     let last_shared = shared.map(last_commit).max().unwrap_or(Sequence(0));

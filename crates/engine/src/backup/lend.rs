@@ -63,13 +63,14 @@ impl BackupPosition {
     /// Whether only sync markers follow `earlier`. They need no round: the capture of each round syncs the log of a
     /// server, which then writes another marker.
     pub fn has_same_state_as(&self, earlier: &Self) -> bool {
-        let (frames, bytes) =
-            (self.frame.0.checked_sub(earlier.frame.0), self.length.checked_sub(earlier.length));
-        (self.incarnation, self.segment, self.sequence)
-            == (earlier.incarnation, earlier.segment, earlier.sequence)
-            && frames
-                .zip(bytes)
-                .is_some_and(|(frames, bytes)| frames.checked_mul(frame::LENGTH) == Some(bytes))
+        let Some(frames) = self.frame.0.checked_sub(earlier.frame.0) else { return false };
+        let Some(bytes) = self.length.checked_sub(earlier.length) else { return false };
+        // A sync marker is a frame header without a body.
+        let has_only_headers = frames.checked_mul(frame::LENGTH) == Some(bytes);
+        self.incarnation == earlier.incarnation
+            && self.segment == earlier.segment
+            && self.sequence == earlier.sequence
+            && has_only_headers
     }
 
     fn of(record: &BackupRecord) -> Self {
@@ -93,7 +94,8 @@ impl Store {
     /// The store is closed or damaged, or cannot be synced.
     pub fn lend_backup<T>(&self, send: impl FnOnce(LentBackup) -> T) -> Result<T> {
         self.handle.with_files(|store| {
-            let (state, environment) = (&store.state, store.state.environment.clone());
+            let state = &store.state;
+            let environment = state.environment.clone();
             let _compacting = state.exclude_compaction();
             let BackupPoint { catalog, first_unsealed } = BackupPoint::capture(&store.committer, || ())?;
             let lent = LentBackup::new(&state.dir, catalog, environment);
@@ -173,7 +175,10 @@ impl LentBackup {
     #[doc(hidden)]
     pub fn unpin_except(&self, parts: &[MissingPart]) -> Result<()> {
         let needed: HashSet<&String> = parts.iter().map(|part| &part.name).collect();
-        self.segments.keys().filter(|name| !needed.contains(name)).try_for_each(|name| self.unpin(name))
+        for name in self.segments.keys().filter(|name| !needed.contains(name)) {
+            self.unpin(name)?;
+        }
+        Ok(())
     }
 
     /// The end of the backup.

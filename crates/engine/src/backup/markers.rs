@@ -43,11 +43,8 @@ impl Markers {
 
     /// Whether the store has left the history of this backup.
     pub(super) fn is_abandoned(&self, record: &BackupRecord) -> bool {
-        record
-            .catalog
-            .segments
-            .iter()
-            .any(|segment| self.has(Marker::Abandoned, names::backed_up(segment).as_ref()))
+        let mut files = record.catalog.segments.iter().map(names::backed_up);
+        files.any(|file| self.has(Marker::Abandoned, file.as_ref()))
     }
 }
 

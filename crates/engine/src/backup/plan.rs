@@ -74,7 +74,7 @@ impl Plan {
                     last_reused_log = Some(segment);
                 }
                 // The scrub of a continuous backup reads the files of its record, but no leftover.
-                if planner.previous_of(segment).is_none_or(|it| length_of(it) != length_of(segment)) {
+                if planner.previous_of(segment).map(length_of) != Some(length_of(segment)) {
                     plan.reread.push(segment.clone());
                 }
                 continue;
@@ -84,7 +84,7 @@ impl Plan {
                 if is_log {
                     last_reused_log = None;
                 }
-                if planner.previous_of(segment).is_none_or(|it| length_of(it) != part.known) {
+                if planner.previous_of(segment).map(length_of) != Some(part.known) {
                     plan.reread.push(segment.clone());
                 }
             }
@@ -93,6 +93,7 @@ impl Plan {
         if let Some(log) = last_reused_log {
             planner.compare_first(&mut plan, log, log)?;
         }
+        // Also compare the newest log segment that both the store and the previous round have.
         let mut logs = sent.of_kind(SegmentKind::Log).rev();
         if let Some((log, stored)) = logs.find_map(|log| Some((log, planner.previous_of(log)?))) {
             planner.compare_first(&mut plan, log, stored)?;
@@ -203,7 +204,8 @@ impl<'a> Planner<'a> {
         Ok(self.can_extend(&path, known, segment)?.then_some((path, known)))
     }
 
-    /// The file must end at `known`, because further bytes may belong to another backup.
+    /// Whether the file at `path` can be extended to `segment`. The file must end at `known`, because further bytes may
+    /// belong to another backup.
     fn can_extend(&self, path: &Path, known: u64, segment: &SegmentRecord) -> Result<bool> {
         let is_marked = self.markers.has(Marker::Damaged, path) || self.markers.has(Marker::Abandoned, path);
         Ok(!is_marked && known < length_of(segment) && length_at(self.backups.disk(), path)? == Some(known))

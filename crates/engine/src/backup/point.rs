@@ -115,9 +115,11 @@ fn measure_linked(state: &StoreState, catalog: &mut Catalog) {
 fn last_frame_of(state: &StoreState, segment: &Segment, before: FrameNumber) -> Result<FrameNumber> {
     debug_assert_eq!(segment.kind, SegmentKind::Log, "the active segment is one of the log");
     let map = segment.map()?;
-    let (end, alignment) = (segment.end(), state.log.identity.alignment.bytes());
+    let end = segment.end();
+    let alignment = state.log.identity.alignment.bytes();
     let mut frames = FrameReader::up_to(segment, &map, alignment, end);
-    let (mut last, mut offset) = (before, segment_header::LENGTH);
+    let mut last = before;
+    let mut offset = segment_header::LENGTH;
     while offset < end {
         let header = frames.header(offset).map_err(|e| Error::io("read", &segment.path, &e))?;
         let (header, _) = header.ok_or_else(|| {

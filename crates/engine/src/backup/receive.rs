@@ -122,6 +122,26 @@ impl Backups {
         Ok(record.encode())
     }
 
+    /// The owner of the repository in `dir` for a backup that the sender `cluster_id` has lent.
+    fn owner_for(
+        dir: &Path,
+        cluster_id: [u8; 16],
+        former_ids: &[[u8; 16]],
+        record: &BackupRecord,
+        options: &Options,
+    ) -> Owner {
+        let cluster = match Self::open_with(dir, options).map(|backups| backups.owner) {
+            Ok(Owner::Cluster(id)) if former_ids.contains(&id) => id,
+            // `open_or_create` reports the errors later.
+            _ => cluster_id,
+        };
+        match Identity::decode(&record.catalog.identity) {
+            // The server of a plain store names itself by the incarnation. Its backups continue the local ones.
+            Ok(identity) if identity.incarnation == cluster_id => Owner::Store(identity.store_id),
+            _ => Owner::Cluster(cluster),
+        }
+    }
+
     fn begin(
         dir: &Path,
         cluster_id: [u8; 16],
@@ -131,14 +151,7 @@ impl Backups {
         plan: impl FnOnce(&Self, BackupRecord) -> Result<Round>,
     ) -> Result<ArrivingBackup> {
         let mut record = decode_sent(record)?;
-        let owner = match Self::open_with(dir, options).map(|backups| backups.owner) {
-            Ok(Owner::Cluster(id)) if former_ids.contains(&id) => id,
-            // The next call reports the errors.
-            _ => cluster_id,
-        };
-        // The server of a plain store names itself by the incarnation. Its backups continue the local ones.
-        let plain = Identity::decode(&record.catalog.identity).ok().filter(|it| it.incarnation == cluster_id);
-        let owner = plain.map_or(Owner::Cluster(owner), |identity| Owner::Store(identity.store_id));
+        let owner = Self::owner_for(dir, cluster_id, former_ids, &record, options);
         if let (Owner::Cluster(_), Ok(backups)) = (owner, Self::open_with(dir, options)) {
             backups.adopt_if_unowned(owner, &record)?;
         }

@@ -29,7 +29,7 @@ pub struct BackupInfo {
     pub first_sequence: Sequence,
     /// The first time to which the store can be restored.
     pub first_time: Timestamp,
-    /// The last such time. It advances also while the backup sees no new commit.
+    /// The last time to which the store can be restored. It advances also while the backup sees no new commit.
     pub last_time: Timestamp,
 }
 

@@ -191,14 +191,9 @@ impl Backups {
                 Ok(record) if info(&record).covers(point) => {
                     let history = self.history_id(&record);
                     // After a rollback, the later backup takes the time of the lost commits for a quiet one.
-                    if let (RestorePoint::Time(_), Some(&earlier)) = (point, found.get(&history))
-                        && reused_sequences(
-                            &self.record(earlier)?,
-                            &record,
-                            &self.markers()?,
-                            &self.timelines()?,
-                        )
-                        .is_some()
+                    if let RestorePoint::Time(_) = point
+                        && let Some(&earlier) = found.get(&history)
+                        && self.may_have_lost_commits(earlier, &record)?
                     {
                         continue;
                     }
@@ -232,6 +227,14 @@ impl Backups {
                 Err(Error::new(ErrorKind::InvalidInput, text))
             }
         }
+    }
+
+    /// Whether the store may have lost commits between the backup with the number `earlier` and the `later` one.
+    fn may_have_lost_commits(&self, earlier: u64, later: &BackupRecord) -> Result<bool> {
+        let earlier = self.record(earlier)?;
+        let markers = self.markers()?;
+        let timelines = self.timelines()?;
+        Ok(reused_sequences(&earlier, later, &markers, &timelines).is_some())
     }
 
     /// Fails if the store may have given `sequence` to two commits. The backup `covering` has one of them.
@@ -345,11 +348,9 @@ impl Backups {
         &*self.options.environment.disk
     }
 
-    /// Also writes the file `repository` again, if it is lost.
+    /// Locks the file `repository`. If that file is lost, this first writes it again.
     pub(super) fn lock(&self, mode: LockMode) -> Result<Box<dyn Lock>> {
-        if matches!(read_header(self.disk(), &self.dir), Err(error) if is_loss(&error))
-            && owner_by_records(self.disk(), &self.dir) == Some(self.owner)
-        {
+        if self.has_lost_header() && owner_by_records(self.disk(), &self.dir) == Some(self.owner) {
             create(self.disk(), &self.dir, self.owner)?;
         }
         let path = self.dir.join(names::REPOSITORY);
@@ -368,7 +369,8 @@ impl Backups {
         self.options.while_locked(|| self.lock_segments(LockMode::Shared))
     }
 
-    /// Does not wait. Returns `None` if the directory has no lock; a removal can then make a restore fail.
+    /// Locks the directory of the segments, without waiting. Returns `None` if the directory has no lock; a removal can
+    /// then make a restore fail.
     pub(super) fn lock_segments(&self, mode: LockMode) -> Result<Option<Box<dyn Lock>>> {
         let dir = self.segments();
         match self.disk().lock_dir(&dir, mode) {
@@ -505,8 +507,10 @@ fn owner_by_records(disk: &dyn Disk, dir: &Path) -> Option<Owner> {
         return Some(Owner::Cluster(id));
     }
     listed.iter().rev().filter(|name| names::parse_backup(name).is_some()).find_map(|name| {
-        let bytes = read_record(&*disk.open(&dir.join(name), Access::Read).ok()?).ok()?;
-        let identity = Identity::decode(&BackupRecord::decode(&bytes).ok()?.catalog.identity).ok()?;
+        let file = disk.open(&dir.join(name), Access::Read).ok()?;
+        let bytes = read_record(&*file).ok()?;
+        let record = BackupRecord::decode(&bytes).ok()?;
+        let identity = Identity::decode(&record.catalog.identity).ok()?;
         Some(Owner::Store(identity.store_id))
     })
 }

@@ -131,19 +131,16 @@ impl<'a> Restore<'a> {
             return Err(Error::new(ErrorKind::NotRetained, text));
         }
         let destination = Destination::prepare(self.backups, to)?;
-        let restore = Restore { backups: &destination.backups, ..*self };
-        let made = restore.fill(&record, &destination.staging, progress).and_then(|(sequence, verified)| {
-            if !self.accepts_damage && !verified.damage.is_empty() {
-                return Err(self.damaged(&record, &verified.damage));
+        let (sequence, verified) = match self.fill_and_commit(&record, &destination, progress) {
+            Ok(restored) => restored,
+            Err(error) => {
+                return match destination.discard() {
+                    Ok(()) => Err(error),
+                    Err(failed) => Err(Error::new(error.kind(), format!("{error}; {failed}"))),
+                };
             }
-            destination.commit()?;
-            Ok((sequence, verified))
-        });
-        let made = made.map_err(|error| match destination.discard() {
-            Ok(()) => error,
-            Err(failed) => Error::new(error.kind(), format!("{error}; {failed}")),
-        });
-        let (sequence, VerifyReport { entries, damage, .. }) = made?;
+        };
+        let VerifyReport { entries, damage, .. } = verified;
         let moved = |damage: Damage| {
             let file = damage.file.file_name().map_or_else(|| damage.file.clone(), |name| to.join(name));
             Damage { file, ..damage }
@@ -154,6 +151,23 @@ impl<'a> Restore<'a> {
             entries,
             damage: damage.into_iter().map(moved).collect(),
         })
+    }
+
+    /// Creates the store in the staging directory, and moves it into place unless its damage is refused. Returns its last
+    /// commit, and the result of its verification.
+    fn fill_and_commit(
+        &self,
+        record: &BackupRecord,
+        destination: &Destination,
+        progress: &mut OnProgress<'_>,
+    ) -> Result<(Sequence, VerifyReport)> {
+        let restore = Restore { backups: &destination.backups, ..*self };
+        let (sequence, verified) = restore.fill(record, &destination.staging, progress)?;
+        if !self.accepts_damage && !verified.damage.is_empty() {
+            return Err(self.damaged(record, &verified.damage));
+        }
+        destination.commit()?;
+        Ok((sequence, verified))
     }
 
     /// Creates the store in `dir`, the identity last, and verifies all of it. Also returns its last commit.
@@ -205,12 +219,15 @@ impl<'a> Restore<'a> {
             transfer.copy(&self.backups.segment(segment), &to, length_of(segment))
         };
         let Some(start) = record.start else {
-            record.catalog.segments.iter().try_for_each(copy)?;
+            for segment in &record.catalog.segments {
+                copy(segment)?;
+            }
             return Ok(record.catalog.clone());
         };
         let mut cut = Cut::new(&self.backups.options.environment, dir, identity, start, self.point);
         let mut catalog = Catalog { segments: Vec::new(), ..record.catalog.clone() };
         let mut segments = record.catalog.segments.clone();
+        // The log comes first, because its cut decides which other segments are needed.
         segments.sort_by_key(|segment| segment.kind != SegmentKind::Log);
         for mut segment in segments {
             if !cut.needs(&segment) {

@@ -47,7 +47,9 @@ impl Backups {
                 }
                 Err(error) => return Err(error),
             };
-            removed.extend(is_removed.then_some(number));
+            if is_removed {
+                removed.insert(number);
+            }
         }
         self.check_successors(&removed)?;
         self.remove_locked(&removed)
@@ -147,7 +149,10 @@ impl Backups {
         for records in histories.values() {
             let (old, kept): (Vec<_>, Vec<_>) =
                 records.iter().partition(|record| removed.contains(&record.number));
-            let Some(newest) = kept.last().filter(|_| !old.is_empty()) else { continue };
+            if old.is_empty() {
+                continue;
+            }
+            let Some(newest) = kept.last() else { continue };
             for segment in &newest.catalog.segments {
                 let is_shared = old.iter().all(|old| is_in_every_state(old, segment));
                 if is_shared && self.has_file(segment, &markers)? {
@@ -186,7 +191,10 @@ impl Backups {
         }
         // A power cut may restore removed or replaced records, so the segments are removed only after this sync.
         self.sync(&self.dir)?;
-        unused.iter().try_for_each(|path| remove_if_present(self.disk(), path))
+        for path in &unused {
+            remove_if_present(self.disk(), path)?;
+        }
+        Ok(())
     }
 
     /// The segments that are not in `spared`, their markers, and unfinished records.

@@ -105,7 +105,9 @@ impl BackupScrub {
     fn look_at_newest(&mut self, backups: &Backups) -> Result<Option<BackupRecord>> {
         let number = backups.numbers()?.pop();
         let known = std::mem::replace(&mut self.newest, number);
-        if let Some(lost) = known.filter(|_| number < known) {
+        if let Some(lost) = known
+            && number.is_none_or(|number| number < lost)
+        {
             let what = "the record of the newest backup is missing".to_owned();
             self.note(Damage { what, ..backups.damaged_record(lost) });
         }

@@ -42,7 +42,8 @@ impl CheckError {
         Self::Damage(Box::new(Damage::of_value(file, offset, key)))
     }
 
-    /// Not a `From`, because programs infer the error type of their closures from the lack of one.
+    /// Converts this into the public error. It is not a `From`, because programs infer the error type of their closures
+    /// from the lack of one.
     pub(super) fn into_error(self) -> Error {
         match self {
             Self::Damage(damage) => error_of(&damage),
@@ -50,7 +51,7 @@ impl CheckError {
         }
     }
 
-    /// Tells lost bytes from an outage.
+    /// Classifies a failed read: lost bytes are damage, and an outage is not.
     pub(super) fn of_read(file: &Path, offset: u64, error: &io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::NotFound => Self::at(file, offset, "the file is missing"),
@@ -204,14 +205,14 @@ impl SegmentCheck {
         if let Some(placement) = Placement::of_record(&self.segment) {
             let copies = placement.copies(self.segment.sealed.unwrap_or_default().length);
             if copies.iter().any(|copy| copy.frame == start) {
-                let frame = first(bytes, placement.frame_length());
-                return frame.map(|frame| self.verify_dictionary(frame, copies)).transpose();
+                let Some(frame) = prefix(bytes, placement.frame_length()) else { return Ok(None) };
+                return self.verify_dictionary(frame, copies).map(Some);
             }
         }
         let Some((header, _)) = FrameHeader::decode(bytes, self.segment.nonce, start) else {
             return Err(self.damage("the header of a frame fails its checksum"));
         };
-        let Some(bytes) = first(bytes, header.frame_length()) else { return Ok(None) };
+        let Some(bytes) = prefix(bytes, header.frame_length()) else { return Ok(None) };
         if let Some(last) = self.last_frame.replace(header.number) {
             fail_at(order_damage(&self.path, start, &header, last))?;
         }
@@ -240,11 +241,11 @@ impl SegmentCheck {
         let value_end = segment_header::LENGTH + self.segment.payload_length;
         if self.verified < value_end {
             let length = CHUNK_BYTES.min(value_end - self.verified);
-            let Some(chunk) = first(bytes, length) else { return Ok(None) };
+            let Some(chunk) = prefix(bytes, length) else { return Ok(None) };
             self.chunks.push(chunk);
             return Ok(Some(chunk.len()));
         }
-        let Some(trailer) = first(bytes, length_of(&self.segment) - value_end) else { return Ok(None) };
+        let Some(trailer) = prefix(bytes, length_of(&self.segment) - value_end) else { return Ok(None) };
         let table = &trailer[trailer.len().saturating_sub(self.chunks.table_bytes())..];
         fail_at(self.chunks.damage(&self.path, &self.segment, table))?;
         Ok(Some(trailer.len()))
@@ -255,13 +256,16 @@ impl SegmentCheck {
     }
 }
 
-/// A backup stops at the first damage.
+/// Fails with the first damage, if there is any. A backup does not look for more.
 fn fail_at(damage: impl IntoIterator<Item = Damage>) -> CheckResult {
-    damage.into_iter().next().map_or(Ok(()), |first| Err(CheckError::Damage(Box::new(first))))
+    match damage.into_iter().next() {
+        Some(first) => Err(CheckError::Damage(Box::new(first))),
+        None => Ok(()),
+    }
 }
 
 /// The first `length` bytes, if there are that many.
-fn first(bytes: &[u8], length: u64) -> Option<&[u8]> {
+fn prefix(bytes: &[u8], length: u64) -> Option<&[u8]> {
     bytes.get(..usize::try_from(length).ok()?)
 }
 
@@ -275,6 +279,6 @@ impl Source for FrameBytes<'_> {
     fn slice(&mut self, offset: u64, length: u64) -> io::Result<&[u8]> {
         let from = usize::try_from(offset - self.start).map_err(io::Error::other)?;
         let rest = self.bytes.get(from..).unwrap_or_default();
-        Ok(first(rest, length).unwrap_or(rest))
+        Ok(prefix(rest, length).unwrap_or(rest))
     }
 }

@@ -72,7 +72,9 @@ impl BackupSource {
         let catalog = catalog_file::load(&*options.environment.disk, &dir)?.catalog;
         let logs = catalog.iter().flat_map(|catalog| catalog.of_kind(SegmentKind::Log));
         let held: BTreeSet<SegmentId> = logs.map(|log| log.id).collect();
-        held.iter().try_for_each(|segment| flags.raise(Flag::Backup(*segment)))?;
+        for segment in &held {
+            flags.raise(Flag::Backup(*segment))?;
+        }
         Ok(Self { path, dir, options, flags, held, lent: None, tail: None })
     }
 
@@ -88,7 +90,9 @@ impl BackupSource {
         let first_unsealed = unlisted::first_unsealed(&*self.options.environment.disk, &self.dir)?;
         let (observed, pins) = self.observe()?;
         let Observed { mut catalog, frame, .. } = observed;
-        let lent = match frame.or(catalog.closed.then_some(catalog.last_frame)) {
+        // The last frame is known if a writer has published it, or has closed the store.
+        let last_frame = frame.or(catalog.closed.then_some(catalog.last_frame));
+        let lent = match last_frame {
             Some(last) if !lacks_linked_lengths(&catalog) => {
                 self.seal(&mut catalog, first_unsealed, last)?;
                 LentBackup::new(&self.dir, catalog, self.options.environment.clone()).keeping(pins)
@@ -115,7 +119,10 @@ impl BackupSource {
         let segment = SegmentId(copied.segment);
         self.flags.raise(Flag::Backup(segment))?;
         let earlier = std::mem::replace(&mut self.held, BTreeSet::from([segment]));
-        earlier.into_iter().try_for_each(|earlier| self.lower_unless_needed(earlier))
+        for segment in earlier {
+            self.lower_unless_needed(segment)?;
+        }
+        Ok(())
     }
 
     /// Tells the writer the time between rounds, or `None` while they fail. A requested compaction waits for a round
@@ -158,7 +165,8 @@ impl BackupSource {
         Ok((log, pins))
     }
 
-    /// Only recovery can tell where the log of a killed writer ends, and where the linked segments of a replica end.
+    /// Opens the store to lend a backup. Only recovery can tell where the log of a killed writer ends, and where the
+    /// linked segments of a replica end.
     fn lend_by_opening(&self) -> Result<LentBackup> {
         let pinned = PinnedStore::open(&self.dir, &self.options)?;
         let mut catalog = BackupPoint::capture(&pinned.store.committer, || ())?.catalog;
@@ -166,7 +174,9 @@ impl BackupSource {
         catalog.time = pinned.log.time;
         // The open store would keep all files, so the backup takes over its pins.
         let pins = open_flags(&self.dir, &self.options)?;
-        catalog.segments.iter().try_for_each(|segment| pins.raise(Flag::Pin(segment.id)))?;
+        for segment in &catalog.segments {
+            pins.raise(Flag::Pin(segment.id))?;
+        }
         Ok(LentBackup::new(&self.dir, catalog, self.options.environment.clone()).keeping(pins))
     }
 
@@ -207,7 +217,8 @@ impl BackupSource {
         let path = self.dir.join(names::segment(active.id, active.kind));
         let io = |e| Error::io("read", &path, &e);
         let file = self.options.environment.disk.open(&path, Access::Read).map_err(io)?;
-        let (source, end) = (FileSource::new(&*file, None), file.length().map_err(io)?);
+        let source = FileSource::new(&*file, None);
+        let end = file.length().map_err(io)?;
         // The alignment matters only for entries.
         let mut frames = FrameReader { source, kind: active.kind, nonce: active.nonce, alignment: UNIT, end };
         while tail.end.last_frame < last {

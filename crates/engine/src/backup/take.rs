@@ -27,6 +27,14 @@ use crate::state::store_state::StoreState;
 /// Each attempt can find one kind of unusable file in the repository: at the end of the log, partial, or reused.
 const ATTEMPTS_MAX: u32 = 4;
 
+/// Whether a backup verifies its files.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Verification {
+    AllFiles,
+    /// The backup is the snapshot of a replica, which its receiver or a restore verifies.
+    LeftToReceiver,
+}
+
 /// # Backups
 impl Store {
     /// Takes a backup into the directory `to`, which is created if it is missing. If it has earlier backups
@@ -56,7 +64,7 @@ impl Store {
         to: impl AsRef<Path>,
         progress: &mut dyn FnMut(Progress) -> A,
     ) -> Result<BackupReport> {
-        self.take_backup(to.as_ref(), true, || (), &mut |done| progress(done).flow())
+        self.take_backup(to.as_ref(), Verification::AllFiles, || (), &mut |done| progress(done).flow())
     }
 }
 
@@ -99,13 +107,13 @@ impl Store {
         note: impl FnOnce(),
         progress: &mut dyn FnMut(Progress) -> A,
     ) -> Result<BackupReport> {
-        self.take_backup(to.as_ref(), false, note, &mut |done| progress(done).flow())
+        self.take_backup(to.as_ref(), Verification::LeftToReceiver, note, &mut |done| progress(done).flow())
     }
 
     fn take_backup(
         &self,
         to: &Path,
-        verifies: bool,
+        verification: Verification,
         note: impl FnOnce(),
         progress: &mut OnProgress<'_>,
     ) -> Result<BackupReport> {
@@ -134,7 +142,7 @@ impl Store {
                 transfer,
                 may_link: true,
             }
-            .run(verifies)
+            .run(verification)
         })
     }
 }
@@ -178,13 +186,13 @@ struct LocalBackup<'a> {
 }
 
 impl LocalBackup<'_> {
-    fn run(mut self, verifies: bool) -> Result<BackupReport> {
+    fn run(mut self, verification: Verification) -> Result<BackupReport> {
         let mut attempts = 1;
         loop {
             let round = Round::of_new(self.record.clone());
             let mut arriving =
                 ArrivingBackup::new(self.backups.duplicate(), None, round, &self.record.catalog)?;
-            arriving.verifies = verifies;
+            arriving.verifies = verification == Verification::AllFiles;
             let result = self.deliver(&mut arriving);
             let is_damaged = result.as_ref().is_err_and(|error| error.kind() == ErrorKind::Damaged);
             if !is_damaged || !arriving.has_rejected_file || attempts == ATTEMPTS_MAX {

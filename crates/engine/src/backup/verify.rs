@@ -1,6 +1,7 @@
 //! Verifies backups without restoring them. The repository is only read.
 
 use std::collections::HashMap;
+use std::path::PathBuf;
 
 use super::file_check::FileCheck;
 use super::report::BackupCheck;
@@ -9,7 +10,7 @@ use super::segment_check::damage_in;
 use super::transfer::Transfer;
 use crate::check::report::Damage;
 use crate::error::{ErrorKind, Result};
-use crate::format::backup::length_of;
+use crate::format::backup::{BackupRecord, length_of};
 use crate::format::names;
 use crate::progress::{Answer, OnProgress, Progress};
 
@@ -42,7 +43,10 @@ impl Backups {
 
     fn verify_backups(&self, number: Option<u64>, progress: &mut OnProgress<'_>) -> Result<Vec<BackupCheck>> {
         let _lock = self.prevent_removals()?;
-        let numbers = number.map_or_else(|| self.numbers(), |number| Ok(vec![number]))?;
+        let numbers = match number {
+            Some(number) => vec![number],
+            None => self.numbers()?,
+        };
         let mut checks = Vec::new();
         let mut records = Vec::new();
         for number in numbers {
@@ -63,27 +67,40 @@ impl Backups {
             total_bytes: lengths.into_values().fold(0, u64::saturating_add),
             activity: format!("the verification of {}", self.dir.display()),
         };
-        let mut results: HashMap<_, Option<Damage>> = HashMap::new();
+        let mut results = HashMap::new();
         for record in &records {
-            let mut damage = Vec::new();
-            for segment in &record.catalog.segments {
-                let path = self.segment(segment);
-                let found = match results.get(&path) {
-                    Some(found) => found.clone(),
-                    None => damage_in(
-                        FileCheck::new(self, record).run(segment, &mut |bytes| transfer.advance(bytes)),
-                    )?,
-                };
-                // The check of a linked segment can end at damage in the log, which has its own turn.
-                if found.as_ref().is_none_or(|found| found.file == path) {
-                    damage.extend(found.clone());
-                    results.insert(path, found);
-                }
-            }
+            let damage = self.damage_in_files(record, &mut results, &mut transfer)?;
             checks.push(BackupCheck { number: record.number, damage });
         }
         checks.sort_by_key(|check| check.number);
         Ok(checks)
+    }
+
+    /// The first damage in each file of a backup. `results` has the outcome for each file that was read already.
+    fn damage_in_files(
+        &self,
+        record: &BackupRecord,
+        results: &mut HashMap<PathBuf, Option<Damage>>,
+        transfer: &mut Transfer<'_>,
+    ) -> Result<Vec<Damage>> {
+        let mut damage = Vec::new();
+        for segment in &record.catalog.segments {
+            let path = self.segment(segment);
+            let found = match results.get(&path) {
+                Some(found) => found.clone(),
+                None => {
+                    let checked =
+                        FileCheck::new(self, record).run(segment, &mut |bytes| transfer.advance(bytes));
+                    damage_in(checked)?
+                }
+            };
+            // The check of a linked segment can end at damage in the log, which has its own turn.
+            if found.as_ref().is_none_or(|found| found.file == path) {
+                damage.extend(found.clone());
+                results.insert(path, found);
+            }
+        }
+        Ok(damage)
     }
 
     pub(super) fn damaged_record(&self, number: u64) -> Damage {

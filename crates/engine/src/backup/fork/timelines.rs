@@ -23,6 +23,13 @@ const LAG_NS_MAX: u64 = 60_000_000_000;
 #[derive(Debug)]
 pub(in crate::backup) struct Timelines(BTreeMap<u64, [u8; 16]>);
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Timeline {
+    /// The number of its first backup.
+    first: u64,
+    cluster_id: [u8; 16],
+}
+
 impl Timelines {
     /// The timelines among the files of a repository.
     pub(in crate::backup) fn among<'n>(names: impl IntoIterator<Item = &'n String>) -> Self {
@@ -40,11 +47,14 @@ impl Timelines {
 
     /// Whether the cluster has gone back between two backups, without a recovery.
     pub(in crate::backup) fn has_rollback(&self, one: u64, other: u64) -> bool {
-        self.of(one).zip(self.of(other)).is_some_and(|(one, other)| one.0 != other.0 && one.1 == other.1)
+        let (Some(one), Some(other)) = (self.of(one), self.of(other)) else { return false };
+        one.first != other.first && one.cluster_id == other.cluster_id
     }
 
-    fn of(&self, number: u64) -> Option<(&u64, &[u8; 16])> {
-        self.0.range(..=number).next_back()
+    /// The timeline of the backup with this number.
+    fn of(&self, number: u64) -> Option<Timeline> {
+        let (&first, &cluster_id) = self.0.range(..=number).next_back()?;
+        Some(Timeline { first, cluster_id })
     }
 }
 
@@ -62,9 +72,10 @@ impl Backups {
     /// hold the lock.
     pub(in crate::backup) fn record_timeline(&self, cluster_id: [u8; 16], next: &BackupRecord) -> Result<()> {
         let mut timelines = self.timelines()?;
-        // These have no backup yet, or not any more. The next backup takes their place.
+        // The timelines from this number on have no backup yet, or not any more. The next backup takes their place.
         let unused = timelines.0.split_off(&next.number);
-        let former = timelines.of(next.number).map_or(self.owner, |(_, id)| Owner::Cluster(*id));
+        let former =
+            timelines.of(next.number).map_or(self.owner, |timeline| Owner::Cluster(timeline.cluster_id));
         let continues = former == Owner::Cluster(cluster_id) && unused.is_empty() && !self.is_behind(next)?;
         if continues && !timelines.0.is_empty() {
             return Ok(());
@@ -83,8 +94,8 @@ impl Backups {
 
     /// Records that the cluster has lost commits before the backup `first`.
     pub(in crate::backup) fn record_rollback(&self, first: u64) -> Result<()> {
-        let Some((_, &id)) = self.timelines()?.of(first) else { return Ok(()) };
-        write_file(self.disk(), &self.timeline_file(first, id), &[], true)?;
+        let Some(timeline) = self.timelines()?.of(first) else { return Ok(()) };
+        write_file(self.disk(), &self.timeline_file(first, timeline.cluster_id), &[], true)?;
         self.sync(&self.dir)
     }
 
