@@ -56,6 +56,7 @@ pub(crate) fn compare_with_log(
             )
         })
     };
+    // Collect the keys of the log, and the ranges that it deletes.
     // The scratch of a reader would keep all keys in memory.
     let disk = Arc::clone(&state.environment.disk);
     let scratch = Scratch::new(disk, state.dir.clone(), state.options.index_memory_bytes, SPILLED_BYTES_MIN);
@@ -68,8 +69,12 @@ pub(crate) fn compare_with_log(
     for segment in segments {
         let mut keys = 0;
         index.entries.scan(&segment, segment.end(), UNREADABLE, &mut |space, key, entry| {
-            if space == Space::System && entry.kind != VersionKind::Tombstone {
-                deleted_ranges.extend(RangeKey::decode(key).filter(|range| range.id.0 <= view.sequence));
+            if space == Space::System
+                && entry.kind != VersionKind::Tombstone
+                && let Some(range) = RangeKey::decode(key)
+                && range.sequence() <= view.sequence
+            {
+                deleted_ranges.push(range);
             }
             let is_compared = match space {
                 Space::System => compares_system,
@@ -86,10 +91,11 @@ pub(crate) fn compare_with_log(
         advance(keys)?;
     }
 
+    // Ask the indexes about the newest entry of each key.
     let mut wrong_keys = 0;
     let unreadable = || Error::damaged(&state.dir, 0, UNREADABLE);
     scanned.each_newest(&index.entries, unreadable, |space, key, entry| {
-        let deletes = |range: &RangeKey| entry.sequence < range.id.0 && range.span.holds(space, key);
+        let deletes = |range: &RangeKey| entry.sequence < range.sequence() && range.span.holds(space, key);
         let is_live = entry.kind.is_live_at(view.time) && !deleted_ranges.iter().any(deletes);
         if !index.agrees_on(space, key, is_live.then_some(entry), view) {
             wrong_keys += 1;

@@ -126,7 +126,10 @@ impl Throttle<'_> {
 impl ReadThrottle for Throttle<'_> {
     fn admit(&self, bytes: u64) -> io::Result<()> {
         let delay = self.delay();
-        let continues = delay.is_zero() || self.wait.is_none_or(|wait| wait(delay));
+        let continues = match self.wait {
+            Some(wait) if !delay.is_zero() => wait(delay),
+            _ => true,
+        };
         if !continues || self.scrub.state.lifecycle.closing.load(Ordering::Acquire) {
             return Err(io::Error::other("the store is being closed"));
         }
@@ -245,8 +248,12 @@ impl Scrub {
             throttle: Some(throttle),
         };
         let read = Verifier::new(input, &mut |_| ControlFlow::Continue(())).run_one(&record);
+        // The findings do not count if a compaction has removed the segment meanwhile.
         state.log.segments.get(segment.id)?;
-        Some(read.map_or_else(|error| vec![unreadable(&segment.path, &error)], |report| report.damage))
+        match read {
+            Ok(report) => Some(report.damage),
+            Err(error) => Some(vec![unreadable(&segment.path, &error)]),
+        }
     }
 
     /// Progress and findings; `None` if the store is not scrubbed.

@@ -130,7 +130,7 @@ impl StreamChunks {
         self.0.len() * size_of::<u32>()
     }
 
-    /// Compares all chunks with that table, and the whole value with its record.
+    /// Compares all chunks with the stored `table` of their checksums, and the whole value with its record.
     pub(crate) fn damage(&self, path: &Path, record: &SegmentRecord, table: &[u8]) -> Vec<Damage> {
         let mut found = Vec::new();
         let mut stored = table.chunks(size_of::<u32>());

@@ -5,11 +5,12 @@
 //! Invariant: the verifier changes nothing, and all damage that it finds is in the report or in the error.
 
 use std::collections::{BTreeSet, HashMap};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
-use super::report::{Damage, TornTail, VerifyReport};
+use super::report::{Damage, VerifyReport};
 use super::segment::{StreamChunks, end_damage, frame_damage, header_damage, key_of, order_damage};
 use crate::env::{Access, Disk, File};
 use crate::error::{Error, ErrorKind, Result};
@@ -24,6 +25,7 @@ use crate::numbers::{FrameNumber, SegmentId, Sequence};
 use crate::progress::{OnProgress, Progress};
 use crate::read::system_entries::is_unlisted;
 
+mod active;
 mod linked;
 
 /// The store that a verifier reads.
@@ -60,14 +62,13 @@ pub(super) struct Verifier<'a> {
 impl<'a> Verifier<'a> {
     pub(super) fn new(input: VerifyInput<'a>, progress: &'a mut OnProgress<'a>) -> Self {
         let streams = input.catalog.of_kind(SegmentKind::Stream).map(|record| record.id).collect();
-        let (total_bytes, stopped, last_sequence) = (0, false, Sequence(0));
         Self {
             input,
             progress,
-            total_bytes,
-            stopped,
+            total_bytes: 0,
+            stopped: false,
             report: VerifyReport::default(),
-            last_sequence,
+            last_sequence: Sequence(0),
             reported_stale_catalog: false,
             streams,
             linked: None,
@@ -114,6 +115,11 @@ impl<'a> Verifier<'a> {
     ) {
         let file = file.to_path_buf();
         self.report.damage.push(Damage { file, offset, sequence, key, what: what.into() });
+    }
+
+    /// The commit that should come next, if that is known.
+    fn next_sequence(&self) -> Option<Sequence> {
+        (self.last_sequence.0 > 0).then(|| self.last_sequence.next())
     }
 
     fn advance(&mut self, bytes: u64) {
@@ -178,8 +184,7 @@ impl<'a> Verifier<'a> {
                 "begins with frame {}, and the segment before ends with frame {last}: a segment is missing",
                 record.first_frame
             );
-            let sequence = (self.last_sequence.0 > 0).then(|| self.last_sequence.next());
-            self.add_damage(path, 0, sequence, None, what);
+            self.add_damage(path, 0, self.next_sequence(), None, what);
             // The number of lost commits is unknown.
             self.last_sequence = Sequence(0);
         }
@@ -212,7 +217,7 @@ impl<'a> Verifier<'a> {
         let mut frames = self.frames(record, file, end);
         let first = FrameNumber(record.first_frame.0.saturating_sub(1));
         let number =
-            self.verify_acknowledged(record, &mut frames, path, (segment_header::LENGTH, end), first)?;
+            self.verify_acknowledged(record, &mut frames, path, segment_header::LENGTH..end, first)?;
         if self.stopped {
             return Ok(());
         }
@@ -220,20 +225,21 @@ impl<'a> Verifier<'a> {
         Ok(())
     }
 
-    /// Verifies the acknowledged frames after frame `number`. Returns the number of the last one.
+    /// Verifies the acknowledged frames in `offsets`, which follow the frame `number`. Returns the number of the last one.
     fn verify_acknowledged(
         &mut self,
         record: &SegmentRecord,
         frames: &mut FrameReader<FileSource<'_>>,
         path: &Path,
-        (mut offset, end): (u64, u64),
+        offsets: Range<u64>,
         mut number: FrameNumber,
     ) -> Result<FrameNumber> {
         let io = |e| Error::io("read", path, &e);
-        let log = record.kind == SegmentKind::Log;
+        let Range { start: mut offset, end } = offsets;
         while offset < end && !self.stopped {
             let mut status = frames.verify(offset, VerifyDepth::Payloads).map_err(io)?;
             if status == FrameStatus::NoFrame {
+                // Try to reconstruct the header from the frames around it. If that fails, go on at the next valid header.
                 let found = frames.find_header(offset + UNIT).map_err(io)?;
                 if let Some(next) = &found {
                     let last = (number, self.last_sequence);
@@ -242,7 +248,7 @@ impl<'a> Verifier<'a> {
                         .map_err(io)?;
                 }
                 let next = found.map_or(end, |(at, _)| at);
-                let after = (log && self.last_sequence.0 > 0).then(|| self.last_sequence.next());
+                let sequence = if record.kind == SegmentKind::Log { self.next_sequence() } else { None };
                 let what = match status {
                     FrameStatus::NoFrame => format!("no frame can be read in these {} bytes", next - offset),
                     _ => format!(
@@ -250,7 +256,7 @@ impl<'a> Verifier<'a> {
                         number.next()
                     ),
                 };
-                self.add_damage(path, offset, after, None, what);
+                self.add_damage(path, offset, sequence, None, what);
                 if status == FrameStatus::NoFrame {
                     self.advance(next - offset);
                     if let Some((_, header)) = found {
@@ -290,89 +296,6 @@ impl<'a> Verifier<'a> {
         self.last_sequence = header.sequence;
     }
 
-    /// Reads the active segment: acknowledged frames, and possibly an unfinished write.
-    fn verify_active(
-        &mut self,
-        record: &SegmentRecord,
-        file: &dyn File,
-        path: &Path,
-        length: u64,
-    ) -> Result<()> {
-        let io = |e| Error::io("read", path, &e);
-        if let Some(published) = &self.input.published {
-            let end = published.get(&record.id).copied().unwrap_or(segment_header::LENGTH);
-            return self.verify_sealed(record, file, path, end);
-        }
-        let mut frames = self.frames(record, file, length);
-        let mut durable_watermark = self.input.catalog.durable_watermark;
-        let mut number = FrameNumber(record.first_frame.0.saturating_sub(1));
-        let mut epoch = 0;
-        let mut found = Vec::new();
-        let mut offset = segment_header::LENGTH;
-        loop {
-            let status = frames.verify(offset, VerifyDepth::Payloads).map_err(io)?;
-            let (FrameStatus::Valid(header) | FrameStatus::BadPayloads(header, _)) = &status else { break };
-            if header.number != number.next() || header.epoch < epoch {
-                break;
-            }
-            let next = offset + header.frame_length();
-            (number, epoch, durable_watermark) =
-                (header.number, header.epoch, durable_watermark.max(header.durable_watermark));
-            found.push((offset, status));
-            offset = next;
-        }
-        let mut after = offset;
-        let mut last_seen = offset;
-        let mut seen = Vec::new();
-        while let Some((at, header)) = frames.find_header(after).map_err(io)? {
-            durable_watermark = durable_watermark.max(header.durable_watermark);
-            last_seen = (at + header.frame_length()).min(length);
-            seen.push((header.number, last_seen));
-            after = at + UNIT;
-        }
-        let mut end = segment_header::LENGTH;
-        let mut last = FrameNumber(record.first_frame.0.saturating_sub(1));
-        for (at, status) in found {
-            let (FrameStatus::Valid(header) | FrameStatus::BadPayloads(header, _)) = &status else {
-                continue;
-            };
-            if header.number > durable_watermark && matches!(status, FrameStatus::BadPayloads(..)) {
-                break;
-            }
-            if header.kind == FrameKind::Commit {
-                self.verify_sequence(header, at, path);
-            }
-            (last, end) = (header.number, at + header.frame_length());
-            self.verify_frame(&mut frames, &status, at, path).map_err(io)?;
-            if self.stopped {
-                return Ok(());
-            }
-        }
-        if last < durable_watermark {
-            // Acknowledged frames after the damage are read as well.
-            let after =
-                seen.into_iter().filter(|(number, _)| *number <= durable_watermark).map(|(_, end)| end).max();
-            let to = after.unwrap_or(end).max(end);
-            let last = self.verify_acknowledged(record, &mut frames, path, (end, to), last)?;
-            if last < durable_watermark && !self.stopped {
-                let what = format!(
-                    "frame {} was acknowledged and cannot be read, nor any of the {} after it",
-                    last.next(),
-                    durable_watermark.0 - last.0 - 1
-                );
-                let sequence = (self.last_sequence.0 > 0).then(|| self.last_sequence.next());
-                self.add_damage(path, to, sequence, None, what);
-            }
-            return Ok(());
-        }
-        let used = used_end(&mut frames, last_seen.max(end)).map_err(io)?;
-        if used > end {
-            self.report.torn_tail =
-                Some(TornTail { file: path.to_path_buf(), offset: end, bytes: used - end });
-        }
-        Ok(())
-    }
-
     /// Counts a frame and reports its damage.
     fn verify_frame(
         &mut self,
@@ -381,7 +304,6 @@ impl<'a> Verifier<'a> {
         offset: u64,
         path: &Path,
     ) -> std::io::Result<()> {
-        let sequence = |header: &FrameHeader| (header.kind == FrameKind::Commit).then_some(header.sequence);
         self.report.damage.extend(frame_damage(path, frames, offset, status)?);
         let header = match status {
             FrameStatus::NoFrame => return Ok(()),
@@ -394,40 +316,57 @@ impl<'a> Verifier<'a> {
         if let Some((offset, what)) = frames.dictionary_damage(header)? {
             self.add_damage(path, offset, None, None, what);
         }
+        let sequence = (header.kind == FrameKind::Commit).then_some(header.sequence);
         let known = self.input.catalog.epoch;
-        if header.epoch > known && !std::mem::replace(&mut self.reported_stale_catalog, true) {
+        if header.epoch > known && !self.reported_stale_catalog {
+            self.reported_stale_catalog = true;
             let what = format!(
                 "frame {} is of epoch {}, and the catalog of epoch {known}: it is an older one",
                 header.number, header.epoch
             );
-            self.add_damage(path, offset, sequence(header), None, what);
+            self.add_damage(path, offset, sequence, None, what);
         }
         self.report.frames += 1;
-        let (mut missing, mut linked, mut settings) = (Vec::new(), Vec::new(), 0);
+        self.verify_entries(frames, header, offset, path, sequence)?;
+        self.advance(header.frame_length());
+        Ok(())
+    }
+
+    /// Counts the entries of a frame with valid keys, and checks their references to values in other segments.
+    fn verify_entries(
+        &mut self,
+        frames: &mut FrameReader<FileSource<'_>>,
+        header: &FrameHeader,
+        offset: u64,
+        path: &Path,
+        sequence: Option<Sequence>,
+    ) -> std::io::Result<()> {
+        let mut missing_streams = Vec::new();
+        let mut linked_values = Vec::new();
+        let mut settings = 0;
         if header.kind.has_entries() {
             let streams = &self.streams;
             frames.entries(offset, header, &mut |head, layout| {
-                settings +=
-                    u64::from(matches!(head.subject, entry::Subject::System(key) if is_unlisted(key)));
-                if let Place::External { segment, .. } = head.place
-                    && !streams.contains(&segment)
-                {
-                    missing.push((layout.start, key_of(head), segment));
+                if matches!(head.subject, entry::Subject::System(key) if is_unlisted(key)) {
+                    settings += 1;
                 }
-                if let Place::Linked(place) = head.place {
-                    linked.push((layout.start, key_of(head), place));
+                match head.place {
+                    Place::External { segment, .. } if !streams.contains(&segment) => {
+                        missing_streams.push((layout.start, key_of(head), segment));
+                    }
+                    Place::Linked(place) => linked_values.push((layout.start, key_of(head), place)),
+                    _ => {}
                 }
             })?;
         }
         self.report.entries += u64::from(header.entries) - settings;
-        for (start, key, place) in linked {
-            self.verify_linked_value(place, (path, start), sequence(header), key)?;
+        for (start, key, place) in linked_values {
+            self.verify_linked_value(place, path, start, sequence, key)?;
         }
-        for (start, key, segment) in missing {
+        for (start, key, segment) in missing_streams {
             let what = format!("the value's stream segment {:016x} is not in the catalog", segment.0);
-            self.add_damage(path, start, sequence(header), key, what);
+            self.add_damage(path, start, sequence, key, what);
         }
-        self.advance(header.frame_length());
         Ok(())
     }
 
@@ -450,20 +389,6 @@ impl<'a> Verifier<'a> {
         self.report.damage.extend(chunks.damage(path, record, table));
         Ok(())
     }
-}
-
-/// The end of the last non-zero byte, but at least `from`.
-fn used_end(frames: &mut FrameReader<FileSource<'_>>, from: u64) -> std::io::Result<u64> {
-    let mut at = frames.end;
-    while at > from {
-        let start = at.saturating_sub(CHUNK_BYTES).max(from);
-        let window = frames.source.slice(start, at - start)?;
-        if let Some(used) = window.iter().rposition(|&byte| byte != 0) {
-            return Ok(start + length_u64(used) + 1);
-        }
-        at = start;
-    }
-    Ok(from)
 }
 
 #[cfg(test)]

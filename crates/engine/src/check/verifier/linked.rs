@@ -22,11 +22,12 @@ pub(super) struct OpenSegment {
 }
 
 impl Verifier<'_> {
-    /// Verifies the value of the entry at `entry`, a file and an offset.
+    /// Verifies the value of the entry at `entry_offset` of `entry_file`.
     pub(super) fn verify_linked_value(
         &mut self,
         place: LinkedPlace,
-        entry: (&Path, u64),
+        entry_file: &Path,
+        entry_offset: u64,
         sequence: Option<Sequence>,
         key: Option<Bytes>,
     ) -> io::Result<()> {
@@ -36,7 +37,7 @@ impl Verifier<'_> {
         };
         let Some(open) = open else {
             let what = format!("the value's linked segment {:016x} is not in the catalog", place.segment.0);
-            self.add_damage(entry.0, entry.1, sequence, key, what);
+            self.add_damage(entry_file, entry_offset, sequence, key, what);
             return Ok(());
         };
         if let Some(file) = &open.file
@@ -69,7 +70,9 @@ impl Verifier<'_> {
         let mut hasher = crc32fast::Hasher::new();
         for at in (u64::from(place.start)..place.end()).step_by(CHUNK_SIZE) {
             let length = usize::try_from(place.end() - at).map_or(CHUNK_SIZE, |rest| rest.min(CHUNK_SIZE));
-            self.input.throttle.map_or(Ok(()), |throttle| throttle.admit(length as u64))?;
+            if let Some(throttle) = self.input.throttle {
+                throttle.admit(length as u64)?;
+            }
             if file.read_full_at(&mut buffer[..length], at)? < length {
                 return Ok(false);
             }
