@@ -14,11 +14,12 @@ use crate::env::{Clock, Lane, Subscription, Task};
 use crate::error::Result;
 use crate::log::directory::ownership;
 use crate::log::head::{Flag, Word};
+use crate::state::store_state::StoreState;
 
 /// The pause between two polls of a busy store, with and without watches.
 const WATCHED_PAUSE: Duration = Duration::from_millis(1);
 const BUSY_PAUSE: Duration = Duration::from_millis(16);
-/// Each poll without a change doubles the pause. After this one, the task sleeps.
+/// Each poll without a change doubles the pause. When the pause reaches this length, the task sleeps.
 const PAUSE_MAX: Duration = Duration::from_millis(256);
 /// Opens of new generations take at most one part in this many of the time.
 const RELOAD_PAUSE_FACTOR: u64 = 4;
@@ -36,7 +37,8 @@ impl Tasks {
         if !follower.options.environment.background {
             return;
         }
-        let (polled, maintained) = (Arc::downgrade(follower), Arc::downgrade(follower));
+        let polled = Arc::downgrade(follower);
+        let maintained = Arc::downgrade(follower);
         let mut poller = Poller {
             member,
             may_take_over: true,
@@ -64,37 +66,36 @@ impl Tasks {
 struct Poller {
     member: Weak<Member>,
     may_take_over: bool,
-    /// The version of the head and the number of expiries at the last poll.
+    /// The version of the head at the last poll.
     version: u64,
+    /// The number of expiries at the last poll.
     expiries: u64,
     pause: Duration,
     subscription: Option<Subscription>,
 }
 
 impl Poller {
+    /// Polls the store once. Returns the time until the next poll; `None` to sleep until a notification.
     fn run(&mut self, follower: &Follower) -> Option<Duration> {
         if let Some(member) = self.member.upgrade() {
             let resigned = member.resign_if_deposed();
-            if !follower
-                .generation()
-                .store
-                .state
-                .background_errors
-                .succeeded("following a new leader", resigned)
-            {
+            let generation = follower.generation();
+            if !generation.store.state.background_errors.succeeded("following a new leader", resigned) {
                 return Some(Duration::from_nanos(RETRY_NS));
             }
         }
-        let (tasks, generation) = (follower.tasks.get()?, follower.generation());
+        let tasks = follower.tasks.get()?;
+        let generation = follower.generation();
         let state = &generation.store.state;
         let was_subscribed = self.subscription.take().is_some();
         if generation.is_writer() {
             return None;
         }
-        let least = if state.wakeups.has_watches() { WATCHED_PAUSE } else { BUSY_PAUSE };
+        let pause_min = if state.wakeups.has_watches() { WATCHED_PAUSE } else { BUSY_PAUSE };
         let mut must_poll = true;
         if generation.word(Word::Version) == self.version {
-            self.pause = (2 * self.pause).max(least);
+            // Nothing was committed since the last poll, so back off.
+            self.pause = (2 * self.pause).max(pause_min);
             // Other changes, such as a compaction, must not wake the task for each of their writes.
             if !was_subscribed && (self.pause >= PAUSE_MAX || state.wakeups.has_watches()) {
                 // Without a subscription the task goes on polling.
@@ -108,10 +109,12 @@ impl Poller {
         }
         let version = generation.word(Word::Version);
         let current = Arc::clone(&follower.current());
-        let has_changed = std::mem::replace(&mut self.version, version) != version;
+        let has_changed = self.version != version;
+        self.version = version;
         // The checks above may have read a stale map, which the follower has replaced now.
         if has_changed || was_subscribed || generation.word(Word::Version) != version {
-            (self.pause, must_poll) = (least, true);
+            self.pause = pause_min;
+            must_poll = true;
         }
         if has_changed || current.is_outdated() {
             tasks.maintain.wake();
@@ -123,17 +126,27 @@ impl Poller {
         if must_poll {
             self.subscription = None;
         }
-        let mut deadline = None;
-        if state.wakeups.has_watches() {
-            let now = state.time.now();
-            deadline =
-                state.index.next_deadline(now).map(|at| Duration::from_nanos(at.0.saturating_sub(now.0)));
-            let expiries = state.expiries_before() + state.index.expiry_log_end();
-            if std::mem::replace(&mut self.expiries, expiries) != expiries {
-                state.wakeups.notify();
-            }
+        let until_deadline = self.report_expiries(state);
+        if !must_poll {
+            return until_deadline;
         }
-        must_poll.then_some(self.pause).into_iter().chain(deadline).min()
+        Some(until_deadline.map_or(self.pause, |until_deadline| until_deadline.min(self.pause)))
+    }
+
+    /// Wakes the watches if keys have expired since the last poll. Returns the time until the next deadline; `None` if
+    /// no key has one, or the store has no watches.
+    fn report_expiries(&mut self, state: &StoreState) -> Option<Duration> {
+        if !state.wakeups.has_watches() {
+            return None;
+        }
+        let now = state.time.now();
+        let deadline = state.index.next_deadline(now);
+        let expiries = state.expiries_before() + state.index.expiry_log_end();
+        if self.expiries != expiries {
+            self.expiries = expiries;
+            state.wakeups.notify();
+        }
+        deadline.map(|at| Duration::from_nanos(at.0.saturating_sub(now.0)))
     }
 
     /// Examines a store without new commits. Returns whether it may change without a notification.
@@ -144,13 +157,17 @@ impl Poller {
             return Ok(true);
         }
         follower.check_catalog(generation)?;
-        if let Some(member) = self.member.upgrade().filter(|_| self.may_take_over)
+        if self.may_take_over
+            && let Some(member) = self.member.upgrade()
             && !follower.flags.has_leader(generation.word(Word::Epoch))?
             // In a shared folder, a takeover would stop the writer on the other side.
             && ownership::is_local(&*follower.options.environment.disk, &follower.dir)?
         {
             // A failed takeover changes files, and would wake this task again and again. So only writes repeat it.
-            member.take_over().inspect_err(|_| self.may_take_over = false)?;
+            if let Err(error) = member.take_over() {
+                self.may_take_over = false;
+                return Err(error);
+            }
         }
         Ok(false)
     }
@@ -162,11 +179,12 @@ fn maintain(follower: &Follower, reload_at_ns: &mut u64) -> Option<Duration> {
     if generation.is_writer() {
         return None;
     }
-    let (begun_ns, is_outdated) = (follower.clock.monotonic_ns(), generation.is_outdated());
+    let begun_ns = follower.clock.monotonic_ns();
+    let is_outdated = generation.is_outdated();
     if is_outdated && begun_ns >= *reload_at_ns {
         let retry_ns = if follower.reload_outdated() { 0 } else { RETRY_NS };
-        *reload_at_ns =
-            begun_ns + RELOAD_PAUSE_FACTOR * (follower.clock.monotonic_ns() - begun_ns) + retry_ns;
+        let took_ns = follower.clock.monotonic_ns() - begun_ns;
+        *reload_at_ns = begun_ns + RELOAD_PAUSE_FACTOR * took_ns + retry_ns;
         return Some(Duration::ZERO);
     }
     let state = &generation.store.state;

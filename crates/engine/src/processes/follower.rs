@@ -65,7 +65,7 @@ pub(crate) struct Generation {
 /// How a generation learns of commits.
 #[derive(Debug)]
 enum Source {
-    /// It is the writer, until the head has another epoch.
+    /// This generation is the writer, until the head has another epoch.
     Own(Arc<Head>),
     /// Another process writes.
     Other(HeadReader),
@@ -133,7 +133,9 @@ impl Generation {
         let stopped = replayer.take();
         if let Source::Other(reader) = &self.source {
             reader.invalidate();
-            if let Some(stopped) = stopped.filter(|_| reader.head().is_none()) {
+            if let Some(stopped) = stopped
+                && reader.head().is_none()
+            {
                 // The flags only delay writers, and end with the generation if this fails.
                 drop(stopped.end_leases());
             }
@@ -145,11 +147,8 @@ impl Follower {
     pub(super) fn new(dir: PathBuf, options: Options, flags: Flags, first: Generation) -> Result<Arc<Self>> {
         let has_seen_writer = (options.follow || options.shared || flags.has_writer()?).into();
         Ok(Arc::new_cyclic(|this: &Weak<Self>| {
-            first
-                .store
-                .state
-                .followed
-                .get_or_init(|| Followed { generations: this.clone(), expiries_before: 0 });
+            let state = &first.store.state;
+            state.followed.get_or_init(|| Followed { generations: this.clone(), expiries_before: 0 });
             Self {
                 dir,
                 options,
@@ -176,7 +175,7 @@ impl Follower {
         if self.is_current(&generation) { generation } else { self.refresh(generation) }
     }
 
-    /// The same if the newest generation has them already. This never waits.
+    /// The newest generation, if it has all acknowledged commits already. This never waits.
     pub(super) fn try_current(&self) -> Option<Guard<Arc<Generation>>> {
         Some(self.current.load()).filter(|generation| self.is_current(generation))
     }
@@ -189,6 +188,7 @@ impl Follower {
         }
     }
 
+    /// The slow path of [`Self::current`]: catches up with the log, or opens new generations until one can.
     #[cold]
     fn refresh(&self, mut generation: Guard<Arc<Generation>>) -> Guard<Arc<Generation>> {
         loop {
@@ -309,7 +309,8 @@ impl Follower {
         let mut guard = self.earlier();
         let earlier = guard.as_mut().ok_or_else(|| old.store.state.lifecycle.closed_error())?;
         if Arc::ptr_eq(old, &self.generation()) {
-            self.replace(earlier, old, Generation::of_reader(PinnedStore::open(&self.dir, &self.options)?)?);
+            let new = Generation::of_reader(PinnedStore::open(&self.dir, &self.options)?)?;
+            self.replace(earlier, old, new);
         }
         drop(guard);
         old.store.state.wakeups.wake_all();
@@ -318,7 +319,8 @@ impl Follower {
 
     /// Makes `new` the current generation. Watches finish the old one, and go on in the new one without a gap.
     fn replace(&self, earlier: &mut Vec<Weak<StoreState>>, old: &Generation, new: Generation) {
-        let (before, after) = (&old.store.state, &new.store.state);
+        let before = &old.store.state;
+        let after = &new.store.state;
         let is_watched = before.wakeups.has_watches();
         if is_watched {
             // This registration stands for the watches that will come.
@@ -327,7 +329,11 @@ impl Follower {
         self.catch_up(&new, &mut new.replayer());
         let mut replayer = old.replayer();
         if let Source::Own(head) = &old.source {
-            *replayer = old.store.demote(head).filter(|_| is_watched);
+            *replayer = old.store.demote(head);
+            if !is_watched {
+                // Only watches need the old generation to catch up.
+                *replayer = None;
+            }
         }
         self.catch_up(old, &mut replayer);
         self.catch_up(&new, &mut new.replayer());
@@ -363,7 +369,8 @@ impl Follower {
         match finished {
             Some(Ok(Some(recovered))) => {
                 old.stop(&mut replayer);
-                self.current.store(Arc::new(Generation::of_writer(old.store.promote(recovered, lock)?)));
+                let store = old.store.promote(recovered, lock)?;
+                self.current.store(Arc::new(Generation::of_writer(store)));
                 drop(replayer);
             }
             finished => {
@@ -383,7 +390,9 @@ impl Follower {
 
     /// Closes all generations.
     pub(super) fn close(&self) -> Result<()> {
-        self.tasks.get().into_iter().for_each(Tasks::stop);
+        if let Some(tasks) = self.tasks.get() {
+            tasks.stop();
+        }
         let earlier = self.earlier().take();
         for state in earlier.iter().flatten().filter_map(Weak::upgrade) {
             state.close_reader();

@@ -73,10 +73,18 @@ impl Deref for CurrentState<'_> {
     }
 }
 
-/// The way of a write.
+/// Where a write is executed.
 pub(crate) enum Route<'a> {
     Local(Current<'a>, Permit),
     /// Through the leader's server.
+    Forwarded(&'a Arc<Member>),
+}
+
+/// The outcome of a request for a turn.
+enum QueuedTurn<'a> {
+    /// This process has the queue. `None` if the queue gives no ticket.
+    Local(Option<Ticket>),
+    /// Another process has the queue, so this member must ask it.
     Forwarded(&'a Arc<Member>),
 }
 
@@ -142,7 +150,7 @@ impl Handle {
         }
     }
 
-    /// Like the previous method, but the store may lag.
+    /// The newest open store, which may lack acknowledged commits.
     fn any(&self) -> Current<'_> {
         match self {
             Self::Locked(store) => Current::Locked(store),
@@ -204,9 +212,11 @@ impl Handle {
         };
         let generation = follower.generation();
         let needs_server = |job: &Job| job.batch().is_some_and(Batch::has_spool);
+        let mut permit = generation.permit()?;
         // The server also makes a job wait for the locks of the previous leader.
-        let permit =
-            generation.permit()?.filter(|_| !jobs.iter().any(needs_server) && !member.handover.is_pending());
+        if permit.is_some() && (jobs.iter().any(needs_server) || member.handover.is_pending()) {
+            permit = None;
+        }
         let mut validations = jobs.iter().filter_map(Job::batch).flat_map(|batch| &batch.reads);
         if validations.any(|reads| permit.is_none() || !generation.can_validate(&reads.snapshot)) {
             let text =
@@ -271,11 +281,13 @@ impl Handle {
     pub(crate) fn submit(&self, job: Job) -> Result<CommitFuture> {
         match self.route(std::slice::from_ref(&job))? {
             Route::Forwarded(member) => {
-                member.check_writable().and_then(|()| self.check(&job))?;
+                member.check_writable()?;
+                self.check(&job)?;
                 Ok(CommitFuture::forwarded(Arc::clone(member).submit(job)))
             }
             Route::Local(store, permit) => {
-                store.committer.check_writable().and_then(|()| self.check(&job))?;
+                store.committer.check_writable()?;
+                self.check(&job)?;
                 store.committer.prefetch(&job);
                 Ok(CommitFuture::after_turns(Arc::clone(&store.committer), job, permit))
             }
@@ -285,33 +297,42 @@ impl Handle {
     /// Waits for a turn. `None` if the queue is full, or the leader is too old.
     pub(crate) fn turn_blocking(&self, claim: &Claim) -> Result<Option<Turn>> {
         match self.queue_turn(claim)? {
-            Ok(ticket) => Ok(ticket.inspect(Ticket::wait).map(Turn::of)),
-            Err(member) => member.turn_blocking(claim),
+            QueuedTurn::Local(Some(ticket)) => {
+                ticket.wait();
+                Ok(Some(Turn::of(ticket)))
+            }
+            QueuedTurn::Local(None) => Ok(None),
+            QueuedTurn::Forwarded(member) => member.turn_blocking(claim),
         }
     }
 
-    /// The same without blocking.
+    /// Waits for a turn without blocking the thread. `None` if the queue is full, the leader is too old, or an exclusive
+    /// turn is no longer intact.
     pub(crate) async fn turn(&self, claim: &Claim) -> Result<Option<Turn>> {
         match self.queue_turn(claim)? {
-            Ok(Some(ticket)) => {
+            QueuedTurn::Local(Some(ticket)) => {
                 ticket.ready().await;
                 if let Some(lease) = claim.lease() {
                     lease.honour();
                 }
-                Ok((!claim.is_exclusive() || ticket.is_intact()).then(|| Turn::of(ticket)))
+                if claim.is_exclusive() && !ticket.is_intact() {
+                    return Ok(None);
+                }
+                Ok(Some(Turn::of(ticket)))
             }
-            Ok(None) => Ok(None),
-            Err(member) => member.turn(claim.clone()).await,
+            QueuedTurn::Local(None) => Ok(None),
+            QueuedTurn::Forwarded(member) => member.turn(claim.clone()).await,
         }
     }
 
-    /// Returns the member if another process has the queue.
-    fn queue_turn(&self, claim: &Claim) -> Result<Result<Option<Ticket>, &Arc<Member>>> {
+    /// Joins the queue of turns, if this process has it.
+    fn queue_turn(&self, claim: &Claim) -> Result<QueuedTurn<'_>> {
         match self.route(&[])? {
             Route::Local(store, _) => {
-                store.committer.check_writable().map(|()| Ok(store.committer.turns.turn(claim)))
+                store.committer.check_writable()?;
+                Ok(QueuedTurn::Local(store.committer.turns.turn(claim)))
             }
-            Route::Forwarded(member) => Ok(Err(member)),
+            Route::Forwarded(member) => Ok(QueuedTurn::Forwarded(member)),
         }
     }
 
@@ -335,8 +356,10 @@ impl Handle {
 
     /// Lets the background work know of a new watch.
     pub(crate) fn note_watch(&self) {
-        if let Self::Following(follower, _) = self {
-            follower.tasks.get().into_iter().for_each(Tasks::wake);
+        if let Self::Following(follower, _) = self
+            && let Some(tasks) = follower.tasks.get()
+        {
+            tasks.wake();
         }
     }
 

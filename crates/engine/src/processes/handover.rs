@@ -29,7 +29,8 @@ struct Predecessor {
 }
 
 impl Handover {
-    /// The caller holds the lock of the store, and has not published its epoch yet.
+    /// Begins a handover if members hold locks of the previous leader. The caller holds the lock of the store, and has
+    /// not published its epoch yet.
     pub(super) fn begin(&self, flags: &Flags, options: &Options) -> Result<()> {
         // The open reports a head that cannot be mapped.
         let epoch = flags.map_head(false).ok().flatten().map(|head| head.load(Word::Epoch));
@@ -52,7 +53,10 @@ impl Handover {
     /// Calls `grant` if nothing was written since the leader of `epoch` has ended.
     pub(super) fn resume<T>(&self, epoch: u64, grant: impl FnOnce() -> Option<T>) -> Option<T> {
         let predecessor = lock(&self.predecessor);
-        predecessor.as_ref().filter(|predecessor| predecessor.epoch == epoch).and_then(|_| grant())
+        match &*predecessor {
+            Some(predecessor) if predecessor.epoch == epoch => grant(),
+            _ => None,
+        }
     }
 
     /// Waits until all holders have their locks again. A holder that comes later learns of its loss.

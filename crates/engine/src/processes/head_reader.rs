@@ -33,12 +33,12 @@ pub(super) struct HeadReader {
 }
 
 impl HeadReader {
-    pub(super) fn new(mut head: Option<Head>, version: u64, may_become_stale: bool) -> Self {
-        let trusted = OnceLock::new();
-        if let Some(head) = head.take_if(|_| !may_become_stale) {
-            trusted.get_or_init(|| head);
-        }
-        Self { trusted, untrusted: head, applied_version: version.into(), lease_end_ns: 0.into() }
+    pub(super) fn new(head: Option<Head>, version: u64, may_become_stale: bool) -> Self {
+        let (trusted, untrusted) = match head {
+            Some(head) if !may_become_stale => (OnceLock::from(head), None),
+            head => (OnceLock::new(), head),
+        };
+        Self { trusted, untrusted, applied_version: version.into(), lease_end_ns: 0.into() }
     }
 
     /// `None` while the reader depends on leases.
@@ -77,9 +77,13 @@ impl HeadReader {
 
     /// Whether the reader depends on leases, and no writer has come since its open. It takes no lock.
     pub(super) fn awaits_writer(&self, has_no_head: impl FnOnce() -> bool) -> bool {
-        let is_unchanged =
-            |head: &Head| head.read(Word::Version).is_ok_and(|now| now == self.applied_version());
-        self.head().is_none() && self.untrusted.as_ref().map_or_else(has_no_head, is_unchanged)
+        if self.head().is_some() {
+            return false;
+        }
+        match &self.untrusted {
+            Some(head) => head.read(Word::Version).is_ok_and(|now| now == self.applied_version()),
+            None => has_no_head(),
+        }
     }
 
     /// Returns whether the reader has a new lease. If a writer has come, this replaces an untrusted map. A reader

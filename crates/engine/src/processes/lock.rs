@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use pentad_turns::{Claim, Lease, Renewals};
 
-use super::member::Member;
+use super::member::{Member, RequestKind};
 use super::request::{self, Connection, Grant, Purpose};
 use super::turns::Turn;
 use crate::error::Result;
@@ -33,7 +33,7 @@ impl Member {
         let mut renewals = Renewals::new(lease, claim.length());
         let Some(lock) = self.ask_for_lock(claim, None)? else { return Ok(None) };
         let id = lock.grant.id;
-        if !lock.connection.has_leases {
+        if !lock.connection.protocol.has_leases() {
             return Ok(Some(Turn { id, guard: Box::new(lock.connection) }));
         }
         renewals.confirm();
@@ -45,7 +45,7 @@ impl Member {
 
     fn ask_for_lock(&self, claim: &Claim, earlier: Option<Grant>) -> Result<Option<Lock>> {
         let mut connection = None;
-        let (id, epoch, flags) = self.call(&mut connection, None, false, |connection, _| {
+        let (id, epoch, flags) = self.call(&mut connection, None, RequestKind::Claim, |connection, _| {
             // The flags of the member itself are invisible to it, and it may become the leader.
             let flags = required_flags(&self.follower.dir, &self.follower.options)?;
             let epoch = flags.map_head(false)?.ok_or(io::ErrorKind::NotFound)?.load(Word::Epoch);
@@ -61,7 +61,7 @@ impl Member {
     }
 }
 
-/// Its drop ends the lock, and reports that to the holder.
+/// The state of the thread that renews a lock. Its drop ends the lock, and reports that to the holder.
 struct Keeper {
     member: Weak<Member>,
     claim: Claim,
@@ -74,12 +74,18 @@ impl Keeper {
         while ended.recv_timeout(RENEWAL_PERIOD) == Err(RecvTimeoutError::Timeout) {
             let Some(member) = self.member.upgrade().filter(|member| member.check_writable().is_ok()) else {
                 // The calls of the holder report the close.
-                return self.claim.lease().into_iter().for_each(|lease| lease.end());
+                if let Some(lease) = self.claim.lease() {
+                    lease.end();
+                }
+                return;
             };
             let answer = request::send_renewal(&mut self.lock.connection, self.renewals.begin());
-            // A leader that was only paused goes on without the lock.
-            let is_held =
-                answer.unwrap_or_else(|e| e.kind() != io::ErrorKind::TimedOut && self.resume(&member));
+            let is_held = match answer {
+                Ok(is_held) => is_held,
+                // A leader that was only paused goes on without the lock.
+                Err(e) if e.kind() == io::ErrorKind::TimedOut => false,
+                Err(_) => self.resume(&member),
+            };
             if !is_held {
                 return;
             }

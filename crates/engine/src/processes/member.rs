@@ -11,7 +11,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use super::background::Tasks;
 use super::follower::{Follower, Generation};
 use super::handover::Handover;
 use super::request::{self, Command, Connection, JOBS_MAX};
@@ -47,7 +46,7 @@ pub(crate) struct Member {
     pub(super) follower: Arc<Follower>,
     queue: Queue<Job, JobResult>,
     task: OnceLock<Task>,
-    /// Only the group leader of the queue takes it.
+    /// Only the group leader of the queue locks the session.
     session: Mutex<Session>,
     /// Held during a takeover.
     server: Mutex<Option<Server>>,
@@ -72,6 +71,15 @@ struct Session {
     needs_sync: bool,
 }
 
+/// The kind of a request, which decides what a lost answer means.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum RequestKind {
+    /// Jobs or a command. The leader may have executed them, so the outcome is unknown.
+    Write,
+    /// A wait in the queue of turns, which writes nothing.
+    Claim,
+}
+
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -84,45 +92,11 @@ impl Member {
         let request = u128::from_le_bytes(new_nonce(&options.environment, &dir)?);
         flags.raise(Flag::Member)?;
         let handover = Arc::<Handover>::default();
-        let mut pauses = 0;
-        let has_socket = || !matches!(flags.directory.inode(names::SOCKET), Ok(None));
-        let follow = || {
-            // Fails here, and not at the first write, if this user may only read.
-            flags.map_head(true)?;
-            Generation::of_reader(PinnedStore::open(&dir, &options)?)
-        };
-        let (first, server) = loop {
-            if flags.is_raised(Flag::Leader)?
-                && let Some(head) = flags.map_head(false)?
-                && flags.has_leader(head.load(Word::Epoch))?
-            {
-                break (follow()?, None);
-            }
-            match WriterLock::take(&options.environment.disk, &dir, true) {
-                Ok(lock) => {
-                    handover.begin(&flags, &options)?;
-                    let server = Server::start(&flags, Arc::clone(&handover))?;
-                    let store = OpenStore::open_writer(&dir, &options, lock).inspect_err(|_| {
-                        flags.directory.lower_all();
-                        // The error of the open matters more.
-                        drop(Server::remove_socket(&flags, &options.environment.disk));
-                    })?;
-                    break (Generation::of_writer(store), Some(server));
-                }
-                Err(error) if error.kind() != ErrorKind::Locked => return Err(error),
-                // A leader without a socket may be about to find that the directory takes none.
-                Err(_) if flags.is_raised(Flag::Leader)? && (has_socket() || pauses == OPEN_PAUSES_MAX) => {
-                    break (follow()?, None);
-                }
-                Err(error) if pauses == OPEN_PAUSES_MAX || flags.is_raised(Flag::Exclusive)? => {
-                    return Err(error);
-                }
-                Err(_) => pauses += 1,
-            }
-            std::thread::sleep(PAUSE);
-        };
+        let (first, server) = Self::lead_or_follow(&flags, &options, &handover)?;
         let follower = Follower::new(dir, options, flags, first)?;
-        server.iter().for_each(|server| Self::serve(server, &follower));
+        if let Some(server) = &server {
+            Self::serve(server, &follower);
+        }
         let member = Arc::new(Self {
             queue: Queue::new(follower.options.queue_bytes_max),
             follower,
@@ -144,27 +118,80 @@ impl Member {
         Ok(member)
     }
 
+    /// Opens the first generation: as the leader if the store has none, and otherwise as a reader. A leader also gets
+    /// its server.
+    fn lead_or_follow(
+        flags: &Flags,
+        options: &Options,
+        handover: &Arc<Handover>,
+    ) -> Result<(Generation, Option<Server>)> {
+        let dir = &flags.path;
+        let mut pauses = 0;
+        let has_socket = || !matches!(flags.directory.inode(names::SOCKET), Ok(None));
+        let follow = || {
+            // Fails here, and not at the first write, if this user may only read.
+            flags.map_head(true)?;
+            Generation::of_reader(PinnedStore::open(dir, options)?)
+        };
+        loop {
+            if flags.is_raised(Flag::Leader)?
+                && let Some(head) = flags.map_head(false)?
+                && flags.has_leader(head.load(Word::Epoch))?
+            {
+                return Ok((follow()?, None));
+            }
+            match WriterLock::take(&options.environment.disk, dir, true) {
+                Ok(lock) => {
+                    handover.begin(flags, options)?;
+                    let server = Server::start(flags, Arc::clone(handover))?;
+                    let opened = OpenStore::open_writer(dir, options, lock);
+                    if opened.is_err() {
+                        flags.directory.lower_all();
+                        // The error of the open matters more.
+                        drop(Server::remove_socket(flags, &options.environment.disk));
+                    }
+                    return Ok((Generation::of_writer(opened?), Some(server)));
+                }
+                Err(error) if error.kind() != ErrorKind::Locked => return Err(error),
+                // A leader without a socket may be about to find that the directory takes none.
+                Err(_) if flags.is_raised(Flag::Leader)? && (has_socket() || pauses == OPEN_PAUSES_MAX) => {
+                    return Ok((follow()?, None));
+                }
+                Err(error) if pauses == OPEN_PAUSES_MAX || flags.is_raised(Flag::Exclusive)? => {
+                    return Err(error);
+                }
+                Err(_) => pauses += 1,
+            }
+            std::thread::sleep(PAUSE);
+        }
+    }
+
     /// Begins to answer the other members. Only a leader with background tasks lets them depose it, and not
     /// a tool that merely admits them.
     fn serve(server: &Server, follower: &Arc<Follower>) {
         let generation = follower.generation();
         let OpenStore { state, committer, .. } = &generation.store;
-        if let Some((publisher, context)) = state.log.catalog.publisher.get().zip(committer.context.as_ref())
+        if let Some(publisher) = state.log.catalog.publisher.get()
+            && let Some(context) = &committer.context
             && state.environment.background
             && !state.options.admit_shared
         {
-            let (committer, follower) = (Arc::downgrade(committer), Arc::downgrade(follower));
+            let committer = Arc::downgrade(committer);
+            let follower = Arc::downgrade(follower);
             let hooks = Hooks {
                 has_jobs: Box::new(move || committer.upgrade().is_some_and(|it| it.queue.has_jobs())),
                 on_deposed: Box::new(move || {
-                    follower.upgrade().iter().filter_map(|it| it.tasks.get()).for_each(Tasks::wake)
+                    if let Some(follower) = follower.upgrade()
+                        && let Some(tasks) = follower.tasks.get()
+                    {
+                        tasks.wake();
+                    }
                 }),
                 next_segment: Arc::clone(&context.next_segment),
                 process: state.lifecycle.process,
             };
-            state
-                .background_errors
-                .record("unlocking an idle store", publisher.leadership.make_revocable(hooks));
+            let made_revocable = publisher.leadership.make_revocable(hooks);
+            state.background_errors.record("unlocking an idle store", made_revocable);
         }
         server.serve(generation);
     }
@@ -173,8 +200,10 @@ impl Member {
     pub(super) fn resign_if_deposed(&self) -> Result<()> {
         let mut running = lock(&self.server);
         let generation = self.follower.generation();
-        if running.is_some() && !generation.is_leader() {
-            running.iter().for_each(Server::revoke_leases);
+        if let Some(server) = &*running
+            && !generation.is_leader()
+        {
+            server.revoke_leases();
             if generation.is_writer() {
                 self.follower.reload(&generation)?;
             }
@@ -207,7 +236,9 @@ impl Member {
     /// Runs a command in the leader. It has its own connection, so that commits do not wait for it.
     pub(super) fn command(&self, command: &Command) -> Result<CompactReport> {
         self.check_writable()?;
-        self.call(&mut None, None, true, |connection, _| request::send_command(connection, command))?
+        self.call(&mut None, None, RequestKind::Write, |connection, _| {
+            request::send_command(connection, command)
+        })?
     }
 
     /// Sends one request. A job has no result if a turn holds it back.
@@ -218,8 +249,8 @@ impl Member {
             *slot = Some(flags.take_slot()?);
         }
         *request = request.wrapping_add(1);
-        let results = self.call(connection, *slot, true, |connection, is_repeated| {
-            request::send_jobs(connection, (*request, is_repeated), jobs, options.durability)
+        let results = self.call(connection, *slot, RequestKind::Write, |connection, is_repeated| {
+            request::send_jobs(connection, *request, is_repeated, jobs, options.durability)
         })?;
         *needs_sync = true;
         Ok(results)
@@ -233,22 +264,21 @@ impl Member {
             }
             Err(Error::new(ErrorKind::Conflict, "a transaction has its turn on a key; nothing was written"))
         };
-        Ok(results
-            .into_iter()
-            .zip(jobs)
-            .map(|(result, job)| result.unwrap_or_else(|| give_back(job)))
-            .collect())
+        let answers = results.into_iter().zip(jobs);
+        Ok(answers.map(|(result, job)| result.unwrap_or_else(|| give_back(job))).collect())
     }
 
-    /// Repeats `send` until a leader answers. Its second argument says whether it has run before.
+    /// Repeats `send` until a leader answers. The second argument of `send` says whether it has run before.
     pub(super) fn call<T>(
         &self,
         connection: &mut Option<Connection>,
         slot: Option<u64>,
-        may_write: bool,
+        kind: RequestKind,
         mut send: impl FnMut(&mut Connection, bool) -> io::Result<T>,
     ) -> Result<T> {
-        let (mut pauses, mut broken) = (0, None);
+        let mut pauses = 0;
+        // The error that broke the last connection, if the request was sent before.
+        let mut broken = None;
         let (error, was_sent) = loop {
             let connected = match connection {
                 Some(connected) => connected,
@@ -268,11 +298,15 @@ impl Member {
                     break (Error::new(ErrorKind::Locked, e.to_string()), true);
                 }
                 // A request that breaks every connection must not be sent thousands of times.
-                Err(e) => (*connection, broken, pauses) = (None, Some(e), pauses + WRITE_PAUSES_MAX / 50),
+                Err(e) => {
+                    *connection = None;
+                    broken = Some(e);
+                    pauses += WRITE_PAUSES_MAX / 50;
+                }
             }
         };
         Err(match error.kind() {
-            _ if was_sent && may_write => {
+            _ if was_sent && kind == RequestKind::Write => {
                 Error::new(ErrorKind::Poisoned, format!("the outcome is unknown: {error}"))
             }
             ErrorKind::Locked => Error::new(ErrorKind::Locked, format!("{error}; nothing was written")),
@@ -300,7 +334,7 @@ impl Member {
                 stream => stream.map_err(|e| Error::io("connect to", &path, &e))?,
             };
             // The leader accepts connections while it opens the store, and answers afterwards.
-            match stream.map(|stream| Connection::greet((stream, inode), slot, &self.follower)) {
+            match stream.map(|stream| Connection::greet(stream, inode, slot, &self.follower)) {
                 Some(Ok(greeted)) => return greeted,
                 Some(Err(e)) if e.kind() == io::ErrorKind::TimedOut => {
                     return Err(Error::new(ErrorKind::Locked, e.to_string()));
@@ -317,39 +351,43 @@ impl Member {
         Err(Error::new(ErrorKind::Locked, text))
     }
 
+    /// Asks the leader to make the commits of this member durable.
+    fn sync_in_leader(&self) -> Result<()> {
+        let mut results = Vec::new();
+        self.lead(&[Job::Sync], &mut results);
+        match results.pop() {
+            // `Locked` would invite the caller to repeat commits that the leader has, or may still apply.
+            Some(Err(error)) if error.kind() == ErrorKind::Locked => {
+                let cause = error.to_string().replace("; nothing was written", "");
+                let text = format!("the outcome is unknown for the last commits: {cause}");
+                Err(Error::new(ErrorKind::Poisoned, text))
+            }
+            Some(Err(error)) => Err(error),
+            Some(Ok(_)) | None => Ok(()),
+        }
+    }
+
     pub(super) fn close(&self) -> Result<()> {
         self.queue.close(self);
         // A close makes the commits of its handle durable.
         let permit = self.follower.generation().permit();
         let has_written = self.has_led.load(Ordering::Acquire) || lock(&self.session).needs_sync;
         let needs_sync = has_written && matches!(permit, Ok(None)) && !self.is_closed.load(Ordering::Acquire);
-        let mut results = Vec::new();
-        if needs_sync {
-            self.lead(&[Job::Sync], &mut results);
-        }
-        // `Locked` would invite the caller to repeat commits that the leader has, or may still apply.
-        let synced = results.pop().map(|synced| {
-            synced.map_err(|error| match error.kind() {
-                ErrorKind::Locked => {
-                    let cause = error.to_string().replace("; nothing was written", "");
-                    Error::new(
-                        ErrorKind::Poisoned,
-                        format!("the outcome is unknown for the last commits: {cause}"),
-                    )
-                }
-                _ => error,
-            })
-        });
+        let synced = if needs_sync { self.sync_in_leader() } else { Ok(()) };
         let was_closed = self.is_closed.swap(true, Ordering::AcqRel);
 
-        self.task.get().into_iter().for_each(Task::stop);
+        if let Some(task) = self.task.get() {
+            task.stop();
+        }
         let mut server = lock(&self.server).take();
         if let Some(server) = &mut server {
             self.follower.generation().store.compact_before_close();
             server.drain();
         }
         let mut session = lock(&self.session);
-        (session.connection, session.slot, session.needs_sync) = (None, None, false);
+        session.connection = None;
+        session.slot = None;
+        session.needs_sync = false;
         drop(session);
         // Until `server` is dropped, the other members wait in its backlog.
         let closed = self.follower.close();
@@ -362,7 +400,7 @@ impl Member {
         } else {
             Server::remove_socket(flags, &options.environment.disk)
         };
-        closed.and(synced.transpose().map(drop)).and(removed)
+        closed.and(synced).and(removed)
     }
 }
 

@@ -26,12 +26,61 @@ use crate::write::job::{Job, JobResult};
 use crate::write::settings::{decode_retention, encode_retention};
 use crate::write::wire::{Decode, Encode, malformed};
 
-/// The newest version of the protocol. Version 2 adds turns, version 3 the request ids of batches, version 4
-/// leases, and version 5 batches that merge hashes and the return of a `commit_all`.
-/// A connection uses the lower version of its ends.
+/// The newest version of the [`Protocol`].
 const VERSION: u64 = 5;
 /// The most jobs in a request, and so the most receipts of a slot.
 pub(super) const JOBS_MAX: usize = 1024;
+
+/// The first number of a request, which names its kind.
+mod request_tag {
+    pub(super) const JOBS: u64 = 0;
+    pub(super) const CREATE_NAMESPACE: u64 = 1;
+    pub(super) const SET_RETENTION: u64 = 2;
+    pub(super) const FORGET_HISTORY: u64 = 3;
+    pub(super) const COMPACT: u64 = 4;
+    pub(super) const CHECKPOINT: u64 = 5;
+    pub(super) const MAINTAIN: u64 = 6;
+    pub(super) const SEAL_SEGMENT: u64 = 7;
+    pub(super) const CLAIM: u64 = 8;
+}
+
+/// The first number of a job, which names its kind.
+mod job_tag {
+    pub(super) const COMMIT: u64 = 0;
+    pub(super) const SYNC: u64 = 1;
+    pub(super) const PRUNE: u64 = 2;
+}
+
+/// The version of the protocol on a connection: the lower version of its two ends.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Protocol(u64);
+
+impl Protocol {
+    /// Whether members can ask for turns.
+    pub(super) fn has_turns(self) -> bool {
+        self.0 >= 2
+    }
+
+    /// Whether batches carry the request ids of clients.
+    fn has_ids(self) -> bool {
+        self.0 >= 3
+    }
+
+    /// Whether claims can have leases.
+    pub(super) fn has_leases(self) -> bool {
+        self.0 >= 4
+    }
+
+    /// Whether batches can merge hashes.
+    fn merges_hashes(self) -> bool {
+        self.0 >= 5
+    }
+
+    /// Whether the leader can return the jobs of a `commit_all` to the member.
+    pub(super) fn returns_all_jobs(self) -> bool {
+        self.0 >= 5
+    }
+}
 
 /// Work other than commits that only the process with the lock can do. A repeat of it is harmless.
 #[derive(Debug)]
@@ -46,7 +95,7 @@ pub(crate) enum Command {
 }
 
 impl Command {
-    /// Only a compaction fills the report.
+    /// Runs the command. Only a compaction fills the report.
     pub(super) fn run(&self, store: &OpenStore) -> Result<CompactReport> {
         let OpenStore { state, committer, maintenance, .. } = store;
         match self {
@@ -73,7 +122,7 @@ impl Command {
 pub(super) enum Purpose {
     Turn,
     Write,
-    /// It has this lock from the previous leader.
+    /// The member has this lock from the previous leader.
     Resume(Grant),
 }
 
@@ -100,106 +149,124 @@ pub(super) enum Request {
 
 impl Request {
     pub(super) fn receive(connection: &mut Connection, committer: &Committer) -> io::Result<Self> {
-        let Connection { input, has_turns, has_ids, has_leases, is_version_5, .. } = connection;
-        Ok(Self::Command(match input.number()? {
-            0 => {
-                let (id, is_repeated) = (u128::from_le_bytes(input.array()?), input.flag()?);
-                let jobs = input.list(|input| match input.number()? {
-                    0 => {
-                        let (turn, may_return) = if *has_turns {
-                            (input.option(Decode::number)?, input.flag()?)
-                        } else {
-                            (None, false)
-                        };
-                        let request = if *has_ids { input.option(Decode::blob)? } else { None };
-                        let has_waited = if *has_leases { input.flag()? } else { false };
-                        let merges_hashes = if *is_version_5 { input.flag()? } else { false };
-                        Ok(Batch::decode(input, committer)?.map(|mut batch| {
-                            batch.merges_hashes = merges_hashes;
-                            batch.as_request(request.map(Into::into));
-                            batch.in_turn(turn).admission.returned =
-                                (may_return || has_waited).then(Arc::default);
-                            batch.admission.has_waited = has_waited;
-                            Job::Commit(Box::new(batch))
-                        }))
-                    }
-                    1 => Ok(Ok(Job::Sync)),
-                    2 => Ok(Ok(Job::Prune(Sequence(input.number()?)))),
-                    _ => Err(malformed()),
-                })?;
-                return Ok(Self::Jobs { id, is_repeated, jobs });
+        let Connection { input, protocol, .. } = connection;
+        let command = match input.number()? {
+            request_tag::JOBS => return Self::receive_jobs(input, *protocol, committer),
+            request_tag::CLAIM => return Self::receive_claim(input, *protocol),
+            request_tag::CREATE_NAMESPACE => Command::CreateNamespace(input.text()?),
+            request_tag::SET_RETENTION => {
+                Command::SetRetention(decode_retention([input.number()?, input.number()?]))
             }
-            1 => Command::CreateNamespace(input.text()?),
-            2 => Command::SetRetention(decode_retention([input.number()?, input.number()?])),
-            3 => Command::ForgetHistory,
-            4 => Command::Compact,
-            5 => Command::Checkpoint,
-            6 => Command::Maintain,
-            7 => Command::SealSegment,
-            8 => {
-                let mut keys = KeySet::default();
-                for _ in 0..input.number()? {
-                    let name = input.text()?;
-                    for _ in 0..input.number()? {
-                        keys.add(&name, Cut::span(&(take_bound(input)?, take_bound(input)?)));
-                    }
-                }
-                let length = input.option(Decode::number)?.map(Duration::from_millis);
-                let mut purpose = if length.is_some() { Purpose::Turn } else { Purpose::Write };
-                let mut claim = Claim::new(keys, length.unwrap_or_default(), false);
-                if *has_leases {
-                    claim = claim
-                        .impatient(input.flag()?)
-                        .with_lease(input.option(Decode::text)?.map(Lease::new));
-                    if input.flag()? {
-                        purpose = Purpose::Resume(Grant { id: input.number()?, epoch: input.number()? });
-                    }
-                }
-                return Ok(Self::Claim(claim, purpose));
-            }
+            request_tag::FORGET_HISTORY => Command::ForgetHistory,
+            request_tag::COMPACT => Command::Compact,
+            request_tag::CHECKPOINT => Command::Checkpoint,
+            request_tag::MAINTAIN => Command::Maintain,
+            request_tag::SEAL_SEGMENT => Command::SealSegment,
             _ => return Err(malformed()),
-        }))
+        };
+        Ok(Self::Command(command))
     }
+
+    fn receive_jobs(
+        input: &mut BufReader<Socket>,
+        protocol: Protocol,
+        committer: &Committer,
+    ) -> io::Result<Self> {
+        let id = u128::from_le_bytes(input.array()?);
+        let is_repeated = input.flag()?;
+        let jobs = input.list(|input| match input.number()? {
+            job_tag::COMMIT => receive_commit(input, protocol, committer),
+            job_tag::SYNC => Ok(Ok(Job::Sync)),
+            job_tag::PRUNE => Ok(Ok(Job::Prune(Sequence(input.number()?)))),
+            _ => Err(malformed()),
+        })?;
+        Ok(Self::Jobs { id, is_repeated, jobs })
+    }
+
+    fn receive_claim(input: &mut BufReader<Socket>, protocol: Protocol) -> io::Result<Self> {
+        let mut keys = KeySet::default();
+        for _ in 0..input.number()? {
+            let name = input.text()?;
+            for _ in 0..input.number()? {
+                keys.add(&name, Cut::span(&(take_bound(input)?, take_bound(input)?)));
+            }
+        }
+        let length = input.option(Decode::number)?.map(Duration::from_millis);
+        let mut purpose = if length.is_some() { Purpose::Turn } else { Purpose::Write };
+        let mut claim = Claim::new(keys, length.unwrap_or_default(), false);
+        if protocol.has_leases() {
+            let is_impatient = input.flag()?;
+            let lease = input.option(Decode::text)?.map(Lease::new);
+            claim = claim.impatient(is_impatient).with_lease(lease);
+            if input.flag()? {
+                purpose = Purpose::Resume(Grant { id: input.number()?, epoch: input.number()? });
+            }
+        }
+        Ok(Self::Claim(claim, purpose))
+    }
+}
+
+/// Receives a commit. The outer error ends the connection. The inner error fails only this job, whose streams the leader
+/// could not stage.
+fn receive_commit(
+    input: &mut BufReader<Socket>,
+    protocol: Protocol,
+    committer: &Committer,
+) -> io::Result<Result<Job>> {
+    let turn = if protocol.has_turns() { input.option(Decode::number)? } else { None };
+    let may_return = if protocol.has_turns() { input.flag()? } else { false };
+    let request = if protocol.has_ids() { input.option(Decode::blob)? } else { None };
+    let has_waited = if protocol.has_leases() { input.flag()? } else { false };
+    let merges_hashes = if protocol.merges_hashes() { input.flag()? } else { false };
+    Ok(Batch::decode(input, committer)?.map(|mut batch| {
+        batch.merges_hashes = merges_hashes;
+        batch.as_request(request.map(Into::into));
+        batch.in_turn(turn);
+        batch.admission.returned = (may_return || has_waited).then(Arc::default);
+        batch.admission.has_waited = has_waited;
+        Job::Commit(Box::new(batch))
+    }))
 }
 
 /// Sends jobs and waits for their results. `durability` applies to batches without their own. A job has no
 /// result if a turn holds it back.
 pub(super) fn send_jobs(
     connection: &mut Connection,
-    (id, is_repeated): (u128, bool),
+    id: u128,
+    is_repeated: bool,
     jobs: &[Job],
     durability: Durability,
 ) -> io::Result<Vec<Option<JobResult>>> {
-    let Connection { input, output, has_turns, has_ids, has_leases, is_version_5 } = connection;
-    let is_refused = |job: &Job| !*has_ids && job.batch().and_then(Batch::request).is_some();
-    output.number(0)?.array(&id.to_le_bytes())?.flag(is_repeated)?;
+    let Connection { input, output, protocol } = connection;
+    let is_refused = |job: &Job| !protocol.has_ids() && job.batch().and_then(Batch::request).is_some();
+    output.number(request_tag::JOBS)?.array(&id.to_le_bytes())?.flag(is_repeated)?;
     output.list(jobs, |output, job| match job {
         Job::Commit(batch) if !is_refused(job) => {
-            output.number(0)?;
-            if *has_turns {
-                output
-                    .option(batch.admission.turn, Encode::number)?
-                    .flag(batch.admission.returned.is_some() && !batch.admission.has_waited)?;
+            output.number(job_tag::COMMIT)?;
+            if protocol.has_turns() {
+                let may_return = batch.admission.returned.is_some() && !batch.admission.has_waited;
+                output.option(batch.admission.turn, Encode::number)?.flag(may_return)?;
             }
-            if *has_ids {
+            if protocol.has_ids() {
                 output.option(batch.request(), Encode::blob)?;
             }
-            if *has_leases {
+            if protocol.has_leases() {
                 output.flag(batch.admission.has_waited)?;
             }
-            if *is_version_5 {
+            if protocol.merges_hashes() {
                 output.flag(batch.merges_hashes)?;
             }
             batch.encode(output, durability)
         }
         // A sync takes the place of a refused job, so that the other jobs keep their positions.
-        Job::Sync | Job::Commit(_) => output.number(1),
-        Job::Prune(before) => output.number(2)?.number(before.0),
+        Job::Sync | Job::Commit(_) => output.number(job_tag::SYNC),
+        Job::Prune(before) => output.number(job_tag::PRUNE)?.number(before.0),
     })?;
     output.flush()?;
     jobs.iter()
         .map(|job| {
-            let result = (!*has_turns || input.flag()?).then(|| input.result(Decode::outcome)).transpose()?;
+            let has_result = if protocol.has_turns() { input.flag()? } else { true };
+            let result = if has_result { Some(input.result(Decode::outcome)?) } else { None };
             Ok(if is_refused(job) { Some(Err(older_leader())) } else { result })
         })
         .collect()
@@ -217,11 +284,15 @@ pub(super) fn send_claim(
     claim: &Claim,
     purpose: Purpose,
 ) -> io::Result<Option<u64>> {
-    let Connection { input, output, has_turns: true, has_leases, .. } = connection else { return Ok(None) };
-    if !*has_leases && matches!(purpose, Purpose::Resume(_)) {
+    let Connection { input, output, protocol } = connection;
+    if !protocol.has_turns() {
         return Ok(None);
     }
-    output.number(8)?.list(&Vec::from_iter(claim.namespaces()), |output, (name, spans)| {
+    if !protocol.has_leases() && matches!(purpose, Purpose::Resume(_)) {
+        return Ok(None);
+    }
+    let namespaces = Vec::from_iter(claim.namespaces());
+    output.number(request_tag::CLAIM)?.list(&namespaces, |output, (name, spans)| {
         output.blob(name.as_bytes())?.list(spans, |output, span| {
             let (start, end) = Cut::bounds(span.clone());
             put_bounds(output, [&start, &end].map(|bound| bound.as_ref().map(|key| &key[..])))
@@ -229,7 +300,7 @@ pub(super) fn send_claim(
     })?;
     let length_ms = u64::try_from(claim.length().as_millis()).unwrap_or(u64::MAX);
     output.option((purpose != Purpose::Write).then_some(length_ms), Encode::number)?;
-    if *has_leases {
+    if protocol.has_leases() {
         output.flag(claim.is_impatient())?;
         output.option(claim.lease().map(|lease| lease.holder().as_bytes()), Encode::blob)?;
         match purpose {
@@ -256,15 +327,19 @@ pub(super) fn send_command(
 ) -> io::Result<Result<CompactReport>> {
     let Connection { input, output, .. } = connection;
     match command {
-        Command::CreateNamespace(name) => output.number(1)?.blob(name.as_bytes()),
-        Command::SetRetention(retention) => output.number(2)?.numbers(&encode_retention(*retention)),
-        Command::ForgetHistory => output.number(3),
-        Command::Compact => output.number(4),
-        Command::Checkpoint => output.number(5),
-        Command::Maintain => output.number(6),
-        Command::SealSegment => output.number(7),
-    }?
-    .flush()?;
+        Command::CreateNamespace(name) => {
+            output.number(request_tag::CREATE_NAMESPACE)?.blob(name.as_bytes())?
+        }
+        Command::SetRetention(retention) => {
+            output.number(request_tag::SET_RETENTION)?.numbers(&encode_retention(*retention))?
+        }
+        Command::ForgetHistory => output.number(request_tag::FORGET_HISTORY)?,
+        Command::Compact => output.number(request_tag::COMPACT)?,
+        Command::Checkpoint => output.number(request_tag::CHECKPOINT)?,
+        Command::Maintain => output.number(request_tag::MAINTAIN)?,
+        Command::SealSegment => output.number(request_tag::SEAL_SEGMENT)?,
+    };
+    output.flush()?;
     input.result(|input| {
         let mut report = CompactReport::default();
         for field in fields_of(&mut report) {
@@ -311,19 +386,19 @@ struct Socket {
 impl Socket {
     /// Repeats a read or a write until it makes progress, or the watchdog ends the wait.
     fn transfer(&self, mut call: impl FnMut(&Stream) -> io::Result<usize>) -> io::Result<usize> {
-        let (stream, mut watchdog) = (self.stream.get()?, None);
+        let stream = self.stream.get()?;
+        let mut watchdog = None;
         let Some((follower, inode)) = &self.follower else { return call(stream) };
         loop {
             match call(stream) {
                 Err(e) if matches!(e.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {}
                 done => return done,
             }
-            if let Err(e) = watchdog
-                .get_or_insert_with(|| Watchdog::new(follower, *inode))
-                .check(stream, self.awaits_turn)
-            {
+            let watchdog = watchdog.get_or_insert_with(|| Watchdog::new(follower, *inode));
+            if let Err(e) = watchdog.check(stream, self.awaits_turn) {
                 // Otherwise the drop of the buffered writer would wait again.
-                return stream.shutdown(Shutdown::Both).and(Err(e));
+                stream.shutdown(Shutdown::Both)?;
+                return Err(e);
             }
         }
     }
@@ -350,14 +425,8 @@ impl Write for Socket {
 pub(super) struct Connection {
     input: BufReader<Socket>,
     output: BufWriter<Socket>,
-    /// Whether both ends have version 2.
-    pub(super) has_turns: bool,
-    /// Whether both ends have version 3.
-    has_ids: bool,
-    /// Whether both ends have version 4.
-    pub(super) has_leases: bool,
-    /// Whether both ends have version 5.
-    pub(super) is_version_5: bool,
+    /// Version 1 until the greeting.
+    pub(super) protocol: Protocol,
 }
 
 impl Connection {
@@ -366,32 +435,20 @@ impl Connection {
         follower: Option<(Arc<Follower>, Option<u64>)>,
     ) -> Self {
         let socket = Socket { stream, follower, awaits_turn: false };
-        Self {
-            input: BufReader::new(socket.clone()),
-            output: BufWriter::new(socket),
-            has_turns: false,
-            has_ids: false,
-            has_leases: false,
-            is_version_5: false,
-        }
+        Self { input: BufReader::new(socket.clone()), output: BufWriter::new(socket), protocol: Protocol(1) }
     }
 
     /// Names the member's slot, and waits until the leader is ready. The inner error is a refusal.
     pub(super) fn greet(
-        (stream, inode): (Uninherited<Stream>, Option<u64>),
+        stream: Uninherited<Stream>,
+        inode: Option<u64>,
         slot: Option<u64>,
         follower: &Arc<Follower>,
     ) -> io::Result<Result<Self>> {
         let mut connection = Self::new(Arc::new(stream), Some((Arc::clone(follower), inode)));
         send_greeting(&mut connection.output, slot)?;
         Ok(match connection.input.number()? {
-            version @ 1..=VERSION => Ok(Self {
-                has_turns: version > 1,
-                has_ids: version > 2,
-                has_leases: version > 3,
-                is_version_5: version > 4,
-                ..connection
-            }),
+            version @ 1..=VERSION => Ok(Self { protocol: Protocol(version), ..connection }),
             other => {
                 let text = format!(
                     "the leader of the store uses protocol {other}, and this program protocol {VERSION}"
@@ -404,10 +461,7 @@ impl Connection {
     /// Returns the slot. The member decides whether the versions match.
     pub(super) fn receive_greeting(&mut self) -> io::Result<Option<u64>> {
         let version = self.input.number()?;
-        self.has_turns = version > 1;
-        self.has_ids = version > 2;
-        self.has_leases = version > 3;
-        self.is_version_5 = version > 4;
+        self.protocol = Protocol(version.clamp(1, VERSION));
         self.input.option(Decode::number)
     }
 
@@ -417,16 +471,17 @@ impl Connection {
     }
 
     pub(super) fn answer_greeting(&mut self) -> io::Result<()> {
-        let additions = [self.has_turns, self.has_ids, self.has_leases, self.is_version_5];
-        self.output.number(1 + additions.into_iter().map(u64::from).sum::<u64>())?.flush()
+        self.output.number(self.protocol.0)?.flush()
     }
 
     pub(super) fn answer_jobs(&mut self, results: &[Option<JobResult>]) -> io::Result<()> {
         for result in results {
-            if self.has_turns {
+            if self.protocol.has_turns() {
                 self.output.flag(result.is_some())?;
             }
-            result.iter().try_for_each(|result| self.output.result(result, Encode::outcome).map(drop))?;
+            if let Some(result) = result {
+                self.output.result(result, Encode::outcome)?;
+            }
         }
         self.output.flush()
     }
@@ -449,10 +504,10 @@ impl Connection {
     }
 
     pub(super) fn answer_command(&mut self, result: &Result<CompactReport>) -> io::Result<()> {
-        self.output
-            .result(result, |output, &(mut report)| {
-                output.numbers(&fields_of(&mut report).map(|field| *field))
-            })?
-            .flush()
+        self.output.result(result, |output, report| {
+            let mut report = *report;
+            output.numbers(&fields_of(&mut report).map(|field| *field))
+        })?;
+        self.output.flush()
     }
 }

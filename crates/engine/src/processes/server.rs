@@ -88,7 +88,8 @@ impl Server {
             self.shared.handover.finish();
         }
         let mut state = self.shared.state();
-        let (generation, connections) = (state.generation.take(), std::mem::take(&mut state.connections));
+        let generation = state.generation.take();
+        let connections = std::mem::take(&mut state.connections);
         let Some(generation) = generation else { return };
         for stream in connections.iter().filter_map(|(stream, _)| stream.upgrade()) {
             // This fails only if the connection has ended already.
@@ -103,8 +104,10 @@ impl Server {
         }
         drop(state);
         committer.turns.close();
-        // The panic hook has reported a panic.
-        connections.into_iter().for_each(|(_, thread)| drop(thread.join()));
+        for (_, thread) in connections {
+            // The panic hook has reported a panic.
+            drop(thread.join());
+        }
     }
 
     /// Removes the socket if no other member needs it, because some programs cannot copy a directory with one.
@@ -130,8 +133,10 @@ impl Drop for Server {
         self.drain();
         self.shared.state().is_stopped = true;
         self.shared.changed.notify_all();
-        if self.shared.listener.stop().is_ok() {
-            drop(self.acceptor.take().map(JoinHandle::join));
+        if self.shared.listener.stop().is_ok()
+            && let Some(acceptor) = self.acceptor.take()
+        {
+            drop(acceptor.join());
         }
     }
 }
@@ -149,16 +154,10 @@ impl Shared {
             }
             let Some(generation) = state.generation.clone() else { return };
             state.connections.retain(|(_, thread)| !thread.is_finished());
-            let started = accepted.map(Arc::new).and_then(|stream| {
-                let (shared, generation, weak) =
-                    (Arc::clone(&self), Arc::clone(&generation), Arc::downgrade(&stream));
-                // Every connection ends with an error. Its member repeats the request, or reports the failure.
-                let serve = move || drop(shared.serve(Connection::new(stream, None), &generation.store));
-                state.connections.push((weak, Builder::new().name("pentad-serve".to_owned()).spawn(serve)?));
-                Ok(())
-            });
+            let started = accepted.and_then(|stream| self.start_serving(stream, &generation, &mut state));
             drop(state);
-            let (state, has_failed) = (&generation.store.state, started.is_err());
+            let state = &generation.store.state;
+            let has_failed = started.is_err();
             let started = started.map_err(|e| Error::io("accept a writer of", &state.dir, &e));
             state.background_errors.record("serving the other writers", started);
             if has_failed {
@@ -167,6 +166,25 @@ impl Shared {
         }
     }
 
+    /// Starts the thread of a new connection, and adds the connection to `state`.
+    fn start_serving(
+        self: &Arc<Self>,
+        stream: Uninherited<Stream>,
+        generation: &Arc<Generation>,
+        state: &mut State,
+    ) -> io::Result<()> {
+        let stream = Arc::new(stream);
+        let shared = Arc::clone(self);
+        let generation = Arc::clone(generation);
+        let weak_stream = Arc::downgrade(&stream);
+        // Every connection ends with an error. Its member repeats the request, or reports the failure.
+        let serve = move || drop(shared.serve(Connection::new(stream, None), &generation.store));
+        let thread = Builder::new().name("pentad-serve".to_owned()).spawn(serve)?;
+        state.connections.push((weak_stream, thread));
+        Ok(())
+    }
+
+    /// Answers the requests of one connection until it ends.
     fn serve(&self, mut connection: Connection, store: &OpenStore) -> io::Result<()> {
         // A deposed leader ends the connection, so the member turns to its successor.
         let permit = || store.state.permit()?.ok_or(io::Error::from(io::ErrorKind::ConnectionAborted));
@@ -175,7 +193,8 @@ impl Shared {
         let slot_lock = slot.map(|slot| Arc::clone(self.state().slots.entry(slot).or_default()));
         let _alone = slot_lock.as_ref().map(|lock| lock.lock().unwrap_or_else(PoisonError::into_inner));
         connection.answer_greeting()?;
-        let (turns, mut older) = (&store.committer.turns, OlderMember::default());
+        let turns = &store.committer.turns;
+        let mut older = OlderMember::default();
         loop {
             connection.wait_for_request()?;
             let permit = permit()?;
@@ -186,8 +205,12 @@ impl Shared {
                     self.handover.finish();
                     let ticket = pass_turns(store, &jobs, older.turn.take(), &connection);
                     let is_locked = ticket.as_ref().is_some_and(Ticket::is_turned_away);
-                    let keys = (!connection.has_turns).then(|| keys_of_transactions(store, &jobs)).flatten();
-                    let results = run_once(store, (slot, id), is_repeated, is_locked, jobs);
+                    let keys = if connection.protocol.has_turns() {
+                        None
+                    } else {
+                        keys_of_transactions(store, &jobs)
+                    };
+                    let results = run_once(store, slot, id, is_repeated, is_locked, jobs);
                     drop(ticket);
                     if let Some(keys) = keys {
                         older.count_conflict(turns, keys, &results);
@@ -207,7 +230,7 @@ impl Shared {
         }
     }
 
-    /// `None` if the queue refuses the claim.
+    /// Waits until the queue grants the claim; `None` if the queue refuses it.
     fn wait_in(&self, turns: &Queue, claim: &Claim, purpose: Purpose) -> Option<Ticket> {
         if let Purpose::Resume(grant) = purpose {
             let resume = || turns.turn_with_id(claim, grant.id).filter(Ticket::is_ready);
@@ -240,7 +263,11 @@ impl OlderMember {
         self.conflicts = if has_lost { self.conflicts.saturating_add(1) } else { 0 };
         // A transaction gives up after a hundred runs. A condition that never holds must not delay others for ever.
         if (1..100).contains(&self.conflicts) && self.conflicts.is_multiple_of(3) {
-            self.turn = turns.turn(&Claim::new(keys, Duration::ZERO, false)).inspect(Ticket::wait);
+            let turn = turns.turn(&Claim::new(keys, Duration::ZERO, false));
+            if let Some(turn) = &turn {
+                turn.wait();
+            }
+            self.turn = turn;
         }
     }
 }
@@ -267,14 +294,12 @@ fn pass_turns(
     let batches = jobs.iter().flatten().filter_map(Job::batch);
     let mut batches = batches.filter(|batch| batch.admission.returned.is_none()).peekable();
     batches.peek()?;
-    let ticket = store
-        .committer
-        .turns
-        .write(turn.as_ref().map(Ticket::id), false, || written_keys(&store.state, batches));
-    if connection.has_turns {
+    let keys = || written_keys(&store.state, batches);
+    let ticket = store.committer.turns.write(turn.as_ref().map(Ticket::id), false, keys);
+    if connection.protocol.has_turns() {
         ticket.overtake();
     }
-    if connection.is_version_5 {
+    if connection.protocol.returns_all_jobs() {
         ticket.make_impatient();
     }
     ticket.wait();
@@ -284,23 +309,35 @@ fn pass_turns(
 /// Runs the jobs that have no receipt yet. Returns the results of all, or `None` for a job that a turn holds back.
 fn run_once(
     store: &OpenStore,
-    (slot, request): (u64, u128),
+    slot: u64,
+    request: u128,
     is_repeated: bool,
     is_locked: bool,
     jobs: Vec<Result<Job>>,
 ) -> Vec<Option<JobResult>> {
     let count = jobs.len();
-    let (mut answers, mut new, mut positions) = (vec![None; count], Vec::with_capacity(count), Vec::new());
+    let mut answers = vec![None; count];
+    // The jobs that must run now, and their positions in the request.
+    let mut new = Vec::with_capacity(count);
+    let mut positions = Vec::new();
     for (position, job) in jobs.into_iter().enumerate() {
         let receipt =
             Receipt::Slot { slot, position: position as u64, request, is_last: position + 1 == count };
-        let known = is_repeated.then(|| receipt.find(&store.state)).flatten();
-        answers[position] = known.or_else(|| job.as_ref().err().cloned().map(Err));
-        let (None, Ok(mut job)) = (&answers[position], job) else { continue };
+        if is_repeated && let Some(result) = receipt.find(&store.state) {
+            answers[position] = Some(result);
+            continue;
+        }
+        let mut job = match job {
+            Ok(job) => job,
+            Err(error) => {
+                answers[position] = Some(Err(error));
+                continue;
+            }
+        };
         if let Job::Commit(batch) = &mut job {
             batch.receipt.get_or_insert_with(|| Box::new(receipt));
             let is_held_back = match batch.admission.returned {
-                Some(_) => !store.committer.ticket(&mut job).is_none_or(Ticket::is_ready),
+                Some(_) => store.committer.ticket(&mut job).is_some_and(|ticket| !ticket.is_ready()),
                 None => is_locked,
             };
             if is_held_back {

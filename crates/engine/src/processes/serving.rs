@@ -63,6 +63,7 @@ impl Handle {
         Err(Error::new(ErrorKind::Locked, text))
     }
 
+    /// The names of this handle's options that the leader does not apply.
     fn overridden_options(&self) -> Result<Vec<&'static str>> {
         let mut names = Vec::new();
         let Self::Following(follower, Some(_)) = self else { return Ok(names) };

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use pentad_turns::{Claim, KeySet, Ticket, turn_of_thread};
 
-use super::member::{Member, lock};
+use super::member::{Member, RequestKind, lock};
 use super::request::{self, Connection, JOBS_MAX, Purpose};
 use crate::env::lock::{Condvar, Mutex};
 use crate::error::{Error, Result};
@@ -39,15 +39,18 @@ const REQUEST_BYTES_MAX: u64 = 8 << 20;
 
 #[derive(Debug, Default)]
 pub(super) struct Waits {
-    /// Each such wait holds a clone.
+    /// Counts the connections for ordinary turns: each of them holds a clone.
     turns: Arc<()>,
+    /// Counts the writes that wait alone: each of them holds a clone.
     single_writes: Arc<()>,
     /// Each group has one thread and one connection.
     groups: Mutex<BTreeMap<Group, Vec<Waiter>>>,
 }
 
-fn take_one(count: &Arc<()>, limit: usize) -> Option<Arc<()>> {
-    Some(Arc::clone(count)).filter(|taken| Arc::strong_count(taken) <= limit + 1)
+/// Clones `counter`, unless `limit` clones exist already.
+fn take_one(counter: &Arc<()>, limit: usize) -> Option<Arc<()>> {
+    let taken = Arc::clone(counter);
+    (Arc::strong_count(&taken) <= limit + 1).then_some(taken)
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -65,28 +68,43 @@ struct ReturnedWrite {
 
 type Waiter = Weak<ReturnedWrite>;
 
+/// The thread on which a returned write waits, if it waits alone.
+#[derive(Clone, Copy)]
+enum WaitOn {
+    ThisThread,
+    NewThread,
+}
+
 /// The result of another thread.
 #[derive(Debug)]
 struct Answer<T> {
-    slot: Mutex<(Option<T>, Waker)>,
+    slot: Mutex<Slot<T>>,
     is_set: Condvar,
+}
+
+#[derive(Debug)]
+struct Slot<T> {
+    value: Option<T>,
+    waker: Waker,
 }
 
 impl<T> Answer<T> {
     fn new() -> Self {
-        Self { slot: Mutex::new((None, Waker::noop().clone())), is_set: Condvar::new() }
+        Self { slot: Mutex::new(Slot { value: None, waker: Waker::noop().clone() }), is_set: Condvar::new() }
     }
 
     fn set(&self, value: T) {
-        let (_, waker) = std::mem::replace(&mut *lock(&self.slot), (Some(value), Waker::noop().clone()));
+        let filled = Slot { value: Some(value), waker: Waker::noop().clone() };
+        let Slot { waker, .. } = std::mem::replace(&mut *lock(&self.slot), filled);
         self.is_set.notify_all();
         waker.wake();
     }
 
     async fn get(&self) -> T {
         poll_fn(|context| {
-            let (value, _) = std::mem::replace(&mut *lock(&self.slot), (None, context.waker().clone()));
-            value.map_or(Poll::Pending, Poll::Ready)
+            let mut slot = lock(&self.slot);
+            slot.waker = context.waker().clone();
+            slot.value.take().map_or(Poll::Pending, Poll::Ready)
         })
         .await
     }
@@ -94,7 +112,7 @@ impl<T> Answer<T> {
     fn wait(&self) -> T {
         let mut slot = lock(&self.slot);
         loop {
-            if let Some(value) = slot.0.take() {
+            if let Some(value) = slot.value.take() {
                 return value;
             }
             slot = self.is_set.wait(slot).unwrap_or_else(PoisonError::into_inner);
@@ -104,7 +122,7 @@ impl<T> Answer<T> {
 
 pub(crate) struct Turn {
     pub(crate) id: u64,
-    /// Its drop leaves the queue.
+    /// Dropping the guard leaves the queue.
     pub(crate) guard: Box<dyn Any + Send + Sync>,
 }
 
@@ -114,7 +132,7 @@ impl Turn {
     }
 }
 
-/// Lets the leader return `job`. The function takes the returned batch.
+/// Lets the leader return `job`. The resulting function takes the batch, if it was returned.
 fn allow_return(job: &mut Job) -> impl FnOnce() -> Option<Batch> + use<> {
     let returned = Arc::default();
     if let Job::Commit(batch) = job {
@@ -139,39 +157,39 @@ impl Member {
         let returned = allow_return(&mut job);
         let result = self.run(job);
         match returned() {
-            Some(batch) => self.send_later(batch, true)?.answer.wait(),
+            Some(batch) => self.send_later(batch, WaitOn::ThisThread)?.answer.wait(),
             None => result,
         }
     }
 
-    /// The same without blocking.
+    /// Runs a job without blocking the thread. If a turn holds it back, waits for that turn and sends the job again.
     pub(super) async fn submit(self: Arc<Self>, mut job: Job) -> JobResult {
         let returned = allow_return(&mut job);
         let result = CommitFuture::new(self.clone(), job).await;
         let Some(batch) = returned() else { return result };
-        let write = self.send_later(batch, false)?;
+        let write = self.send_later(batch, WaitOn::NewThread)?;
         write.answer.get().await
     }
 
     /// Lets a returned batch wait. The waiting thread also sends it, because nobody may poll the future of its caller.
-    fn send_later(self: &Arc<Self>, mut batch: Batch, may_block: bool) -> Result<Arc<ReturnedWrite>> {
+    fn send_later(self: &Arc<Self>, mut batch: Batch, wait_on: WaitOn) -> Result<Arc<ReturnedWrite>> {
         // A write that waits has lost its turn.
         batch.in_turn(None);
         let claim = self.claim_of([&batch]).impatient(batch.admission.is_impatient);
         let write = Arc::new(ReturnedWrite { batch: Mutex::new(Some(batch)), answer: Answer::new() });
         let waiter = Arc::downgrade(&write);
         let Some(counted) = take_one(&self.waits.single_writes, SINGLE_WRITES_MAX) else {
-            return self.join_group(&claim, waiter).map(|()| write);
+            self.join_group(&claim, waiter)?;
+            return Ok(write);
         };
         let member = Arc::clone(self);
         let send = move || {
             member.wait_and_send(&claim, || vec![waiter]);
             drop(counted);
         };
-        if may_block {
-            send()
-        } else {
-            self.spawn(send)?
+        match wait_on {
+            WaitOn::ThisThread => send(),
+            WaitOn::NewThread => self.spawn(send)?,
         }
         Ok(write)
     }
@@ -182,13 +200,15 @@ impl Member {
         let mut groups = lock(&self.waits.groups);
         if !groups.contains_key(&group) {
             let mut keys = KeySet::default();
-            group.namespaces.iter().for_each(|name| keys.add_namespace(name));
+            for name in &group.namespaces {
+                keys.add_namespace(name);
+            }
             let claim = Claim::new(keys, Duration::ZERO, false).impatient(group.is_impatient);
             let member = Arc::clone(self);
             let group = group.clone();
             self.spawn(move || {
-                member
-                    .wait_and_send(&claim, || lock(&member.waits.groups).remove(&group).unwrap_or_default());
+                let take_waiters = || lock(&member.waits.groups).remove(&group).unwrap_or_default();
+                member.wait_and_send(&claim, take_waiters);
             })?;
         }
         let waiters = groups.entry(group).or_default();
@@ -208,14 +228,19 @@ impl Member {
             match next.and_then(|_connection| self.send_again(&writes)) {
                 Ok(returned) if returned.is_empty() => return,
                 Ok(returned) => waiters = returned,
-                Err(error) => return writes.iter().for_each(|write| write.answer.set(Err(error.clone()))),
+                Err(error) => {
+                    for write in &writes {
+                        write.answer.set(Err(error.clone()));
+                    }
+                    return;
+                }
             }
             drop(writes);
             next = self.wait_to_write(claim);
         }
     }
 
-    /// Returns the writes that meet another lock, as they may after a change of the leader.
+    /// Sends writes that have waited. Returns those that meet another lock, as they may after a change of the leader.
     fn send_again(&self, writes: &[Arc<ReturnedWrite>]) -> Result<Vec<Waiter>> {
         let mut jobs = Vec::new();
         let mut returns = Vec::new();
@@ -239,7 +264,7 @@ impl Member {
         Ok(waiters)
     }
 
-    /// These jobs keep their order, so they wait together, and share no request with others.
+    /// Runs `jobs`. They keep their order, so they wait together, and share no request with other jobs.
     pub(super) fn commit_all(&self, jobs: &[Job]) -> Result<Vec<JobResult>> {
         self.check_writable()?;
         let wait = |jobs: &[Job]| self.wait_to_write(&self.claim_of(jobs.iter().filter_map(Job::batch)));
@@ -251,8 +276,8 @@ impl Member {
                 self.check_writable()?;
                 let mut answers = self.send_jobs(first_request(rest))?;
                 let sent = answers.len();
-                answers.truncate(answers.iter().rposition(Option::is_some).map_or(0, |last| last + 1));
-                let answered = answers.len();
+                let answered = answers.iter().rposition(Option::is_some).map_or(0, |last| last + 1);
+                answers.truncate(answered);
                 // A job must not run after a later one that has its result.
                 results
                     .extend(answers.into_iter().map(|answer| answer.unwrap_or_else(|| Err(turned_away()))));
@@ -273,10 +298,10 @@ impl Member {
         Claim::new(written_keys(&self.follower.current().store.state, batches), Duration::ZERO, false)
     }
 
-    /// Later turns on these keys wait until the result is dropped.
+    /// Waits until the keys of `claim` may be written. Later turns on these keys wait until the result is dropped.
     fn wait_to_write(&self, claim: &Claim) -> Result<Option<Connection>> {
         match self.ask(claim, Purpose::Write)? {
-            (None, Some(connection)) if connection.has_leases => Err(turned_away()),
+            (None, Some(connection)) if connection.protocol.has_leases() => Err(turned_away()),
             (_, connection) => Ok(connection),
         }
     }
@@ -284,11 +309,15 @@ impl Member {
     /// Waits for a turn, first behind the other transactions of this process.
     pub(super) fn turn_blocking(self: &Arc<Self>, claim: &Claim) -> Result<Option<Turn>> {
         self.check_writable()?;
-        let _first = self.own_turns.turn(&claim.clone().with_lease(None)).inspect(Ticket::wait);
+        let first = self.own_turns.turn(&claim.clone().with_lease(None));
+        if let Some(first) = &first {
+            first.wait();
+        }
         self.ask_for_turn(claim)
     }
 
-    /// The same without blocking. If the future is dropped, the turn ends as soon as it begins.
+    /// Waits for a turn without blocking the thread, first behind the other transactions of this process. If the future
+    /// is dropped, the turn ends as soon as it begins.
     pub(super) async fn turn(self: &Arc<Self>, claim: Claim) -> Result<Option<Turn>> {
         self.check_writable()?;
         let first = self.own_turns.turn(&claim.clone().with_lease(None));
@@ -315,7 +344,7 @@ impl Member {
     fn ask(&self, claim: &Claim, purpose: Purpose) -> Result<(Option<u64>, Option<Connection>)> {
         self.check_writable()?;
         let mut connection = None;
-        let id = self.call(&mut connection, None, false, |connection, _| {
+        let id = self.call(&mut connection, None, RequestKind::Claim, |connection, _| {
             request::send_claim(connection, claim, purpose)
         })?;
         Ok((id, connection))

@@ -24,9 +24,11 @@ pub(super) const SOCKET_TIMEOUT: Duration = Duration::from_millis(250);
 const CHECK_PERIOD_NS: u64 = 1_000_000_000;
 /// A wait fails after this many checks in a row have found the leader stopped by a signal or a debugger.
 const STOPPED_CHECKS_MAX: u64 = 5;
-/// The same for a probe without an answer. The system does not report a frozen container as stopped.
+/// A wait fails after this many checks in a row without an answer to the probe. The system does not report a frozen
+/// container as stopped.
 const SILENT_CHECKS_MAX: u64 = 60;
-/// The same while a leader opens or closes the store, if the system does not reveal whether it runs.
+/// While a leader opens or closes the store, a wait fails after this many checks in a row without an answer, if the
+/// system does not reveal whether the leader runs.
 const UNANSWERED_CHECKS_MAX: u64 = 600;
 /// An idle leader is deposed after this many checks without an answer, or as soon as it is found stopped.
 const IDLE_SILENT_CHECKS_MAX: u64 = 3;
@@ -80,16 +82,7 @@ impl<'a> Watchdog<'a> {
             return Ok(());
         }
         self.checked_ns = clock.monotonic_ns();
-        // Without a probe, for example for lack of descriptors, only the state of the process counts.
-        let has_answered = self.poll_probe().ok();
-        let is_stopped = has_answered != Some(true) && leader.is_stopped();
-        let is_silent = has_answered == Some(false)
-            && flags.directory.is_raised(Flag::Publishing)?
-            && !self.follower.is_writer_starting()?;
-        self.stopped_checks = if is_stopped { self.stopped_checks + 1 } else { 0 };
-        self.silent_checks = if is_silent { self.silent_checks + 1 } else { 0 };
-        let is_unanswered = has_answered != Some(true) && !leader.is_known();
-        self.unanswered_checks = if is_unanswered { self.unanswered_checks + 1 } else { 0 };
+        self.update_counts(&leader)?;
         let checks_min = options.lock_timeout.as_secs();
         let state = if self.stopped_checks >= STOPPED_CHECKS_MAX.max(checks_min) {
             "is paused"
@@ -102,6 +95,21 @@ impl<'a> Watchdog<'a> {
         };
         let text = format!("{leader} leads the shared store {} and {state}; resume or end it", dir.display());
         Err(io::Error::new(io::ErrorKind::TimedOut, text))
+    }
+
+    /// Probes the leader, and extends or ends each series of checks without a sign of life.
+    fn update_counts(&mut self, leader: &Peer) -> io::Result<()> {
+        // Without a probe, for example for lack of descriptors, only the state of the process counts.
+        let has_answered = self.poll_probe().ok();
+        let is_stopped = has_answered != Some(true) && leader.is_stopped();
+        let is_silent = has_answered == Some(false)
+            && self.follower.flags.directory.is_raised(Flag::Publishing)?
+            && !self.follower.is_writer_starting()?;
+        self.stopped_checks = if is_stopped { self.stopped_checks + 1 } else { 0 };
+        self.silent_checks = if is_silent { self.silent_checks + 1 } else { 0 };
+        let is_unanswered = has_answered != Some(true) && !leader.is_known();
+        self.unanswered_checks = if is_unanswered { self.unanswered_checks + 1 } else { 0 };
+        Ok(())
     }
 
     /// Sends a probe unless one is under way. Returns whether the leader has answered or closed it.
