@@ -112,7 +112,7 @@ impl Index {
 
     /// The address of the record with this number, if it is on disk.
     pub(super) fn durable_position(&self, number: u64) -> Option<Address> {
-        self.position(number).filter(|_| number < self.durable_end)
+        if number < self.durable_end { self.position(number) } else { None }
     }
 
     /// Keeps at most `bytes` of recent records, and all unwritten ones.
@@ -124,12 +124,14 @@ impl Index {
 
     /// The record with this number, if it is in memory.
     pub(super) fn recent(&self, number: u64) -> Option<&Bytes> {
-        self.recent.get(usize::try_from(number.checked_sub(self.recent_first())?).ok()?)
+        let index = number.checked_sub(self.recent_first())?;
+        self.recent.get(usize::try_from(index).ok()?)
     }
 
     /// The address of the record with this number, if it was written.
     pub(super) fn position(&self, number: u64) -> Option<Address> {
-        self.positions.get(usize::try_from(number.checked_sub(self.first_retained)?).ok()?).copied()
+        let index = number.checked_sub(self.first_retained)?;
+        self.positions.get(usize::try_from(index).ok()?).copied()
     }
 
     /// The last written record whose address satisfies `is_early`. The predicate must hold for a prefix of
@@ -141,7 +143,10 @@ impl Index {
 
     /// Fails if the log accepts no further calls.
     pub(super) fn check(&self) -> Result<()> {
-        self.refusal.clone().map_or(Ok(()), Err)
+        match &self.refusal {
+            Some(refusal) => Err(refusal.clone()),
+            None => Ok(()),
+        }
     }
 
     /// Refuses all further calls. The first reason stays.

@@ -27,7 +27,7 @@ use crate::log::feature_flags::FeatureFlags;
 use crate::log::recovery::counter_limits::check_numbers;
 use crate::log::recovery::policy::RecoveryPolicy;
 use crate::log::recovery::resume::resume;
-use crate::log::recovery::{Checkpointed, recover, replay_undecided};
+use crate::log::recovery::{Checkpointed, Recovered, recover, replay_undecided};
 use crate::log::reserve::Reserve;
 use crate::log::sealing::sealer::{Sealer, Sealing};
 use crate::log::segment_table::SegmentTable;
@@ -158,21 +158,8 @@ fn load(dir: std::path::PathBuf, identity: Identity, options: &RecordLogOptions)
     environment.disk = Arc::new(PoisoningDisk::new(environment.disk, fence));
     let segments = Arc::new(SegmentTable::default());
     let mut replayed = ReplayState::new(Arc::clone(&segments));
-    let none = Checkpointed::default();
-    let recovered =
-        recover(&environment.disk, &dir, &identity, &mut RecoveryPolicy::Refuse, &none, &mut replayed)?;
+    let recovered = recover_and_check(&environment, &dir, &identity, &mut replayed)?;
     let first_retained = recovered.catalog.retention_watermark.0;
-    replayed.check(&dir, first_retained)?;
-    let mut end = recovered.state;
-    if let Some(active) = recovered.active.as_ref().filter(|active| !active.undecided.is_empty()) {
-        // The undecided frames are replayed on a copy first, because a refusal must come before they are
-        // written again.
-        let mut tried = replayed.clone();
-        replay_undecided(active, &identity, &mut end, &mut RecoveryPolicy::Refuse, &mut tried)?;
-        active.segment.set_end(active.durable_end);
-        tried.check(&dir, first_retained)?;
-    }
-    check_numbers(&dir, &recovered, &end)?;
 
     segments.change(recovered.segments.iter().cloned(), &[]);
     let catalog = CatalogFile::new(Arc::clone(&environment.disk), dir.clone(), recovered.catalog.clone());
@@ -223,6 +210,31 @@ fn load(dir: std::path::PathBuf, identity: Identity, options: &RecordLogOptions)
         closing,
         lock: Mutex::new(None),
     })
+}
+
+/// Reads the log into `replayed`, and refuses it if it is invalid. This changes nothing on disk.
+fn recover_and_check(
+    environment: &Environment,
+    dir: &Path,
+    identity: &Identity,
+    replayed: &mut ReplayState,
+) -> Result<Recovered> {
+    let no_checkpoint = Checkpointed::default();
+    let recovered =
+        recover(&environment.disk, dir, identity, &mut RecoveryPolicy::Refuse, &no_checkpoint, replayed)?;
+    let first_retained = recovered.catalog.retention_watermark.0;
+    replayed.check(dir, first_retained)?;
+    let mut end = recovered.state;
+    if let Some(active) = recovered.active.as_ref().filter(|active| !active.undecided.is_empty()) {
+        // The undecided frames are replayed on a copy first, because a refusal must come before they are
+        // written again.
+        let mut tried = replayed.clone();
+        replay_undecided(active, identity, &mut end, &mut RecoveryPolicy::Refuse, &mut tried)?;
+        active.segment.set_end(active.durable_end);
+        tried.check(dir, first_retained)?;
+    }
+    check_numbers(dir, &recovered, &end)?;
+    Ok(recovered)
 }
 
 /// Adds advice to an error that reports damage.

@@ -36,6 +36,13 @@ struct Inner<S, T> {
     closed: bool,
 }
 
+impl<S, T> Inner<S, T> {
+    /// Whether work waits that no group holds back.
+    fn has_released_work(&self) -> bool {
+        !self.waiting.is_empty() && (self.holders == 0 || self.closed)
+    }
+}
+
 /// Marks the queue as busy until it is dropped.
 struct Busy<'q, S, T>(&'q Queue<S, T>);
 
@@ -78,7 +85,9 @@ impl<S, T> Queue<S, T> {
         let before = inner.waiting.len();
         let result = change(&mut inner.state, &mut inner.waiting);
         let added = inner.waiting.len() > before;
-        let wake = added && ((urgent && !inner.urgent) || (before == 0 && !inner.ticking));
+        let becomes_urgent = urgent && !inner.urgent;
+        let needs_tick = before == 0 && !inner.ticking;
+        let wake = added && (becomes_urgent || needs_tick);
         inner.urgent |= added && urgent;
         drop(guard);
         if wake {
@@ -103,8 +112,7 @@ impl<S, T> Queue<S, T> {
     pub(super) fn run_on_this_thread(&self, mut work: impl FnMut(Vec<T>)) {
         loop {
             let mut guard = self.lock();
-            let ready = !guard.waiting.is_empty() && (guard.holders == 0 || guard.closed);
-            if guard.busy || !ready {
+            if guard.busy || !guard.has_released_work() {
                 return;
             }
             let taken = take(&mut guard);
@@ -124,7 +132,8 @@ impl<S, T> Queue<S, T> {
         if guard.busy || guard.holders > 0 {
             guard.urgent = true;
             drop(guard);
-            return self.changed.notify_one();
+            self.changed.notify_one();
+            return;
         }
         let taken = take(&mut guard);
         drop(guard);
@@ -137,8 +146,7 @@ impl<S, T> Queue<S, T> {
     pub(super) fn serve(&self, mut work: impl FnMut(Vec<T>), mut idle: impl FnMut()) {
         let mut guard = self.lock();
         loop {
-            let waits = !guard.waiting.is_empty() && (guard.holders == 0 || guard.closed);
-            if waits && !guard.busy && (guard.urgent || guard.closed) {
+            if guard.has_released_work() && !guard.busy && (guard.urgent || guard.closed) {
                 let taken = take(&mut guard);
                 drop(guard);
                 let busy = Busy(self);
@@ -152,8 +160,8 @@ impl<S, T> Queue<S, T> {
             } else {
                 guard.ticking = true;
                 let waited = self.changed.wait_timeout(guard, TICK);
-                let timeout;
-                (guard, timeout) = waited.unwrap_or_else(PoisonError::into_inner);
+                let (relocked, timeout) = waited.unwrap_or_else(PoisonError::into_inner);
+                guard = relocked;
                 guard.ticking = false;
                 if timeout.timed_out() && !guard.busy {
                     if guard.waiting.is_empty() {

@@ -55,42 +55,54 @@ impl RecordLogState {
     /// Later records are not read.
     pub(super) fn read(&self, range: &Range<u64>, bytes_max: u64) -> Result<Vec<(u64, Bytes)>> {
         let mut sources = Vec::with_capacity(LOOKUPS_PER_LOCK);
-        'restart: loop {
-            let mut records: Vec<(u64, Bytes)> = Vec::new();
-            let mut bytes_left = bytes_max;
-            let mut from = range.start;
-            let mut seen = None;
-            loop {
-                sources.clear();
-                // The segment table is taken under the lock. Records that are purged later stay mapped while
-                // it is held.
-                let (first, truncations, held) = self.queue.with(|index| {
-                    let first = look_up(index, from..range.end, bytes_left, &mut sources);
-                    (first, index.truncations, self.segments.held())
-                });
-                if *seen.get_or_insert(truncations) != truncations {
-                    // Records that were already read may have been replaced, and must not be combined with
-                    // later ones.
-                    continue 'restart;
-                }
-                let (count, purged) = (sources.len(), first > from && !records.is_empty());
-                if count == 0 || purged {
-                    return Ok(records);
-                }
-                for (number, source) in (first..).zip(sources.drain(..)) {
-                    let limit = if records.is_empty() { u64::MAX } else { bytes_left };
-                    let record = match source {
-                        Source::Memory(record) => Some(record).filter(|record| record.len() as u64 <= limit),
-                        Source::Segment(address) => self.record_at(&held, address, number, limit)?,
-                    };
-                    let Some(record) = record else { return Ok(records) };
-                    let left = bytes_left.checked_sub(record.len() as u64);
-                    records.push((number, record));
-                    let Some(left) = left else { return Ok(records) };
-                    bytes_left = left;
-                }
-                from = first + count as u64;
+        loop {
+            if let Some(records) = self.try_read(range, bytes_max, &mut sources)? {
+                return Ok(records);
             }
+        }
+    }
+
+    /// One attempt of [`Self::read`], which looks the records up in pieces. Returns `None` if a truncation came between
+    /// two pieces: the records that were already read may have been replaced, and must not be combined with later ones.
+    fn try_read(
+        &self,
+        range: &Range<u64>,
+        bytes_max: u64,
+        sources: &mut Vec<Source>,
+    ) -> Result<Option<Vec<(u64, Bytes)>>> {
+        let mut records: Vec<(u64, Bytes)> = Vec::new();
+        let mut bytes_left = bytes_max;
+        let mut from = range.start;
+        let mut first_truncations = None;
+        loop {
+            sources.clear();
+            // The segment table is taken under the lock. Records that are purged later stay mapped while
+            // it is held.
+            let (first, truncations, table) = self.queue.with(|index| {
+                let first = look_up(index, from..range.end, bytes_left, sources);
+                (first, index.truncations, self.segments.held())
+            });
+            if *first_truncations.get_or_insert(truncations) != truncations {
+                return Ok(None);
+            }
+            let count = sources.len();
+            let has_purged_gap = first > from && !records.is_empty();
+            if count == 0 || has_purged_gap {
+                return Ok(Some(records));
+            }
+            for (number, source) in (first..).zip(sources.drain(..)) {
+                let limit = if records.is_empty() { u64::MAX } else { bytes_left };
+                let record = match source {
+                    Source::Memory(record) => Some(record).filter(|record| record.len() as u64 <= limit),
+                    Source::Segment(address) => self.record_at(&table, address, number, limit)?,
+                };
+                let Some(record) = record else { return Ok(Some(records)) };
+                let left = bytes_left.checked_sub(record.len() as u64);
+                records.push((number, record));
+                let Some(left) = left else { return Ok(Some(records)) };
+                bytes_left = left;
+            }
+            from = first + count as u64;
         }
     }
 

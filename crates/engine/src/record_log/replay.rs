@@ -14,7 +14,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::index::Index;
-use super::writer::SegmentContents;
+use super::writer::{SegmentContents, SmallRecord};
 use crate::error::{Error, Result};
 use crate::format::address::Address;
 use crate::format::bytes::u64_at;
@@ -35,6 +35,7 @@ pub(super) struct ReplayState {
     positions: VecDeque<Address>,
     first_retained: u64,
     written: SegmentContents,
+    /// The kind of the frame whose entries are being replayed.
     kind: FrameKind,
     fault: Option<Error>,
     /// Damaged records and small records that are still needed.
@@ -83,7 +84,7 @@ impl ReplayState {
     pub(super) fn finish(self) -> (Index, SegmentContents) {
         let small = self.written.small.iter();
         let small: BTreeMap<Bytes, Bytes> =
-            small.map(|(key, (value, _))| (key.clone(), value.clone())).collect();
+            small.map(|(key, record)| (key.clone(), record.value.clone())).collect();
         (Index::new(self.first_retained, self.positions, small), self.written)
     }
 
@@ -160,9 +161,9 @@ impl Replay for ReplayState {
                 self.corrupt.insert(number, Error::damaged(&segment.path, layout.payload, what));
             }
         } else if let Some(payload) = payload {
-            let value = (Bytes::copy_from_slice(payload), segment.id);
+            let record = SmallRecord { value: Bytes::copy_from_slice(payload), segment: segment.id };
             self.corrupt_small.remove(key);
-            self.written.small.insert(Bytes::copy_from_slice(key), value);
+            self.written.small.insert(Bytes::copy_from_slice(key), record);
         } else {
             let what = format!("the small record {} fails its checksum", crate::escape_key(key));
             let fault = Error::damaged(&segment.path, layout.payload, what);
@@ -182,6 +183,7 @@ impl Replay for ReplayState {
             self.written.watermark_segment = Some(segment.id);
             return self.purge_before(number);
         }
+        // The frame is a truncation, which removes the records from `number` on.
         self.corrupt.split_off(&number);
         match (self.first, self.next()) {
             (Some(first), Some(next)) if (first..=next).contains(&number) => {

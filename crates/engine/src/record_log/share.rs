@@ -40,12 +40,18 @@ pub(super) struct Sharing {
 struct State {
     /// Recent bytes of values, less seven times the other bytes.
     credit: u64,
-    /// The last offer: the position of its record, and the bytes of its values.
-    last: Option<(LogOffset, u64)>,
+    last_offer: Option<Offer>,
     /// The segment whose records are shared.
     shared: Option<SegmentId>,
     /// A segment that is worth sharing, but the feature flag is missing or too much of it is written.
     wanted: Option<SegmentId>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Offer {
+    /// The position of the record.
+    at: LogOffset,
+    value_bytes: u64,
 }
 
 impl Sharing {
@@ -64,14 +70,16 @@ impl Sharing {
 
     /// Notes an offer of the record at `offset`, and returns whether it is shared.
     fn admits(&self, segment: &Segment, offset: u64, value_bytes: u64) -> bool {
-        let (mut state, at) = (self.state(), segment.log_offset(offset));
+        let mut state = self.state();
+        let at = segment.log_offset(offset);
         let threshold = self.segment_bytes / THRESHOLD_DIVISOR;
-        let other_bytes =
-            state.last.map_or(0, |(last, bytes)| at.0.saturating_sub(last.0).saturating_sub(bytes));
+        let other_bytes = state
+            .last_offer
+            .map_or(0, |last| at.0.saturating_sub(last.at.0).saturating_sub(last.value_bytes));
         let left = state.credit.saturating_sub(other_bytes.saturating_mul(GARBAGE_DIVISOR - 1));
         // A single record is no evidence, however long: the bytes around it decide.
         state.credit = left.saturating_add(value_bytes.min(2 * threshold)).min(4 * threshold);
-        state.last = Some((at, value_bytes));
+        state.last_offer = Some(Offer { at, value_bytes });
         if state.shared != Some(segment.id) && left >= threshold {
             if self.is_late(offset) || !self.feature_flags.is_enabled(Feature::LinkedSegments) {
                 state.wanted = Some(segment.id);
@@ -87,14 +95,17 @@ impl Sharing {
     pub(super) fn prepare(&self, writer: &mut LogWriter) -> Result<(), WriteFailure> {
         let Some(wanted) = self.state().wanted.take() else { return Ok(()) };
         let context = &writer.context;
-        let enabled = self.feature_flags.enable(
+        let mut prepared = self.feature_flags.enable(
             Feature::LinkedSegments,
             &*context.environment.disk,
             &context.dir,
             &context.catalog,
         );
         let must_roll = writer.active.segment.id == wanted && self.is_late(writer.active.tail);
-        match enabled.and_then(|()| if must_roll { writer.roll(0, WritePurpose::Ordinary) } else { Ok(()) }) {
+        if prepared.is_ok() && must_roll {
+            prepared = writer.roll(0, WritePurpose::Ordinary);
+        }
+        match prepared {
             Err(WriteFailure::Refused(_)) => Ok(()),
             result => result,
         }
@@ -107,12 +118,10 @@ impl RecordLogState {
             Some((index.durable_position(number)?, index.recent(number).cloned(), self.segments.held()))
         });
         let Some((address, recent, table)) = found else { return Ok(None) };
-        let segment = table.in_slot(address.segment_slot());
-        let Some(segment) =
-            segment.filter(|segment| self.sharing.admits(segment, address.offset(), value_bytes))
-        else {
+        let Some(segment) = table.in_slot(address.segment_slot()) else { return Ok(None) };
+        if !self.sharing.admits(segment, address.offset(), value_bytes) {
             return Ok(None);
-        };
+        }
         let bytes = match recent {
             Some(recent) => Some(recent),
             None => self.record_at(&table, address, number, u64::MAX)?,
@@ -166,9 +175,15 @@ impl SharedRecord {
     pub(crate) fn start_of(&self, part: &[u8]) -> Option<u32> {
         let skipped = part.as_ptr().addr().checked_sub(self.bytes.as_ptr().addr())?;
         let is_inside = !part.is_empty() && skipped.checked_add(part.len())? <= self.bytes.len();
-        let start =
-            is_inside.then(|| self.start + skipped as u64).filter(|start| start.is_multiple_of(UNIT))?;
-        u32::try_from(start + part.len() as u64).and(u32::try_from(start)).ok()
+        if !is_inside {
+            return None;
+        }
+        let start = self.start + skipped as u64;
+        let end = start + part.len() as u64;
+        if !start.is_multiple_of(UNIT) || u32::try_from(end).is_err() {
+            return None;
+        }
+        u32::try_from(start).ok()
     }
 }
 

@@ -50,7 +50,7 @@ pub(super) enum Urgency {
     Now,
     /// With the next call or tick.
     Later,
-    /// The same, and the call needs no sync.
+    /// With the next call or tick, and the call needs no sync.
     Lazy,
 }
 
@@ -239,9 +239,10 @@ impl RecordLogState {
     /// Frees purged segments, unless a callback has closed the log or a failure has ended it.
     fn free_segments(&self) -> Result<()> {
         let mut guard = self.record_writer.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(record_writer) = guard.as_mut().filter(|_| self.poisoned.get().is_none()) else {
+        let Some(record_writer) = guard.as_mut() else { return Ok(()) };
+        if self.poisoned.get().is_some() {
             return Ok(());
-        };
+        }
         record_writer.free_segments().map_err(WriteFailure::into_error)
     }
 
@@ -284,7 +285,10 @@ impl RecordLogState {
 
     fn idle(&self) {
         let mut guard = self.record_writer.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(record_writer) = guard.as_mut().filter(|_| self.poisoned.get().is_none()) else { return };
+        let Some(record_writer) = guard.as_mut() else { return };
+        if self.poisoned.get().is_some() {
+            return;
+        }
         match record_writer.append_marker_if_due() {
             // On a full disk the sync marker can wait, because the next frame records the same fact.
             Ok(()) | Err(WriteFailure::Refused(_)) => {}

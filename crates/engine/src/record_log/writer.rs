@@ -56,10 +56,17 @@ pub(super) struct RecordWriter {
 pub(super) struct SegmentContents {
     /// For each segment with records, the number after the highest one.
     pub(super) ends: BTreeMap<SegmentId, u64>,
-    /// The newest small record of each key, and its segment.
-    pub(super) small: BTreeMap<Bytes, (Bytes, SegmentId)>,
+    /// The newest small record of each key.
+    pub(super) small: BTreeMap<Bytes, SmallRecord>,
     /// The segment with the newest retention watermark.
     pub(super) watermark_segment: Option<SegmentId>,
+}
+
+/// The value of a small record, and the segment that holds it.
+#[derive(Clone, Debug)]
+pub(super) struct SmallRecord {
+    pub(super) value: Bytes,
+    pub(super) segment: SegmentId,
 }
 
 /// A finished write that the readers' index must learn.
@@ -153,7 +160,8 @@ fn is_replaced(key: &Bytes, later: &[Call]) -> bool {
 
 /// An entry with a value and a key. The key of a record is its number.
 fn entry<'a>(key: &'a [u8], value: &'a [u8]) -> FrameEntry<'a> {
-    let (subject, value) = (Subject::Key(key), FrameValue::Inline(value));
+    let subject = Subject::Key(key);
+    let value = FrameValue::Inline(value);
     FrameEntry { subject, value, deadline: None, moved: None, revision: None }
 }
 
@@ -176,13 +184,15 @@ impl RecordWriter {
     ) -> Result<(), WriteFailure> {
         let alignment = self.writer.context.identity.alignment.bytes();
         while !planned.is_empty() {
-            let (mut count, mut bytes) = (0, 0);
+            let mut count = 0;
+            let mut bytes = 0;
             while let Some(pending) = planned.get(count) {
                 let more = pending.bytes_max(alignment);
                 if count > 0 && bytes + more > CHUNK_BYTES_MAX {
                     break;
                 }
-                (count, bytes) = (count + 1, bytes + more);
+                count += 1;
+                bytes += more;
             }
             let (chunk, rest) = planned.split_at(count);
             report(self.write_chunk(chunk, bytes)?);
@@ -235,13 +245,14 @@ impl RecordWriter {
                 PendingFrame::Small(small) => {
                     frames.frame(header, small.iter().map(|(key, value)| entry(key, value)), |_| {});
                     for &(key, value) in small {
-                        self.written.small.insert(key.clone(), (value.clone(), segment.id));
+                        let record = SmallRecord { value: value.clone(), segment: segment.id };
+                        self.written.small.insert(key.clone(), record);
                     }
                 }
             }
         }
         self.writer.write(frames)?;
-        // No thread would free them later.
+        // No thread would free the buffers later.
         self.writer.buffers.trim(Buffers::IDLE_BYTES_MAX);
         segment.set_end(self.writer.active.tail);
         Ok(events)
@@ -343,8 +354,8 @@ impl RecordWriter {
             .written
             .small
             .iter()
-            .filter(|(_, (_, segment))| is_freed(*segment))
-            .map(|(key, (value, _))| (key.clone(), value.clone()))
+            .filter(|(_, record)| is_freed(record.segment))
+            .map(|(key, record)| (key.clone(), record.value.clone()))
             .collect();
         let mut planned = Vec::new();
         if !small.is_empty() {

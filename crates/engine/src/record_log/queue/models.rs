@@ -22,7 +22,8 @@ fn loom_a_thread_does_all_that_two_others_ask_for_in_its_order() {
         let queue = Arc::new(Numbers::new(0));
         let done = Arc::new(Mutex::new(Vec::new()));
         let server = {
-            let (queue, done) = (Arc::clone(&queue), Arc::clone(&done));
+            let queue = Arc::clone(&queue);
+            let done = Arc::clone(&done);
             thread::spawn(move || queue.serve(|numbers| done.lock().unwrap().extend(numbers), || {}))
         };
         let other = {
@@ -50,7 +51,8 @@ fn loom_without_a_thread_the_callers_do_all_and_one_at_a_time() {
             });
         };
         let other = {
-            let (queue, done) = (Arc::clone(&queue), Arc::clone(&done));
+            let queue = Arc::clone(&queue);
+            let done = Arc::clone(&done);
             thread::spawn(move || work(&queue, &done))
         };
         work(&queue, &done);
@@ -68,7 +70,8 @@ fn loom_a_helper_and_the_thread_work_one_at_a_time_and_a_close_waits_for_both() 
             |done: &Mutex<Vec<u64>>, numbers| done.try_lock().expect("two work at a time").extend(numbers);
         submit_next(&queue, false);
         let helper = {
-            let (queue, done) = (Arc::clone(&queue), Arc::clone(&done));
+            let queue = Arc::clone(&queue);
+            let done = Arc::clone(&done);
             thread::spawn(move || queue.help(|numbers| work(&done, numbers)))
         };
         submit_next(&queue, true);
@@ -86,7 +89,8 @@ fn loom_held_work_runs_after_its_release() {
         let done = Arc::new(Mutex::new(Vec::new()));
         queue.hold();
         let server = {
-            let (queue, done) = (Arc::clone(&queue), Arc::clone(&done));
+            let queue = Arc::clone(&queue);
+            let done = Arc::clone(&done);
             thread::spawn(move || queue.serve(|numbers| done.lock().unwrap().push(numbers), || {}))
         };
         submit_next(&queue, true);
