@@ -13,7 +13,8 @@ pub trait Clock: Debug + Send + Sync + 'static {
     /// Nanoseconds since an arbitrary start; never decreases.
     fn monotonic_ns(&self) -> u64;
 
-    /// Both readings to within a tick of the kernel, if these are cheaper and drive store time.
+    /// The wall time and the monotonic time to within a tick of the kernel, if these coarse readings are cheaper and
+    /// drive store time.
     #[doc(hidden)]
     fn coarse_ns(&self) -> Option<(u64, u64)> {
         None

@@ -86,7 +86,8 @@ mod tests {
     #[test]
     fn two_different_clocks_advance() {
         assert_ne!(CLOCKS[0], CLOCKS[1]);
-        let (before, pause) = (Uptime::now(), Duration::from_millis(2));
+        let before = Uptime::now();
+        let pause = Duration::from_millis(2);
         std::thread::sleep(pause);
         let after = Uptime::now();
         assert!(after.total >= before.total + pause && after.awake >= before.awake + pause, "{after:?}");

@@ -135,7 +135,8 @@ pub trait Disk: Debug + Send + Sync + 'static {
     /// Takes a lock on an existing file without waiting. Returns `None` if another holder, in this process or
     /// another, prevents it.
     fn lock(&self, path: &Path, mode: LockMode) -> io::Result<Option<Box<dyn Lock>>>;
-    /// The same for a directory. The default fails with `Unsupported`.
+    /// Takes a lock on a directory without waiting. Returns `None` if another holder prevents it. The default fails with
+    /// `Unsupported`.
     fn lock_dir(&self, _dir: &Path, _mode: LockMode) -> io::Result<Option<Box<dyn Lock>>> {
         Err(io::Error::new(io::ErrorKind::Unsupported, "the disk has no locks on directories"))
     }
@@ -214,8 +215,8 @@ pub trait File: Debug + Send + Sync {
     }
     /// Maps the first `length` bytes for reading. Writes with [`File::write_at`] are visible in the map.
     fn map(&self, length: u64) -> io::Result<Map>;
-    /// The same, but the file may still be shorter. Bytes after its end must not be read until the file has
-    /// grown that far. Fails with `Unsupported` if a map cannot exceed its file, as on Windows.
+    /// Maps the first `length` bytes for reading, although the file may still be shorter. Bytes after its end must not be
+    /// read until the file has grown that far. Fails with `Unsupported` if a map cannot exceed its file, as on Windows.
     fn map_ahead(&self, length: u64) -> io::Result<Map> {
         self.map(length)
     }

@@ -31,12 +31,12 @@ impl fmt::Debug for Fence {
 }
 
 impl Fence {
-    /// It lets everything pass until it is armed.
+    /// A fence for the store in `dir`, which lets everything pass until it is armed.
     pub(crate) fn new(dir: impl Into<PathBuf>) -> Arc<Self> {
         Arc::new(Self { dir: dir.into(), check: ArcSwapOption::empty(), poisoned: Arc::default() })
     }
 
-    /// Only the first call has an effect.
+    /// Makes `check` the test of ownership. Only the first call has an effect.
     pub(crate) fn arm(&self, check: impl Fn() -> io::Result<()> + Send + Sync + 'static) {
         if !self.is_armed() {
             self.check.store(Some(Arc::new(Box::new(check))));
@@ -45,26 +45,30 @@ impl Fence {
 
     /// Lets go of the file that the test reads, at the close. A failure lasts.
     pub(crate) fn release(&self) {
-        let failure = self.check().err().map(|error| {
-            Arc::new(Box::new(move || Err(io::Error::new(error.kind(), error.to_string()))) as Check)
-        });
-        self.check.store(failure);
+        let Err(error) = self.check() else {
+            self.check.store(None);
+            return;
+        };
+        let always_fails: Check = Box::new(move || Err(io::Error::new(error.kind(), error.to_string())));
+        self.check.store(Some(Arc::new(always_fails)));
     }
 
     pub(crate) fn is_armed(&self) -> bool {
         self.check.load().is_some()
     }
 
-    /// A failure poisons the store.
+    /// Runs the test of ownership, if the fence is armed. A failure poisons the store.
     pub(crate) fn check(&self) -> io::Result<()> {
         self.check.load().as_ref().map_or(Ok(()), |check| self.run(check))
     }
 
     #[cfg_attr(optimized, inline(always))]
     fn run(&self, check: &Check) -> io::Result<()> {
-        check().inspect_err(|error| {
+        let result = check();
+        if let Err(error) = &result {
             self.poisoned.get_or_init(|| Error::io("write to", &self.dir, error));
-        })
+        }
+        result
     }
 }
 

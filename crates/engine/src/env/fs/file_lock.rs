@@ -97,7 +97,7 @@ pub(crate) struct Uninherited<T: AsRawFd> {
 }
 
 impl<T: AsRawFd> Uninherited<T> {
-    /// Forks wait for `open`, so it must not block.
+    /// Opens a descriptor with `open`. Forks wait for that call, so it must not block.
     pub(crate) fn open(open: impl FnOnce() -> io::Result<T>) -> io::Result<Self> {
         let process = Process::current()?;
         let mut all = descriptors();
@@ -106,10 +106,12 @@ impl<T: AsRawFd> Uninherited<T> {
         Ok(Self { owner: Some(owner), process })
     }
 
-    /// Fails in a forked child.
+    /// The owner of the descriptor. Fails in a forked child.
     pub(crate) fn get(&self) -> io::Result<&T> {
-        let owner = self.owner.as_ref().filter(|_| self.process.is_current());
-        owner.ok_or_else(|| io::Error::other("it was opened before this process was forked"))
+        match &self.owner {
+            Some(owner) if self.process.is_current() => Ok(owner),
+            _ => Err(io::Error::other("it was opened before this process was forked")),
+        }
     }
 }
 
@@ -154,7 +156,9 @@ impl Drop for FileLock {
     fn drop(&mut self) {
         // `posix_spawn` runs no handlers, so a process that another thread starts has a copy of the descriptor
         // until it executes its program. If the unlock fails, the last close releases the lock.
-        drop(self.0.get().and_then(|file| Ok(flock(file, FlockOperation::Unlock)?)));
+        if let Ok(file) = self.0.get() {
+            flock(file, FlockOperation::Unlock).ok();
+        }
     }
 }
 

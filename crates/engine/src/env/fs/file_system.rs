@@ -44,13 +44,16 @@ pub(crate) fn remote_mount_id(disk: &dyn Disk, dir: &Path) -> std::io::Result<Op
         use crate::env::{OsRandom, Random as _};
 
         // Without `/proc`, each open counts as another mount.
-        let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id")
-            .map(String::into_bytes)
-            .or_else(|_| {
+        let boot = match std::fs::read_to_string("/proc/sys/kernel/random/boot_id") {
+            Ok(id) => id.into_bytes(),
+            Err(_) => {
                 let mut random = vec![0; 16];
-                OsRandom.fill(&mut random).map(|()| random)
-            })?;
-        return Ok(Some(xxhash_rust::xxh3::xxh3_64_with_seed(&boot, rustix::fs::fstat(descriptor)?.st_dev)));
+                OsRandom.fill(&mut random)?;
+                random
+            }
+        };
+        let device = rustix::fs::fstat(descriptor)?.st_dev;
+        return Ok(Some(xxhash_rust::xxh3::xxh3_64_with_seed(&boot, device)));
     }
     Ok(None)
 }
@@ -66,7 +69,7 @@ pub(crate) enum FileSystem {
     ZfsOrBcachefs,
     /// Not known to be local: FUSE, virtiofs, 9p, NFS and so on.
     Remote,
-    /// Any other one, or a simulated disk.
+    /// Any other file system, or a simulated disk.
     Other,
 }
 
@@ -86,7 +89,7 @@ impl FileSystem {
         matches!(self, Self::Btrfs | Self::ZfsOrBcachefs)
     }
 
-    /// Whether it may need a new one, at least after a snapshot or a reflink.
+    /// Whether a write to an existing block may need a new one, at least after a snapshot or a reflink.
     pub(crate) fn shares_blocks(self) -> bool {
         self.copies_on_write() || self == Self::Xfs
     }

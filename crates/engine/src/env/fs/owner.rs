@@ -24,7 +24,7 @@ impl Owner {
     /// The owner of the file `marker` in `dir`, or of the directory while that file is missing. `None` if the
     /// owner is this process or root, who can open all its files anyway, and no other user may read the marker.
     pub(super) fn of(dir: BorrowedFd<'_>, marker: &str) -> io::Result<Option<Self>> {
-        let (found, mode, needs_chown) = match rustix::fs::statat(dir, marker, AtFlags::empty()) {
+        let (found, mode, only_owner_writes) = match rustix::fs::statat(dir, marker, AtFlags::empty()) {
             Ok(found) => {
                 let mode = Mode::from_raw_mode(found.st_mode & 0o666);
                 (found, mode, !mode.intersects(Mode::WGRP | Mode::WOTH))
@@ -32,9 +32,10 @@ impl Owner {
             Err(Errno::NOENT) => (rustix::fs::fstat(dir)?, Mode::empty(), false),
             Err(e) => return Err(e.into()),
         };
-        let (user, group) = (Uid::from_raw(found.st_uid), Gid::from_raw(found.st_gid));
+        let user = Uid::from_raw(found.st_uid);
+        let group = Gid::from_raw(found.st_gid);
         let is_foreign = !user.is_root() && user != rustix::process::geteuid();
-        let needs_chown = needs_chown && is_foreign;
+        let needs_chown = only_owner_writes && is_foreign;
         let owner = Self { user, group, mode: mode | Mode::RUSR | Mode::WUSR, needs_chown };
         Ok((is_foreign || mode.intersects(Mode::RGRP | Mode::ROTH)).then_some(owner))
     }
@@ -43,15 +44,17 @@ impl Owner {
     pub(super) fn assign(&self, new: BorrowedFd<'_>) -> io::Result<()> {
         let found = rustix::fs::fstat(new)?;
         let is_directory = FileType::from_raw_mode(found.st_mode) == FileType::Directory;
+        // Each right to read a directory also gives the right to search it.
         let searchable = if is_directory { (self.mode.as_raw_mode() & 0o444) >> 2 } else { 0 };
-        let permitted = rustix::fs::fchmod(new, self.mode | Mode::from_raw_mode(searchable));
+        let mode = self.mode | Mode::from_raw_mode(searchable);
+        let permitted = rustix::fs::fchmod(new, mode);
         if found.st_uid == self.user.as_raw() {
             // The owner can use the file already. Some file systems show all files as those of one user, and
             // refuse every change. Another user then gets the error at the open of the file.
             if found.st_gid != self.group.as_raw() && rustix::fs::fchown(new, None, Some(self.group)).is_err()
             {
                 // The permissions were meant for another group.
-                rustix::fs::fchmod(new, (self.mode | Mode::from_raw_mode(searchable)) - Mode::RWXG).ok();
+                rustix::fs::fchmod(new, mode - Mode::RWXG).ok();
             }
             return Ok(());
         }

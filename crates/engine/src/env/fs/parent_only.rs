@@ -18,8 +18,14 @@ use memmap2::MmapRaw;
 
 struct Registry {
     descriptors: BTreeSet<RawFd>,
-    /// The length of each map and the number of its [`InheritedBytes`], by its address.
-    maps: BTreeMap<usize, (usize, usize)>,
+    /// The maps by their addresses.
+    maps: BTreeMap<usize, RegisteredMap>,
+}
+
+struct RegisteredMap {
+    length: usize,
+    /// The number of [`InheritedBytes`] in the map. A child keeps a map that has any.
+    inherited_values: usize,
 }
 
 static IS_ENABLED: AtomicBool = AtomicBool::new(false);
@@ -64,12 +70,12 @@ extern "C" fn in_parent() {
 /// After a failed call, the child merely keeps that file.
 extern "C" fn in_child() {
     let Ok(Some(mut registry)) = FORKING.try_with(Cell::take) else { return };
-    for (start, (length, _)) in registry.maps.iter().filter(|(_, (_, values))| *values == 0) {
+    for (start, map) in registry.maps.iter().filter(|(_, map)| map.inherited_values == 0) {
         let flags = libc::MAP_FIXED | libc::MAP_PRIVATE | libc::MAP_ANON | libc::MAP_NORESERVE;
         // SAFETY: a fixed `mmap` requires that nobody reads the replaced memory, which the caller of
         // `release_files_at_fork` has promised. A map leaves the registry before it is unmapped.
         unsafe {
-            libc::mmap(std::ptr::without_provenance_mut(*start), *length, libc::PROT_NONE, flags, -1, 0)
+            libc::mmap(std::ptr::without_provenance_mut(*start), map.length, libc::PROT_NONE, flags, -1, 0)
         };
     }
     // A daemon closes and reuses these numbers, so its children must leave them alone. The memory is not freed,
@@ -103,7 +109,9 @@ impl ParentOnly {
     }
 
     pub(in crate::env) fn map(map: &MmapRaw) -> Option<Self> {
-        registry()?.maps.insert(map.as_ptr().addr(), (map.len(), 0));
+        registry()?
+            .maps
+            .insert(map.as_ptr().addr(), RegisteredMap { length: map.len(), inherited_values: 0 });
         Some(Self::Map(map.as_ptr().addr()))
     }
 }
@@ -126,11 +134,12 @@ impl InheritedBytes {
     fn count(&self, change: isize) {
         let address = self.0.as_ptr().addr();
         // An empty value does not keep its map.
-        if let Some(mut registry) = registry().filter(|_| !self.0.is_empty())
-            && let Some((start, (length, values))) = registry.maps.range_mut(..=address).next_back()
-            && address - start < *length
+        if let Some(mut registry) = registry()
+            && !self.0.is_empty()
+            && let Some((start, map)) = registry.maps.range_mut(..=address).next_back()
+            && address - start < map.length
         {
-            *values = values.wrapping_add_signed(change);
+            map.inherited_values = map.inherited_values.wrapping_add_signed(change);
         }
     }
 }

@@ -42,7 +42,10 @@ pub(super) fn fill_with_zeros(
         return Ok(());
     }
     let pages = (bytes.end - bytes.start) / PAGE.len() as u64;
-    (0..pages).try_for_each(|page| file.write_all_at(&PAGE, bytes.start + page * PAGE.len() as u64))
+    for page in 0..pages {
+        file.write_all_at(&PAGE, bytes.start + page * PAGE.len() as u64)?;
+    }
+    Ok(())
 }
 
 #[cfg(not(target_vendor = "apple"))]
@@ -130,7 +133,8 @@ mod tests {
     /// On macOS, each growth of a segment once reserved its whole new length again.
     #[test]
     fn a_file_that_grows_in_steps_reserves_each_block_once() {
-        let (mut size, mut allocated) = (0, 0);
+        let mut size = 0;
+        let mut allocated = 0;
         for length in [100, 4096, 4097, 64 << 10, 64 << 10, 1 << 20] {
             allocated += missing_bytes(size, allocated / 512, length).unwrap().next_multiple_of(4096);
             size = length;

@@ -114,7 +114,8 @@ struct At<'a> {
 
 impl At<'_> {
     fn open(self, flags: OFlags) -> io::Result<OwnedFd> {
-        let (flags, mode) = (flags | OFlags::CLOEXEC, Mode::RUSR | Mode::WUSR);
+        let flags = flags | OFlags::CLOEXEC;
+        let mode = Mode::RUSR | Mode::WUSR;
         uninterrupted(|| Ok(rustix::fs::openat(self.dir, self.path, flags, mode)?))
     }
 
@@ -217,19 +218,23 @@ impl Disk for HeldDisk {
             Access::Write => OFlags::RDWR,
             Access::CreateNew => OFlags::RDWR | OFlags::CREATE | OFlags::EXCL,
         })?;
-        if let Some(owner) = at.owner.filter(|_| access == Access::CreateNew) {
+        if let Some(owner) = at.owner
+            && access == Access::CreateNew
+        {
             owner.assign(file.as_fd()).map_err(|e| at.undo(AtFlags::empty(), e))?;
         }
         Ok(Box::new(RealFile::new(file.into())))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let (from, to) = (self.at(from), self.at(to));
+        let from = self.at(from);
+        let to = self.at(to);
         Ok(rustix::fs::renameat(from.dir, from.path, to.dir, to.path)?)
     }
 
     fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let (from, to) = (self.at(from), self.at(to));
+        let from = self.at(from);
+        let to = self.at(to);
         Ok(rustix::fs::linkat(from.dir, from.path, to.dir, to.path, AtFlags::empty())?)
     }
 

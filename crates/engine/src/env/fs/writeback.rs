@@ -53,7 +53,7 @@ impl Request {
     }
 }
 
-/// Its lock is held during each writeback and each sync.
+/// The state that the owner shares with the helper. Its lock is held during each writeback and each sync.
 #[derive(Debug, Default)]
 struct Progress(Mutex<State>);
 
@@ -90,9 +90,12 @@ impl Writeback {
         if helper.as_ref().is_some_and(|helper| helper.requests.send(request.clone()).is_ok()) {
             return;
         }
-        helper.take().into_iter().for_each(Helper::stop);
+        if let Some(ended) = helper.take() {
+            ended.stop();
+        }
         let (sender, receiver) = mpsc::channel();
-        let (file, progress) = (Arc::clone(file), Arc::clone(&self.progress));
+        let file = Arc::clone(file);
+        let progress = Arc::clone(&self.progress);
         let help = move || progress.help(&file, request, &receiver);
         // Without a thread, the next sync does the work.
         let thread = std::thread::Builder::new().name("pentad-sync".to_owned()).spawn(help).ok();
@@ -104,7 +107,10 @@ impl Writeback {
         self.is_synced.store(true, Ordering::Relaxed);
         let mut state = self.progress.state();
         state.unsynced_bytes = 0;
-        state.failure.take().map_or_else(sync, Err)
+        match state.failure.take() {
+            Some(failure) => Err(failure),
+            None => sync(),
+        }
     }
 }
 
@@ -155,10 +161,13 @@ impl Helper {
 impl Drop for Writeback {
     fn drop(&mut self) {
         // The helper holds the file open. Nobody relies on bytes that were never synced.
-        self.helper.lock().unwrap_or_else(PoisonError::into_inner).take().into_iter().for_each(Helper::stop);
+        if let Some(helper) = self.helper.lock().unwrap_or_else(PoisonError::into_inner).take() {
+            helper.stop();
+        }
     }
 }
 
+/// The whole steps that a write to `written` completes.
 fn completed(written: Range<u64>) -> Range<u64> {
     written.start / STEP_BYTES * STEP_BYTES..written.end / STEP_BYTES * STEP_BYTES
 }
@@ -180,7 +189,9 @@ mod tests {
             } else {
                 writeback.progress.advance(STEP_BYTES, lost, || Ok(()));
             }
-            (0..later).for_each(|_| writeback.progress.advance(SYNC_BYTES, || Ok(()), || Ok(())));
+            for _ in 0..later {
+                writeback.progress.advance(SYNC_BYTES, || Ok(()), || Ok(()));
+            }
             assert_eq!(writeback.sync(|| Ok(())).unwrap_err().to_string(), "lost pages");
         }
     }
@@ -216,7 +227,8 @@ mod tests {
 
     #[test]
     fn appends_of_any_length_start_each_full_step_once() {
-        let (mut end, mut started) = (0, 0);
+        let mut end = 0;
+        let mut started = 0;
         for length in [128, STEP_BYTES - 129, 1, 0, 1, 3 * STEP_BYTES, STEP_BYTES - 2] {
             let steps = completed(end..end + length);
             end += length;

@@ -72,14 +72,18 @@ mod linux {
                 match events.next() {
                     Ok(event) if !event.events().contains(ReadFlags::QUEUE_OVERFLOW) => {
                         let tasks = self.state().tasks_by_watch.remove(&event.wd());
-                        tasks.iter().flatten().for_each(|task| task.wake());
+                        for task in tasks.iter().flatten() {
+                            task.wake();
+                        }
                     }
                     Err(Errno::INTR) => {}
                     _ => break,
                 }
             }
             let state = std::mem::take(&mut *self.state());
-            state.tasks_by_watch.values().flatten().for_each(|task| task.wake());
+            for task in state.tasks_by_watch.values().flatten() {
+                task.wake();
+            }
         }
     }
 
@@ -96,7 +100,8 @@ mod linux {
             if !crate::env::ipc::directory::uses_linux() {
                 return Err(io::ErrorKind::Unsupported.into());
             }
-            let (notifier, task) = (Notifier::of_process()?, Arc::new(task));
+            let notifier = Notifier::of_process()?;
+            let task = Arc::new(task);
             let mut state = notifier.state();
             if !state.has_thread {
                 let served = Arc::clone(&notifier);

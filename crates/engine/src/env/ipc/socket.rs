@@ -68,16 +68,16 @@ impl SharedDirectory {
         let listener = socket.get()?;
         self.with_address(name, |address| rustix::net::bind(listener, address))??;
         // Nobody can connect before `listen`, so the umask does not matter.
-        if let Err(e) =
-            rustix::fs::chmodat(dir, name, Mode::from_raw_mode(model.st_mode & 0o666), AtFlags::empty())
-        {
+        let mode = Mode::from_raw_mode(model.st_mode & 0o666);
+        if let Err(e) = rustix::fs::chmodat(dir, name, mode, AtFlags::empty()) {
             // The first error matters more, and the next writer removes a leftover.
             rustix::fs::unlinkat(dir, name, AtFlags::empty()).ok();
             return Err(e.into());
         }
-        for (user, group) in
-            [(None, Some(Gid::from_raw(model.st_gid))), (Some(Uid::from_raw(model.st_uid)), None)]
-        {
+        // Two calls, because the process may be allowed to change only the group.
+        let change_of_group = (None, Some(Gid::from_raw(model.st_gid)));
+        let change_of_user = (Some(Uid::from_raw(model.st_uid)), None);
+        for (user, group) in [change_of_group, change_of_user] {
             match rustix::fs::chownat(dir, name, user, group, AtFlags::SYMLINK_NOFOLLOW) {
                 // This user writes by the rights of the group or of others, and so can the owner.
                 Ok(()) | Err(Errno::PERM | Errno::INVAL) => {}

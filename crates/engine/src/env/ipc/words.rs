@@ -33,7 +33,7 @@ enum Mode {
     WriteFile(fs::File),
 }
 
-/// It lies in one page, so no page fault splits its copy.
+/// The source of a `pwrite`. It lies in one page, so no page fault splits its copy.
 #[repr(align(8))]
 struct AlignedWord([u8; 8]);
 

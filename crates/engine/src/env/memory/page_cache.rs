@@ -128,22 +128,27 @@ mod linux {
         extent.len() as u64 == EXTENT_BYTES && uses_huge_pages()
     }
 
-    /// How many pages are cached, and how many there are.
-    fn cached(addresses: &Range<usize>) -> (usize, usize) {
+    /// How many pages of some addresses are in the page cache.
+    struct Residency {
+        cached: usize,
+        all: usize,
+    }
+
+    fn residency(addresses: &Range<usize>) -> Residency {
         let mut pages = vec![0; addresses.len().div_ceil(page_bytes())];
         // SAFETY: `mincore` writes one byte for each page, and the vector has that length. If it fails, the
         // zeros stay.
         unsafe {
             libc::mincore(without_provenance_mut(addresses.start), addresses.len(), pages.as_mut_ptr())
         };
-        (pages.iter().filter(|page| **page & 1 == 1).count(), pages.len())
+        Residency { cached: pages.iter().filter(|page| **page & 1 == 1).count(), all: pages.len() }
     }
 
     /// Whether a read at this address would wait for the disk.
     pub(in crate::env) fn is_missing(address: usize) -> bool {
         let start = address / page_bytes() * page_bytes();
         let page = start..start + 1;
-        if cached(&page).0 == 0 {
+        if residency(&page).cached == 0 {
             return true;
         }
         // `mincore` reports all pages as cached if the user may not write the file.
@@ -160,12 +165,12 @@ mod linux {
 
     /// Reads an extent of a shared map into a huge page, if little of it is cached. Returns whether it has tried.
     pub(in crate::env) fn read_huge(extent: &Range<usize>) -> bool {
-        let (count, all) = cached(extent);
-        if count > all / CACHED_FRACTION_MAX || !may_be_huge(extent) {
+        let Residency { cached, all } = residency(extent);
+        if cached > all / CACHED_FRACTION_MAX || !may_be_huge(extent) {
             return false;
         }
         // Cached small pages prevent a huge page.
-        if count > 0 {
+        if cached > 0 {
             advise(extent, Advice::Evict);
         }
         read_into_huge_page(extent.start);
@@ -180,7 +185,9 @@ mod linux {
         let second = unsafe { libc::mremap(without_provenance_mut(start), 0, page, libc::MREMAP_MAYMOVE) };
         if second != libc::MAP_FAILED {
             let addresses = second.addr()..second.addr() + page;
-            let _ = advise(&addresses, Advice::HugePages) && advise(&addresses, Advice::Map);
+            if advise(&addresses, Advice::HugePages) {
+                advise(&addresses, Advice::Map);
+            }
             // SAFETY: `munmap` requires that nobody uses the memory. Only this function knows its address.
             unsafe { libc::munmap(second, page) };
         }
@@ -188,11 +195,14 @@ mod linux {
 
     /// Maps an extent if it is cached, and returns whether it did.
     pub(in crate::env) fn map_cached(extent: Range<usize>, pages: Pages) -> bool {
-        let (count, all) = cached(&extent);
-        if count == all && pages == Pages::Huge && may_be_huge(&extent) {
+        let Residency { cached, all } = residency(&extent);
+        if cached < all {
+            return false;
+        }
+        if pages == Pages::Huge && may_be_huge(&extent) {
             advise(&extent, Advice::Collapse);
         }
-        count == all && advise(&extent, Advice::Map)
+        advise(&extent, Advice::Map)
     }
 }
 
@@ -243,7 +253,8 @@ pub(crate) fn blocks_read() -> u64 {
 pub(in crate::env) fn start_writeback(file: &fs::File, bytes: Range<u64>) -> io::Result<()> {
     use std::os::fd::AsRawFd;
 
-    let (offset, length) = (bytes.start.cast_signed(), (bytes.end - bytes.start).cast_signed());
+    let offset = bytes.start.cast_signed();
+    let length = (bytes.end - bytes.start).cast_signed();
     // SAFETY: a C function must be called within its contract. This one takes no pointer, and `file` keeps
     // the descriptor open.
     if unsafe { libc::sync_file_range(file.as_raw_fd(), offset, length, libc::SYNC_FILE_RANGE_WRITE) } == 0 {

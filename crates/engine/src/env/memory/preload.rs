@@ -27,7 +27,7 @@ use crate::env::lock::OnceLock;
 const MISSES_MIN: u64 = 8;
 /// The needed misses double at most this often, which makes one for every eighth page.
 const DOUBLINGS_MAX: u64 = 6;
-/// They halve after this time without a round.
+/// The needed misses halve after this time without a round.
 const HALVING_SECONDS: u64 = 300;
 /// A thread that reads from a disk probes at least one in this many reads.
 const PROBE_INTERVAL_MAX: u64 = 256;
@@ -87,7 +87,11 @@ impl Preload {
 
     /// Counts the first read of a page since the open, in a file of `length` bytes. Returns whether a round begins.
     pub(crate) fn count_first_read(&self, length: u64) -> bool {
-        let begins = !self.has_begun() && self.misses.fetch_add(1, Relaxed) + 1 >= misses_needed(length);
+        if self.has_begun() {
+            return false;
+        }
+        let misses = self.misses.fetch_add(1, Relaxed) + 1;
+        let begins = misses >= misses_needed(length);
         if begins {
             self.begin_round(length);
         }
@@ -103,8 +107,11 @@ impl Preload {
         is_worthwhile: impl FnOnce() -> bool,
     ) -> bool {
         let misses = if all_stores_fit() { sample_misses(address) } else { 0 };
+        if misses == 0 {
+            return false;
+        }
         let is_allowed = || is_worthwhile() && has_spare_memory();
-        misses > 0 && self.count_misses(misses, length, Uptime::now().awake.as_secs(), is_allowed)
+        self.count_misses(misses, length, Uptime::now().awake.as_secs(), is_allowed)
     }
 
     fn count_misses(
@@ -116,7 +123,8 @@ impl Preload {
     ) -> bool {
         let halvings = now_seconds.saturating_sub(self.round_seconds.load(Relaxed)) / HALVING_SECONDS;
         let doublings = self.doublings.load(Relaxed).saturating_sub(halvings);
-        if self.misses.fetch_add(misses, Relaxed) + misses < misses_needed(length) << doublings {
+        let all_misses = self.misses.fetch_add(misses, Relaxed) + misses;
+        if all_misses < misses_needed(length) << doublings {
             return false;
         }
         // A refusal doubles the misses too, because the question reads files.
@@ -151,7 +159,9 @@ impl Preload {
             return None;
         }
         if self.needs_spare_memory.load(Relaxed) && !has_spare_memory() {
-            pending.iter().for_each(|is_pending| is_pending.store(false, Relaxed));
+            for is_pending in pending {
+                is_pending.store(false, Relaxed);
+            }
             return None;
         }
         self.misses.store(0, Relaxed);

@@ -128,7 +128,8 @@ impl PrivateMap {
     ) -> io::Result<Self> {
         let wanted = usize::try_from(length.max(1)).map_err(io::Error::other)?;
         let mut memory = MmapMut::map_anon(wanted)?;
-        let (mut done, end) = (0, usize::try_from(length).map_err(io::Error::other)?);
+        let end = usize::try_from(length).map_err(io::Error::other)?;
+        let mut done = 0;
         while done < end {
             match read(&mut memory[done..end], done as u64)? {
                 0 => {
@@ -262,7 +263,10 @@ impl<T: Word> Slab<T> {
     /// The `count` little-endian words at `offset` of a map. Returns `None` if they are not all mapped, are
     /// not aligned, or overlap another slab with a different kind of access.
     pub(crate) fn in_map(map: &PrivateMap, offset: u64, count: usize) -> Option<Self> {
-        let start = map.lend(offset, count).filter(|_| cfg!(target_endian = "little"))?;
+        let start = map.lend(offset, count)?;
+        if cfg!(target_endian = "big") {
+            return None;
+        }
         Some(Self { start, length: count, backing: Backing::File(Arc::clone(&map.memory)), extras: None })
     }
 
@@ -363,7 +367,7 @@ impl<T> Slab<T> {
         matches!(self.backing, Backing::File(_))
     }
 
-    /// The same slab, which holds `charge` as long as it lives.
+    /// Makes the slab hold `charge` as long as it lives.
     pub(super) fn counted(mut self, charge: Option<Charge>) -> Self {
         if charge.is_some() {
             self.extras.get_or_insert_default().charge = charge;

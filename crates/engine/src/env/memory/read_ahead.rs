@@ -55,11 +55,12 @@ thread_local! {
 struct State {
     /// Pays for the next hints and requests.
     credit: u64,
-    /// The blocks that it had read at the last check.
+    /// The blocks that this thread had read at the last check.
     blocks: u64,
     streams: [Stream; STREAMS],
-    /// The length of the last value that was not short, and how many entries may still take it as their guess.
+    /// The length of the last value that was not short.
     value_bytes: usize,
+    /// How many entries may still take `value_bytes` as their guess.
     guesses: usize,
     /// The addresses that were requested for the last single entry.
     guessed: Range<usize>,
@@ -95,7 +96,8 @@ impl State {
 
     /// The addresses to request for a value whose head was read.
     fn value(&mut self, page_bytes: usize, value: Range<usize>) -> Option<Range<usize>> {
-        (self.value_bytes, self.guesses) = (value.len(), GUESSES_MAX.min(self.guesses + GUESSES_PER_VALUE));
+        self.value_bytes = value.len();
+        self.guesses = GUESSES_MAX.min(self.guesses + GUESSES_PER_VALUE);
         let guessed = std::mem::take(&mut self.guessed);
         let is_requested = guessed.start <= value.start && value.end <= guessed.end;
         (value.len() > page_bytes && !is_requested).then_some(value)
@@ -112,16 +114,19 @@ struct Stream {
 impl Stream {
     const NONE: Self = Self { first: 0, last: 0, requested: 0..0 };
 
-    /// Notes a read of about `item_bytes`. Returns the addresses to request.
+    /// Notes a read of about `item_bytes`. Returns the addresses to request, in the direction of the sequence.
     fn next(&mut self, at: usize, item_bytes: usize) -> Option<Range<usize>> {
         let last = std::mem::replace(&mut self.last, at);
         if at.abs_diff(last) > GAP_BYTES {
-            (self.first, self.requested) = (at, at..at + item_bytes);
+            // A jump begins a new sequence.
+            self.first = at;
+            self.requested = at..at + item_bytes;
             return Some(self.requested.clone());
         }
         let length = at.abs_diff(self.first).min(AHEAD_BYTES.end);
-        let (ahead, margin) =
-            (length.max(AHEAD_BYTES.start), item_bytes + length.saturating_sub(AHEAD_BYTES.start));
+        let ahead = length.max(AHEAD_BYTES.start);
+        // The next request is due when the read comes this close to the edge of the requested addresses.
+        let margin = item_bytes + length.saturating_sub(AHEAD_BYTES.start);
         let Range { start, end } = self.requested;
         if at > self.first && at + margin > end {
             self.requested.end = end.max(at) + ahead;
@@ -221,7 +226,8 @@ mod tests {
     #[test]
     fn a_sequence_is_requested_ahead_once_and_in_few_calls_in_both_directions() {
         for step in [136, -136, 4200, -4200] {
-            let (mut stream, mut requests) = (Stream::NONE, 0);
+            let mut stream = Stream::NONE;
+            let mut requests = 0;
             let mut covered = stream.next(MIDDLE, ITEM_BYTES).unwrap();
             for at in (1..50_000).map(|item| MIDDLE.strict_add_signed(item * step)) {
                 if let Some(new) = stream.next(at, ITEM_BYTES) {
@@ -289,7 +295,9 @@ mod tests {
     fn hints_without_a_request_use_up_the_credit() {
         use super::{CREDIT_MAX, STATE, apply_hint};
         STATE.with_borrow_mut(|state| state.credit = CREDIT_MAX);
-        (0..CREDIT_MAX).for_each(|_| apply_hint(|_| None));
+        for _ in 0..CREDIT_MAX {
+            apply_hint(|_| None);
+        }
         assert_eq!(STATE.with_borrow(|state| state.credit), 0);
     }
 }

@@ -85,7 +85,8 @@ impl Region {
     /// The start of a range, if the range is inside the region.
     fn start_of(&self, offset: u64, length: usize) -> Option<usize> {
         let start = usize::try_from(offset).ok()?;
-        start.checked_add(length).filter(|end| *end <= self.length).map(|_| start)
+        let end = start.checked_add(length)?;
+        (end <= self.length).then_some(start)
     }
 
     fn memory(&self) -> MutexGuard<'_, Box<dyn Memory>> {

@@ -126,7 +126,10 @@ impl Scratch {
 
     /// Fails if damage was reported.
     pub(crate) fn check(&self) -> Result<()> {
-        self.0.as_ref().and_then(|budget| budget.damage.get()).cloned().map_or(Ok(()), Err)
+        match self.0.as_ref().and_then(|budget| budget.damage.get()) {
+            Some(damage) => Err(damage.clone()),
+            None => Ok(()),
+        }
     }
 
     /// Counts an array of `bytes`. Maps a file for it if the `whole`, of which it is a part, would get no memory.
@@ -166,8 +169,10 @@ impl Scratch {
     /// Why the arrays take more memory than the limit allows, while they do.
     pub(crate) fn failure(&self) -> Option<Error> {
         let budget = self.0.as_ref()?;
-        let is_over = budget.memory_bytes.load(Ordering::Relaxed) > budget.limit();
-        budget.failure.lock().unwrap_or_else(PoisonError::into_inner).clone().filter(|_| is_over)
+        if budget.memory_bytes.load(Ordering::Relaxed) <= budget.limit() {
+            return None;
+        }
+        budget.failure.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 

@@ -47,14 +47,18 @@ impl<T: Pod> SpillVec<T> {
         Self::part_of(capacity, capacity, scratch)
     }
 
-    /// The same for one of several arrays with `whole` items together. Placed one by one, they would
-    /// take all memory.
+    /// Reserves space for `capacity` items in one of several arrays that have `whole` items together. If these arrays
+    /// were placed one by one, they would take all memory.
     pub(crate) fn part_of(whole: usize, capacity: usize, scratch: &Scratch) -> Self {
-        let [whole, bytes] = [whole, capacity].map(|items| items.saturating_mul(size_of::<T>()));
-        let (charge, file) = scratch.place(bytes as u64, whole as u64);
+        let whole_bytes = whole.saturating_mul(size_of::<T>());
+        let bytes = capacity.saturating_mul(size_of::<T>());
+        let (charge, file) = scratch.place(bytes as u64, whole_bytes as u64);
         let sum = file.is_some().then(ArraySum::default);
         // If the mapping fails, the items go to the heap.
-        let mapping = file.or_else(|| (bytes >= MAPPED_BYTES).then(|| large_memory(bytes).ok())?);
+        let mapping = match file {
+            None if bytes >= MAPPED_BYTES => large_memory(bytes).ok(),
+            file => file,
+        };
         let heap = Vec::with_capacity(if mapping.is_some() { 0 } else { capacity });
         Self { heap, mapping, length: 0, capacity, charge, sum, scratch: scratch.clone() }
     }
@@ -245,13 +249,14 @@ mod tests {
     fn an_array_keeps_its_words_below_and_beyond_its_capacity() {
         let scratch = Scratch::default();
         for (expected, pushed) in [(0, 3), (10, 10), (MANY, MANY - 1), (MANY, MANY), (MANY, MANY + 5)] {
-            let (mut words, mut cells) =
-                (SpillVec::with_capacity(expected, &scratch), SpillVec::with_capacity(expected, &scratch));
+            let mut words = SpillVec::with_capacity(expected, &scratch);
+            let mut cells = SpillVec::with_capacity(expected, &scratch);
             for word in 0..pushed as u64 {
                 words.push(word * 3);
                 cells.push(word * 5);
             }
-            let (words, cells) = (words.into_words(), cells.into_cells());
+            let words = words.into_words();
+            let cells = cells.into_cells();
             assert_eq!((words.len(), cells.len()), (pushed, pushed));
             assert_eq!(words.heap_bytes(), pushed * 8, "heap and mapping both count");
             assert!(words.iter().copied().eq((0..pushed as u64).map(|word| word * 3)));

@@ -64,7 +64,7 @@ pub(super) fn survive(before: &State, policy: &mut dyn CrashPolicy, seed: u64) -
     while let Some(id) = open.pop() {
         match &before.nodes[&id] {
             Node::Dir(dir) => {
-                let kept = directory(dir, &paths[&id], policy);
+                let kept = surviving_directory(dir, &paths[&id], policy);
                 open.extend(kept.durable.values().copied().filter(|&child| reached.insert(child)));
                 after.nodes.insert(id, Node::Dir(kept));
             }
@@ -72,7 +72,7 @@ pub(super) fn survive(before: &State, policy: &mut dyn CrashPolicy, seed: u64) -
         }
     }
     for (id, node) in files {
-        after.nodes.insert(id, Node::File(file(node, &paths[&id], policy)));
+        after.nodes.insert(id, Node::File(surviving_file(node, &paths[&id], policy)));
     }
     after
 }
@@ -100,7 +100,7 @@ fn names_of(state: &State) -> BTreeMap<NodeId, PathBuf> {
     paths
 }
 
-fn directory(dir: &DirNode, path: &Path, policy: &mut dyn CrashPolicy) -> DirNode {
+fn surviving_directory(dir: &DirNode, path: &Path, policy: &mut dyn CrashPolicy) -> DirNode {
     let mut names = dir.durable.clone();
     for pending in &dir.pending {
         let part = PendingPart {
@@ -115,9 +115,10 @@ fn directory(dir: &DirNode, path: &Path, policy: &mut dyn CrashPolicy) -> DirNod
     DirNode::durable(names)
 }
 
-fn file(node: &FileNode, path: &Path, policy: &mut dyn CrashPolicy) -> FileNode {
+fn surviving_file(node: &FileNode, path: &Path, policy: &mut dyn CrashPolicy) -> FileNode {
     let sector = policy.sector_bytes();
     let mut content = node.durable.clone();
+    // The numbers of the sectors with a write that survives, and with a write that is lost.
     let mut kept = BTreeSet::new();
     let mut lost = BTreeSet::new();
     let mut order: Vec<&Pending> = node.pending.iter().collect();

@@ -114,7 +114,7 @@ impl SimDisk {
             recycled: state.recycled.clone(),
             ..State::new(0)
         };
-        after.collect();
+        after.drop_unreachable_nodes();
         Self::holding(after)
     }
 
@@ -170,13 +170,13 @@ impl SimDisk {
     }
 
     fn delete(&self, path: &Path) -> io::Result<()> {
-        self.on_path(Op::Remove, path, |state| state.remove(path, false))
+        self.on_path(Op::Remove, path, |state| state.remove(path, PathKind::File))
     }
 
     /// The size of the used blocks in bytes, including reserved ones.
     pub fn used_bytes(&self) -> u64 {
         // On the real disk, a timer does this.
-        self.trash.empty(Path::new("/"), |path| self.state().remove(path, false));
+        self.trash.empty(Path::new("/"), |path| self.state().remove(path, PathKind::File));
         self.state().used_bytes()
     }
 
@@ -210,7 +210,8 @@ impl SimDisk {
         self.state().trace.clone()
     }
 
-    /// Performs an operation under the lock and adds it to the trace.
+    /// Performs an operation under the lock and adds it to the trace. The second argument of `act` says whether a fault
+    /// cuts the operation short.
     pub(super) fn perform<T>(
         &self,
         traced: Traced,
@@ -228,8 +229,7 @@ impl SimDisk {
         path: &Path,
         act: impl FnOnce(&mut State) -> io::Result<T>,
     ) -> io::Result<T> {
-        let path = path.to_owned();
-        self.perform(Traced { op, path, offset: 0, length: 0, check: 0, error: None }, |state, _| act(state))
+        self.perform(Traced::of(op, path), |state, _| act(state))
     }
 }
 
@@ -312,16 +312,14 @@ impl Disk for SimDisk {
 
     fn remove_dir(&self, dir: &Path) -> io::Result<()> {
         self.trash.empty(dir, |path| self.delete(path));
-        self.on_path(Op::Remove, dir, |state| state.remove(dir, true))
+        self.on_path(Op::Remove, dir, |state| state.remove(dir, PathKind::Directory))
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         self.trash.empty(dir, |path| self.delete(path));
         let mut state = self.state();
         let result = sync_dir(&mut state, dir);
-        let traced =
-            Traced { op: Op::SyncDir, path: dir.to_owned(), offset: 0, length: 0, check: 0, error: None };
-        record(&mut state, traced, &result);
+        record(&mut state, Traced::of(Op::SyncDir, dir), &result);
         result
     }
 
@@ -367,6 +365,6 @@ fn sync_dir(state: &mut State, dir: &Path) -> io::Result<()> {
             return Err(error);
         }
     }
-    state.collect();
+    state.drop_unreachable_nodes();
     Ok(())
 }

@@ -28,18 +28,17 @@ impl SimFile {
         Self { disk, node, path: path.to_owned(), writable }
     }
 
+    /// Performs an operation that no fault cuts short. `length` is for the trace.
     fn perform<T>(
         &self,
         op: Op,
-        (offset, length): (u64, u64),
-        check: u64,
-        act: impl FnOnce(&mut State, bool) -> io::Result<T>,
+        length: u64,
+        act: impl FnOnce(&mut State) -> io::Result<T>,
     ) -> io::Result<T> {
-        let path = self.path.clone();
-        self.disk.perform(Traced { op, path, offset, length, check, error: None }, act)
+        self.disk.perform(Traced { length, ..Traced::of(op, &self.path) }, |state, _| act(state))
     }
 
-    fn writable(&self) -> io::Result<()> {
+    fn check_writable(&self) -> io::Result<()> {
         if self.writable {
             return Ok(());
         }
@@ -74,7 +73,8 @@ fn full(path: &Path) -> io::Error {
 
 impl File for SimFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.perform(Op::Read, (offset, buffer.len() as u64), 0, |state, short| {
+        let traced = Traced { offset, length: buffer.len() as u64, ..Traced::of(Op::Read, &self.path) };
+        self.disk.perform(traced, |state, short| {
             let length = if short { half(buffer.len()) } else { buffer.len() };
             Ok(state.file(self.node, &self.path)?.live.read(&mut buffer[..length], offset))
         })
@@ -82,14 +82,17 @@ impl File for SimFile {
 
     fn write_at(&self, buffer: &[u8], offset: u64) -> io::Result<usize> {
         let check = xxhash_rust::xxh3::xxh3_64(buffer);
-        self.perform(Op::Write, (offset, buffer.len() as u64), check, |state, short| {
-            self.writable()?;
+        let traced =
+            Traced { offset, length: buffer.len() as u64, check, ..Traced::of(Op::Write, &self.path) };
+        self.disk.perform(traced, |state, short| {
+            self.check_writable()?;
             let mut length = if short { half(buffer.len()) } else { buffer.len() };
             if state.capacity_bytes.is_some() {
                 // Tries the write with half the length until it fits, because a full file system also accepts
                 // a part.
                 while length > 0
-                    && added(state, self.node, &self.path, &buffer[..length], offset)? > state.free_bytes()
+                    && new_block_bytes(state, self.node, &self.path, &buffer[..length], offset)?
+                        > state.free_bytes()
                 {
                     length /= 2;
                 }
@@ -104,8 +107,8 @@ impl File for SimFile {
     }
 
     fn allocate(&self, length: u64) -> io::Result<()> {
-        self.perform(Op::Allocate, (0, length), 0, |state, _| {
-            self.writable()?;
+        self.perform(Op::Allocate, length, |state| {
+            self.check_writable()?;
             if !state.reserves {
                 let text = "the simulated file system reserves no blocks";
                 return Err(io::Error::new(io::ErrorKind::Unsupported, text));
@@ -136,10 +139,11 @@ impl File for SimFile {
     }
 
     fn set_length(&self, length: u64) -> io::Result<()> {
-        self.perform(Op::SetLength, (0, length), 0, |state, _| {
-            self.writable()?;
+        self.perform(Op::SetLength, length, |state| {
+            self.check_writable()?;
             let operation = state.operations;
-            let (windows, file) = (state.windows, state.file(self.node, &self.path)?);
+            let windows = state.windows;
+            let file = state.file(self.node, &self.path)?;
             if windows && length < file.live.length() && file.is_mapped() {
                 return Err(io::ErrorKind::ResourceBusy.into());
             }
@@ -149,20 +153,18 @@ impl File for SimFile {
     }
 
     fn length(&self) -> io::Result<u64> {
-        self.perform(Op::Look, (0, 0), 0, |state, _| Ok(state.file(self.node, &self.path)?.live.length()))
+        self.perform(Op::Look, 0, |state| Ok(state.file(self.node, &self.path)?.live.length()))
     }
 
     fn sync(&self) -> io::Result<()> {
         let mut state = self.disk.state();
         let result = self.sync_in(&mut state);
-        let traced =
-            Traced { op: Op::Sync, path: self.path.clone(), offset: 0, length: 0, check: 0, error: None };
-        record(&mut state, traced, &result);
+        record(&mut state, Traced::of(Op::Sync, &self.path), &result);
         result
     }
 
     fn map(&self, length: u64) -> io::Result<Map> {
-        self.perform(Op::Map, (0, length), 0, |state, _| {
+        self.perform(Op::Map, length, |state| {
             let file = state.file(self.node, &self.path)?;
             if length > file.live.length() {
                 // Such a map of a real file would lead to SIGBUS.
@@ -181,7 +183,7 @@ impl File for SimFile {
         if self.disk.state().backing_files.is_none() {
             return PrivateMap::read(length, |buffer, offset| uninterrupted(|| self.read_at(buffer, offset)));
         }
-        self.perform(Op::Map, (0, length), 0, |state, _| {
+        self.perform(Op::Map, length, |state| {
             let contents = state.file(self.node, &self.path)?.live.to_vec();
             let contents = contents.get(..size(length)).ok_or(io::ErrorKind::UnexpectedEof)?;
             state.backing_files.get_or_insert_default().map_private(self.node, contents)
@@ -192,7 +194,7 @@ impl File for SimFile {
         if self.disk.state().windows {
             return Err(io::ErrorKind::Unsupported.into());
         }
-        self.perform(Op::Map, (0, length), 0, |state, _| map_of(state.file(self.node, &self.path)?, length))
+        self.perform(Op::Map, length, |state| map_of(state.file(self.node, &self.path)?, length))
     }
 }
 
@@ -206,7 +208,13 @@ fn blocks_bytes(file: &FileNode) -> u64 {
 }
 
 /// How many bytes of new blocks a write would need.
-fn added(state: &mut State, node: NodeId, path: &Path, bytes: &[u8], offset: u64) -> io::Result<u64> {
+fn new_block_bytes(
+    state: &mut State,
+    node: NodeId,
+    path: &Path,
+    bytes: &[u8],
+    offset: u64,
+) -> io::Result<u64> {
     let file = state.file(node, path)?;
     let mut after = file.live.clone();
     after.write(bytes, offset);

@@ -56,8 +56,10 @@ impl SimDisk {
         let state = self.state();
         let damaged = state.resolve(path)?;
         let files = state.backing_files.as_ref().ok_or(io::ErrorKind::Unsupported)?;
-        let mut mapped = files.private.iter().filter(|(node, _)| *node == damaged);
-        mapped.try_for_each(|(_, file)| overwrite(file, offset, bytes))
+        for (_, file) in files.private.iter().filter(|(node, _)| *node == damaged) {
+            overwrite(file, offset, bytes)?;
+        }
+        Ok(())
     }
 
     /// Overwrites bytes of every scratch file.

@@ -16,6 +16,7 @@ use super::file::FileNode;
 use super::late_damage::BackingFiles;
 use super::random::Rng;
 use super::trace::Traced;
+use crate::env::PathKind;
 
 /// The root directory.
 pub(super) const ROOT: NodeId = 0;
@@ -94,7 +95,7 @@ impl State {
         })
     }
 
-    /// The same for operations that change nothing when they fail. Returns whether to do only half.
+    /// Counts an operation that changes nothing when it fails, and applies its fault. Returns whether to do only half.
     pub(super) fn begin(&mut self, op: Op) -> io::Result<bool> {
         match self.enter(op)? {
             Entered::Whole => Ok(false),
@@ -164,7 +165,8 @@ impl State {
     }
 
     fn add_name(&mut self, path: &Path, change: impl FnOnce(OsString) -> NameChange) -> io::Result<()> {
-        let ((parent, name), operation) = (self.resolve_parent(path)?, self.operations);
+        let (parent, name) = self.resolve_parent(path)?;
+        let operation = self.operations;
         let dir = self.dir(parent, path)?;
         if dir.live.contains_key(&name) {
             let text = format!("{} is there already", path.display());
@@ -210,13 +212,14 @@ impl State {
         Ok(())
     }
 
-    pub(super) fn remove(&mut self, path: &Path, directory: bool) -> io::Result<()> {
+    /// Removes a name, which must be of the `expected` kind.
+    pub(super) fn remove(&mut self, path: &Path, expected: PathKind) -> io::Result<()> {
         let node = self.resolve(path)?;
         let (parent, name) = self.resolve_parent(path)?;
         match &self.nodes[&node] {
-            Node::Dir(_) if !directory => return Err(invalid(path, "is a directory")),
+            Node::Dir(_) if expected != PathKind::Directory => return Err(invalid(path, "is a directory")),
             Node::Dir(dir) if !dir.live.is_empty() => return Err(not_empty(path)),
-            Node::File(_) if directory => return Err(io::ErrorKind::NotADirectory.into()),
+            Node::File(_) if expected != PathKind::File => return Err(io::ErrorKind::NotADirectory.into()),
             Node::Dir(_) | Node::File(_) => {}
         }
         self.check_unused(node, path)?;
@@ -248,7 +251,7 @@ impl State {
     }
 
     /// Removes nodes that are not open and have no name, not even after a crash.
-    pub(super) fn collect(&mut self) {
+    pub(super) fn drop_unreachable_nodes(&mut self) {
         let mut reached = BTreeSet::from([ROOT]);
         let mut open = vec![ROOT];
         while let Some(node) = open.pop() {
@@ -280,7 +283,8 @@ impl State {
     /// The size of the used blocks in bytes, including those of removed files that are still open. (Real maps
     /// also keep the blocks of a removed file; this is not simulated.)
     pub(super) fn used_bytes(&self) -> u64 {
-        let (mut named, mut open) = (BTreeSet::new(), vec![ROOT]);
+        let mut named = BTreeSet::new();
+        let mut open = vec![ROOT];
         while let Some(node) = open.pop() {
             if let Node::Dir(dir) = &self.nodes[&node] {
                 open.extend(dir.live.values().filter(|&&child| named.insert(child)));

@@ -1,7 +1,7 @@
 //! A trace of the disk operations, to compare two runs with the same seed.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::fault::Op;
 
@@ -21,4 +21,11 @@ pub struct Traced {
     pub check: u64,
     /// The error, if the operation failed.
     pub error: Option<io::ErrorKind>,
+}
+
+impl Traced {
+    /// An operation without an offset, a length or written bytes.
+    pub(super) fn of(op: Op, path: &Path) -> Self {
+        Self { op, path: path.to_owned(), offset: 0, length: 0, check: 0, error: None }
+    }
 }

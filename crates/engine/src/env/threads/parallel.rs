@@ -24,7 +24,8 @@ impl Helpers {
     /// An item should take about as long as reading two MiB of memory.
     pub(crate) fn all<T: Sync>(self, items: &[T], check: impl Fn(&T) -> bool + Sync) -> bool {
         // Relaxed: the counter alone hands out each item once, and the result is read after the join.
-        let (next, all_pass) = (AtomicUsize::new(0), AtomicBool::new(true));
+        let next = AtomicUsize::new(0);
+        let all_pass = AtomicBool::new(true);
         let work = || {
             while all_pass.load(Ordering::Relaxed)
                 && let Some(item) = items.get(next.fetch_add(1, Ordering::Relaxed))

@@ -46,8 +46,9 @@ impl Trigger {
 
     #[cold]
     fn fire_first(&self) {
-        if self.state.swap(FIRED, Ordering::AcqRel) == ARMED {
-            self.task.load().iter().for_each(|task| task.wake());
+        let was_armed = self.state.swap(FIRED, Ordering::AcqRel) == ARMED;
+        if was_armed && let Some(task) = &*self.task.load() {
+            task.wake();
         }
     }
 

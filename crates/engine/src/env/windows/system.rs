@@ -65,7 +65,8 @@ impl Lock for FileLock {}
 
 pub(in crate::env) fn is_unlinked(file: &fs::File) -> io::Result<bool> {
     let mut info = FILE_STANDARD_INFO::default();
-    let (length, buffer) = (u32::try_from(size_of_val(&info)).expect("a few words"), (&raw mut info).cast());
+    let length = u32::try_from(size_of_val(&info)).expect("a few words");
+    let buffer = (&raw mut info).cast();
     // SAFETY: the function requires an open handle, and a buffer of this length with the type of the class.
     checked(unsafe { GetFileInformationByHandleEx(file.as_raw_handle(), FileStandardInfo, buffer, length) })?;
     Ok(info.DeletePending || info.NumberOfLinks == 0)
@@ -74,7 +75,8 @@ pub(in crate::env) fn is_unlinked(file: &fs::File) -> io::Result<bool> {
 /// The free space for this user.
 pub(super) fn free_bytes(dir: &Path) -> io::Result<u64> {
     // The name of a network share must end in a backslash.
-    let (name, mut free) = (Vec::from_iter(dir.join("").as_os_str().encode_wide().chain([0])), 0);
+    let name = Vec::from_iter(dir.join("").as_os_str().encode_wide().chain([0]));
+    let mut free = 0;
     // SAFETY: the function requires a name that ends in a zero, and pointers that are valid for a write or null.
     checked(unsafe { GetDiskFreeSpaceExW(name.as_ptr(), &raw mut free, null_mut(), null_mut()) })?;
     Ok(free)

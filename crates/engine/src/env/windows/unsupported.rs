@@ -97,7 +97,7 @@ impl Subscription {
     }
 }
 
-/// It has the methods of a Unix socket.
+/// A stand-in that has the methods of a Unix socket.
 pub(crate) type Stream = std::net::TcpStream;
 
 #[derive(Debug)]

@@ -102,7 +102,8 @@ fn a_large_write_tears_at_sectors_and_nowhere_else() {
     let disk = SimDisk::new(1);
     let file = settle(&disk, "/a", &[1; 16_384]);
     file.write_all_at(&[2; 16_184], 100).unwrap();
-    let (mut torn_512, mut torn_4096) = (0, 0);
+    let mut torn_512 = 0;
+    let mut torn_4096 = 0;
     for seen in outcomes(&disk, "/a").into_keys() {
         let seen = seen.unwrap();
         let changes: Vec<usize> = (1..seen.len()).filter(|&at| seen[at] != seen[at - 1]).collect();
@@ -170,7 +171,8 @@ fn blocks_reserved_and_synced_are_zeros_until_they_are_written() {
 
 #[test]
 fn what_a_failed_sync_dropped_is_not_made_durable_by_the_next_one() {
-    let (mut dropped, mut kept) = (0, 0);
+    let mut dropped = 0;
+    let mut kept = 0;
     for seed in 0..SEEDS {
         let disk = SimDisk::new(seed);
         let file = settle(&disk, "/a", b"old");

@@ -49,9 +49,16 @@ pub(super) struct Schedule {
 impl Schedule {
     pub(super) fn add(&mut self, lane: Lane, work: Work) -> TaskId {
         self.last_id += 1;
-        let (id, status, work) = (TaskId(self.last_id), Status::Asleep, Some(work));
-        self.tasks
-            .insert(id, Entry { lane, status, work, is_woken: false, is_stopped: false, has_handle: true });
+        let id = TaskId(self.last_id);
+        let entry = Entry {
+            lane,
+            status: Status::Asleep,
+            work: Some(work),
+            is_woken: false,
+            is_stopped: false,
+            has_handle: true,
+        };
+        self.tasks.insert(id, entry);
         id
     }
 

@@ -24,7 +24,8 @@ struct Probe {
 
 impl Probe {
     fn new(pool: &Arc<Pool>, lane: Lane) -> Self {
-        let ((report, runs), (results, result)) = (channel(), channel());
+        let (report, runs) = channel();
+        let (results, result) = channel();
         let task = task(pool, lane, move || report.send(()).ok().and_then(|()| result.recv().ok()?));
         task.wake();
         Self { task, runs, results }
@@ -42,7 +43,9 @@ fn a_task_runs_after_its_delay_and_once_after_wakeups_during_a_run() {
     probe.expect_run();
     probe.results.send(Some(Duration::from_millis(1))).unwrap();
     probe.expect_run();
-    (0..3).for_each(|_| probe.task.wake());
+    for _ in 0..3 {
+        probe.task.wake();
+    }
     probe.results.send(None).unwrap();
     probe.expect_run();
     probe.results.send(Some(Duration::MAX)).unwrap();
@@ -70,7 +73,8 @@ fn a_stop_waits_for_the_running_call_and_drops_the_work() {
 #[test]
 fn a_task_ends_when_it_stops_itself_or_panics() {
     for panics in [false, true] {
-        let ((give, own), (report, runs)) = (channel::<Task>(), channel());
+        let (give, own) = channel::<Task>();
+        let (report, runs) = channel();
         let task = task(&Pool::new(), Lane::Urgent, move || {
             report.send(()).unwrap();
             assert!(!panics, "a defect in the work");
@@ -88,12 +92,14 @@ fn a_task_ends_when_it_stops_itself_or_panics() {
 
 #[test]
 fn a_full_lane_delays_only_its_own_tasks() {
-    let (pool, limit) = (Pool::new(), std::thread::available_parallelism().unwrap().get().max(4));
+    let pool = Pool::new();
+    let limit = std::thread::available_parallelism().unwrap().get().max(4);
     let running =
         |lane, count| (0..count).map(|_| Probe::new(&pool, lane)).inspect(Probe::expect_run).collect();
     let mut bulk: Vec<_> = running(Lane::Bulk, limit);
     assert!(!pool.has_backlog(Lane::Bulk));
-    let (cancelled, late) = (Probe::new(&pool, Lane::Bulk), Probe::new(&pool, Lane::Bulk));
+    let cancelled = Probe::new(&pool, Lane::Bulk);
+    let late = Probe::new(&pool, Lane::Bulk);
     let _others = [running(Lane::Urgent, limit + 1), running(Lane::Index, 1)];
     assert!(late.runs.recv_timeout(GRACE).is_err() && pool.has_backlog(Lane::Bulk));
     cancelled.task.stop();
@@ -111,7 +117,9 @@ fn urgent_tasks_run_while_the_system_refuses_threads_and_others_run_afterwards()
     first.reserve_threads().unwrap();
     pool.lock().refuses_threads = true;
     let bulk = Probe::new(&pool, Lane::Bulk);
-    (0..3).for_each(|_| Probe::new(&pool, Lane::Urgent).expect_run());
+    for _ in 0..3 {
+        Probe::new(&pool, Lane::Urgent).expect_run();
+    }
     bulk.runs.recv_timeout(GRACE).unwrap_err();
     pool.lock().refuses_threads = false;
     bulk.expect_run();

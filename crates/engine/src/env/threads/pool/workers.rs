@@ -153,7 +153,10 @@ impl Pool {
         state.schedule.remove(id);
         self.removed.notify_all();
         if state.schedule.is_empty() {
-            state.lanes.iter().flat_map(|lane| &lane.idle).chain(&state.timer).for_each(Thread::unpark);
+            let idle_workers = state.lanes.iter().flat_map(|lane| &lane.idle);
+            for thread in idle_workers.chain(&state.timer) {
+                thread.unpark();
+            }
         }
         state
     }
@@ -180,7 +183,9 @@ impl Pool {
         if self.needs_worker(&state, lane) {
             let thread = state.lanes[lane as usize].call_idle().or_else(|| state.timer.clone());
             drop(state);
-            thread.iter().for_each(Thread::unpark);
+            if let Some(thread) = thread {
+                thread.unpark();
+            }
         }
     }
 
@@ -212,20 +217,24 @@ impl Pool {
             let now = self.now();
             state.schedule.fire_timers(now);
             let mut retry = None;
-            let called = LANES.map(|lane| {
+            // The idle workers to unpark once the lock is released.
+            let mut called = [const { None }; LANES.len()];
+            for lane in LANES {
                 if !self.needs_worker(&state, lane) {
-                    return None;
+                    continue;
                 }
-                let idle = state.lanes[lane as usize].call_idle();
-                if idle.is_none() && self.start_worker(&mut state, lane).is_err() {
+                if let Some(idle) = state.lanes[lane as usize].call_idle() {
+                    called[lane as usize] = Some(idle);
+                } else if self.start_worker(&mut state, lane).is_err() {
                     retry = Some(now + SPAWN_RETRY);
                 }
-                idle
-            });
+            }
             let deadline = state.schedule.next_timer().into_iter().chain(retry).min();
             state.timer_deadline = deadline;
             drop(state);
-            called.iter().flatten().for_each(Thread::unpark);
+            for worker in called.iter().flatten() {
+                worker.unpark();
+            }
             self.park_until(deadline);
             state = self.lock();
         }
@@ -233,7 +242,8 @@ impl Pool {
     }
 
     fn run_worker(&self, lane: Lane) {
-        let (mut state, mut is_called) = (self.lock(), true);
+        let mut state = self.lock();
+        let mut is_called = true;
         while is_called {
             state.lanes[lane as usize].is_called = false;
             while let Some((id, work)) = state.schedule.begin_run(lane) {
@@ -255,15 +265,18 @@ impl Pool {
         if let Some(work) = state.schedule.end_run(id, work, next) {
             return self.remove(state, id, work);
         }
-        if next.is_some_and(|next| state.timer_deadline.is_none_or(|deadline| next < deadline)) {
-            state.timer.iter().for_each(Thread::unpark);
+        let is_earliest =
+            next.is_some_and(|next| state.timer_deadline.is_none_or(|deadline| next < deadline));
+        if is_earliest && let Some(timer) = &state.timer {
+            timer.unpark();
         }
         state
     }
 
     /// Parks an idle worker. Returns `false` if the worker must end.
     fn wait_for_call<'a>(&'a self, mut state: Locked<'a>, lane: Lane) -> (Locked<'a>, bool) {
-        let (this, deadline) = (thread::current(), self.now() + KEEP_ALIVE);
+        let this = thread::current();
+        let deadline = self.now() + KEEP_ALIVE;
         state.lanes[lane as usize].idle.push(this.clone());
         loop {
             let has_tasks = !state.schedule.is_empty();
@@ -303,6 +316,8 @@ impl State {
 impl Workers {
     /// Takes an idle worker, which the caller must unpark.
     fn call_idle(&mut self) -> Option<Thread> {
-        self.idle.pop().inspect(|_| self.is_called = true)
+        let worker = self.idle.pop()?;
+        self.is_called = true;
+        Some(worker)
     }
 }
