@@ -62,6 +62,7 @@ impl Sums {
     fn fix_frames(self, bytes: &mut [u8]) {
         let nonce: Nonce = bytes[32..48].try_into().expect("the slice has the array's length");
         let mut at = segment_header::BYTES;
+        // The ninth byte of a frame is the code of its kind. `FrameHeader::encode` has the offsets of all fields.
         while at + FRAME <= bytes.len() && matches!(bytes[at + 8], 1..=8) {
             let length = usize::try_from(u64_at(bytes, at + 48)).unwrap_or(usize::MAX);
             let end = (at + FRAME).saturating_add(length).min(bytes.len());
@@ -86,6 +87,7 @@ impl Sums {
     fn fix_body(self, bytes: &mut [u8], at: usize, end: usize, salt: Salt) {
         let mut hasher = salt.hasher();
         let mut entry = at + FRAME;
+        // The body of a retention watermark or a truncation is a number.
         if matches!(bytes[at + 8], 3 | 7) {
             hasher.update(&bytes[entry..end.min(entry + 8)]);
             entry = end;
@@ -96,14 +98,14 @@ impl Sums {
                 break;
             };
             let is_inline = matches!(head.place, Place::Inline { .. } | Place::Compressed { .. });
-            let edit_bytes = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX).min(end);
-            let payload = edit_bytes(layout.payload)..edit_bytes(layout.payload + layout.payload_length);
+            let within_frame = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX).min(end);
+            let payload = within_frame(layout.payload)..within_frame(layout.payload + layout.payload_length);
             if self.payloads && is_inline {
                 let sum = plain(&bytes[payload.clone()]);
                 put_at(bytes, entry + 8, &sum.to_le_bytes());
             }
             hasher.update(&bytes[entry..payload.start]);
-            entry = edit_bytes(layout.end);
+            entry = within_frame(layout.end);
             hasher.update(&bytes[payload.end..entry]);
         }
         if self.frame_bodies {

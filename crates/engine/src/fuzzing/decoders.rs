@@ -28,20 +28,21 @@ const OFFSET_MAX: u64 = 1 << 40;
 /// When a decoder panics, or accepts bytes that its encoder would not write.
 pub fn decoders(input: &[u8]) {
     let mut source = Source::new(input);
-    let (what, fixed) = (source.byte() % 6, source.byte() % 2 == 1);
-    match what {
-        0 => identity(&mut source, fixed),
-        1 => catalog(&mut source, fixed),
-        2 => segment_header(&mut source, fixed),
-        3 => frame_header(&mut source, fixed),
+    let decoder = source.byte() % 6;
+    let corrects_checksum = source.byte() % 2 == 1;
+    match decoder {
+        0 => identity(&mut source, corrects_checksum),
+        1 => catalog(&mut source, corrects_checksum),
+        2 => segment_header(&mut source, corrects_checksum),
+        3 => frame_header(&mut source, corrects_checksum),
         4 => entry(&mut source),
         _ => name(&mut source),
     }
 }
 
-fn identity(source: &mut Source<'_>, fixed: bool) {
+fn identity(source: &mut Source<'_>, corrects_checksum: bool) {
     let mut bytes = source.rest().to_vec();
-    if fixed {
+    if corrects_checksum {
         bytes.resize(identity::LENGTH, 0);
         fix_identity(&mut bytes);
     }
@@ -50,9 +51,9 @@ fn identity(source: &mut Source<'_>, fixed: bool) {
     }
 }
 
-fn catalog(source: &mut Source<'_>, fixed: bool) {
+fn catalog(source: &mut Source<'_>, corrects_checksum: bool) {
     let mut bytes = source.rest().to_vec();
-    if fixed {
+    if corrects_checksum {
         fix_catalog(&mut bytes);
     }
     let claimed = Catalog::claimed_length(&bytes);
@@ -63,9 +64,9 @@ fn catalog(source: &mut Source<'_>, fixed: bool) {
     }
 }
 
-fn segment_header(source: &mut Source<'_>, fixed: bool) {
+fn segment_header(source: &mut Source<'_>, corrects_checksum: bool) {
     let mut bytes = source.rest().to_vec();
-    if fixed {
+    if corrects_checksum {
         bytes.resize(segment_header::BYTES, 0);
         fix_segment_header(&mut bytes);
     }
@@ -74,11 +75,11 @@ fn segment_header(source: &mut Source<'_>, fixed: bool) {
     }
 }
 
-fn frame_header(source: &mut Source<'_>, fixed: bool) {
+fn frame_header(source: &mut Source<'_>, corrects_checksum: bool) {
     let nonce = [source.byte(); 16];
     let offset = source.number() % OFFSET_MAX;
     let mut bytes = source.rest().to_vec();
-    if fixed {
+    if corrects_checksum {
         bytes.resize(frame::BYTES, 0);
         let salt = Salt { nonce, epoch: u32_at(&bytes, 56), number: FrameNumber(u64_at(&bytes, 16)), offset };
         fix_frame_header(&mut bytes, salt);

@@ -34,13 +34,16 @@ pub(super) fn edit(image: &mut Image, source: &mut Source<'_>) {
     let action = source.byte() % 12;
     match action {
         0 => {
+            // Removes the file.
             image.remove(&path);
         }
         1 => {
+            // Copies the file.
             let bytes = image[&path].clone();
             image.insert(named(source), bytes);
         }
         2 => {
+            // Renames the file.
             let to = named(source);
             let bytes = image.remove(&path).unwrap_or_default();
             image.insert(to, bytes);
@@ -77,6 +80,7 @@ fn edit_bytes(bytes: &mut Vec<u8>, donor: &[u8], action: u8, source: &mut Source
         6 => overwrite(bytes, aligned, &source.number().to_le_bytes()),
         7 => overwrite(bytes, aligned, &NUMBERS[source.below(NUMBERS.len())].to_le_bytes()),
         8 => {
+            // Changes a number by a little.
             let number = bytes.get(aligned..aligned + 8).map_or(0, |field| {
                 u64::from_le_bytes(field.try_into().expect("the slice has the array's length"))
             });
@@ -89,6 +93,7 @@ fn edit_bytes(bytes: &mut Vec<u8>, donor: &[u8], action: u8, source: &mut Source
             overwrite(bytes, aligned, &number.to_le_bytes());
         }
         9 => {
+            // Overwrites with a piece of the donor, or inserts that piece.
             let from = source.below(donor.len() + 1);
             let piece: Vec<u8> = donor[from..].iter().copied().take(1 + source.below(1024)).collect();
             if source.byte().is_multiple_of(2) {
@@ -98,6 +103,7 @@ fn edit_bytes(bytes: &mut Vec<u8>, donor: &[u8], action: u8, source: &mut Source
             }
         }
         10 => {
+            // Removes some bytes.
             let length = source.below(256);
             let end = (at + length).min(bytes.len());
             bytes.drain(at..end);

@@ -103,7 +103,8 @@ pub(super) fn check_error(error: &Error) {
 
 /// Checks that a refused open for writing has changed nothing, except that it may restore the lock file.
 pub(super) fn check_unchanged(disk: &SimDisk, before: &Image, refusal: &Error) {
-    let (mut after, lock) = (disk.image(), Path::new(STORE).join(names::LOCK));
+    let mut after = disk.image();
+    let lock = Path::new(STORE).join(names::LOCK);
     if !before.contains_key(&lock) {
         after.remove(&lock);
     }

@@ -57,7 +57,8 @@ pub fn record_log_image(input: &[u8]) {
     expected.push((next, "appended".into()));
     assert_eq!(records(&log), expected);
     assert_eq!(log.small(b"vote").as_deref(), Some(&b"written"[..]));
-    log.truncate_after(next.checked_sub(1).filter(|_| expected.len() > 1)).expect("no purged record");
+    let last_kept = if expected.len() > 1 { next.checked_sub(1) } else { None };
+    log.truncate_after(last_kept).expect("no purged record");
     log.purge(next + 3).expect("a number that a log reaches");
     assert_eq!(records(&log), []);
 }

@@ -55,10 +55,10 @@ pub fn store_image(input: &[u8]) {
         .create(false)
         .verify_reads(verify)
         .retention(retention);
-    only_read(&image, &options);
+    verify_and_open_damaged(&image, &options);
     let seen = open_to_read(&image, &options);
-    repaired(&image, &options);
-    written(&image, &options, seen);
+    repair_and_read(&image, &options);
+    open_to_write(&image, &options, seen);
 }
 
 fn on(disk: &SimDisk, options: &Options) -> Options {
@@ -77,7 +77,7 @@ fn disk_of(image: &Image) -> SimDisk {
 }
 
 /// Runs `verify`, and opens the store as a damaged one.
-fn only_read(image: &Image, options: &Options) {
+fn verify_and_open_damaged(image: &Image, options: &Options) {
     let disk = disk_of(image);
     let options = on(&disk, options);
     let at = Path::new(STORE);
@@ -116,7 +116,7 @@ fn open_to_read(image: &Image, options: &Options) -> Option<(Sequence, Option<us
     seen
 }
 
-fn repaired(image: &Image, options: &Options) {
+fn repair_and_read(image: &Image, options: &Options) {
     let disk = disk_of(image);
     let options = on(&disk, options);
     if let Err(error) = repair(Path::new(STORE), Path::new(NEW), &options, &mut |_| {}) {
@@ -134,7 +134,7 @@ fn repaired(image: &Image, options: &Options) {
 }
 
 /// Opens the store for writing. A refusal must change nothing, and writes must exist at the next open.
-fn written(image: &Image, options: &Options, seen: Option<(Sequence, Option<usize>)>) {
+fn open_to_write(image: &Image, options: &Options, seen: Option<(Sequence, Option<usize>)>) {
     let disk = disk_of(image);
     let store = match on(&disk, options).open(STORE) {
         Ok(store) => store,
@@ -150,7 +150,8 @@ fn written(image: &Image, options: &Options, seen: Option<(Sequence, Option<usiz
     assert_eq!(seen, Some((store.sequence(), rows)), "a writer is let in and a reader sees another store");
     write_to(&store);
     store.close().expect("a store on a sound disk closes");
-    let (sequence, image) = (store.sequence(), disk.image());
+    let sequence = store.sequence();
+    let image = disk.image();
     drop(store);
     let store = on(&disk, options).open(STORE).expect("what was closed in order opens again");
     assert_eq!(store.sequence(), sequence, "commits of a closed store");
