@@ -12,14 +12,22 @@ pub(crate) fn integer(argument: &[u8]) -> Result<i64, Refusal> {
     let text = std::str::from_utf8(argument).ok();
     // Redis accepts no plus sign and no leading zeros.
     let is_plain = matches!(argument, [b'0'] | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..]);
-    let number = text.filter(|_| is_plain).and_then(|text| text.parse().ok());
-    number.map_or_else(|| wrong("value is not an integer or out of range"), Ok)
+    if is_plain
+        && let Some(text) = text
+        && let Ok(number) = text.parse()
+    {
+        return Ok(number);
+    }
+    wrong("value is not an integer or out of range")
 }
 
 /// Parses a floating-point number.
 pub(crate) fn float(argument: &[u8]) -> Result<f64, Refusal> {
     let number = std::str::from_utf8(argument).ok().and_then(|text| text.parse::<f64>().ok());
-    number.filter(|number| !number.is_nan()).map_or_else(|| wrong("value is not a valid float"), Ok)
+    match number {
+        Some(number) if !number.is_nan() => Ok(number),
+        _ => wrong("value is not a valid float"),
+    }
 }
 
 /// Whether an argument equals this word, ignoring case.
@@ -41,20 +49,22 @@ pub(crate) enum Unit {
 
 /// The origin of an expiry argument: relative or absolute.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum From {
+pub(crate) enum Origin {
     Now,
     Epoch,
 }
 
-/// Parses an expiry. `None` if it lies in the past, whatever the current time is.
-pub(crate) fn deadline(
-    number: i64,
-    unit: Unit,
-    from: From,
-    command: &str,
-) -> Result<Option<Expiry>, Refusal> {
+/// The meaning of the number in an expiry argument.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct TimeFormat {
+    pub(crate) unit: Unit,
+    pub(crate) origin: Origin,
+}
+
+/// Converts a number to an expiry. Returns `None` if the expiry lies in the past, whatever the current time is.
+pub(crate) fn deadline(number: i64, format: TimeFormat, command: &str) -> Result<Option<Expiry>, Refusal> {
     let invalid = || wrong(format!("invalid expire time in '{command}' command"));
-    let milliseconds = match unit {
+    let milliseconds = match format.unit {
         Unit::Seconds => number.checked_mul(1_000),
         Unit::Milliseconds => Some(number),
     };
@@ -62,30 +72,30 @@ pub(crate) fn deadline(
     let Ok(milliseconds) = u64::try_from(milliseconds) else { return Ok(None) };
     // 584 years after 1970, the end of store time.
     let Some(nanoseconds) = milliseconds.checked_mul(1_000_000) else { return invalid() };
-    Ok(match from {
-        From::Now if nanoseconds == 0 => None,
-        From::Now => Some(Expiry::After(Duration::from_nanos(nanoseconds))),
-        From::Epoch => Some(Expiry::At(nanoseconds)),
+    Ok(match format.origin {
+        Origin::Now if nanoseconds == 0 => None,
+        Origin::Now => Some(Expiry::After(Duration::from_nanos(nanoseconds))),
+        Origin::Epoch => Some(Expiry::At(nanoseconds)),
     })
 }
 
-/// The options EX, PX, EXAT and PXAT, each followed by a number.
-pub(crate) fn expiry_option(option: &[u8]) -> Option<(Unit, From)> {
+/// The format of the number that follows EX, PX, EXAT or PXAT. Returns `None` for any other option.
+pub(crate) fn expiry_option(option: &[u8]) -> Option<TimeFormat> {
     [
-        ("EX", Unit::Seconds, From::Now),
-        ("PX", Unit::Milliseconds, From::Now),
-        ("EXAT", Unit::Seconds, From::Epoch),
-        ("PXAT", Unit::Milliseconds, From::Epoch),
+        ("EX", Unit::Seconds, Origin::Now),
+        ("PX", Unit::Milliseconds, Origin::Now),
+        ("EXAT", Unit::Seconds, Origin::Epoch),
+        ("PXAT", Unit::Milliseconds, Origin::Epoch),
     ]
     .into_iter()
     .find(|(word, ..)| is(option, word))
-    .map(|(_, unit, from)| (unit, from))
+    .map(|(_, unit, origin)| TimeFormat { unit, origin })
 }
 
-/// The expiry that such an option sets; it must be in the future.
-pub(crate) fn expiry_of(number: &[u8], (unit, from): (Unit, From), command: &str) -> Result<Expiry, Refusal> {
+/// Parses the number of an option such as EX, which must be positive.
+pub(crate) fn expiry_of(number: &[u8], format: TimeFormat, command: &str) -> Result<Expiry, Refusal> {
     let number = integer(number)?;
-    match deadline(number, unit, from, command)? {
+    match deadline(number, format, command)? {
         Some(deadline) if number > 0 => Ok(deadline),
         _ => wrong(format!("invalid expire time in '{command}' command")),
     }
@@ -108,12 +118,12 @@ mod tests {
 
     #[test]
     fn times_that_cannot_be_are_refused() {
-        let at = |number, unit, from| deadline(number, unit, from, "set");
-        assert_eq!(at(2, Unit::Seconds, From::Now).unwrap(), Some(Expiry::After(Duration::from_secs(2))));
-        assert_eq!(at(2, Unit::Milliseconds, From::Epoch).unwrap(), Some(Expiry::At(2_000_000)));
-        assert_eq!(at(-1, Unit::Seconds, From::Now).unwrap(), None);
-        assert!(at(i64::MAX, Unit::Seconds, From::Now).is_err());
-        assert!(at(i64::MAX, Unit::Milliseconds, From::Now).is_err());
-        assert!(expiry_of(b"0", (Unit::Seconds, From::Now), "set").is_err());
+        let at = |number, unit, origin| deadline(number, TimeFormat { unit, origin }, "set");
+        assert_eq!(at(2, Unit::Seconds, Origin::Now).unwrap(), Some(Expiry::After(Duration::from_secs(2))));
+        assert_eq!(at(2, Unit::Milliseconds, Origin::Epoch).unwrap(), Some(Expiry::At(2_000_000)));
+        assert_eq!(at(-1, Unit::Seconds, Origin::Now).unwrap(), None);
+        assert!(at(i64::MAX, Unit::Seconds, Origin::Now).is_err());
+        assert!(at(i64::MAX, Unit::Milliseconds, Origin::Now).is_err());
+        assert!(expiry_of(b"0", TimeFormat { unit: Unit::Seconds, origin: Origin::Now }, "set").is_err());
     }
 }

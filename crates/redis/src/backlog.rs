@@ -1,7 +1,7 @@
 //! The requests that a client sends while it reads no replies.
 //!
 //! Most clients write a whole pipeline before they read. The node has to accept all of it, or both sides wait
-//! for ever. Invariant: the backlog holds about one chunk in memory, and the older ones in a temporary file.
+//! for ever. Invariant: the backlog holds about one chunk in memory, and the older chunks in a temporary file.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -16,25 +16,35 @@ use tokio::task::spawn_blocking;
 use crate::server::locked;
 
 const CHUNK_BYTES: usize = 128 << 10;
-/// The files of all connections together. Clients that never read must not fill the disk, so the files also leave
-/// as much space free as they take.
+/// The limit on the backlog files of all connections together. Clients that never read must not fill the disk, so the
+/// files also leave as much space free as they take.
 const FILES_BYTES_MAX: u64 = 4 << 30;
 
 /// The temporary files of a node. Beyond their limit, the connection with the longest file ends.
 #[derive(Default)]
 pub(crate) struct BacklogFiles {
-    /// The length of each file and its connection, by the id of that connection.
-    files: HashMap<u64, (u64, Arc<Account>)>,
+    /// The files by the id of their connection.
+    files: HashMap<u64, FileUsage>,
+    /// The length of all files together.
     bytes: u64,
 }
 
+/// The length of one backlog file, and the connection that owns the file.
+#[derive(Clone)]
+struct FileUsage {
+    bytes: u64,
+    account: Arc<Account>,
+}
+
 impl BacklogFiles {
-    /// `free_bytes` is the free space for the files, if it is known.
+    /// Counts `bytes` more in the file of a connection. `free_bytes` is the free space for the files, if it is known.
     fn grow(&mut self, account: &Arc<Account>, bytes: u64, free_bytes: Option<u64>) {
-        self.files.entry(account.id()).or_insert_with(|| (0, Arc::clone(account))).0 += bytes;
+        let new_file = || FileUsage { bytes: 0, account: Arc::clone(account) };
+        self.files.entry(account.id()).or_insert_with(new_file).bytes += bytes;
         self.bytes += bytes;
         if self.bytes > FILES_BYTES_MAX.min(free_bytes.unwrap_or(u64::MAX))
-            && let Some((bytes, longest)) = self.files.values().max_by_key(|(bytes, _)| *bytes).cloned()
+            && let Some(FileUsage { bytes, account: longest }) =
+                self.files.values().max_by_key(|file| file.bytes).cloned()
         {
             let from = longest.peer().map(tracing::field::display);
             tracing::warn!(
@@ -48,12 +58,13 @@ impl BacklogFiles {
     }
 
     fn remove(&mut self, account: &Account) {
-        if let Some((bytes, _)) = self.files.remove(&account.id()) {
-            self.bytes -= bytes;
+        if let Some(file) = self.files.remove(&account.id()) {
+            self.bytes -= file.bytes;
         }
     }
 }
 
+/// The unparsed requests of one connection: the bytes `read..written` of `file`, followed by `tail`.
 pub(crate) struct Backlog {
     account: Arc<Account>,
     files: Arc<Mutex<BacklogFiles>>,
@@ -82,7 +93,9 @@ impl Backlog {
             if self.account.is_closed() {
                 return Err(io::ErrorKind::ConnectionAborted.into());
             }
-            let (file, chunk, offset) = (self.file.take(), self.tail.split_to(CHUNK_BYTES), self.written);
+            let file = self.file.take();
+            let chunk = self.tail.split_to(CHUNK_BYTES);
+            let offset = self.written;
             let write = move || {
                 let file = file.map_or_else(|| tempfile::tempfile().map(Arc::new), Ok)?;
                 (&*file).seek(SeekFrom::Start(offset))?;
@@ -97,10 +110,13 @@ impl Backlog {
     /// Takes the oldest bytes.
     pub(crate) async fn take(&mut self) -> io::Result<BytesMut> {
         let Some(file) = self.file.clone() else { return Ok(std::mem::take(&mut self.tail)) };
-        let (mut chunk, offset) = (BytesMut::zeroed(CHUNK_BYTES), self.read);
+        let mut chunk = BytesMut::zeroed(CHUNK_BYTES);
+        let offset = self.read;
         self.read += CHUNK_BYTES as u64;
         if self.read == self.written {
-            (self.file, self.read, self.written) = (None, 0, 0);
+            self.file = None;
+            self.read = 0;
+            self.written = 0;
             locked(&self.files).remove(&self.account);
         }
         let read = move || {
@@ -130,7 +146,8 @@ mod tests {
 
     #[test]
     fn f35_the_longest_file_gives_way_when_all_reach_their_limit() {
-        let (mut files, accounts) = (BacklogFiles::default(), connect());
+        let mut files = BacklogFiles::default();
+        let accounts = connect();
         for (account, gigabytes) in accounts.iter().zip([1, 3, 1]) {
             files.grow(account, gigabytes << 30, None);
         }
@@ -141,7 +158,8 @@ mod tests {
     /// The only limit was 4 GiB, so one client filled any smaller disk.
     #[test]
     fn f36_the_files_take_at_most_half_of_the_free_space() {
-        let (mut files, accounts) = (BacklogFiles::default(), connect::<2>());
+        let mut files = BacklogFiles::default();
+        let accounts = connect::<2>();
         let disk_bytes = 100 << 20;
         files.grow(&accounts[0], 1 << 20, Some(disk_bytes));
         let mut peak_bytes = 0;
@@ -157,7 +175,8 @@ mod tests {
     async fn bytes_keep_their_order_in_bounded_memory() {
         let [account] = connect();
         let mut backlog = Backlog::new(account, Arc::default());
-        let (mut sent, mut taken) = (Vec::new(), Vec::new());
+        let mut sent = Vec::new();
+        let mut taken = Vec::new();
         for round in 0..20 {
             let bytes = vec![round; CHUNK_BYTES * 2 / 3];
             sent.extend_from_slice(&bytes);

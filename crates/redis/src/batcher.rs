@@ -5,9 +5,9 @@
 //! transaction.
 //!
 //! Invariants: the commands of a connection take effect in their order. A command that the store refuses fails
-//! alone, or with its MULTI block. No command runs again after a commit with an unknown outcome. A job that is
-//! large, runs a slow script or lacks memory for its replies leaves its batch before the commit, so nobody waits for it.
-//! So does a job that meets a long lock.
+//! alone, or with its MULTI block. No command runs again after a commit with an unknown outcome. A job leaves its batch
+//! before the commit if it is large, runs a slow script, lacks memory for its replies or meets a long lock, so that no
+//! other job waits for it.
 
 mod gets;
 mod job;
@@ -24,7 +24,7 @@ use pentad_protocol::keyspace::lock_waiters::is_turned_away;
 use pentad_server::Guest;
 use pentad_server::accounts::{Account, off_workers};
 
-pub(crate) use self::job::{Deferral, Job, Step, Watched};
+pub(crate) use self::job::{Deferral, Job, Step, WatchedKey};
 use self::queue::Queue;
 use crate::commands::{Access, perform};
 use crate::databases::{Attempt, Context, ScriptTime};
@@ -40,7 +40,7 @@ pub(crate) const WAIT_MAX: Duration = Duration::from_secs(10);
 pub(crate) const BATCH_BYTES_MAX: usize = 2 << 20;
 /// The bytes of values that a batch reads and writes before its remaining commands move to the next batch.
 const VALUE_BYTES_MAX: usize = 16 << 20;
-/// The same limit for one MULTI block or script, which cannot be split.
+/// The most bytes of values that one MULTI block or script reads and writes. Neither can be split across batches.
 const BLOCK_BYTES_MAX: usize = 256 << 20;
 /// How long the scripts of a job may run in a batch. The reads of a bucket need more time.
 const SCRIPT_TIME_MAX: Duration = Duration::from_millis(50);
@@ -85,7 +85,7 @@ impl Batcher {
         self.queue.answer(job, bytes).await;
     }
 
-    /// The future is boxed, or each caller would copy it for the jobs of the queue too.
+    /// Runs a job outside the queue. The future is boxed, or each caller would copy it for queued jobs too.
     fn execute_alone(&self, job: &mut Job) -> impl Future<Output = ()> {
         Box::pin(execute(&self.context, std::slice::from_mut(job)))
     }
@@ -93,17 +93,18 @@ impl Batcher {
 
 /// Gives each job its replies, all of them from one transaction if that is possible.
 async fn execute(context: &Arc<Context>, jobs: &mut [Job]) {
-    let Err(error) = together(context, jobs).await else { return };
+    let Err(error) = execute_together(context, jobs).await else { return };
     if is_turned_away(&error.to_string()) && !error.is_outcome_unknown() {
-        return jobs
-            .iter_mut()
-            .filter(|job| job.deferral.is_none())
-            .for_each(|job| job.defer(Deferral::Lock));
+        for job in undeferred(jobs) {
+            job.defer(Deferral::Lock);
+        }
+        return;
     }
     // Alone, each write would wait for space again. Reads and deletes need none.
     if is_disk_full(&error) && !error.is_outcome_unknown() && refuse_growth(jobs, &error) {
         return Box::pin(execute(context, jobs)).await;
     }
+    // Find the command that has caused the error: first run each job alone, and then each of its steps.
     match jobs {
         [_, _, ..] if may_concern_one(&error) => {
             for job in jobs {
@@ -125,8 +126,17 @@ async fn execute(context: &Arc<Context>, jobs: &mut [Job]) {
             job.steps = steps;
             job.replies = replies;
         }
-        _ => jobs.iter_mut().filter(|job| job.deferral.is_none()).for_each(|job| job.fail(&error)),
+        _ => {
+            for job in undeferred(jobs) {
+                job.fail(&error);
+            }
+        }
     }
+}
+
+/// The jobs that have not left their batch.
+fn undeferred(jobs: &mut [Job]) -> impl Iterator<Item = &mut Job> {
+    jobs.iter_mut().filter(|job| job.deferral.is_none())
 }
 
 /// Fails the commands that may need disk space, and returns whether there were any.
@@ -136,7 +146,8 @@ fn refuse_growth(jobs: &mut [Job], error: &Error) -> bool {
     for Invocation { command, failure, .. } in steps.flat_map(Step::commands_mut) {
         let deletes = matches!(command.name, "del" | "unlink" | "getdel" | "flushdb" | "flushall");
         if command.writes() && !deletes && failure.is_none() {
-            (*failure, has_refused) = (Some(text_of(error)), true);
+            *failure = Some(text_of(error));
+            has_refused = true;
         }
     }
     has_refused
@@ -149,13 +160,14 @@ fn may_concern_one(error: &Error) -> bool {
     !concerns_all && !error.is_outcome_unknown()
 }
 
-/// A size bound has the same kind of error, but it refuses at once, and a smaller write may still fit. Only the
-/// message tells them apart, because it may come from another node.
+/// Whether the disk is full. A size bound causes the same kind of error, but the bound refuses at once, and a smaller
+/// write may still fit. Only the message tells the two apart, because the error may come from another node.
 fn is_disk_full(error: &Error) -> bool {
     error.kind() == ErrorKind::DiskFull && !text_of(error).contains(SIZE_REFUSAL)
 }
 
-async fn together(context: &Arc<Context>, jobs: &mut [Job]) -> Result<()> {
+/// Runs all jobs at once: on the fast path for GET or for puts if the jobs fit it, and otherwise in a transaction.
+async fn execute_together(context: &Arc<Context>, jobs: &mut [Job]) -> Result<()> {
     if let [job] = jobs
         && job.deferral.is_none()
         && gets::takes(context, job)
@@ -177,6 +189,7 @@ async fn together(context: &Arc<Context>, jobs: &mut [Job]) -> Result<()> {
     }
 }
 
+/// Runs the jobs in one transaction, and repeats it until it commits or all jobs are deferred.
 async fn transact(context: &Arc<Context>, jobs: &mut [Job]) -> Result<()> {
     let is_read_only = jobs.iter().all(Job::is_read_only);
     let consistency = if is_read_only {
@@ -192,11 +205,9 @@ async fn transact(context: &Arc<Context>, jobs: &mut [Job]) -> Result<()> {
             return Ok(());
         }
         let mut attempt = Attempt::begin(context, consistency, is_read_only).await?;
-        attempt.is_single = is_read_only
-            && matches!(jobs, [job] if matches!(&job.steps[..], [step] if step.watched().is_empty()
-                && matches!(step.commands(), [only] if only.command.access != Access::Script)));
+        attempt.is_single = is_read_only && is_single_command(jobs);
         loop {
-            for job in jobs.iter_mut().filter(|job| job.deferral.is_none()) {
+            for job in undeferred(jobs) {
                 if !run(&mut attempt, job).await? {
                     continue 'begin;
                 }
@@ -210,6 +221,13 @@ async fn transact(context: &Arc<Context>, jobs: &mut [Job]) -> Result<()> {
             has_conflicts = true;
         }
     }
+}
+
+/// Whether the jobs hold only one command, which is no script and depends on no watched key.
+fn is_single_command(jobs: &[Job]) -> bool {
+    let [job] = jobs else { return false };
+    let [step] = &job.steps[..] else { return false };
+    step.watched().is_empty() && matches!(step.commands(), [only] if only.command.access != Access::Script)
 }
 
 /// Runs the steps of a job. Returns false if the attempt has to be dropped: a command has failed halfway, or the job
@@ -237,15 +255,16 @@ async fn run(attempt: &mut Attempt, job: &mut Job) -> Result<bool> {
     Ok(job.reserve_replies())
 }
 
+/// Runs one step, and adds its reply to `replies`. Returns false if the attempt has to be dropped.
 async fn run_step(attempt: &mut Attempt, step: &mut Step, replies: &mut Vec<Reply>) -> Result<bool> {
     let failure = step.commands().iter().find_map(|invocation| invocation.failure.clone());
-    let known =
+    let ready_reply =
         if let Step::Answered(reply) = step { Some(reply.clone()) } else { failure.map(Reply::Error) };
-    if let Some(reply) = known {
+    if let Some(reply) = ready_reply {
         replies.push(reply);
         return Ok(true);
     }
-    for Watched { namespace, key, version, .. } in step.watched() {
+    for WatchedKey { namespace, key, version, .. } in step.watched() {
         if !attempt.database(namespace).await?.has_version(key, *version).await? {
             replies.push(Reply::NullArray);
             return Ok(true);

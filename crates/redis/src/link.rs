@@ -83,7 +83,7 @@ impl Link {
         mailbox: Option<&Mailbox>,
     ) -> io::Result<bool> {
         if !self.backlog.is_empty() {
-            let chunk = Box::pin(self.backlog.take()).await.inspect_err(report)?;
+            let chunk = Box::pin(self.backlog.take()).await.inspect_err(warn_of_backlog_failure)?;
             self.fit_input(wanted_bytes, chunk.len());
             self.received.extend_from_slice(&chunk);
             return Ok(true);
@@ -182,7 +182,7 @@ impl Link {
                 Flush::Done => break,
                 Flush::Received { is_open } => reads = is_open,
             }
-            Box::pin(self.backlog.spill()).await.inspect_err(report)?;
+            Box::pin(self.backlog.spill()).await.inspect_err(warn_of_backlog_failure)?;
         }
         self.out.clear();
         self.memory.set_awaits_client(false);
@@ -207,11 +207,12 @@ enum Flush {
     Received { is_open: bool },
 }
 
+/// Reads more bytes into `buffer`. Returns false at the end of the input.
 async fn read(connection: &mut Connection, buffer: &mut BytesMut) -> io::Result<bool> {
     buffer.reserve(READ_BYTES);
     Ok(connection.read_buf(buffer).await? > 0)
 }
 
-fn report(error: &io::Error) {
+fn warn_of_backlog_failure(error: &io::Error) {
     tracing::warn!(%error, "cannot keep the pipeline of a Redis client in a temporary file; it is disconnected");
 }

@@ -1,4 +1,8 @@
 //! Glob patterns for keys: `*`, `?`, `[a-z]`, `[^a]`, and `\` as the escape character.
+//!
+//! The matcher is greedy and backtracks only to the last star: after a mismatch, that star takes one more byte of the
+//! text. For `*ab` and `aab`, the star first takes nothing, `b` fails against the second `a`, and the star then takes
+//! the first `a`.
 
 use bytes::Bytes;
 
@@ -19,65 +23,71 @@ pub(crate) fn matches(pattern: &[u8], text: &[u8]) -> bool {
     matching(pattern.len(), text.len(), || compare(pattern, text))
 }
 
-fn compare(pattern: &[u8], text: &[u8]) -> bool {
-    let (mut at, mut place) = (0, 0);
-    // The last star, and how much of the text it matches.
-    let mut star: Option<(usize, usize)> = None;
-    while place < text.len() {
-        if pattern.get(at) == Some(&b'*') {
-            at += 1;
-            star = Some((at, place));
-            continue;
-        }
-        match one(&pattern[at..], text[place]) {
-            Some(length) => (at, place) = (at + length, place + 1),
-            None => match &mut star {
-                Some((behind, from)) => {
-                    *from += 1;
-                    (at, place) = (*behind, *from);
-                }
-                None => return false,
-            },
-        }
-    }
-    pattern[at..].iter().all(|byte| *byte == b'*')
+/// The point to which the matcher returns after a mismatch.
+struct LastStar {
+    /// The position in the pattern after the star.
+    pattern_at: usize,
+    /// The position in the text after the bytes that the star has taken.
+    text_at: usize,
 }
 
-/// The length of the first part of the pattern if it matches one character.
-fn one(pattern: &[u8], byte: u8) -> Option<usize> {
+fn compare(pattern: &[u8], text: &[u8]) -> bool {
+    let mut pattern_at = 0;
+    let mut text_at = 0;
+    let mut last_star = None;
+    while text_at < text.len() {
+        if pattern.get(pattern_at) == Some(&b'*') {
+            pattern_at += 1;
+            last_star = Some(LastStar { pattern_at, text_at });
+        } else if let Some(length) = match_byte(&pattern[pattern_at..], text[text_at]) {
+            pattern_at += length;
+            text_at += 1;
+        } else if let Some(star) = &mut last_star {
+            star.text_at += 1;
+            pattern_at = star.pattern_at;
+            text_at = star.text_at;
+        } else {
+            return false;
+        }
+    }
+    pattern[pattern_at..].iter().all(|byte| *byte == b'*')
+}
+
+/// Matches `byte` against the first element of the pattern. Returns the length of that element if they match.
+fn match_byte(pattern: &[u8], byte: u8) -> Option<usize> {
     match pattern {
         [] => None,
         [b'?', ..] => Some(1),
         [b'\\', plain, ..] => (*plain == byte).then_some(2),
         [b'[', set @ ..] => {
-            let (is_not, mut rest) = match set {
+            let (is_negated, mut rest) = match set {
                 [b'^', rest @ ..] => (true, rest),
                 rest => (false, rest),
             };
-            let mut is_in = false;
+            let mut is_member = false;
             loop {
                 rest = match rest {
                     // An unclosed set extends to the end of the pattern.
                     [] => break,
                     [b']', rest @ ..] => {
                         let length = pattern.len() - rest.len();
-                        return (is_in != is_not).then_some(length);
+                        return (is_member != is_negated).then_some(length);
                     }
                     [b'\\', plain, rest @ ..] => {
-                        is_in |= *plain == byte;
+                        is_member |= *plain == byte;
                         rest
                     }
                     [first, b'-', last, rest @ ..] if *last != b']' => {
-                        is_in |= (first.min(last)..=first.max(last)).contains(&&byte);
+                        is_member |= (first.min(last)..=first.max(last)).contains(&&byte);
                         rest
                     }
                     [plain, rest @ ..] => {
-                        is_in |= *plain == byte;
+                        is_member |= *plain == byte;
                         rest
                     }
                 };
             }
-            (is_in != is_not).then_some(pattern.len())
+            (is_member != is_negated).then_some(pattern.len())
         }
         [plain, ..] => (*plain == byte).then_some(1),
     }
@@ -126,7 +136,8 @@ mod tests {
 
     #[test]
     fn f24_a_hostile_pattern_takes_no_time() {
-        let (pattern, text) = ("*a".repeat(1_000) + "b", "a".repeat(10_000));
+        let pattern = "*a".repeat(1_000) + "b";
+        let text = "a".repeat(10_000);
         assert!(!matches(pattern.as_bytes(), text.as_bytes()));
     }
 }

@@ -18,7 +18,7 @@ use pentad_protocol::{Failure, FailureKind};
 use pentad_server::Relay;
 use prost::Message as _;
 
-use crate::pubsub::{Message, Record, Wanted};
+use crate::pubsub::{EventsQuery, Message, Record, SubscriptionKind};
 use crate::server::{Shared, locked};
 
 /// The name under which the nodes relay these requests.
@@ -28,7 +28,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// The pause between two probes of an unreachable member.
 const PROBE_PAUSE: Duration = Duration::from_millis(200);
 
-/// A request. An envelope without one, or with an unknown one, gets an empty answer.
+/// The wrapper of a request. An envelope with a missing or unknown request gets an empty answer.
 #[derive(Clone, prost::Message)]
 struct Envelope {
     #[prost(oneof = "Request", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
@@ -62,7 +62,7 @@ pub(crate) enum Request {
     FlushScripts(()),
     /// Finds the events of commits.
     #[prost(message, tag = "9")]
-    Events(Wanted),
+    Events(EventsQuery),
     /// Reports a new namespace before its first write.
     #[prost(message, tag = "10")]
     NewNamespace(()),
@@ -100,7 +100,9 @@ impl Answer {
         self.records.extend(other.records);
         self.is_partial |= other.is_partial;
         self.counts.resize(self.counts.len().max(other.counts.len()), 0);
-        self.counts.iter_mut().zip(other.counts).for_each(|(sum, count)| *sum += count);
+        for (sum, count) in self.counts.iter_mut().zip(other.counts) {
+            *sum += count;
+        }
     }
 }
 
@@ -153,11 +155,11 @@ impl Shared {
         Ok(answer)
     }
 
-    /// Skips a member until it answers a probe.
+    /// Skips a member until it answers a probe. `has_missed` says whether the failed request was a published message.
     fn skip(self: &Arc<Self>, member: u32, has_missed: bool, failure: &Failure) {
         let mut unreachable = locked(&self.unreachable);
-        if let Some(known) = unreachable.get_mut(&member) {
-            *known |= has_missed;
+        if let Some(has_missed_earlier) = unreachable.get_mut(&member) {
+            *has_missed_earlier |= has_missed;
             return;
         }
         unreachable.insert(member, has_missed);
@@ -190,12 +192,14 @@ impl Shared {
             }
             Request::Missed(()) => self.channels.disconnect(None, "this node has missed a published message"),
             Request::Subscribers(channel) => answer.count = self.channels.subscribers(&channel),
-            Request::Channels(pattern) => answer.found = self.channels.list(false, &pattern),
-            Request::Patterns(()) => answer.found = self.channels.list(true, b"*"),
+            Request::Channels(pattern) => {
+                answer.found = self.channels.list(SubscriptionKind::Channel, &pattern)
+            }
+            Request::Patterns(()) => answer.found = self.channels.list(SubscriptionKind::Pattern, b"*"),
             Request::Cursor(cursor) => answer.found.extend(self.cursors.find(cursor)),
             Request::Script(digest) => answer.found.extend(self.scripts.find(&digest)),
             Request::FlushScripts(()) => self.scripts.clear(),
-            Request::Events(wanted) => answer = self.journal.find(&wanted).await,
+            Request::Events(query) => answer = self.journal.find(&query).await,
             Request::NewNamespace(()) => self.follow_namespaces(Consistency::Linearizable).await?,
         }
         Ok(answer)

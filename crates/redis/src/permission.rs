@@ -9,7 +9,7 @@ use pentad_server::Guest;
 use crate::arguments::is;
 use crate::commands::{Access, listed_range, set_depends};
 use crate::invocation::Invocation;
-use crate::pubsub::is_about;
+use crate::pubsub::{SubscriptionKind, receives_notifications};
 use crate::refusal::{Refusal, text_of};
 
 /// Refuses a command unless the token permits it for all its keys. A channel counts as a key of the selected
@@ -21,7 +21,7 @@ pub(crate) fn check(caller: &Guest, invocation: &Invocation) -> Result<(), Refus
     let needs_all_keys = match command.name {
         "script" => is(&arguments[0], "FLUSH"),
         "pubsub" => !is(&arguments[0], "NUMSUB"),
-        "publish" => is_about(&arguments[0], false, None),
+        "publish" => receives_notifications(&arguments[0], SubscriptionKind::Channel, None),
         _ => false,
     };
     if needs_all_keys && !caller.covers_all_keys() {
@@ -41,7 +41,9 @@ pub(crate) fn check(caller: &Guest, invocation: &Invocation) -> Result<(), Refus
         // Notifications and the matches of patterns are filtered on delivery.
         (_, "psubscribe") => caller.may_read(namespace, []),
         (_, "subscribe") => {
-            let plain = arguments.iter().filter(|channel| !is_about(channel, false, None));
+            let plain = arguments
+                .iter()
+                .filter(|channel| !receives_notifications(channel, SubscriptionKind::Channel, None));
             caller.may_read(namespace, plain.cloned().map(KeyRange::only))
         }
         // These make ordinary calls, which the node checks. Each command of a script passes this check.

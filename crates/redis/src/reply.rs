@@ -137,27 +137,27 @@ impl<'r> Encoder<'r> {
 
     /// Writes the first line of a reply, and returns its contents.
     fn begin(&self, reply: &'r Reply, out: &mut Vec<u8>) -> Option<Rest<'r>> {
-        let is_new = self.is_resp3;
+        let is_resp3 = self.is_resp3;
         match reply {
             Reply::Simple(text) => line(out, b'+', text),
             Reply::Error(text) => line(out, b'-', text),
             Reply::Integer(integer) => integer_line(out, b':', *integer),
-            Reply::Number(mark, text) if is_new => line(out, *mark, text),
-            Reply::Null | Reply::NullArray if is_new => out.put_slice(b"_\r\n"),
+            Reply::Number(mark, text) if is_resp3 => line(out, *mark, text),
+            Reply::Null | Reply::NullArray if is_resp3 => out.put_slice(b"_\r\n"),
             Reply::Null => out.put_slice(b"$-1\r\n"),
             Reply::NullArray => out.put_slice(b"*-1\r\n"),
             Reply::Bulk(bytes) => return Some(string(out, b'$', b"", bytes)),
-            Reply::Verbatim(text) if is_new => return Some(string(out, b'=', b"txt:", text.as_bytes())),
+            Reply::Verbatim(text) if is_resp3 => return Some(string(out, b'=', b"txt:", text.as_bytes())),
             Reply::Verbatim(text) | Reply::Number(_, text) => {
                 return Some(string(out, b'$', b"", text.as_bytes()));
             }
-            Reply::Set(parts) if is_new => return Some(list(out, b'~', parts)),
-            Reply::Push(parts) if is_new => return Some(list(out, b'>', parts)),
+            Reply::Set(parts) if is_resp3 => return Some(list(out, b'~', parts)),
+            Reply::Push(parts) if is_resp3 => return Some(list(out, b'>', parts)),
             Reply::Array(parts) | Reply::Set(parts) | Reply::Push(parts) => {
                 return Some(list(out, b'*', parts));
             }
             Reply::Map(pairs) => {
-                let (mark, count) = if is_new { (b'%', pairs.len()) } else { (b'*', pairs.len() * 2) };
+                let (mark, count) = if is_resp3 { (b'%', pairs.len()) } else { (b'*', pairs.len() * 2) };
                 number(out, mark, count);
                 return Some(Rest::Pairs(pairs));
             }
@@ -229,7 +229,8 @@ mod tests {
         ]);
         let written = |version| {
             let mut encoder = Encoder::new(std::slice::from_ref(&reply), version);
-            let (mut piece, mut all) = (Vec::new(), Vec::new());
+            let mut piece = Vec::new();
+            let mut all = Vec::new();
             while encoder.fill(&mut piece, 3) {
                 all.append(&mut piece);
             }

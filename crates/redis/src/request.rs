@@ -1,5 +1,8 @@
 //! Parses requests incrementally from the bytes of a connection.
 //!
+//! A request is either an array of bulk strings, such as `*2\r\n$3\r\nGET\r\n$1\r\nk\r\n`, or an inline command: one line
+//! of words, such as `GET k\r\n`.
+//!
 //! Invariants: no byte is examined twice, however slowly a request arrives. A request has a limited number of
 //! arguments and bytes, and memory is allocated for arguments only when they have arrived.
 
@@ -17,8 +20,9 @@ const ARGUMENT_BYTES: usize = 384;
 const BYTES_MAX: usize = MESSAGE_BYTES_MAX;
 /// The most bytes in a line: a length, or an inline command.
 const LINE_BYTES_MAX: usize = 64 << 10;
-/// The same limits for an unauthenticated client.
+/// The most arguments in a request of an unauthenticated client.
 const UNAUTHENTICATED_ARGUMENTS_MAX: usize = 10;
+/// The most bytes in the arguments of a request of an unauthenticated client.
 const UNAUTHENTICATED_BYTES_MAX: usize = 16 << 10;
 
 /// An error quotes at most this many bytes of the name, and of the arguments.
@@ -200,6 +204,7 @@ fn is_http(line: &[u8]) -> bool {
     }
 }
 
+/// Parses the count after `*`, or the length after `$`.
 fn number(digits: &[u8]) -> Option<usize> {
     match digits {
         [ones @ b'0'..=b'9'] => Some(usize::from(ones - b'0')),
@@ -213,50 +218,52 @@ fn number(digits: &[u8]) -> Option<usize> {
 
 /// Splits an inline command into words, which are separated by spaces or quoted.
 fn words(line: &[u8]) -> Result<Vec<Bytes>, String> {
-    let unbalanced = || "Protocol error: unbalanced quotes in request".to_owned();
-    let (mut words, mut rest) = (Vec::new(), line);
+    let mut words = Vec::new();
+    let mut rest = line;
     loop {
         rest = rest.trim_ascii_start();
-        let Some(first) = rest.first() else { return Ok(words) };
-        let mut word = Vec::new();
-        if matches!(first, b'"' | b'\'') {
-            let quote = *first;
-            rest = &rest[1..];
-            loop {
-                match rest {
-                    [] => return Err(unbalanced()),
-                    [b'\\', b'x', high, low, ..] if quote == b'"' && hex(*high, *low).is_some() => {
-                        word.extend(hex(*high, *low));
-                        rest = &rest[4..];
-                    }
-                    [b'\\', escaped, ..] if quote == b'"' || *escaped == b'\'' => {
-                        word.push(match (quote, escaped) {
-                            (b'"', b'n') => b'\n',
-                            (b'"', b'r') => b'\r',
-                            (b'"', b't') => b'\t',
-                            (_, other) => *other,
-                        });
-                        rest = &rest[2..];
-                    }
-                    [byte, ..] => {
-                        rest = &rest[1..];
-                        if *byte == quote {
-                            break;
-                        }
-                        word.push(*byte);
-                    }
-                }
+        let word = match *rest {
+            [] => return Ok(words),
+            [quote @ (b'"' | b'\''), ..] => {
+                rest = &rest[1..];
+                take_quoted(&mut rest, quote).ok_or("Protocol error: unbalanced quotes in request")?
             }
-            if rest.first().is_some_and(|next| !next.is_ascii_whitespace()) {
-                return Err(unbalanced());
+            _ => {
+                let end = rest.iter().position(u8::is_ascii_whitespace).unwrap_or(rest.len());
+                let word = rest[..end].to_vec();
+                rest = &rest[end..];
+                word
             }
-        } else {
-            let end = rest.iter().position(u8::is_ascii_whitespace).unwrap_or(rest.len());
-            word.extend_from_slice(&rest[..end]);
-            rest = &rest[end..];
-        }
+        };
         words.push(word.into());
     }
+}
+
+/// Takes a word up to its closing `quote` from the start of `rest`, and resolves its escapes. Within single quotes, only
+/// `\'` is an escape. Returns `None` if the closing quote is missing, or if more text follows it without a space.
+fn take_quoted(rest: &mut &[u8], quote: u8) -> Option<Vec<u8>> {
+    let mut word = Vec::new();
+    loop {
+        let (byte, length) = match **rest {
+            [] => return None,
+            [b'\\', b'x', high, low, ..]
+                if quote == b'"'
+                    && let Some(byte) = hex(high, low) =>
+            {
+                (byte, 4)
+            }
+            [b'\\', b'n', ..] if quote == b'"' => (b'\n', 2),
+            [b'\\', b'r', ..] if quote == b'"' => (b'\r', 2),
+            [b'\\', b't', ..] if quote == b'"' => (b'\t', 2),
+            [b'\\', escaped, ..] if quote == b'"' || escaped == b'\'' => (escaped, 2),
+            [byte, ..] if byte == quote => break,
+            [byte, ..] => (byte, 1),
+        };
+        word.push(byte);
+        *rest = &rest[length..];
+    }
+    *rest = &rest[1..];
+    rest.first().is_none_or(u8::is_ascii_whitespace).then_some(word)
 }
 
 fn hex(high: u8, low: u8) -> Option<u8> {
@@ -269,7 +276,9 @@ mod tests {
     use super::*;
 
     fn all(bytes: &[u8], step: usize) -> Result<Vec<Vec<String>>, String> {
-        let (mut requests, mut buffer, mut found) = (Requests::default(), BytesMut::new(), Vec::new());
+        let mut requests = Requests::default();
+        let mut buffer = BytesMut::new();
+        let mut found = Vec::new();
         for part in bytes.chunks(step) {
             buffer.extend_from_slice(part);
             while let Some(request) = requests.next(&mut buffer, false)? {

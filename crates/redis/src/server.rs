@@ -82,7 +82,7 @@ impl Shared {
         }
     }
 
-    /// The queue of the commands that come with `token`; without one it is empty.
+    /// The batcher for the token of `caller` and for `namespace`. Starts a batcher if no connection uses one.
     pub(crate) fn batcher(self: &Arc<Self>, namespace: &Arc<str>, caller: &Guest) -> Arc<Batcher> {
         let mut all = locked(&self.batchers);
         let name = (caller.id().to_owned(), Arc::clone(namespace));

@@ -36,12 +36,12 @@ use pentad_server::{Connection, Gateway, Guest};
 
 use self::block::Block;
 use crate::backlog::Backlog;
-use crate::batcher::{BATCH_BYTES_MAX, Batcher, Deferral, Job, Step, WAIT_MAX, Watched};
+use crate::batcher::{BATCH_BYTES_MAX, Batcher, Deferral, Job, Step, WAIT_MAX, WatchedKey};
 use crate::commands::Access;
 use crate::invocation::Invocation;
 use crate::link::Link;
 use crate::permission;
-use crate::pubsub::{Mailbox, Message};
+use crate::pubsub::{Mailbox, Message, SubscriptionKind};
 use crate::refusal::{Refusal, overloaded, wrong};
 use crate::reply::{Reply, Version};
 use crate::request::{HTTP_REFUSAL, Request, Requests};
@@ -59,12 +59,12 @@ const GROUP_MAX: usize = 1_000;
 const MESSAGE_BYTES_MAX: usize = 8 << 10;
 /// After a group of this size, the connection lets the other tasks of its thread run.
 const YIELDING_GROUP_MIN: usize = 64;
-/// A connection keeps the lists of a group with up to this many steps for the next one.
+/// A connection reuses the lists of a group if they have room for at most this many steps.
 const KEPT_STEPS_MAX: usize = 32;
 /// The approximate memory of a watched key or a subscription, without its name.
 const ENTRY_BYTES: usize = 512;
 
-/// The requests that were not executed yet. The messages came first.
+/// The requests that were not executed yet. The client has sent all `messages` before the first of the `steps`.
 #[derive(Default)]
 struct Group {
     messages: Vec<Message>,
@@ -87,9 +87,9 @@ pub(crate) struct Session {
     batcher: Option<Arc<Batcher>>,
     block: Option<Block>,
     /// The watched keys, by namespace and key.
-    watched: BTreeMap<(Arc<str>, Bytes), Watched>,
-    /// The subscribed channels, and with `true` the patterns.
-    subscriptions: BTreeSet<(bool, Bytes)>,
+    watched: BTreeMap<(Arc<str>, Bytes), WatchedKey>,
+    /// The subscribed channels and patterns.
+    subscriptions: BTreeSet<(SubscriptionKind, Bytes)>,
     /// The memory of `watched` and `subscriptions`.
     entries_bytes: usize,
     has_ended: bool,
@@ -123,7 +123,8 @@ impl Session {
 
     /// Answers requests until either side ends the connection.
     pub(crate) async fn run(shared: Arc<Shared>, gateway: Gateway, connection: Connection) {
-        let (peer, account) = (connection.peer(), gateway.account());
+        let peer = connection.peer();
+        let account = gateway.account();
         shared.counters.connections.fetch_add(1, Ordering::Relaxed);
         let mailbox = Arc::new(Mailbox::new(account));
         let backlog = Backlog::new(Arc::clone(account), Arc::clone(&shared.backlog_files));
@@ -155,7 +156,7 @@ impl Session {
                             self.gateway.report_wrong_protocol("the Redis port received an HTTP request");
                         }
                         self.has_ended = true;
-                        self.settle(&mut group, &mut link).await?;
+                        self.execute_group(&mut group, &mut link).await?;
                         link.send(&[Reply::error(text)], self.version).await?;
                     }
                 }
@@ -164,7 +165,7 @@ impl Session {
             // The pipelines of a client tend to have one length.
             expected_steps = group.steps.len();
             self.shared.counters.commands.fetch_add(count as u64, Ordering::Relaxed);
-            self.settle(&mut group, &mut link).await?;
+            self.execute_group(&mut group, &mut link).await?;
             link.deliver(&self.mailbox, self.version).await?;
             if group.steps.capacity() > KEPT_STEPS_MAX {
                 group.steps = Vec::new();
@@ -208,7 +209,7 @@ impl Session {
         self.block.is_none() && !matches!(invocation.command.access, Access::Connection | Access::Namespace)
     }
 
-    /// Answers any other request, or adds it to the group.
+    /// Handles a request that was refused, or for which [`Self::joins_group`] is false.
     async fn answer(
         &mut self,
         admitted: Result<Invocation, Refusal>,
@@ -221,7 +222,7 @@ impl Session {
         }
     }
 
-    /// Adds a message or a part of a block to the group. Answers any other request.
+    /// Adds a short PUBLISH or a part of a MULTI block to the group. Answers any other request at once.
     async fn defer(&mut self, invocation: Invocation, group: &mut Group, link: &mut Link) -> io::Result<()> {
         let step = match invocation.command.name {
             "multi" => Step::Answered(self.begin().unwrap_or_else(Reply::from)),
@@ -232,7 +233,7 @@ impl Session {
             "publish" if invocation.bytes() <= MESSAGE_BYTES_MAX => match self.message(&invocation) {
                 Ok(message) => {
                     if !group.steps.is_empty() {
-                        self.settle(group, link).await?;
+                        self.execute_group(group, link).await?;
                     }
                     group.messages.push(message);
                     return Ok(());
@@ -245,17 +246,19 @@ impl Session {
         Ok(())
     }
 
+    /// Executes the waiting group, and then answers one request by itself.
     async fn answer_alone(
         &mut self,
         admitted: Result<Invocation, Refusal>,
         group: &mut Group,
         link: &mut Link,
     ) -> io::Result<()> {
-        self.settle(group, link).await?;
+        self.execute_group(group, link).await?;
         if self.has_ended {
             return Ok(());
         }
-        let (version, was_subscribed) = (self.version, !self.subscriptions.is_empty());
+        let version = self.version;
+        let was_subscribed = !self.subscriptions.is_empty();
         link.deliver(&self.mailbox, version).await?;
         let replies = match admitted {
             Err(refusal) => vec![self.refuse(refusal)],
@@ -264,7 +267,7 @@ impl Session {
             }
             Ok(invocation) if invocation.command.access == Access::Namespace => {
                 group.steps.push(Step::Command(invocation));
-                return self.settle(group, link).await;
+                return self.execute_group(group, link).await;
             }
             Ok(invocation) if invocation.command.name == "exec" => {
                 vec![self.execute(link).await.unwrap_or_else(Reply::from)]
@@ -299,7 +302,9 @@ impl Session {
                 "Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
             ));
         }
-        if let Some(caller) = self.caller.as_ref().filter(|_| self.gateway.needs_token()) {
+        if let Some(caller) = &self.caller
+            && self.gateway.needs_token()
+        {
             permission::check(caller, &invocation)?;
         }
         Ok(invocation)
@@ -311,17 +316,17 @@ impl Session {
     }
 
     /// Executes the commands that wait, and sends their replies.
-    async fn settle(&mut self, group: &mut Group, link: &mut Link) -> io::Result<()> {
+    async fn execute_group(&mut self, group: &mut Group, link: &mut Link) -> io::Result<()> {
         let Group { messages, steps, replies } = group;
         if !messages.is_empty() {
-            Box::pin(self.settle_messages(std::mem::take(messages), link)).await?;
+            Box::pin(self.publish_group(std::mem::take(messages), link)).await?;
         }
         while !steps.is_empty() {
-            let known = steps.iter().map_while(|step| match step {
+            let ready = steps.iter().map_while(|step| match step {
                 Step::Answered(reply) => Some(reply.clone()),
                 Step::Command(_) | Step::Block(..) => None,
             });
-            replies.extend(known);
+            replies.extend(ready);
             if replies.is_empty() {
                 let mut job = Job::new(std::mem::take(steps));
                 job.replies = std::mem::take(replies);
@@ -336,7 +341,7 @@ impl Session {
         Ok(())
     }
 
-    async fn settle_messages(&self, messages: Vec<Message>, link: &mut Link) -> io::Result<()> {
+    async fn publish_group(&self, messages: Vec<Message>, link: &mut Link) -> io::Result<()> {
         let call = self.gateway.account().begin_call("publish", messages.len() as u64);
         let replies = self.publish(messages).await;
         drop(call);
@@ -405,8 +410,8 @@ fn entry_bytes(name: &[u8]) -> usize {
 impl Drop for Session {
     fn drop(&mut self) {
         self.shared.counters.open_connections.fetch_sub(1, Ordering::Relaxed);
-        for (is_pattern, name) in &self.subscriptions {
-            self.shared.channels.remove(*is_pattern, name, self.id);
+        for (kind, name) in &self.subscriptions {
+            self.shared.channels.remove(*kind, name, self.id);
         }
     }
 }

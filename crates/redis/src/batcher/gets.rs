@@ -16,7 +16,7 @@ fn key_of<'s>(step: &'s Step, selected: &str) -> Option<&'s [u8]> {
     (get.command.name == "get").then(|| &get.arguments[0][..])
 }
 
-/// Whether [`answer`] takes the job.
+/// Whether the job has only plain GET commands, so that [`answer`] can run it.
 pub(super) fn takes(context: &Context, job: &Job) -> bool {
     let selected = context.selected.name();
     job.steps.iter().all(|step| key_of(step, selected).is_some())
@@ -35,7 +35,10 @@ pub(super) async fn answer(context: &Context, job: &mut Job) -> Result<()> {
         let reads = context.caller.point_reads(selected, Consistency::Linearizable).await?;
         let mut bytes = 0;
         for step in &job.steps {
-            let Some(key) = key_of(step, selected).filter(|_| bytes <= VALUE_BYTES_MAX) else { break };
+            if bytes > VALUE_BYTES_MAX {
+                break;
+            }
+            let Some(key) = key_of(step, selected) else { break };
             let value = reads.value(key).await?;
             bytes += replies.push_mut(Reply::value(value)).bytes();
         }

@@ -14,7 +14,7 @@ use crate::reply::Reply;
 
 /// A key of WATCH.
 #[derive(Clone, Debug)]
-pub(crate) struct Watched {
+pub(crate) struct WatchedKey {
     pub(crate) namespace: Arc<str>,
     pub(crate) key: Bytes,
     /// The commit that had written the key; `None` if the key did not exist.
@@ -28,7 +28,7 @@ pub(crate) struct Watched {
 pub(crate) enum Step {
     Command(Invocation),
     /// The commands of a MULTI block, and the watched keys.
-    Block(Vec<Invocation>, Vec<Watched>),
+    Block(Vec<Invocation>, Vec<WatchedKey>),
     /// A reply that only waits for the earlier ones.
     Answered(Reply),
 }
@@ -62,7 +62,7 @@ impl Step {
         (is_selected && invocation.failure.is_none()).then_some(invocation)
     }
 
-    pub(super) fn watched(&self) -> &[Watched] {
+    pub(super) fn watched(&self) -> &[WatchedKey] {
         if let Self::Block(_, watched) = self { watched } else { &[] }
     }
 }
@@ -76,7 +76,7 @@ pub(crate) struct Job {
     /// Covers the replies beyond `prepaid_bytes`, which the connection has reserved itself.
     pub(crate) memory: Option<Reservation>,
     pub(crate) prepaid_bytes: usize,
-    /// The replies of earlier transactions of this job.
+    /// The bytes of the replies from earlier transactions of this job.
     pub(super) earlier_bytes: usize,
     pub(crate) deferral: Option<Deferral>,
     /// Whether the job bypasses the queue.
@@ -124,6 +124,7 @@ impl Job {
         self.steps.iter().flat_map(Step::commands)
     }
 
+    /// Whether the job writes without reading or watching any key.
     pub(super) fn is_blind(&self) -> bool {
         self.steps.iter().all(|step| step.watched().is_empty()) && self.commands().all(Invocation::is_blind)
     }
@@ -134,7 +135,10 @@ impl Job {
 
     pub(crate) fn fail(&mut self, error: &Error) {
         let failure = Reply::Error(text_of(error));
-        let reply = |step: &Step| if let Step::Answered(reply) = step { reply } else { &failure }.clone();
+        let reply = |step: &Step| match step {
+            Step::Answered(reply) => reply.clone(),
+            Step::Command(_) | Step::Block(..) => failure.clone(),
+        };
         self.replies = self.steps.iter().map(reply).collect();
     }
 
@@ -143,13 +147,15 @@ impl Job {
     }
 }
 
-/// Enough for the waiting room, which needs only the namespaces and the size.
+/// The effects are approximate, because the waiting room needs only the namespaces and the size of a job.
 impl Effects for Job {
     fn visit(&self, visitor: Visitor<'_>) {
         for Invocation { namespace, arguments, .. } in self.commands() {
             let effect = Effect::new(Action::Write, namespace, Target::All);
             visitor(effect);
-            arguments.iter().for_each(|value| visitor(Effect { value, ..effect }));
+            for value in arguments.iter() {
+                visitor(Effect { value, ..effect });
+            }
         }
     }
 }

@@ -17,7 +17,7 @@ use pentad_keyspace::{At, Capabilities, ErrorKind, Expiry, Result, View};
 use self::draft::{Counter, PutDraft};
 use super::{Job, Step};
 use crate::arguments::integer;
-use crate::commands::blind_set;
+use crate::commands::{BlindSet, blind_set};
 use crate::databases::Context;
 use crate::pubsub::Events;
 use crate::reply::{INTEGER_BYTES_MAX, Reply};
@@ -29,13 +29,14 @@ enum Put<'s> {
 }
 
 impl<'s> Put<'s> {
-    /// `None` unless the step is a valid increment, or a valid SET that reads nothing, in the selected database.
+    /// The put of a step that is a valid increment, or a valid SET that reads nothing, in the selected database.
     fn of(step: &'s Step, selected: &str) -> Option<Self> {
         let invocation = step.plain_command(selected)?;
         let arguments = &invocation.arguments[..];
         let delta = match invocation.command.name {
             "set" => {
-                return blind_set(arguments).map(|(key, value, expiry)| Self::Set { key, value, expiry });
+                let BlindSet { key, value, expiry } = blind_set(arguments)?;
+                return Some(Self::Set { key, value, expiry });
             }
             "incr" => 1,
             "decr" => -1,
@@ -55,14 +56,14 @@ impl<'s> Put<'s> {
     }
 }
 
-/// The commands of jobs that need no transaction.
+/// The kinds of commands in jobs that need no transaction.
 #[derive(Clone, Copy, PartialEq)]
 enum Mix {
     OnlySets,
     HasIncrements,
 }
 
-/// `None` if a job needs a transaction.
+/// The kinds of commands in the jobs. Returns `None` if a job needs a transaction.
 fn mix_of(context: &Context, jobs: &[Job]) -> Option<Mix> {
     if !context.has_namespace.load(Ordering::Relaxed) {
         return None;
@@ -91,8 +92,10 @@ pub(super) async fn answer(context: &Context, jobs: &mut [Job]) -> Result<bool> 
     let Some(mix) = mix_of(context, jobs) else { return Ok(false) };
     let view = view_for_drafts(context).await;
     let Some(draft) = run(context, jobs, mix, view.as_deref()).await else { return Ok(false) };
-    if !jobs.iter_mut().all(Job::reserve_replies) {
-        return Ok(false);
+    for job in &mut *jobs {
+        if !job.reserve_replies() {
+            return Ok(false);
+        }
     }
     if draft.is_empty() {
         return Ok(true);

@@ -20,22 +20,22 @@ use crate::reply::Reply;
 
 /// The capacity of the job queue; further connections wait.
 const WAITING_MAX: usize = 1_024;
-/// After this time the next batch begins, because this one may wait for a turn.
+/// A batch that runs longer counts as slow. It may be waiting for a turn, so the next batch begins beside it.
 const EXCLUSIVE_TIME_MAX: Duration = Duration::from_millis(500);
-/// The most such slow batches of a queue.
+/// The most slow batches that a queue runs at once.
 const SLOW_BATCHES_MAX: usize = 8;
 /// How often a busy queue polls the connections before a batch. More rounds delay it, and make it hardly larger.
 const GATHER_ROUNDS_MAX: usize = 2;
 
 /// A job in the queue.
-struct Waiting {
+struct QueuedJob {
     job: Job,
     bytes: usize,
     queued_at: Instant,
     done: oneshot::Sender<Job>,
 }
 
-impl Waiting {
+impl QueuedJob {
     fn fail(mut self, error: &Error) {
         self.job.fail(error);
         // The connection may have ended.
@@ -43,7 +43,7 @@ impl Waiting {
     }
 }
 
-/// Jobs that run together, and their ways back.
+/// Jobs that run together, and the channels that return them to their connections.
 struct Batch {
     jobs: Vec<Job>,
     senders: Vec<oneshot::Sender<Job>>,
@@ -54,7 +54,7 @@ impl Batch {
         Self { jobs: Vec::with_capacity(count), senders: Vec::with_capacity(count) }
     }
 
-    fn push(&mut self, waiting: Waiting) {
+    fn push(&mut self, waiting: QueuedJob) {
         self.jobs.push(waiting.job);
         self.senders.push(waiting.done);
     }
@@ -103,7 +103,7 @@ impl Runner {
 
 /// The jobs of a token and a namespace that may write.
 pub(super) struct Queue {
-    waiting: mpsc::Sender<Waiting>,
+    waiting: mpsc::Sender<QueuedJob>,
     context: Arc<Context>,
     runner: Arc<Mutex<Runner>>,
 }
@@ -126,13 +126,13 @@ impl Queue {
         let count = job.steps.len();
         let queued_at = Instant::now();
         // The future of `send` would hold several copies of the job.
-        let place = match self.waiting.try_reserve() {
-            Ok(place) => Some(place),
+        let slot = match self.waiting.try_reserve() {
+            Ok(slot) => Some(slot),
             Err(_) => Box::pin(self.waiting.reserve()).await.ok(),
         };
         let (done, answer) = oneshot::channel();
-        if let Some(place) = place {
-            place.send(Waiting { job: std::mem::take(job), bytes, queued_at, done });
+        if let Some(slot) = slot {
+            slot.send(QueuedJob { job: std::mem::take(job), bytes, queued_at, done });
             if let Ok(answered) = answer.await {
                 *job = answered;
                 return;
@@ -152,7 +152,9 @@ impl Queue {
     }
 }
 
-async fn work(mut jobs: mpsc::Receiver<Waiting>, context: Arc<Context>, runner: Arc<Mutex<Runner>>) {
+/// The task of a queue: collects the waiting jobs into batches, and runs them.
+async fn work(mut jobs: mpsc::Receiver<QueuedJob>, context: Arc<Context>, runner: Arc<Mutex<Runner>>) {
+    // The first job of the next batch. A job that did not fit into its batch waits here.
     let mut next = None;
     loop {
         if next.is_none() {

@@ -1,5 +1,6 @@
 //! Dispatches each key command to its function.
 
+use super::keys::IfTargetExists;
 use super::table::Access;
 use super::{deadlines, keys, namespace, numbers, strings};
 use crate::databases::Attempt;
@@ -36,15 +37,15 @@ pub(crate) async fn perform(invocation: &Invocation, attempt: &mut Attempt) -> O
         "setrange" => strings::set_range(database, arguments).await,
         "incr" => numbers::add(database, &arguments[0], 1).await,
         "decr" => numbers::add(database, &arguments[0], -1).await,
-        "incrby" => numbers::add_argument(database, arguments, false).await,
-        "decrby" => numbers::add_argument(database, arguments, true).await,
+        "incrby" => numbers::increment_by(database, arguments).await,
+        "decrby" => numbers::decrement_by(database, arguments).await,
         "incrbyfloat" => numbers::add_float(database, arguments).await,
         "del" | "unlink" => keys::delete(database, arguments).await,
         "exists" | "touch" => keys::count(database, arguments).await,
         "memory" => keys::usage(database, arguments).await,
         "type" => keys::kind(database, arguments).await,
-        "rename" => keys::rename(database, arguments, false).await,
-        "renamenx" => keys::rename(database, arguments, true).await,
+        "rename" => keys::rename(database, arguments, IfTargetExists::Replace).await,
+        "renamenx" => keys::rename(database, arguments, IfTargetExists::Skip).await,
         "copy" => keys::copy(database, arguments).await,
         "expire" | "pexpire" | "expireat" | "pexpireat" => {
             deadlines::set(database, arguments, command.name).await

@@ -46,10 +46,18 @@ pub(super) async fn usage(keys: &mut Database, arguments: &[Bytes]) -> Outcome {
     Ok(keys.info(key).await?.map_or(Reply::Null, |entry| Reply::count(key.len() as u64 + entry.length)))
 }
 
-pub(super) async fn rename(keys: &mut Database, arguments: &[Bytes], if_absent: bool) -> Outcome {
-    let (from, to) = (&arguments[0], &arguments[1]);
+/// The difference between RENAME, which replaces an existing key, and RENAMENX, which then does nothing.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum IfTargetExists {
+    Replace,
+    Skip,
+}
+
+pub(super) async fn rename(keys: &mut Database, arguments: &[Bytes], if_exists: IfTargetExists) -> Outcome {
+    let from = &arguments[0];
+    let to = &arguments[1];
     let Some(value) = keys.get(from).await? else { return wrong("no such key") };
-    if if_absent && keys.info(to).await?.is_some() {
+    if if_exists == IfTargetExists::Skip && keys.info(to).await?.is_some() {
         return Ok(Reply::yes(false));
     }
     if from != to {
@@ -57,12 +65,16 @@ pub(super) async fn rename(keys: &mut Database, arguments: &[Bytes], if_absent: 
         keys.delete(from, "rename_from").await?;
         keys.put(to, value, deadline.unwrap_or(Expiry::Never), "rename_to");
     }
-    Ok(if if_absent { Reply::yes(true) } else { Reply::OK })
+    Ok(match if_exists {
+        IfTargetExists::Replace => Reply::OK,
+        IfTargetExists::Skip => Reply::yes(true),
+    })
 }
 
 pub(super) async fn copy(keys: &mut Database, arguments: &[Bytes]) -> Outcome {
     let [from, to, options @ ..] = arguments else { return wrong("syntax error") };
-    match options.iter().position(|option| !is(option, "REPLACE")).map(|at| &options[at..]) {
+    let first_unsupported = options.iter().position(|option| !is(option, "REPLACE"));
+    match first_unsupported.map(|at| &options[at..]) {
         Some([option, _, ..]) if is(option, "DB") => return wrong("COPY works within one namespace"),
         Some(_) => return wrong("syntax error"),
         None => {}

@@ -24,5 +24,5 @@ pub(crate) use dispatch::perform;
 pub(crate) use namespace::listed_range;
 pub(crate) use numbers::checked_sum;
 pub(crate) use stateless::perform as perform_stateless;
-pub(crate) use strings::{blind_set, set_depends};
+pub(crate) use strings::{BlindSet, blind_set, set_depends};
 pub(crate) use table::{Access, COMMANDS, Command, SUBCOMMANDS, find, takes};

@@ -29,7 +29,8 @@ const CHOICE_ROWS: usize = 64;
 /// Executes a command that needs a whole namespace.
 pub(super) async fn perform(invocation: &Invocation, attempt: &mut Attempt) -> Outcome {
     let Invocation { command, arguments, namespace, .. } = invocation;
-    let (context, is_single) = (Arc::clone(&attempt.context), attempt.is_single);
+    let context = Arc::clone(&attempt.context);
+    let is_single = attempt.is_single;
     let keys = attempt.database(namespace).await?;
     match command.name {
         "dbsize" if is_single && keys.exists => {
@@ -41,7 +42,7 @@ pub(super) async fn perform(invocation: &Invocation, attempt: &mut Attempt) -> O
         "dbsize" => count(keys, &context.caller.readable_prefix(namespace)?.unwrap_or_default()).await,
         "flushdb" | "flushall" => flush(keys, arguments).await,
         "keys" => list(keys, invocation, context.caller.account().call_bytes_max()).await,
-        "randomkey" => any(keys).await,
+        "randomkey" => random_key(keys).await,
         "scan" => scan(keys, invocation, &context.shared).await,
         name => wrong(format!("'{name}' cannot be used here")),
     }
@@ -73,7 +74,8 @@ async fn flush(keys: &mut Database, arguments: &[Bytes]) -> Outcome {
 }
 
 async fn count(keys: &mut Database, prefix: &[u8]) -> Outcome {
-    let (mut rows, mut count) = (keys.scan(Scan::keys(KeyRange::prefix(prefix))), 0);
+    let mut rows = keys.scan(Scan::keys(KeyRange::prefix(prefix)));
+    let mut count = 0;
     while rows.try_next().await?.is_some() {
         count += 1;
         tokio::task::coop::consume_budget().await;
@@ -82,8 +84,10 @@ async fn count(keys: &mut Database, prefix: &[u8]) -> Outcome {
 }
 
 async fn list(keys: &mut Database, invocation: &Invocation, bytes_max: usize) -> Outcome {
-    let (mut rows, pattern) = (keys.scan(Scan::keys(listed_range(invocation))), pattern_of(invocation));
-    let (mut found, mut bytes) = (Vec::new(), 0);
+    let mut rows = keys.scan(Scan::keys(listed_range(invocation)));
+    let pattern = pattern_of(invocation);
+    let mut found = Vec::new();
+    let mut bytes = 0;
     while let Some(row) = rows.try_next().await? {
         if matches(pattern, &row.key) {
             bytes += row.key.len();
@@ -101,37 +105,49 @@ async fn list(keys: &mut Database, invocation: &Invocation, bytes_max: usize) ->
     Ok(Reply::Array(found))
 }
 
-async fn first(keys: &mut Database, range: &KeyRange, limit: usize, reverse: bool) -> Result<Vec<Bytes>> {
-    keys.scan(Scan { reverse, limit, ..Scan::keys(range.clone()) }).map_ok(|row| row.key).try_collect().await
+/// Collects the keys that a scan finds.
+async fn collect_keys(keys: &mut Database, scan: Scan) -> Result<Vec<Bytes>> {
+    keys.scan(scan).map_ok(|row| row.key).try_collect().await
 }
 
-/// Splits the keys in two and takes a random part, until few are left. No part is empty, so every key can win.
-async fn any(keys: &mut Database) -> Outcome {
+/// Runs RANDOMKEY: splits the keys in two and takes a random part, until few keys are left. No part is empty, so every
+/// key can win.
+async fn random_key(keys: &mut Database) -> Outcome {
     let mut range = KeyRange::ALL;
     loop {
-        let lowest = first(keys, &range, CHOICE_ROWS, false).await?;
+        let lowest = collect_keys(keys, Scan { limit: CHOICE_ROWS, ..Scan::keys(range.clone()) }).await?;
         if lowest.len() < CHOICE_ROWS {
             let at =
                 random::number().checked_rem(lowest.len() as u64).and_then(|at| usize::try_from(at).ok());
             return Ok(Reply::value(at.map(|at| lowest[at].clone())));
         }
+        let backwards = Scan { reverse: true, limit: 1, ..Scan::keys(range.clone()) };
+        let highest = collect_keys(keys, backwards).await?.remove(0);
         // The split lies after the middle of the listed keys, so the lower part is never a single outlier.
-        let (low, high) = (&lowest[CHOICE_ROWS / 2], first(keys, &range, 1, true).await?.remove(0));
-        let alike = low.iter().zip(&high).take_while(|(low, high)| low == high).count();
-        let middle = low.get(alike).map_or(0, |byte| byte + 1).midpoint(high[alike]);
-        let split = Bytes::from([&high[..alike], &[middle]].concat());
-        match random::number().is_multiple_of(2) {
-            true => range.end = Bound::Excluded(split),
-            false => range.start = Bound::Included(split),
+        let split = key_between(&lowest[CHOICE_ROWS / 2], &highest);
+        if random::number().is_multiple_of(2) {
+            range.end = Bound::Excluded(split);
+        } else {
+            range.start = Bound::Included(split);
         }
     }
+}
+
+/// A key that is greater than `low` and at most `high`: their common prefix, and one byte halfway between the bytes that
+/// differ. For `user:a1` and `user:f7` the result is `user:d`.
+fn key_between(low: &[u8], high: &[u8]) -> Bytes {
+    let common = low.iter().zip(high).take_while(|(low, high)| low == high).count();
+    let first_above_low = low.get(common).map_or(0, |byte| byte + 1);
+    let middle = first_above_low.midpoint(high[common]);
+    Bytes::from([&high[..common], &[middle]].concat())
 }
 
 async fn scan(keys: &mut Database, invocation: &Invocation, shared: &Arc<Shared>) -> Outcome {
     let [cursor, options @ ..] = &invocation.arguments[..] else { return wrong("syntax error") };
     let cursor = std::str::from_utf8(cursor).ok().and_then(|cursor| cursor.parse::<u64>().ok());
     let Some(cursor) = cursor else { return wrong("invalid cursor") };
-    let (mut count, mut is_string) = (SCAN_ROWS, true);
+    let mut count = SCAN_ROWS;
+    let mut wants_strings = true;
     for option in options.chunks(2) {
         match option {
             [name, _] if is(name, "MATCH") => {}
@@ -139,11 +155,12 @@ async fn scan(keys: &mut Database, invocation: &Invocation, shared: &Arc<Shared>
                 Ok(number) if number > 0 => count = number.min(SCAN_ROWS_MAX),
                 _ => return wrong("syntax error"),
             },
-            [name, value] if is(name, "TYPE") => is_string = is(value, "string"),
+            [name, value] if is(name, "TYPE") => wants_strings = is(value, "string"),
             _ => return wrong("syntax error"),
         }
     }
-    let (mut range, pattern) = (listed_range(invocation), pattern_of(invocation));
+    let mut range = listed_range(invocation);
+    let pattern = pattern_of(invocation);
     if cursor != 0 {
         let last = match shared.cursors.find(cursor) {
             None => shared.ask_others(Request::Cursor(cursor)).await?.found.pop(),
@@ -154,10 +171,10 @@ async fn scan(keys: &mut Database, invocation: &Invocation, shared: &Arc<Shared>
             range.pass(last, false);
         }
     }
-    let page = first(keys, &range, count + 1, false).await?;
+    let page = collect_keys(keys, Scan { limit: count + 1, ..Scan::keys(range.clone()) }).await?;
     let next = if page.len() > count { shared.cursors.add(&page[count - 1]) } else { 0 };
     let page_bytes = page.iter().map(Bytes::len).sum();
-    let found = page.into_iter().take(count).filter(|key| is_string && matches(pattern, key));
+    let found = page.into_iter().take(count).filter(|key| wants_strings && matches(pattern, key));
     let found = matching(pattern.len(), page_bytes, || found.map(Reply::Bulk).collect());
     Ok(Reply::Array(vec![Reply::text(next.to_string()), Reply::Array(found)]))
 }

@@ -9,10 +9,13 @@ use crate::databases::Database;
 use crate::refusal::{Outcome, Refusal, wrong};
 use crate::reply::{INTEGER_BYTES_MAX, Reply, decimal};
 
-pub(super) async fn add_argument(keys: &mut Database, arguments: &[Bytes], is_subtracted: bool) -> Outcome {
-    let number = integer(&arguments[1])?;
-    let delta = if is_subtracted { number.checked_neg() } else { Some(number) };
-    match delta {
+pub(super) async fn increment_by(keys: &mut Database, arguments: &[Bytes]) -> Outcome {
+    let delta = integer(&arguments[1])?;
+    add(keys, &arguments[0], delta).await
+}
+
+pub(super) async fn decrement_by(keys: &mut Database, arguments: &[Bytes]) -> Outcome {
+    match integer(&arguments[1])?.checked_neg() {
         Some(delta) => add(keys, &arguments[0], delta).await,
         None => wrong("decrement would overflow"),
     }

@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use pentad_keyspace::Expiry;
 
-use crate::arguments::{From, Unit, expiry_of, expiry_option, integer, is};
+use crate::arguments::{TimeFormat, expiry_of, expiry_option, integer, is};
 use crate::databases::Database;
 use crate::refusal::{Outcome, Refusal, wrong};
 use crate::reply::Reply;
@@ -16,35 +16,46 @@ pub(super) async fn get_many(keys: &mut Database, arguments: &[Bytes]) -> Outcom
     Ok(Reply::Array(keys.read_many(arguments).await?.into_iter().map(Reply::value).collect()))
 }
 
+/// The command whose options are parsed.
+#[derive(Clone, Copy, PartialEq)]
+enum OptionsOf {
+    Set,
+    GetEx,
+}
+
 /// The options of SET and GETEX. An option may be repeated, and its last number counts.
 #[derive(Debug, Default)]
 struct Options<'a> {
-    /// An option such as EX, and its number.
-    expiry: Option<((Unit, From), &'a Bytes)>,
+    /// The format that an option such as EX names, and the number after that option.
+    expiry: Option<(TimeFormat, &'a Bytes)>,
     /// KEEPTTL of SET, or PERSIST of GETEX.
     sets_no_deadline: bool,
     /// Whether the key must exist (XX) or must not exist (NX).
     must_exist: Option<bool>,
+    /// GET: the reply is the previous value.
     gets: bool,
 }
 
 impl<'a> Options<'a> {
-    fn of(options: &'a [Bytes], is_set: bool) -> Result<Self, Refusal> {
-        let (mut found, mut options) = (Self::default(), options.iter());
+    fn parse(options: &'a [Bytes], command: OptionsOf) -> Result<Self, Refusal> {
+        let is_set = command == OptionsOf::Set;
+        let mut found = Self::default();
+        let mut options = options.iter();
         while let Some(option) = options.next() {
-            if is_set && (is(option, "NX") || is(option, "XX")) && found.must_exist != Some(is(option, "NX"))
-            {
-                found.must_exist = Some(is(option, "XX"));
+            if is_set && is(option, "NX") && found.must_exist != Some(true) {
+                found.must_exist = Some(false);
+            } else if is_set && is(option, "XX") && found.must_exist != Some(false) {
+                found.must_exist = Some(true);
             } else if is_set && is(option, "GET") {
                 found.gets = true;
             } else if is(option, if is_set { "KEEPTTL" } else { "PERSIST" }) && found.expiry.is_none() {
                 found.sets_no_deadline = true;
-            } else if let Some(kind) = expiry_option(option)
+            } else if let Some(format) = expiry_option(option)
                 && !found.sets_no_deadline
-                && found.expiry.is_none_or(|(earlier, _)| earlier == kind)
+                && found.expiry.is_none_or(|(earlier, _)| earlier == format)
                 && let Some(number) = options.next()
             {
-                found.expiry = Some((kind, number));
+                found.expiry = Some((format, number));
             } else {
                 return wrong("syntax error");
             }
@@ -57,7 +68,7 @@ impl<'a> Options<'a> {
     }
 
     fn deadline(&self, command: &str) -> Result<Option<Expiry>, Refusal> {
-        self.expiry.map(|(kind, number)| expiry_of(number, kind, command)).transpose()
+        self.expiry.map(|(format, number)| expiry_of(number, format, command)).transpose()
     }
 }
 
@@ -66,38 +77,47 @@ pub(crate) fn set_depends(arguments: &[Bytes]) -> bool {
     arguments[2..].iter().any(|option| ["NX", "XX", "GET", "KEEPTTL"].iter().any(|word| is(option, word)))
 }
 
-/// The key, the value and the expiry of a valid SET that needs neither the current value nor the time.
-pub(crate) fn blind_set(arguments: &[Bytes]) -> Option<(&Bytes, &Bytes, Expiry)> {
+/// A SET that needs neither the current value nor the time.
+pub(crate) struct BlindSet<'a> {
+    pub(crate) key: &'a Bytes,
+    pub(crate) value: &'a Bytes,
+    pub(crate) expiry: Expiry,
+}
+
+/// Parses the arguments of SET. Returns `None` if they are invalid, or need the current value or the time.
+pub(crate) fn blind_set(arguments: &[Bytes]) -> Option<BlindSet<'_>> {
     let [key, value, options @ ..] = arguments else { return None };
     if options.is_empty() {
-        return Some((key, value, Expiry::Never));
+        return Some(BlindSet { key, value, expiry: Expiry::Never });
     }
-    let options = Options::of(options, true).ok().filter(|options| !options.needs_current())?;
+    let options = Options::parse(options, OptionsOf::Set).ok().filter(|options| !options.needs_current())?;
     let expiry = options.deadline("set").ok()?.unwrap_or_default();
     // A past deadline deletes the key.
-    (!matches!(expiry, Expiry::At(_))).then_some((key, value, expiry))
+    (!matches!(expiry, Expiry::At(_))).then_some(BlindSet { key, value, expiry })
 }
 
 pub(super) async fn set(keys: &mut Database, arguments: &[Bytes]) -> Outcome {
     let [key, value, options @ ..] = arguments else { return wrong("syntax error") };
-    let options = Options::of(options, true)?;
+    let options = Options::parse(options, OptionsOf::Set)?;
     let deadline = options.deadline("set")?;
     check_length(keys, value.len())?;
-    let mut kept = Expiry::Never;
+    let mut kept_expiry = Expiry::Never;
     let mut before = None;
     if options.needs_current() {
-        let there = keys.info(key).await?;
+        let existing = keys.info(key).await?;
         if options.gets {
             before = keys.get(key).await?;
         }
-        if options.must_exist.is_some_and(|must_exist| must_exist != there.is_some()) {
+        if options.must_exist.is_some_and(|must_exist| must_exist != existing.is_some()) {
             return Ok(if options.gets { Reply::value(before) } else { Reply::Null });
         }
-        if let Some(entry) = there.filter(|_| options.sets_no_deadline) {
-            kept = entry.expiry;
+        if options.sets_no_deadline
+            && let Some(entry) = existing
+        {
+            kept_expiry = entry.expiry;
         }
     }
-    keys.put(key, value.clone(), kept, "set");
+    keys.put(key, value.clone(), kept_expiry, "set");
     if let Some(deadline) = deadline {
         keys.set_expiry(key, deadline).await?;
     }
@@ -168,7 +188,8 @@ pub(super) async fn get_and_delete(keys: &mut Database, arguments: &[Bytes]) -> 
 }
 
 pub(super) async fn get_and_expire(keys: &mut Database, arguments: &[Bytes]) -> Outcome {
-    let (key, options) = (&arguments[0], Options::of(&arguments[1..], false)?);
+    let key = &arguments[0];
+    let options = Options::parse(&arguments[1..], OptionsOf::GetEx)?;
     let Some(value) = keys.get(key).await? else { return Ok(Reply::Null) };
     if let Some(deadline) = options.deadline("getex")? {
         keys.set_expiry(key, deadline).await?;
@@ -179,7 +200,8 @@ pub(super) async fn get_and_expire(keys: &mut Database, arguments: &[Bytes]) -> 
 }
 
 pub(super) async fn append(keys: &mut Database, arguments: &[Bytes]) -> Outcome {
-    let (key, more) = (&arguments[0], &arguments[1]);
+    let key = &arguments[0];
+    let more = &arguments[1];
     let before = keys.get(key).await?.unwrap_or_default();
     check_length(keys, before.len() + more.len())?;
     let mut value = BytesMut::with_capacity(before.len() + more.len());
@@ -195,15 +217,17 @@ pub(super) async fn length(keys: &mut Database, arguments: &[Bytes]) -> Outcome 
 }
 
 pub(super) async fn get_range(keys: &mut Database, arguments: &[Bytes]) -> Outcome {
-    let (first, last) = (integer(&arguments[1])?, integer(&arguments[2])?);
+    let first = integer(&arguments[1])?;
+    let last = integer(&arguments[2])?;
     let value = keys.read(&arguments[0]).await?.unwrap_or_default();
     let length = i64::try_from(value.len()).unwrap_or(i64::MAX);
     if first < 0 && first > last {
         return Ok(Reply::Bulk(Bytes::new()));
     }
     // Negative offsets count from the end.
-    let place = |at: i64| if at < 0 { length.saturating_add(at) } else { at };
-    let (first, last) = (place(first).max(0), place(last).max(0).min(length - 1));
+    let position = |offset: i64| if offset < 0 { length.saturating_add(offset) } else { offset };
+    let first = position(first).max(0);
+    let last = position(last).max(0).min(length - 1);
     let part = match (usize::try_from(first), usize::try_from(last)) {
         (Ok(first), Ok(last)) if first <= last => value.slice(first..=last),
         _ => Bytes::new(),
@@ -212,7 +236,8 @@ pub(super) async fn get_range(keys: &mut Database, arguments: &[Bytes]) -> Outco
 }
 
 pub(super) async fn set_range(keys: &mut Database, arguments: &[Bytes]) -> Outcome {
-    let (key, part) = (&arguments[0], &arguments[2]);
+    let key = &arguments[0];
+    let part = &arguments[2];
     let Ok(offset) = usize::try_from(integer(&arguments[1])?) else { return wrong("offset is out of range") };
     let before = keys.get(key).await?;
     if part.is_empty() {

@@ -28,7 +28,7 @@ pub(crate) struct Command {
     /// The number of words, including the name. A negative number means a minimum.
     pub(crate) arity: i64,
     pub(crate) access: Access,
-    /// Positions of the first and the last key, and the step between keys; a negative last one counts from
+    /// Positions of the first and the last key, and the step between keys; a negative position counts from
     /// the end.
     pub(crate) keys: [i64; 3],
 }
@@ -43,7 +43,7 @@ impl Command {
     /// The keys among the arguments, which follow the name.
     pub(crate) fn keys_in<'a>(&self, arguments: &'a [Bytes]) -> impl Iterator<Item = &'a Bytes> {
         // A negative position counts from the end.
-        let [first, last, step] = self.keys.map(|place| usize::try_from(place).unwrap_or(usize::MAX));
+        let [first, last, step] = self.keys.map(|position| usize::try_from(position).unwrap_or(usize::MAX));
         arguments.iter().take(last).skip(first.saturating_sub(1)).step_by(step.max(1))
     }
 }

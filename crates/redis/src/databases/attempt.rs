@@ -42,10 +42,11 @@ pub(crate) enum ScriptTime {
     Full,
     /// Other jobs may be waiting, so all scripts share this time.
     Left(Duration),
-    /// A script was interrupted for that reason, and the attempt has to be dropped.
+    /// The scripts have used up their shared time, and the attempt has to be dropped.
     Exceeded,
 }
 
+/// One attempt of a transaction: a view, and the databases that its commands have opened on that view.
 pub(crate) struct Attempt {
     pub(crate) context: Arc<Context>,
     view: Arc<dyn View>,
@@ -70,18 +71,17 @@ impl Attempt {
         is_read_only: bool,
     ) -> Result<Self> {
         let view = context.caller.view(consistency).await?;
-        let (context, now_ns) = (Arc::clone(context), context.caller.time()?);
-        let (view_namespace, is_single, open, messages, held_bytes) = Default::default();
+        let now_ns = context.caller.time()?;
         Ok(Self {
-            context,
+            context: Arc::clone(context),
             view,
-            view_namespace,
+            view_namespace: None,
             now_ns,
             is_read_only,
-            is_single,
-            open,
-            messages,
-            held_bytes,
+            is_single: false,
+            open: Vec::new(),
+            messages: Vec::new(),
+            held_bytes: 0,
             script_time: ScriptTime::Full,
         })
     }
@@ -105,13 +105,15 @@ impl Attempt {
         self.held_bytes.saturating_add(usize::try_from(written).unwrap_or(usize::MAX))
     }
 
+    /// The database of a namespace. The first call for a namespace opens its transaction.
     pub(crate) async fn database(&mut self, namespace: &Arc<str>) -> Result<&mut Database> {
         if let Some(at) = self.open.iter().position(|database| database.namespace == *namespace) {
             return Ok(&mut self.open[at]);
         }
-        let view = match **namespace == *self.view_namespace.as_deref().unwrap_or_default() {
-            true => Some(Arc::clone(&self.view)),
-            false => self.view.namespace(namespace).await?,
+        let view = if **namespace == *self.view_namespace.as_deref().unwrap_or_default() {
+            Some(Arc::clone(&self.view))
+        } else {
+            self.view.namespace(namespace).await?
         };
         let Context { caller, selected, has_namespace, .. } = &*self.context;
         let keyspace = if selected.name() == &**namespace {
@@ -121,9 +123,8 @@ impl Attempt {
             caller.keyspace_of(namespace)
         };
         let exists = view.is_some();
-        let transaction =
-            Transaction::on_view(keyspace, view.unwrap_or_else(|| Arc::new(Empty(Arc::clone(&self.view)))))
-                .with_partial_ranges();
+        let view = view.unwrap_or_else(|| Arc::new(Empty(Arc::clone(&self.view))));
+        let transaction = Transaction::on_view(keyspace, view).with_partial_ranges();
         let mut database = Database::new(Arc::clone(namespace), transaction, self.is_read_only, self.now_ns);
         database.exists = exists;
         Ok(self.open.push_mut(database))
@@ -134,11 +135,12 @@ impl Attempt {
     pub(crate) async fn commit(&mut self) -> Result<bool> {
         let hits = self.open.iter().map(|database| database.hits).sum();
         let misses = self.open.iter().map(|database| database.misses).sum();
-        // Boxed, so that reads do not move the large futures of a write.
-        if self.open.iter().any(|database| database.transaction.has_writes())
-            && !Box::pin(self.write()).await?
-        {
-            return Ok(false);
+        if self.open.iter().any(|database| database.transaction.has_writes()) {
+            // Boxed, so that reads do not move the large futures of a write.
+            let is_committed = Box::pin(self.write()).await?;
+            if !is_committed {
+                return Ok(false);
+            }
         }
         let shared = &self.context.shared;
         shared.counters.hits.fetch_add(hits, Ordering::Relaxed);
@@ -151,16 +153,18 @@ impl Attempt {
         Ok(true)
     }
 
+    /// Commits the writes of all databases together. After a conflict it prepares the next attempt, and returns false.
     async fn write(&mut self) -> Result<bool> {
         let Context { shared, caller, selected, .. } = &*self.context;
-        let (mut more, mut events) = (Batch::new(), Vec::new());
+        let mut extra_steps = Batch::new();
+        let mut events = Vec::new();
         for database in &mut self.open {
             // A condition needs its namespace too.
             if !database.exists {
                 selected.namespace(&database.namespace, true).await?;
                 Box::pin(shared.ask_all(Request::NewNamespace(()))).await?;
             }
-            database.add_transient(&mut more).await?;
+            database.add_transient(&mut extra_steps).await?;
             events.push((Arc::clone(&database.namespace), std::mem::take(&mut database.events)));
         }
         // The first database counts the attempts, and holds the turn.
@@ -170,8 +174,11 @@ impl Attempt {
         }
         let running = shared.journal.begin();
         // Without further steps, a directory takes the drafts as they are.
-        let committed =
-            if more.is_empty() { transaction.commit().await } else { transaction.commit_with(more).await };
+        let committed = if extra_steps.is_empty() {
+            transaction.commit().await
+        } else {
+            transaction.commit_with(extra_steps).await
+        };
         match committed {
             Ok(outcome) => {
                 if let Some(sequence) = outcome.sequence {
@@ -185,9 +192,10 @@ impl Attempt {
             Err(error) if error.kind() == ErrorKind::Conflict => {
                 drop(running);
                 let transaction = transaction.again().await?;
-                (self.view, self.view_namespace) =
-                    (Arc::clone(transaction.view()), Some(Arc::clone(&namespace)));
-                (self.now_ns, self.held_bytes) = (caller.time()?, 0);
+                self.view = Arc::clone(transaction.view());
+                self.view_namespace = Some(Arc::clone(&namespace));
+                self.now_ns = caller.time()?;
+                self.held_bytes = 0;
                 self.messages.clear();
                 self.open.push(Database::new(namespace, transaction, false, self.now_ns));
                 Ok(false)

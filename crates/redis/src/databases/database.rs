@@ -23,8 +23,9 @@ pub(crate) struct Database {
     /// The keys that the transaction has created and then deleted, with their last values.
     transient: BTreeMap<Bytes, Bytes>,
     transient_bytes: u64,
-    /// The values that plain reads have found, and have not found.
+    /// The number of plain reads that have found a value.
     pub(super) hits: u64,
+    /// The number of plain reads that have found no value.
     pub(super) misses: u64,
 }
 
@@ -35,18 +36,17 @@ impl Database {
         is_read_only: bool,
         now_ns: u64,
     ) -> Self {
-        let (events, transient, transient_bytes, hits, misses) = Default::default();
         Self {
             namespace,
             transaction,
             exists: true,
             is_read_only,
             now_ns,
-            events,
-            transient,
-            transient_bytes,
-            hits,
-            misses,
+            events: Vec::new(),
+            transient: BTreeMap::new(),
+            transient_bytes: 0,
+            hits: 0,
+            misses: 0,
         }
     }
 
@@ -71,7 +71,8 @@ impl Database {
         Ok(value)
     }
 
-    /// The same for several keys. Without writes, they count as one call against the rate of the token.
+    /// The values of several keys, for a plain read. In a read-only transaction, the lookups count as one call against
+    /// the rate of the token.
     pub(crate) async fn read_many(&mut self, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>> {
         let values = if self.is_read_only {
             let lookups = Vec::from_iter(keys.iter().map(|key| Lookup::Key(key)));
@@ -79,12 +80,18 @@ impl Database {
         } else {
             self.transaction.get_many(keys).await?
         };
-        values.iter().for_each(|value| self.count(value.is_some()));
+        for value in &values {
+            self.count(value.is_some());
+        }
         Ok(values)
     }
 
     fn count(&mut self, is_hit: bool) {
-        *(if is_hit { &mut self.hits } else { &mut self.misses }) += 1;
+        if is_hit {
+            self.hits += 1;
+        } else {
+            self.misses += 1;
+        }
     }
 
     pub(crate) async fn info(&mut self, key: &[u8]) -> Result<Option<Pending>> {
@@ -110,7 +117,8 @@ impl Database {
         if self.transaction.has_written(key) {
             return Ok(false);
         }
-        Ok(self.info(key).await?.and_then(|entry| entry.stored).map(|info| info.sequence) == version)
+        let stored = self.info(key).await?.and_then(|entry| entry.stored);
+        Ok(stored.map(|info| info.sequence) == version)
     }
 
     pub(crate) fn put(&mut self, key: &Bytes, value: Bytes, expiry: Expiry, event: &'static str) {
@@ -118,7 +126,7 @@ impl Database {
         self.events.push((event, key.clone()));
     }
 
-    /// The same without an allocation for a short value.
+    /// Puts a copy of `value`, and records `event`. A short value needs no allocation.
     pub(crate) fn put_copy(&mut self, key: &Bytes, value: &[u8], expiry: Expiry, event: &'static str) {
         self.transaction.put_copy(key, value, expiry);
         self.events.push((event, key.clone()));

@@ -41,9 +41,9 @@ impl Record {
     }
 }
 
-/// Commits in one namespace.
+/// A request for the events of some commits in one namespace.
 #[derive(Clone, prost::Message)]
-pub(crate) struct Wanted {
+pub(crate) struct EventsQuery {
     #[prost(string, tag = "1")]
     pub(super) namespace: String,
     #[prost(uint64, repeated, tag = "2")]
@@ -55,12 +55,14 @@ pub(crate) struct Journal(watch::Sender<State>);
 
 #[derive(Default)]
 struct State {
+    /// The encoded events, by sequence and namespace.
     records: BTreeMap<(u64, String), Bytes>,
     bytes: usize,
     /// The newest commit whose record was evicted.
     evicted: u64,
-    /// The numbers of the running commits, and the next number.
+    /// The numbers of the running commits.
     running: BTreeSet<u64>,
+    /// The number that the next commit gets.
     next: u64,
 }
 
@@ -71,6 +73,7 @@ pub(crate) struct Running<'j> {
 }
 
 impl Journal {
+    /// Registers a running commit, for which later lookups wait.
     pub(crate) fn begin(&self) -> Running<'_> {
         let mut number = 0;
         self.0.send_if_modified(|state| {
@@ -82,14 +85,15 @@ impl Journal {
         Running { journal: self, number }
     }
 
-    pub(crate) async fn find(&self, wanted: &Wanted) -> Answer {
+    /// Waits for the commits that are running now, and then looks up the records of `query`.
+    pub(crate) async fn find(&self, query: &EventsQuery) -> Answer {
         let mut changes = self.0.subscribe();
         let next = changes.borrow().next;
         let ended = changes.wait_for(|state| state.running.first().is_none_or(|first| *first >= next));
         let state = ended.await.expect("the journal owns the sender");
         let mut answer = Answer::default();
-        for &sequence in &wanted.sequences {
-            match state.records.get(&(sequence, wanted.namespace.clone())) {
+        for &sequence in &query.sequences {
+            match state.records.get(&(sequence, query.namespace.clone())) {
                 Some(events) => answer.records.push(Record { sequence, events: events.clone() }),
                 None => answer.is_partial |= sequence <= state.evicted,
             }
@@ -149,8 +153,10 @@ mod tests {
 
     #[test]
     fn a_lookup_waits_for_running_commits_and_reports_evictions() {
-        let (journal, wanted) = (Journal::default(), Wanted { namespace: String::new(), sequences: vec![1] });
-        let (running, mut lookup) = (journal.begin(), Box::pin(journal.find(&wanted)));
+        let journal = Journal::default();
+        let query = EventsQuery { namespace: String::new(), sequences: vec![1] };
+        let running = journal.begin();
+        let mut lookup = Box::pin(journal.find(&query));
         assert!(lookup.as_mut().now_or_never().is_none());
         running.record(1, "", Events::of([("incrby", &"k".into())].into_iter()));
         let later = journal.begin();
@@ -160,6 +166,6 @@ mod tests {
         later.record(2, "", Events::of([("set", &vec![0; BYTES_MAX].into())].into_iter()));
         later.record(3, "", Events::of(std::iter::empty()));
         drop(later);
-        assert!(journal.find(&wanted).now_or_never().unwrap().is_partial);
+        assert!(journal.find(&query).now_or_never().unwrap().is_partial);
     }
 }

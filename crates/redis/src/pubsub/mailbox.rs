@@ -1,6 +1,6 @@
 //! The messages that wait for one connection.
 //!
-//! Invariant: a mailbox that has lost a message takes no further one, and its connection ends.
+//! Invariant: a mailbox that has lost a message takes no further message, and its connection ends.
 
 use std::sync::{Arc, Mutex};
 
@@ -12,7 +12,7 @@ use crate::server::locked;
 
 /// A subscriber that lags by more bytes is disconnected. Redis has the same default.
 const BYTES_MAX: usize = 32 << 20;
-/// The same while the memory budget is used up.
+/// While the memory budget is used up, a subscriber that lags by more bytes is disconnected.
 const SHORTAGE_BYTES_MAX: usize = 1 << 20;
 
 pub(crate) struct Mailbox {

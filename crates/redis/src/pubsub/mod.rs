@@ -12,7 +12,7 @@ mod journal;
 mod mailbox;
 mod notifier;
 
-pub(crate) use channels::{Channels, Message, Subscription, is_about};
-pub(crate) use journal::{Events, Journal, Record, Wanted};
+pub(crate) use channels::{Channels, Message, Subscription, SubscriptionKind, receives_notifications};
+pub(crate) use journal::{Events, EventsQuery, Journal, Record};
 pub(crate) use mailbox::Mailbox;
 pub(crate) use notifier::Notifier;

@@ -15,7 +15,7 @@ use pentad_keyspace::{Commit, Consistency, Error, ErrorKind, Event, Result, Watc
 use tokio::sync::{Mutex, Notify};
 use tokio::task::JoinHandle;
 
-use super::journal::{Record, Wanted};
+use super::journal::{EventsQuery, Record};
 use crate::peers::Request;
 use crate::server::Shared;
 
@@ -26,14 +26,15 @@ const COMMITS_MAX: usize = 256;
 
 #[derive(Default)]
 pub(crate) struct Notifier {
-    followed: Mutex<Followed>,
+    watches: Mutex<Watches>,
     has_subscribers: Notify,
 }
 
 #[derive(Default)]
-struct Followed {
+struct Watches {
+    /// The task that follows each watched namespace.
     tasks: HashMap<String, JoinHandle<()>>,
-    /// A commit from before the last listing. A namespace that was not listed has only later ones.
+    /// A commit from before the last listing of namespaces. A namespace that was not listed has only later commits.
     listed_after: u64,
 }
 
@@ -51,9 +52,11 @@ impl Shared {
 
     /// Starts and ends watches, so that they cover the present subscriptions.
     pub(crate) async fn follow_namespaces(self: &Arc<Self>, consistency: Consistency) -> Result<()> {
-        let mut followed = self.notifier.followed.lock().await;
+        let mut watches = self.notifier.watches.lock().await;
         if self.channels.wanted_after(None).is_none() {
-            followed.tasks.drain().for_each(|(_, task)| task.abort());
+            for (_, task) in watches.tasks.drain() {
+                task.abort();
+            }
             return Ok(());
         }
         self.notifier.has_subscribers.notify_one();
@@ -61,7 +64,7 @@ impl Shared {
         let sequence = trusted.keyspace().sequence_seen();
         let mut names = trusted.keyspace().namespaces(consistency).await?.names;
         names.push(String::new());
-        followed.tasks.retain(|name, task| {
+        watches.tasks.retain(|name, task| {
             let exists = names.contains(name);
             if !exists {
                 self.channels.disconnect(Some(name), "the namespace was dropped");
@@ -72,25 +75,28 @@ impl Shared {
             }
             is_wanted
         });
-        names.retain(|name| !followed.tasks.contains_key(name));
+        names.retain(|name| !watches.tasks.contains_key(name));
         for name in names {
             let Some(after) = self.channels.wanted_after(Some(&name)) else { continue };
             let request =
-                WatchRequest { from: Some(after.max(followed.listed_after) + 1), ..WatchRequest::default() };
+                WatchRequest { from: Some(after.max(watches.listed_after) + 1), ..WatchRequest::default() };
             match trusted.keyspace_of(&name).watch(request).await {
                 Ok(watch) => {
-                    followed.tasks.insert(name.clone(), tokio::spawn(Arc::clone(self).follow(name, watch)));
+                    let task = tokio::spawn(Arc::clone(self).follow(name.clone(), watch));
+                    watches.tasks.insert(name, task);
                 }
                 Err(error) => self.channels.disconnect(Some(&name), &error.to_string()),
             }
         }
-        followed.listed_after = sequence;
+        watches.listed_after = sequence;
         Ok(())
     }
 
+    /// Delivers the notifications of one namespace until its watch ends, and then disconnects its subscribers.
     fn follow(self: Arc<Self>, namespace: String, watch: Box<dyn Watch>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            let (mut chunks, mut reported) = (watch.ready_chunks(COMMITS_MAX), 0);
+            let mut chunks = watch.ready_chunks(COMMITS_MAX);
+            let mut reported = 0;
             let why = loop {
                 let Some(events) = chunks.next().await else { break "the node is shutting down".to_owned() };
                 if let Err(error) = self.report(&namespace, events, &mut reported).await {
@@ -98,8 +104,8 @@ impl Shared {
                 }
             };
             // Under the lock, so that a new subscriber is disconnected too, or starts a new watch.
-            let mut followed = self.notifier.followed.lock().await;
-            followed.tasks.remove(&namespace);
+            let mut watches = self.notifier.watches.lock().await;
+            watches.tasks.remove(&namespace);
             self.channels.disconnect(Some(&namespace), &why);
         })
     }
@@ -133,12 +139,13 @@ impl Shared {
         Ok(())
     }
 
+    /// Finds the journal records of some commits, first on this node and then on the other nodes.
     async fn records(self: &Arc<Self>, namespace: &str, sequences: Vec<u64>) -> Result<Vec<Record>> {
         let count = sequences.len();
-        let wanted = Wanted { namespace: namespace.to_owned(), sequences };
-        let mut answer = self.journal.find(&wanted).await;
+        let query = EventsQuery { namespace: namespace.to_owned(), sequences };
+        let mut answer = self.journal.find(&query).await;
         if answer.records.len() < count {
-            answer.add(self.ask_others(Request::Events(wanted)).await?);
+            answer.add(self.ask_others(Request::Events(query)).await?);
         }
         if answer.records.len() < count && answer.is_partial {
             return Err(Error::new(ErrorKind::NotRetained, "the event names of a commit may be lost"));
@@ -148,6 +155,8 @@ impl Shared {
 }
 
 /// The name and the key of each event. A change without a recorded event is a `set` or a `del`.
+///
+/// A commit can arrive in several parts. All its recorded events go out with the first part.
 fn notifications<'c>(
     commit: &'c Commit,
     record: Option<&'c Record>,
@@ -155,8 +164,14 @@ fn notifications<'c>(
 ) -> Vec<(&'c [u8], &'c [u8])> {
     let recorded = || record.into_iter().flat_map(Record::events);
     let named: HashSet<_> = recorded().map(|(_, key)| key).collect();
-    let others = commit.changes.iter().filter(|change| !named.contains(&change.key[..]));
-    let others =
-        others.map(|change| (if change.value.is_some() { &b"set"[..] } else { b"del" }, &change.key[..]));
-    others.chain(recorded().filter(|_| is_first_part)).collect()
+    let unnamed = commit.changes.iter().filter(|change| !named.contains(&change.key[..]));
+    let mut events = Vec::new();
+    for change in unnamed {
+        let name: &[u8] = if change.value.is_some() { b"set" } else { b"del" };
+        events.push((name, &change.key[..]));
+    }
+    if is_first_part {
+        events.extend(recorded());
+    }
+    events
 }

@@ -23,23 +23,31 @@ pub(super) fn digest_of(bytes: &[u8]) -> String {
     format!("{:x}", Bytes::copy_from_slice(ring::digest::digest(&SHA1_FOR_LEGACY_USE_ONLY, bytes).as_ref()))
 }
 
-/// The sources, and the sum of their lengths.
-pub(crate) struct Cache(Mutex<(LruCache<String, Bytes>, usize)>);
+#[derive(Default)]
+pub(crate) struct Cache(Mutex<Contents>);
 
-impl Default for Cache {
+struct Contents {
+    /// The sources by their digests.
+    sources: LruCache<String, Bytes>,
+    /// The length of all sources together.
+    bytes: usize,
+}
+
+impl Default for Contents {
     fn default() -> Self {
-        Self(Mutex::new((LruCache::unbounded(), 0)))
+        Self { sources: LruCache::unbounded(), bytes: 0 }
     }
 }
 
 impl Cache {
     pub(crate) fn find(&self, digest: &str) -> Option<Bytes> {
-        locked(&self.0).0.get(digest).cloned()
+        locked(&self.0).sources.get(digest).cloned()
     }
 
     pub(super) fn add(&self, Script { digest, source }: &Script) {
-        let (sources, bytes) = &mut *locked(&self.0);
-        if sources.put(digest.clone(), Bytes::copy_from_slice(source)).is_none() {
+        let Contents { sources, bytes } = &mut *locked(&self.0);
+        let replaced = sources.put(digest.clone(), Bytes::copy_from_slice(source));
+        if replaced.is_none() {
             *bytes += source.len();
         }
         while (*bytes > BYTES_MAX || sources.len() > SCRIPTS_MAX)
@@ -50,6 +58,6 @@ impl Cache {
     }
 
     pub(crate) fn clear(&self) {
-        *locked(&self.0) = (LruCache::unbounded(), 0);
+        *locked(&self.0) = Contents::default();
     }
 }

@@ -19,7 +19,8 @@ use crate::server::Shared;
 const SOURCE_BYTES_MAX: usize = 1 << 20;
 
 pub(crate) async fn perform(invocation: &Invocation, attempt: &mut Attempt) -> Outcome {
-    let (Invocation { command, arguments, .. }, context) = (invocation, Arc::clone(&attempt.context));
+    let Invocation { command, arguments, .. } = invocation;
+    let context = Arc::clone(&attempt.context);
     context.caller.may_call()?;
     if command.name == "script" {
         return manage(&arguments[0], &arguments[1..], attempt).await;
@@ -44,6 +45,7 @@ pub(crate) async fn perform(invocation: &Invocation, attempt: &mut Attempt) -> O
     interpreter.run(script, Some((invocation.clone(), key_count)), attempt).await
 }
 
+/// Runs SCRIPT LOAD, SCRIPT EXISTS or SCRIPT FLUSH.
 async fn manage(verb: &[u8], arguments: &[Bytes], attempt: &mut Attempt) -> Outcome {
     if is(verb, "LOAD") {
         return Ok(Reply::text(load(&arguments[0], attempt).await?.digest));
@@ -63,12 +65,13 @@ async fn manage(verb: &[u8], arguments: &[Bytes], attempt: &mut Attempt) -> Outc
     Ok(Reply::OK)
 }
 
+/// Adds a script to the cache, if it compiles.
 async fn load(source: &Bytes, attempt: &mut Attempt) -> Result<Script, Refusal> {
     if source.len() > SOURCE_BYTES_MAX {
         return wrong(format!("the script has {} bytes, and the limit is {SOURCE_BYTES_MAX}", source.len()));
     }
-    let (script, context) =
-        (Script { digest: digest_of(source), source: source.clone() }, Arc::clone(&attempt.context));
+    let script = Script { digest: digest_of(source), source: source.clone() };
+    let context = Arc::clone(&attempt.context);
     if context.shared.scripts.find(&script.digest).is_none() {
         context.interpreter.run(script.clone(), None, attempt).await?;
         context.shared.scripts.add(&script);
@@ -76,11 +79,15 @@ async fn load(source: &Bytes, attempt: &mut Attempt) -> Result<Script, Refusal> 
     Ok(script)
 }
 
+/// Looks a script up in the cache of this node, and then asks the other nodes.
 async fn find(shared: &Arc<Shared>, digest: &[u8]) -> Result<Option<Script>, Refusal> {
     let digest = shown(digest).to_ascii_lowercase();
     if let Some(source) = shared.scripts.find(&digest) {
         return Ok(Some(Script { digest, source }));
     }
     let source = shared.ask_others(Request::Script(digest.clone())).await?.found.pop();
-    Ok(source.map(|source| Script { digest, source }).inspect(|script| shared.scripts.add(script)))
+    let Some(source) = source else { return Ok(None) };
+    let script = Script { digest, source };
+    shared.scripts.add(&script);
+    Ok(Some(script))
 }

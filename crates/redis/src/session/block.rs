@@ -7,6 +7,7 @@
 //! commands on keys first, and then runs the others in their order.
 
 use std::collections::HashMap;
+use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,7 +15,7 @@ use futures_util::TryStreamExt as _;
 use pentad_keyspace::{Consistency, ErrorKind, Lookup, Result};
 
 use super::{Session, entry_bytes};
-use crate::batcher::{Job, Step, Watched, block_bytes_max};
+use crate::batcher::{Job, Step, WatchedKey, block_bytes_max};
 use crate::commands::Access;
 use crate::invocation::Invocation;
 use crate::link::Link;
@@ -26,10 +27,12 @@ use crate::reply::Reply;
 pub(super) struct Block {
     /// The database of the next command.
     pub(super) namespace: Arc<str>,
+    /// The commands that run in the transaction.
     on_keys: Vec<Invocation>,
-    /// One item for each command; `None` stands for the next one of `on_keys`.
+    /// All commands in their order: a connection command itself, or `None` for the next command of `on_keys`.
     order: Vec<Option<Invocation>>,
     pub(super) bytes: usize,
+    /// Whether a command of the block was refused, so that EXEC must fail.
     is_broken: bool,
 }
 
@@ -53,6 +56,7 @@ impl Session {
         self.block.take_if(is_plain).map(|block| Step::Block(block.on_keys, Vec::new()))
     }
 
+    /// Whether the command joins an open block, instead of running now.
     pub(super) fn is_queued(&self, invocation: &Invocation) -> bool {
         self.block.is_some()
             && !matches!(invocation.command.name, "exec" | "discard" | "multi" | "watch" | "quit" | "reset")
@@ -95,12 +99,13 @@ impl Session {
         Ok(Reply::OK)
     }
 
-    pub(super) fn take_watched(&mut self) -> Vec<Watched> {
+    pub(super) fn take_watched(&mut self) -> Vec<WatchedKey> {
         let watched = Vec::from_iter(std::mem::take(&mut self.watched).into_values());
         self.entries_bytes -= watched.iter().map(|watched| entry_bytes(&watched.key)).sum::<usize>();
         watched
     }
 
+    /// Runs EXEC.
     pub(super) async fn execute(&mut self, link: &mut Link) -> Outcome {
         let Some(block) = self.block.take() else { return wrong("EXEC without MULTI") };
         let watched = self.take_watched();
@@ -149,19 +154,19 @@ impl Session {
         };
         for (key, info) in keys.iter().zip(infos) {
             let version = info.map(|info| info.sequence);
-            let (namespace, key) = (Arc::clone(&self.namespace), Bytes::copy_from_slice(key));
-            let entry = self.watched.entry((Arc::clone(&namespace), key.clone()));
-            entry.or_insert_with(|| {
+            let namespace = Arc::clone(&self.namespace);
+            let key = Bytes::copy_from_slice(key);
+            if let Entry::Vacant(entry) = self.watched.entry((Arc::clone(&namespace), key.clone())) {
                 self.entries_bytes += entry_bytes(&key);
-                Watched { namespace, key, version, after: main.sequence() }
-            });
+                entry.insert(WatchedKey { namespace, key, version, after: main.sequence() });
+            }
         }
         Ok(Reply::OK)
     }
 
     /// Whether a key of one namespace was absent at its WATCH, and was written since. It may be absent again, so
     /// only the log shows that. The versions of the other keys are conditions of the commit.
-    async fn were_created(&self, keys: &[Watched]) -> Result<bool> {
+    async fn were_created(&self, keys: &[WatchedKey]) -> Result<bool> {
         let absent: HashMap<_, _> = keys
             .iter()
             .filter(|watched| watched.version.is_none())
@@ -177,11 +182,8 @@ impl Session {
                 // The commit was pruned, and may have written any key.
                 return Ok(true);
             };
-            if commit
-                .changes
-                .iter()
-                .any(|change| absent.get(&change.key).is_some_and(|after| *after < sequence))
-            {
+            let was_watched_as_absent = |key| absent.get(key).is_some_and(|after| *after < sequence);
+            if commit.changes.iter().any(|change| was_watched_as_absent(&change.key)) {
                 return Ok(true);
             }
             tokio::task::coop::consume_budget().await;

@@ -84,7 +84,7 @@ impl Session {
         accounts
             .retain(|account| Some(account.id()) != spared && account.activity().protocol != Account::PEER);
         for account in &accounts {
-            // The own connection gets its reply first.
+            // The connection that has sent the command gets its reply first.
             if account.id() == self.id { self.has_ended = true } else { account.close() }
         }
         if !accounts.is_empty() {
@@ -98,6 +98,7 @@ impl Session {
     }
 }
 
+/// Keeps the connections that pass one filter of LIST or KILL, such as `TYPE pubsub`.
 fn filter(accounts: &mut Vec<Arc<Account>>, name: &[u8], value: &[u8]) -> Result<(), Refusal> {
     match &name.to_ascii_uppercase()[..] {
         b"ID" => {

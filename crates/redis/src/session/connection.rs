@@ -12,7 +12,8 @@ use crate::arguments::{integer, is, shown};
 use crate::commands::{Access, COMMANDS, Command, find, perform_stateless};
 use crate::databases::namespace_of;
 use crate::invocation::Invocation;
-use crate::refusal::{Refusal, text_of};
+use crate::pubsub::SubscriptionKind;
+use crate::refusal::{Outcome, Refusal, text_of};
 use crate::reply::{Reply, Version};
 
 /// The most names in COMMAND INFO, whose reply is fifty times as large as its request.
@@ -25,10 +26,13 @@ impl Session {
         let name = invocation.command.name;
         let outcome = match name {
             "subscribe" | "psubscribe" => {
-                let replies = self.subscribe(arguments, name == "psubscribe").await;
+                let kind =
+                    if name == "psubscribe" { SubscriptionKind::Pattern } else { SubscriptionKind::Channel };
+                let replies = self.subscribe(arguments, kind).await;
                 return replies.unwrap_or_else(|error| vec![Reply::Error(text_of(&error))]);
             }
-            "unsubscribe" | "punsubscribe" => return self.unsubscribe(arguments, name == "punsubscribe"),
+            "unsubscribe" => return self.unsubscribe(arguments, SubscriptionKind::Channel),
+            "punsubscribe" => return self.unsubscribe(arguments, SubscriptionKind::Pattern),
             "publish" => match self.message(invocation) {
                 Ok(message) => return self.publish(vec![message]).await,
                 Err(refusal) => Err(refusal),
@@ -39,10 +43,7 @@ impl Session {
             }
             "hello" => Ok(self.hello(arguments).await),
             "auth" => Ok(self.auth(arguments).await),
-            "select" => self.selectable(&arguments[0]).await.map(|namespace| {
-                (self.namespace, self.batcher) = (namespace, None);
-                Reply::OK
-            }),
+            "select" => self.select(&arguments[0]).await,
             "multi" => self.begin(),
             "discard" => self.discard(),
             "watch" => self.watch(arguments).await,
@@ -55,7 +56,8 @@ impl Session {
                 Ok(Reply::OK)
             }
             "reset" => {
-                let (shared, mailbox) = (Arc::clone(&self.shared), Arc::clone(&self.mailbox));
+                let shared = Arc::clone(&self.shared);
+                let mailbox = Arc::clone(&self.mailbox);
                 *self = Self::new(shared, self.gateway.clone(), mailbox).await;
                 Ok(Reply::Simple("RESET".into()))
             }
@@ -66,6 +68,12 @@ impl Session {
             _ => perform_stateless(invocation),
         };
         vec![outcome.unwrap_or_else(Reply::from)]
+    }
+
+    async fn select(&mut self, database: &[u8]) -> Outcome {
+        self.namespace = self.selectable(database).await?;
+        self.batcher = None;
+        Ok(Reply::OK)
     }
 
     /// The namespace of a database, if the token covers a part of it. The namespace need not exist.
@@ -82,7 +90,8 @@ impl Session {
         let text = String::from_utf8_lossy(token);
         match self.gateway.admit(Some(&text)).await {
             Ok(caller) => {
-                (self.caller, self.batcher) = (Some(caller), None);
+                self.caller = Some(caller);
+                self.batcher = None;
                 Ok(())
             }
             Err(failure) => Err(Reply::Error(format!("WRONGPASS {}", failure.message))),
@@ -163,6 +172,7 @@ impl Session {
     }
 }
 
+/// Answers COMMAND and its subcommands.
 fn command(arguments: &[Bytes]) -> Reply {
     match arguments {
         [] => Reply::Array(COMMANDS.iter().map(description).collect()),

@@ -8,85 +8,150 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use pentad_keyspace::files::SizeReport;
-use pentad_keyspace::{Consistency, ErrorKind, KeyRange, Result, Scan};
+use pentad_keyspace::{Consistency, ErrorKind, KeyRange, Result, Scan, View};
 
 use super::Session;
 use crate::arguments::is;
 use crate::databases::database_of;
+use crate::pubsub::SubscriptionKind;
 use crate::refusal::Outcome;
 use crate::reply::Reply;
+use crate::server::Shared;
 
 /// The Redis version that the server reports. The supported commands follow this version.
 pub(crate) const REDIS_VERSION: &str = "7.2.0";
-const SECTIONS: [&str; 8] =
-    ["Server", "Clients", "Memory", "Persistence", "Stats", "Replication", "Cluster", "Keyspace"];
-/// The number of keys whose deadlines stand for a database.
+/// How many keys of a database are read to estimate its figures `expires` and `avg_ttl`.
 const SAMPLE_KEYS: usize = 1_000;
 
-/// The nearest name of Redis for the policy. Here only a write counts as a use of a key.
+/// A section of the reply to INFO.
+#[derive(Clone, Copy)]
+enum Section {
+    Server,
+    Clients,
+    Memory,
+    Persistence,
+    Stats,
+    Replication,
+    Cluster,
+    Keyspace,
+}
+
+impl Section {
+    /// All sections with their titles, in the order of the reply.
+    const ALL: [(Self, &str); 8] = [
+        (Self::Server, "Server"),
+        (Self::Clients, "Clients"),
+        (Self::Memory, "Memory"),
+        (Self::Persistence, "Persistence"),
+        (Self::Stats, "Stats"),
+        (Self::Replication, "Replication"),
+        (Self::Cluster, "Cluster"),
+        (Self::Keyspace, "Keyspace"),
+    ];
+}
+
+/// The estimated expiry figures of a database.
+struct ExpiryEstimate {
+    /// The number of keys that have a deadline.
+    expiring_keys: u64,
+    /// The average time to live of the keys that have a deadline.
+    average_ttl_ms: u64,
+}
+
+impl ExpiryEstimate {
+    /// Extrapolates from the deadlines of some keys to all `keys` of the database.
+    ///
+    /// For example, if 250 of 1,000 sampled keys have a deadline, a database of 8,000 keys has 2,000 expiring keys.
+    fn from_sample(deadlines: &[Option<u64>], keys: u64, now_ns: u64) -> Self {
+        let ttls_ms = Vec::from_iter(
+            deadlines.iter().flatten().map(|deadline| deadline.saturating_sub(now_ns) / 1_000_000),
+        );
+        Self {
+            expiring_keys: keys * ttls_ms.len() as u64 / deadlines.len().max(1) as u64,
+            average_ttl_ms: ttls_ms.iter().sum::<u64>() / ttls_ms.len().max(1) as u64,
+        }
+    }
+}
+
+/// The Redis name that comes closest to the store's eviction policy. In Pentad, only a write counts as a use of a key.
 pub(super) fn maxmemory_policy(size: SizeReport) -> &'static str {
     if size.evicts { "allkeys-lru" } else { "noeviction" }
 }
 
 impl Session {
+    /// Answers INFO with the sections that `names` select. Without names, the reply has all sections.
     pub(super) async fn info(&self, names: &[Bytes]) -> Outcome {
         let mut sections = Vec::new();
-        for section in SECTIONS {
-            let is_named =
-                |name: &Bytes| [section, "all", "default", "everything"].iter().any(|word| is(name, word));
-            if names.is_empty() || names.iter().any(is_named) {
-                let lines =
-                    if section == "Keyspace" { self.databases().await? } else { self.fields(section) };
-                sections
-                    .push(lines.iter().fold(format!("# {section}\r\n"), |text, line| text + line + "\r\n"));
+        for (section, title) in Section::ALL {
+            if !is_selected(title, names) {
+                continue;
             }
+            let mut text = format!("# {title}\r\n");
+            for line in self.section_lines(section).await? {
+                text += &line;
+                text += "\r\n";
+            }
+            sections.push(text);
         }
         Ok(Reply::Verbatim(sections.join("\r\n")))
     }
 
-    fn fields(&self, section: &str) -> Vec<String> {
-        let (counters, uptime) = (&self.shared.counters, self.shared.started.elapsed().as_secs());
-        let counter = |name, counter: &AtomicU64| format!("{name}:{}", counter.load(Ordering::Relaxed));
+    async fn section_lines(&self, section: Section) -> Result<Vec<String>> {
         let fixed = |lines: &[&str]| Vec::from_iter(lines.iter().map(|line| (*line).to_owned()));
-        match section {
-            "Server" => vec![
-                format!("redis_version:{REDIS_VERSION}"),
-                format!("pentad_version:{}", env!("CARGO_PKG_VERSION")),
-                "redis_mode:standalone".to_owned(),
-                format!("os:{}", std::env::consts::OS),
-                format!("arch_bits:{}", usize::BITS),
-                format!("process_id:{}", std::process::id()),
-                format!("uptime_in_seconds:{uptime}"),
-                format!("uptime_in_days:{}", uptime / 86_400),
-            ],
-            "Persistence" => fixed(&[
+        Ok(match section {
+            Section::Server => self.server_lines(),
+            Section::Clients | Section::Stats if !self.caller().covers_all_keys() => Vec::new(),
+            Section::Clients => self.clients_lines(),
+            Section::Stats => self.stats_lines(),
+            Section::Memory => self.memory_lines(),
+            Section::Persistence => fixed(&[
                 "loading:0",
                 "rdb_bgsave_in_progress:0",
                 "aof_enabled:1",
                 "aof_rewrite_in_progress:0",
             ]),
-            "Replication" => fixed(&["role:master", "connected_slaves:0"]),
-            "Cluster" => fixed(&["cluster_enabled:0"]),
-            "Memory" => self.memory(),
-            _ if !self.caller().covers_all_keys() => Vec::new(),
-            "Clients" => vec![
-                counter("connected_clients", &counters.open_connections),
-                format!("maxclients:{}", self.gateway.connections_max()),
-                "blocked_clients:0".to_owned(),
-            ],
-            _ => vec![
-                counter("total_connections_received", &counters.connections),
-                counter("total_commands_processed", &counters.commands),
-                format!("evicted_keys:{}", self.caller().size().map_or(0, |size| size.evicted_entries)),
-                counter("keyspace_hits", &counters.hits),
-                counter("keyspace_misses", &counters.misses),
-                format!("pubsub_channels:{}", self.shared.channels.list(false, b"*").len()),
-                format!("pubsub_patterns:{}", self.shared.channels.list(true, b"*").len()),
-            ],
-        }
+            Section::Replication => fixed(&["role:master", "connected_slaves:0"]),
+            Section::Cluster => fixed(&["cluster_enabled:0"]),
+            Section::Keyspace => self.keyspace_lines().await?,
+        })
     }
 
-    fn memory(&self) -> Vec<String> {
+    fn server_lines(&self) -> Vec<String> {
+        let uptime = self.shared.started.elapsed().as_secs();
+        vec![
+            format!("redis_version:{REDIS_VERSION}"),
+            format!("pentad_version:{}", env!("CARGO_PKG_VERSION")),
+            "redis_mode:standalone".to_owned(),
+            format!("os:{}", std::env::consts::OS),
+            format!("arch_bits:{}", usize::BITS),
+            format!("process_id:{}", std::process::id()),
+            format!("uptime_in_seconds:{uptime}"),
+            format!("uptime_in_days:{}", uptime / 86_400),
+        ]
+    }
+
+    fn clients_lines(&self) -> Vec<String> {
+        vec![
+            counter_line("connected_clients", &self.shared.counters.open_connections),
+            format!("maxclients:{}", self.gateway.connections_max()),
+            "blocked_clients:0".to_owned(),
+        ]
+    }
+
+    fn stats_lines(&self) -> Vec<String> {
+        let Shared { counters, channels, .. } = &*self.shared;
+        vec![
+            counter_line("total_connections_received", &counters.connections),
+            counter_line("total_commands_processed", &counters.commands),
+            format!("evicted_keys:{}", self.caller().size().map_or(0, |size| size.evicted_entries)),
+            counter_line("keyspace_hits", &counters.hits),
+            counter_line("keyspace_misses", &counters.misses),
+            format!("pubsub_channels:{}", channels.list(SubscriptionKind::Channel, b"*").len()),
+            format!("pubsub_patterns:{}", channels.list(SubscriptionKind::Pattern, b"*").len()),
+        ]
+    }
+
+    fn memory_lines(&self) -> Vec<String> {
         let size = self.caller().size();
         let mut lines = Vec::new();
         if self.caller().covers_all_keys() {
@@ -96,47 +161,70 @@ impl Session {
                 lines.push(format!("used_memory:{used}"));
                 lines.push(format!("used_memory_human:{:.2}M", used as f64 / f64::from(1 << 20)));
             }
-            lines.extend(resident.map(|bytes| format!("used_memory_rss:{bytes}")));
+            if let Some(resident) = resident {
+                lines.push(format!("used_memory_rss:{resident}"));
+            }
             lines.push(format!("maxmemory:{}", size.map_or(0, |size| size.bytes_max)));
         }
         lines.push(format!("maxmemory_policy:{}", maxmemory_policy(size.unwrap_or_default())));
         lines
     }
 
-    /// A line for the selected database, and for each one with a number, unless it is empty.
-    async fn databases(&self) -> Result<Vec<String>> {
+    /// One line for each listed database that has keys, such as `db0:keys=8,expires=2,avg_ttl=5000`.
+    async fn keyspace_lines(&self) -> Result<Vec<String>> {
+        let main = self.caller().view(Consistency::Linearizable).await?;
+        let now_ns = self.caller().time()?;
+        let mut lines = Vec::new();
+        for namespace in self.listed_namespaces().await? {
+            let keys = self.count_keys(&namespace).await?;
+            if keys == 0 {
+                continue;
+            }
+            let deadlines = self.sample_deadlines(&*main, &namespace).await?;
+            let ExpiryEstimate { expiring_keys, average_ttl_ms } =
+                ExpiryEstimate::from_sample(&deadlines, keys, now_ns);
+            let database = database_of(&namespace);
+            lines.push(format!("db{database}:keys={keys},expires={expiring_keys},avg_ttl={average_ttl_ms}"));
+        }
+        Ok(lines)
+    }
+
+    /// The namespaces that INFO lists: the selected namespace, those whose name is a positive number, and the main
+    /// keyspace if the token may read it.
+    async fn listed_namespaces(&self) -> Result<BTreeSet<String>> {
         let caller = self.caller();
-        let (main, now_ns) = (caller.view(Consistency::Linearizable).await?, caller.time()?);
         let mut names = BTreeSet::from_iter(caller.keyspace().namespaces(Consistency::Eventual).await?.names);
         names.retain(|name| *name == *self.namespace || name.parse::<u32>().is_ok_and(|number| number > 0));
         if self.namespace.is_empty() || caller.readable_prefix("")?.is_some() {
             names.insert(String::new());
         }
-        let mut lines = Vec::new();
-        for name in names {
-            let keys = match caller.keyspace_of(&name).status(Consistency::Eventual).await {
-                // The token is limited to another namespace.
-                Err(error) if error.kind() == ErrorKind::PermissionDenied => 0,
-                status => status?.entries,
-            };
-            if keys == 0 {
-                continue;
-            }
-            let mut sample = Vec::new();
-            if let Some(prefix) = caller.readable_prefix(&name)?
-                && let Some(view) = main.namespace(&name).await?
-            {
-                let scan =
-                    Scan { deadlines: true, limit: SAMPLE_KEYS, ..Scan::keys(KeyRange::prefix(prefix)) };
-                sample = view.scan(scan).map_ok(|row| row.deadline).try_collect().await?;
-            }
-            let left_ms = Vec::from_iter(
-                sample.iter().flatten().map(|end: &u64| end.saturating_sub(now_ns) / 1_000_000),
-            );
-            let expires = keys * left_ms.len() as u64 / sample.len().max(1) as u64;
-            let average = left_ms.iter().sum::<u64>() / left_ms.len().max(1) as u64;
-            lines.push(format!("db{}:keys={keys},expires={expires},avg_ttl={average}", database_of(&name)));
-        }
-        Ok(lines)
+        Ok(names)
     }
+
+    async fn count_keys(&self, namespace: &str) -> Result<u64> {
+        match self.caller().keyspace_of(namespace).status(Consistency::Eventual).await {
+            Ok(status) => Ok(status.entries),
+            // The token is limited to another namespace.
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(0),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The deadline, if any, of each of the first [`SAMPLE_KEYS`] keys that the token may read in `namespace`.
+    async fn sample_deadlines(&self, main: &dyn View, namespace: &str) -> Result<Vec<Option<u64>>> {
+        let Some(prefix) = self.caller().readable_prefix(namespace)? else { return Ok(Vec::new()) };
+        let Some(view) = main.namespace(namespace).await? else { return Ok(Vec::new()) };
+        let scan = Scan { deadlines: true, limit: SAMPLE_KEYS, ..Scan::keys(KeyRange::prefix(prefix)) };
+        view.scan(scan).map_ok(|row| row.deadline).try_collect().await
+    }
+}
+
+/// Whether the arguments of INFO select the section with this title.
+fn is_selected(title: &str, names: &[Bytes]) -> bool {
+    let selects = |name: &Bytes| [title, "all", "default", "everything"].iter().any(|word| is(name, word));
+    names.is_empty() || names.iter().any(selects)
+}
+
+fn counter_line(name: &str, counter: &AtomicU64) -> String {
+    format!("{name}:{}", counter.load(Ordering::Relaxed))
 }

@@ -12,14 +12,14 @@ use super::{Session, entry_bytes};
 use crate::arguments::{is, shown};
 use crate::invocation::Invocation;
 use crate::peers::{Messages, Request};
-use crate::pubsub::{Message, Subscription, is_about};
+use crate::pubsub::{Message, Subscription, SubscriptionKind, receives_notifications};
 use crate::refusal::{Outcome, Refusal, wrong};
 use crate::reply::Reply;
 
 impl Session {
-    pub(super) async fn subscribe(&mut self, names: &[Bytes], are_patterns: bool) -> Result<Vec<Reply>> {
+    pub(super) async fn subscribe(&mut self, names: &[Bytes], kind: SubscriptionKind) -> Result<Vec<Reply>> {
         self.caller().may_call()?;
-        let notifies = names.iter().any(|name| is_about(name, are_patterns, None));
+        let notifies = names.iter().any(|name| receives_notifications(name, kind, None));
         let after =
             if notifies { self.caller().view(Consistency::Linearizable).await?.sequence() } else { 0 };
         let mut replies = Vec::with_capacity(names.len());
@@ -27,45 +27,50 @@ impl Session {
             let name = Bytes::copy_from_slice(name);
             let subscription =
                 Subscription { caller: self.caller().clone(), mailbox: Arc::clone(&self.mailbox), after };
-            self.shared.channels.add(are_patterns, name.clone(), self.id, subscription);
-            let is_new = self.subscriptions.insert((are_patterns, name.clone()));
+            self.shared.channels.add(kind, name.clone(), self.id, subscription);
+            let is_new = self.subscriptions.insert((kind, name.clone()));
             if is_new {
                 self.entries_bytes += entry_bytes(&name);
             }
-            replies
-                .push(self.confirmation(if are_patterns { "psubscribe" } else { "subscribe" }, Some(name)));
+            let command = if kind == SubscriptionKind::Pattern { "psubscribe" } else { "subscribe" };
+            replies.push(self.confirmation(command, Some(name)));
         }
         if notifies {
-            // The subscriptions would stay silent after an error, so the connection ends with it.
-            self.shared
-                .follow_namespaces(Consistency::Eventual)
-                .await
-                .inspect_err(|_| self.has_ended = true)?;
+            let followed = self.shared.follow_namespaces(Consistency::Eventual).await;
+            if let Err(error) = followed {
+                // The subscriptions would stay silent after an error, so the connection ends.
+                self.has_ended = true;
+                return Err(error);
+            }
         }
         Ok(replies)
     }
 
-    pub(super) fn unsubscribe(&mut self, names: &[Bytes], are_patterns: bool) -> Vec<Reply> {
-        let kind = if are_patterns { "punsubscribe" } else { "unsubscribe" };
-        let all = self.subscriptions.iter().filter(|(is_pattern, _)| *is_pattern == are_patterns);
-        let names =
-            if names.is_empty() { all.map(|(_, name)| name.clone()).collect() } else { names.to_vec() };
+    pub(super) fn unsubscribe(&mut self, names: &[Bytes], kind: SubscriptionKind) -> Vec<Reply> {
+        let command = if kind == SubscriptionKind::Pattern { "punsubscribe" } else { "unsubscribe" };
+        let names = if names.is_empty() {
+            let of_kind = self.subscriptions.iter().filter(|(other_kind, _)| *other_kind == kind);
+            of_kind.map(|(_, name)| name.clone()).collect()
+        } else {
+            names.to_vec()
+        };
         if names.is_empty() {
-            return vec![self.confirmation(kind, None)];
+            return vec![self.confirmation(command, None)];
         }
-        let remove = |name: Bytes| {
-            self.shared.channels.remove(are_patterns, &name, self.id);
-            let existed = self.subscriptions.remove(&(are_patterns, name.clone()));
+        let mut replies = Vec::with_capacity(names.len());
+        for name in names {
+            self.shared.channels.remove(kind, &name, self.id);
+            let existed = self.subscriptions.remove(&(kind, name.clone()));
             if existed {
                 self.entries_bytes -= entry_bytes(&name);
             }
-            self.confirmation(kind, Some(name))
-        };
-        names.into_iter().map(remove).collect()
+            replies.push(self.confirmation(command, Some(name)));
+        }
+        replies
     }
 
-    fn confirmation(&self, kind: &'static str, name: Option<Bytes>) -> Reply {
-        Reply::Push(vec![Reply::text(kind), Reply::value(name), Reply::count(self.subscriptions.len())])
+    fn confirmation(&self, command: &'static str, name: Option<Bytes>) -> Reply {
+        Reply::Push(vec![Reply::text(command), Reply::value(name), Reply::count(self.subscriptions.len())])
     }
 
     /// The message of a PUBLISH.
@@ -97,9 +102,9 @@ impl Session {
             }
             return Ok(Reply::Array(replies));
         }
-        let counts = is(verb, "NUMPAT");
+        let is_numpat = is(verb, "NUMPAT");
         let request = match arguments {
-            [] if counts => Request::Patterns(()),
+            [] if is_numpat => Request::Patterns(()),
             [] => Request::Channels("*".into()),
             [pattern] => Request::Channels(pattern.clone()),
             _ => {
@@ -110,7 +115,7 @@ impl Session {
             }
         };
         let names = BTreeSet::from_iter(self.shared.ask_all(request).await?.found);
-        Ok(if counts {
+        Ok(if is_numpat {
             Reply::count(names.len())
         } else {
             Reply::Array(names.into_iter().map(Reply::Bulk).collect())

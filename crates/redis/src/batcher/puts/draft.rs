@@ -37,7 +37,7 @@ impl Counter {
 
 pub(super) struct PutDraft {
     draft: Draft<Content, Expiry, NoRanges>,
-    /// They take the place of the draft's reads in a batch.
+    /// One condition for each counter that was read. A batch carries these conditions instead of the draft's reads.
     conditions: Vec<Step>,
 }
 
@@ -54,7 +54,7 @@ impl PutDraft {
         self.draft.write(key, Write::Put(Value::of(value), expiry));
     }
 
-    /// Puts the sum with the expiry of the counter, and returns it.
+    /// Adds `delta` to the counter and keeps its expiry. Returns the sum.
     pub(super) fn increment(&mut self, key: &[u8], counter: Counter, delta: i64) -> Result<i64, Refusal> {
         let sum = checked_sum(counter.value?, delta)?;
         let mut buffer = [0; INTEGER_BYTES_MAX];

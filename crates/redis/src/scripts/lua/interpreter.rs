@@ -29,7 +29,14 @@ const STACK_BYTES: usize = 32 << 20;
 
 /// An EVAL and the number of its keys; `None` to compile the script only.
 type Call = Option<(Invocation, usize)>;
-type Task = (Script, Call, Attempt, oneshot::Sender<(Attempt, Outcome)>);
+
+/// A script for the thread to run. The thread returns the attempt through `done`.
+struct Task {
+    script: Script,
+    call: Call,
+    attempt: Attempt,
+    done: oneshot::Sender<(Attempt, Outcome)>,
+}
 
 /// The thread starts with the first script, and ends with this value.
 #[derive(Default)]
@@ -39,9 +46,8 @@ impl Interpreter {
     /// Runs a script. After [`Refusal::Store`], the caller has to drop the attempt.
     pub(in crate::scripts) async fn run(&self, script: Script, call: Call, attempt: &mut Attempt) -> Outcome {
         let (done, answer) = oneshot::channel();
-        if self.thread()?.send((script, call, attempt.take(), done)).is_ok()
-            && let Ok((returned, outcome)) = answer.await
-        {
+        let is_sent = self.thread()?.send(Task { script, call, attempt: attempt.take(), done }).is_ok();
+        if is_sent && let Ok((returned, outcome)) = answer.await {
             *attempt = returned;
             return outcome;
         }
@@ -49,15 +55,17 @@ impl Interpreter {
         Err(Error::new(ErrorKind::Other, "the thread for scripts has ended; nothing was written").into())
     }
 
+    /// The channel to the thread. Starts the thread if it is not running.
     fn thread(&self) -> Result<mpsc::Sender<Task>> {
         let mut thread = locked(&self.0);
         if let Some(tasks) = &*thread {
             return Ok(tasks.clone());
         }
-        let ((sender, tasks), runtime) = (mpsc::channel::<Task>(), Handle::current());
+        let (sender, tasks) = mpsc::channel::<Task>();
+        let runtime = Handle::current();
         let work = move || {
             let mut sandbox = None;
-            for (script, call, mut attempt, done) in tasks {
+            for Task { script, call, mut attempt, done } in tasks {
                 let outcome = run(&mut sandbox, &runtime, &script, call, &mut attempt);
                 // The connection may have ended.
                 drop(done.send((attempt, outcome)));
@@ -69,6 +77,7 @@ impl Interpreter {
     }
 }
 
+/// Compiles and runs a script. `kept` holds the sandbox between scripts, as long as the sandbox is reusable.
 fn run(
     kept: &mut Option<Sandbox>,
     runtime: &Handle,
@@ -86,15 +95,17 @@ fn run(
         let begun = Instant::now();
         let time = if let ScriptTime::Left(left) = attempt.script_time { left } else { TIME_MAX };
         let execute = |request| runtime.block_on(execute(request, &mut namespace, command.writes(), attempt));
-        let outcome =
-            sandbox.run(&function, &script.digest, arguments[2..].split_at(key_count), time, execute);
+        let keys_and_arguments = arguments[2..].split_at(key_count);
+        let outcome = sandbox.run(&function, &script.digest, keys_and_arguments, time, execute);
         if attempt.script_time != ScriptTime::Full {
             let left = time.saturating_sub(begun.elapsed());
             attempt.script_time = if left.is_zero() { ScriptTime::Exceeded } else { ScriptTime::Left(left) };
         }
         outcome
     });
-    *kept = Some(sandbox).filter(Sandbox::is_reusable);
+    if sandbox.is_reusable() {
+        *kept = Some(sandbox);
+    }
     outcome
 }
 

@@ -45,15 +45,19 @@ impl Sandbox {
             Ok(())
         })?;
         let prelude = lua.load(include_str!("prelude.lua")).set_name("=redis");
-        let (encode, decode) = (fallible(&lua, json::encode)?, fallible(&lua, json::decode)?);
+        let encode = fallible(&lua, json::encode)?;
+        let decode = fallible(&lua, json::decode)?;
         let (globals, runner) = prelude.call((sha1hex, log, encode, decode, Value::NULL, REDIS_VERSION))?;
         lua.set_memory_limit(MEMORY_BYTES_MAX)?;
         let deadline = Rc::new(Cell::new(Instant::now()));
         let end = Rc::clone(&deadline);
         // Luau asks at every call, return and loop, and within pattern matching.
-        lua.set_interrupt(move |_| match Instant::now() < end.get() {
-            true => Ok(VmState::Continue),
-            false => Err(mlua::Error::runtime("the script is interrupted")),
+        lua.set_interrupt(move |_| {
+            if Instant::now() < end.get() {
+                Ok(VmState::Continue)
+            } else {
+                Err(mlua::Error::runtime("the script is interrupted"))
+            }
         });
         Ok(Self { globals, runner, compiled: HashMap::new(), deadline, lua })
     }
@@ -124,8 +128,8 @@ impl Sandbox {
     }
 }
 
-/// A function that returns a value and a message, which the prelude raises. An error of Rust would reach a script
-/// as userdata instead of a string.
+/// Wraps `convert` in a Lua function that returns a value and an error message. The prelude raises the message, because
+/// a Rust error would reach a script as userdata instead of a string.
 fn fallible(lua: &Lua, convert: fn(&Lua, Value) -> mlua::Result<Value>) -> mlua::Result<Function> {
     lua.create_function(move |lua, value| match convert(lua, value) {
         Err(mlua::Error::RuntimeError(message)) => Ok((Value::Nil, Some(message))),

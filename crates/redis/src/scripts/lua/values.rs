@@ -68,7 +68,9 @@ pub(super) fn value_of(lua: &Lua, reply: Reply) -> mlua::Result<Value> {
         }
         Reply::Array(parts) | Reply::Set(parts) | Reply::Push(parts) => {
             let table = lua.create_table_with_capacity(parts.len(), 0)?;
-            parts.into_iter().try_for_each(|part| table.raw_push(value_of(lua, part)?))?;
+            for part in parts {
+                table.raw_push(value_of(lua, part)?)?;
+            }
             Value::Table(table)
         }
     })

@@ -1,4 +1,6 @@
 //! `cjson.decode`. It builds Lua values directly, so the memory limit of the script covers them.
+//!
+//! The decoder is a recursive descent parser with one token of lookahead.
 
 use mlua::{Error, Lua, Result, Value};
 
@@ -48,7 +50,8 @@ impl Decoder<'_> {
                 format!("Found too many nested data structures ({depth}) at character {}", self.offset);
             return Err(Error::runtime(text));
         }
-        let (table, mut token) = (self.lua.create_table()?, self.token()?);
+        let table = self.lua.create_table()?;
+        let mut token = self.token()?;
         if matches!(token, Token::Punctuation(byte) if byte == end) {
             return Ok(Value::Table(table));
         }
@@ -90,9 +93,9 @@ impl Decoder<'_> {
                 // The conversion of `tonumber`.
                 let number =
                     self.lua.coerce_number(Value::String(self.lua.create_string(&rest[..length])?))?;
-                match number.filter(|_| rest[0] != b'.') {
-                    Some(number) => (Token::Scalar(Value::Number(number)), length),
-                    None => (Token::Invalid("invalid token"), 0),
+                match number {
+                    Some(number) if rest[0] != b'.' => (Token::Scalar(Value::Number(number)), length),
+                    _ => (Token::Invalid("invalid token"), 0),
                 }
             }
         };

@@ -48,7 +48,8 @@ impl Encoder {
     }
 
     fn object(&mut self, table: &Table, depth: usize) -> Result<()> {
-        let (mut members, bytes_before) = (Vec::new(), self.member_bytes);
+        let mut members = Vec::new();
+        let bytes_before = self.member_bytes;
         // The list holds no Lua values, because `mlua` limits the number of references.
         table.for_each(|key: Value, _: Value| {
             let name = match &key {
@@ -56,19 +57,20 @@ impl Encoder {
                 _ => number(&key, "table key must be a number or string")?.into_bytes(),
             };
             self.member_bytes += size_of::<(Vec<u8>, Value)>() + name.len();
-            members.push((name, Some(key).filter(|key| !key.is_string())));
+            let numeric_key = if key.is_string() { None } else { Some(key) };
+            members.push((name, numeric_key));
             self.check_memory()
         })?;
-        members.sort_by(|one, other| one.0.cmp(&other.0));
+        members.sort_by(|(name, _), (other_name, _)| name.cmp(other_name));
         self.write(b"{")?;
-        for (index, (name, number)) in members.into_iter().enumerate() {
+        for (index, (name, numeric_key)) in members.into_iter().enumerate() {
             if index > 0 {
                 self.write(b",")?;
             }
             self.string(&name)?;
             self.write(b":")?;
-            let value = match number {
-                Some(number) => table.raw_get(number)?,
+            let value = match numeric_key {
+                Some(key) => table.raw_get(key)?,
                 None => table.raw_get(mlua::BString::from(name))?,
             };
             self.value(&value, depth + 1)?;
@@ -97,7 +99,7 @@ impl Encoder {
         self.check_memory()
     }
 
-    /// A small table can refer to one string or table any number of times.
+    /// Limits the memory of the encoder, because a small table can refer to one string or table any number of times.
     fn check_memory(&self) -> Result<()> {
         if self.text.len() + self.member_bytes > MEMORY_BYTES_MAX {
             return Err(Error::MemoryError("the JSON text is too long".to_owned()));
@@ -108,10 +110,12 @@ impl Encoder {
 
 /// The highest key of a table whose keys are all positive integers; otherwise 0.
 fn array_length(table: &Table) -> Result<i64> {
-    let (mut length, mut items) = (0, 0);
+    let mut length = 0;
+    let mut items = 0;
     for pair in table.pairs::<Value, Value>() {
         let (Value::Integer(index @ 1..), _) = pair? else { return Ok(0) };
-        (length, items) = (length.max(index), items + 1);
+        length = length.max(index);
+        items += 1;
     }
     if length > SPARSE_LENGTH_MAX.max(2 * items) {
         return Err(Error::runtime("Cannot serialise table: excessively sparse array"));
