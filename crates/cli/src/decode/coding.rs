@@ -19,7 +19,7 @@ pub(crate) struct Coding {
 }
 
 /// The first bytes of files that are not text, and advice for each.
-const OTHERS: [(&[u8], &str); 10] = [
+const UNSUPPORTED_FILES: [(&[u8], &str); 10] = [
     (b"PK\x03\x04", "a workbook or a ZIP archive; save the table as CSV"),
     (b"\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1", "an Excel workbook; save the table as CSV"),
     (b"\x1f\x8b", "compressed with gzip; unpack it first"),
@@ -47,7 +47,7 @@ impl Coding {
         is_whole: bool,
         named: Option<&'static Encoding>,
     ) -> Result<Self, String> {
-        if let Some((_, what)) = OTHERS.iter().find(|(magic, _)| start.starts_with(magic)) {
+        if let Some((_, what)) = UNSUPPORTED_FILES.iter().find(|(magic, _)| start.starts_with(magic)) {
             return Err(format!("this is {what}, or import its raw bytes with --exact"));
         }
         let (encoding, mark_bytes) = match (Encoding::for_bom(start), named) {
@@ -55,9 +55,11 @@ impl Coding {
             (None, Some(named)) => (named, 0),
             (None, None) => (unmarked(start, is_whole), 0),
         };
-        let text = encoding.decode_without_bom_handling(&start[mark_bytes..]).0;
-        let ends_in_returns = text.trim_end_matches('\r').contains('\r') && !text.contains('\n');
-        let ends_in_returns = ends_in_returns || is_whole && text.ends_with('\r') && !text.contains('\n');
+        let (text, _) = encoding.decode_without_bom_handling(&start[mark_bytes..]);
+        let has_inner_return = text.trim_end_matches('\r').contains('\r');
+        // A return at the end of a partial input may be the first half of `\r\n`.
+        let has_final_return = is_whole && text.ends_with('\r');
+        let ends_in_returns = (has_inner_return || has_final_return) && !text.contains('\n');
         Ok(Self { encoding, mark_bytes, ends_in_returns })
     }
 
@@ -116,7 +118,8 @@ mod tests {
     #[test]
     fn utf16_is_found_in_both_orders_with_and_without_a_mark() {
         for text in ["ada,1815\n", "ada", "鍵\t値と値\r\n", "é;1\r\nü;2\r\n"] {
-            let (little, big) = (utf16(text, u16::to_le_bytes), utf16(text, u16::to_be_bytes));
+            let little = utf16(text, u16::to_le_bytes);
+            let big = utf16(text, u16::to_be_bytes);
             assert_eq!(found(&little), (UTF_16LE, 0, false), "{text}");
             assert_eq!(found(&big), (UTF_16BE, 0, false), "{text}");
             assert_eq!(found(&[b"\xff\xfe", &*little].concat()).0, UTF_16LE, "{text}");

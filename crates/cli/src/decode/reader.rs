@@ -20,7 +20,7 @@ const PIECE_BYTES: usize = 64 << 10;
 )]
 pub(crate) struct Undecodable(&'static str);
 
-/// A reader that decodes another one to UTF-8.
+/// A reader that decodes its input to UTF-8.
 pub(crate) struct Decoded<R> {
     input: R,
     coding: Coding,
@@ -39,18 +39,26 @@ impl<R: BufRead> Decoded<R> {
     pub(crate) fn new(input: R, coding: Coding) -> Self {
         let decoder = coding.encoding.new_decoder_without_bom_handling();
         let mark_bytes = coding.mark_bytes;
-        let (text, position) = (Vec::new(), 0);
-        Self { input, coding, mark_bytes, decoder, text, position, is_done: false, is_broken: false }
+        Self {
+            input,
+            coding,
+            mark_bytes,
+            decoder,
+            text: Vec::new(),
+            position: 0,
+            is_done: false,
+            is_broken: false,
+        }
     }
 
     fn skip_mark(&mut self) -> io::Result<()> {
         while self.mark_bytes > 0 {
-            let there = self.input.fill_buf()?.len().min(self.mark_bytes);
-            if there == 0 {
+            let available = self.input.fill_buf()?.len().min(self.mark_bytes);
+            if available == 0 {
                 return Ok(());
             }
-            self.input.consume(there);
-            self.mark_bytes -= there;
+            self.input.consume(available);
+            self.mark_bytes -= available;
         }
         Ok(())
     }
@@ -76,7 +84,11 @@ impl<R: BufRead> Decoded<R> {
         self.text.truncate(written);
         self.position = 0;
         if self.coding.ends_in_returns {
-            self.text.iter_mut().filter(|byte| **byte == b'\r').for_each(|byte| *byte = b'\n');
+            for byte in &mut self.text {
+                if *byte == b'\r' {
+                    *byte = b'\n';
+                }
+            }
         }
         // Reports the error after the valid text before it was read, so that the caller knows the line of the
         // error.

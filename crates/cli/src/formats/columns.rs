@@ -51,43 +51,64 @@ pub(crate) struct Layout {
     is_guessed: bool,
 }
 
+/// The columns of the key and the value, and how certain that selection is.
+struct Selection {
+    key: usize,
+    /// `None` if the value is the whole row.
+    value: Option<usize>,
+    is_guessed: bool,
+    is_numbered: bool,
+}
+
+impl Selection {
+    /// The key is in the first column, and the value in the second.
+    const FIRST_TWO: Self = Self { key: 0, value: Some(1), is_guessed: false, is_numbered: false };
+}
+
 impl Layout {
     /// The layout of a table with the row `first` at its top.
+    ///
+    /// The key and the value are in the columns that the user chose, or else in the columns that a header calls `key` and
+    /// `value`, or else in the first two columns. A data frame with the header `,city,size` has row numbers in its first
+    /// column, so `city` is the key and `size` is the value.
     pub(crate) fn of(first: &[Field<'_>], dialect: Dialect, choice: &Choice) -> Result<Self, String> {
         let text = |field: &Field<'_>| String::from_utf8_lossy(field.bytes.trim_ascii()).into_owned();
         let mut names: Vec<_> = first.iter().map(text).collect();
-        let named = if dialect.text || choice.is_made() {
+        let named_columns = if dialect.text || choice.is_made() {
             columns(first.iter().copied())
         } else {
             first.iter().map(|field| field.bytes).eq([&b"key"[..], b"value"]).then_some([0, 1])
         };
-        let is_frame = dialect.text && named.is_none() && is_frame_header(first);
+        let is_frame = dialect.text && named_columns.is_none() && is_frame_header(first);
         let mut wanted = [&choice.key, &choice.value].into_iter().flatten();
         let needs_header = choice.row_as_json || wanted.any(|column| position(column, &names).is_none());
-        let has_header = dialect.header.unwrap_or(named.is_some() || is_frame || needs_header);
-        let (mut key, mut value, mut is_guessed, mut is_numbered) = (0, Some(1), false, false);
-        if choice.is_made() {
-            (key, value, is_guessed) = chosen(choice, &names, has_header)?;
-        } else if has_header && let Some(named) = named {
-            (key, value) = (named[0], Some(named[1]));
-        } else if has_header {
-            if is_frame && names.len() > 3 {
-                return Err(format!("the table has {}; {HOW_TO_CHOOSE}", all_listed(&names)));
-            }
-            is_numbered = is_frame && names.len() == 3;
-            (key, value) = if is_numbered { (1, Some(2)) } else { (0, Some(1)) };
-            is_guessed = is_frame || first.iter().skip(2).any(|name| !name.is_blank());
-        }
-        let width = match (has_header, choice.is_made()) {
-            (true, _) => first.iter().rposition(|name| !name.is_blank()).map_or(0, |last| last + 1),
-            (false, true) => first.len(),
-            (false, false) => 0,
+        let has_header = dialect.header.unwrap_or(named_columns.is_some() || is_frame || needs_header);
+
+        let Selection { key, value, is_guessed, is_numbered } = if choice.is_made() {
+            chosen_columns(choice, &names, has_header)?
+        } else if !has_header {
+            Selection::FIRST_TWO
+        } else if let Some([key, value]) = named_columns {
+            Selection { key, value: Some(value), ..Selection::FIRST_TWO }
+        } else if is_frame {
+            frame_columns(&names)?
+        } else {
+            let has_more_columns = first.iter().skip(2).any(|name| !name.is_blank());
+            Selection { is_guessed: has_more_columns, ..Selection::FIRST_TWO }
+        };
+
+        let width = if has_header {
+            first.iter().rposition(|name| !name.is_blank()).map_or(0, |last| last + 1)
+        } else if choice.is_made() {
+            first.len()
+        } else {
+            0
         };
         let width = width.max(key + 1).max(value.map_or(0, |value| value + 1));
         names.resize(width, String::new());
         let is_spaced = dialect.text
             && has_header
-            && (named.is_some() || choice.is_made() || width > 2)
+            && (named_columns.is_some() || choice.is_made() || width > 2)
             && first.iter().skip(1).all(|name| name.bytes.starts_with(b" "));
         Ok(Self { key, value, width, names: has_header.then_some(names), is_spaced, is_numbered, is_guessed })
     }
@@ -127,7 +148,8 @@ impl Layout {
             && let Some(value) = self.value
             && (is_one_of(value, &["key", "id"]) || is_one_of(self.key, &["value", "val"]))
         {
-            let (key, value) = (self.key + 1, value + 1);
+            let key = self.key + 1;
+            let value = value + 1;
             Some(format!("{taken}; if they are swapped, use --key {value} --value {key}"))
         } else if [&choice.key, &choice.value].into_iter().flatten().any(is_also_a_name) {
             Some(format!(
@@ -153,17 +175,26 @@ pub(crate) fn is_frame_header(first: &[Field<'_>]) -> bool {
     index.bytes.is_empty() && names.len() >= names_min && names.iter().all(|name| !name.is_blank())
 }
 
-/// The columns of key and value, and whether one of them is a guess.
-fn chosen(
-    choice: &Choice,
-    names: &[String],
-    has_header: bool,
-) -> Result<(usize, Option<usize>, bool), String> {
+/// Guesses the columns of a data frame, whose first column is its nameless index.
+fn frame_columns(names: &[String]) -> Result<Selection, String> {
+    match names.len() {
+        ..=2 => Ok(Selection { is_guessed: true, ..Selection::FIRST_TWO }),
+        3 => Ok(Selection { key: 1, value: Some(2), is_guessed: true, is_numbered: true }),
+        _ => Err(format!("the table has {}; {HOW_TO_CHOOSE}", all_listed(names))),
+    }
+}
+
+/// Finds the columns that the user chose, and completes a partial choice.
+///
+/// Without `--key`, the key is in the column called `key`, or else in the first free column, which counts as a guess.
+/// Without `--value`, the value is in the column called `value`, or else in the only free column.
+fn chosen_columns(choice: &Choice, names: &[String], has_header: bool) -> Result<Selection, String> {
     let find = |option: &str, wanted: &Option<String>| {
         let found = wanted.as_deref().map(|wanted| find(wanted, names, has_header));
         found.transpose().map_err(|problem| format!("{option}: {problem}"))
     };
-    let (key, value) = (find("--key", &choice.key)?, find("--value", &choice.value)?);
+    let key = find("--key", &choice.key)?;
+    let value = find("--value", &choice.value)?;
     let called = |name: &str, taken: Option<usize>| {
         let found = names.iter().position(|other| other.eq_ignore_ascii_case(name));
         found.filter(|column| has_header && Some(*column) != taken)
@@ -177,11 +208,11 @@ fn chosen(
     let is_guessed = key.is_none();
     let key = key.or_else(|| free(value).next()).unwrap_or(0);
     if choice.row_as_json {
-        return Ok((key, None, is_guessed));
+        return Ok(Selection { key, value: None, is_guessed, is_numbered: false });
     }
-    let only = || free(Some(key)).next().filter(|_| free(Some(key)).count() == 1);
+    let only = || if free(Some(key)).count() == 1 { free(Some(key)).next() } else { None };
     match value.or_else(|| called("value", Some(key))).or_else(only) {
-        Some(value) => Ok((key, Some(value), is_guessed)),
+        Some(value) => Ok(Selection { key, value: Some(value), is_guessed, is_numbered: false }),
         None => Err(format!(
             "the table has {}; choose the value with --value COLUMN, or store the whole row with --row-as-json",
             all_listed(names)

@@ -39,8 +39,9 @@ pub(crate) struct Reader<R> {
     second_header: Option<u64>,
     /// `None` unless the meaning of quotes is a guess.
     quoting: Option<Quoting>,
-    /// With such a guess: the width of the first row, and the first line on which a field begins with a quote.
+    /// The width of the first row, if the guess in `quoting` requires rows of one width.
     first_width: Option<usize>,
+    /// The first line on which a field begins with a quote, if `quoting` is a guess.
     first_quote: Option<u64>,
 }
 
@@ -82,12 +83,11 @@ impl<R: BufRead> Reader<R> {
         if !has_record || self.is_empty_row() {
             return Ok(has_record);
         }
-        let (line, width) = (self.records.line(), self.records.width());
-        if self
-            .records
-            .fields()
-            .any(|field| field.quoted || field.bytes.trim_ascii_start().starts_with(b"\""))
-        {
+        let line = self.records.line();
+        let width = self.records.width();
+        let begins_with_quote =
+            |field: Field<'_>| field.quoted || field.bytes.trim_ascii_start().starts_with(b"\"");
+        if self.records.fields().any(begins_with_quote) {
             self.first_quote.get_or_insert(line);
         }
         let fits = match quoting {
@@ -212,20 +212,26 @@ impl<R: BufRead> ReadRows for Reader<R> {
                 self.field_names = if self.choice.row_as_json { layout.field_names() } else { Vec::new() };
                 self.layout = Some(layout);
             }
-            let Some(layout) = self.layout.as_ref().filter(|layout| self.rows > 1 || layout.names.is_none())
-            else {
+            let Some(layout) = &self.layout else { continue };
+            let is_header = self.rows == 1 && layout.names.is_some();
+            if is_header {
                 continue;
-            };
+            }
             self.check_no_header(layout).map_err(malformed)?;
-            self.check_width(layout).and_then(|()| self.check_number(layout)).map_err(malformed)?;
+            self.check_width(layout).map_err(malformed)?;
+            self.check_number(layout).map_err(malformed)?;
             let key = self.records.field(layout.key);
             if self.dialect.text && self.choice.is_made() && key.is_blank() {
                 return Err(malformed(NO_KEY.to_owned()));
             }
-            if let Some(value) = layout.value.filter(|_| self.dialect.text && !self.choice.is_made())
-                && !self.table.takes(key, self.records.field(value), line)?
+            if self.dialect.text
+                && !self.choice.is_made()
+                && let Some(value) = layout.value
             {
-                continue;
+                let is_entry = self.table.takes(key, self.records.field(value), line)?;
+                if !is_entry {
+                    continue;
+                }
             }
             if self.second_header.is_none() && self.repeats_header(layout) {
                 self.second_header = Some(line);

@@ -35,8 +35,16 @@ const NAMESPACE_BYTES_MAX: usize = 255;
 pub(crate) struct Reader<R> {
     objects: Objects<R>,
     fields: Fields,
-    /// The line of the last object of columns, and its remaining rows.
-    frame: Option<(u64, std::vec::IntoIter<Vec<u8>>)>,
+    /// The last object that was read as a data frame.
+    frame: Option<Frame>,
+}
+
+/// An object of columns, converted to one object for each row.
+#[derive(Debug)]
+struct Frame {
+    /// The line on which the object of columns begins.
+    line: u64,
+    remaining_rows: std::vec::IntoIter<Vec<u8>>,
 }
 
 /// Converts the fields of objects to entries.
@@ -63,7 +71,8 @@ impl<R: BufRead> Reader<R> {
 impl<R: BufRead> ReadRows for Reader<R> {
     fn next_row(&mut self) -> Result<Option<Row>, RowError> {
         loop {
-            let of_frame = self.frame.as_mut().and_then(|(line, rows)| Some((*line, rows.next()?)));
+            let of_frame =
+                self.frame.as_mut().and_then(|frame| Some((frame.line, frame.remaining_rows.next()?)));
             let (line, text) = match &of_frame {
                 Some((line, text)) => (*line, &text[..]),
                 None => match self.objects.next_object()? {
@@ -74,11 +83,12 @@ impl<R: BufRead> ReadRows for Reader<R> {
             check_text(text, line)?;
             let malformed = |what| RowError::Malformed { line, what };
             let members = parse(text, line).map_err(malformed)?;
+            // The map keeps one member for each name, so more commas than gaps between members reveal a repeated name.
             if commas(text) >= members.len().max(1) {
                 self.fields.repeated_field.get_or_insert(line);
             }
             if of_frame.is_none() && is_frame(&members) {
-                self.frame = Some((line, rows_of_frame(&members)?.into_iter()));
+                self.frame = Some(Frame { line, remaining_rows: rows_of_frame(&members)?.into_iter() });
             } else if let Some(row) = self.fields.row(members, text, line).map_err(malformed)? {
                 return Ok(Some(row));
             }
@@ -92,12 +102,13 @@ impl<R: BufRead> ReadRows for Reader<R> {
     fn notes(&self) -> Vec<String> {
         let frame = "each field was read as a column of a data frame, and each of its members as a row";
         let repeated = |line| format!("line {} has a duplicate field; the last one was used", count(line));
-        self.frame
-            .iter()
-            .map(|_| frame.to_owned())
-            .chain(self.fields.repeated_field.map(repeated))
-            .chain(self.fields.nulls.note())
-            .collect()
+        let mut notes = Vec::new();
+        if self.frame.is_some() {
+            notes.push(frame.to_owned());
+        }
+        notes.extend(self.fields.repeated_field.map(repeated));
+        notes.extend(self.fields.nulls.note());
+        notes
     }
 
     fn empty_namespaces(&self) -> BTreeSet<String> {
@@ -141,18 +152,26 @@ impl Fields {
                     .map_err(|_| "\"expires_ns\" must be a whole number of nanoseconds since 1970")?,
             ),
         };
-        for other in members.keys().filter(|_| !self.choice.row_as_json) {
+        if !self.choice.row_as_json {
+            self.leave_out(&members)?;
+        }
+        Ok(Some(Row { key, value, expiry, line, namespace }))
+    }
+
+    /// Records the fields that an entry does not use. Refuses them unless the user has chosen the fields.
+    fn leave_out(&mut self, unused: &Members<'_>) -> Result<(), String> {
+        for name in unused.keys() {
             if !self.choice.is_made() {
                 return Err(format!(
                     "the field {} is not allowed in an entry; {HOW_TO_CHOOSE}",
-                    shown(other.as_bytes())
+                    shown(name.as_bytes())
                 ));
             }
             if self.left_out.len() <= LISTED_MAX {
-                self.left_out.insert(shown(other.as_bytes()));
+                self.left_out.insert(shown(name.as_bytes()));
             }
         }
-        Ok(Some(Row { key, value, expiry, line, namespace }))
+        Ok(())
     }
 
     fn namespace(&self, name: &RawValue) -> Result<String, String> {

@@ -60,15 +60,21 @@ impl Nulls {
     }
 
     pub(crate) fn note(&self) -> Option<String> {
-        let (values, line) = (counted(self.count, "null", "nulls"), count(self.first_line?));
+        let values = counted(self.count, "null", "nulls");
+        let line = count(self.first_line?);
         Some(format!("{values}, the first on line {line}, became the text \"null\""))
     }
 }
 
 /// Whether a JSON text that begins with `start` is one object of keys and values, and not a row.
+///
+/// `{"a": 1, "b": 2}` is such an object. `{"key": "a", "value": 1}` is a row, with or without further fields.
 pub(crate) fn is_object_of_entries(start: &[u8]) -> bool {
     let mut members = Objects::of_members(start);
-    let (mut has_key, mut has_value, mut has_other, mut is_empty) = (false, false, false, true);
+    let mut has_key = false;
+    let mut has_value = false;
+    let mut has_other = false;
+    let mut is_empty = true;
     let mut is_followed = false;
     loop {
         let text = match members.next_object() {
@@ -88,7 +94,13 @@ pub(crate) fn is_object_of_entries(start: &[u8]) -> bool {
         has_other |= !FIELDS.contains(&&*name);
         is_empty = false;
     }
-    !is_followed && if is_empty { members.is_closed() } else { has_other && !(has_key && has_value) }
+    if is_followed {
+        return false;
+    }
+    if is_empty {
+        return members.is_closed();
+    }
+    has_other && !(has_key && has_value)
 }
 
 /// Reads the members of one object as entries.

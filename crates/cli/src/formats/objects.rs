@@ -18,12 +18,12 @@ pub(crate) struct Objects<R> {
     input: R,
     object: Vec<u8>,
     line: u64,
-    place: Place,
+    position: Position,
 }
 
 /// The position of the reader in the text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum Position {
     /// Before the first object or array.
     Start,
     /// Between objects outside an array.
@@ -32,28 +32,28 @@ enum Place {
     Array,
     /// Before the object whose members are wanted.
     BeforeMembers,
-    /// In that object.
+    /// In the object whose members are wanted.
     Members,
-    /// After that array or object.
+    /// After the array of all objects, or after the object whose members are wanted.
     End,
 }
 
-/// The position of the reader in an object.
+/// Tracks the nesting and the strings of an object, byte by byte.
 #[derive(Clone, Copy, Debug, Default)]
-struct Inside {
+struct Scanner {
     depth: u32,
     in_string: bool,
     is_escaped: bool,
 }
 
-impl Inside {
+impl Scanner {
     /// Whether the byte that was just processed is between two members of the outermost object.
     fn separates(self, byte: u8) -> bool {
         byte == b',' && self.depth == 1 && !self.in_string
     }
 
     /// Processes the next byte. Returns whether the object ends with it.
-    fn ends_with(&mut self, byte: u8) -> bool {
+    fn advance(&mut self, byte: u8) -> bool {
         if self.in_string {
             if self.is_escaped {
                 self.is_escaped = false;
@@ -61,7 +61,7 @@ impl Inside {
                 self.is_escaped = byte == b'\\';
                 self.in_string = byte != b'"';
             }
-            // A string cannot contain a newline, so this one was cut off.
+            // A string cannot contain a newline, so a newline means that the string was cut off.
             return byte == b'\n';
         }
         match byte {
@@ -77,17 +77,17 @@ impl Inside {
 impl<R: BufRead> Objects<R> {
     /// Finds the objects of `input`.
     pub(crate) fn new(input: R) -> Self {
-        Self { input, object: Vec::new(), line: 1, place: Place::Start }
+        Self { input, object: Vec::new(), line: 1, position: Position::Start }
     }
 
     /// Finds the members of the one object in `input`, and returns each as an object of its own.
     pub(crate) fn of_members(input: R) -> Self {
-        Self { place: Place::BeforeMembers, ..Self::new(input) }
+        Self { position: Position::BeforeMembers, ..Self::new(input) }
     }
 
     /// Whether the array or object around all rows has ended.
     pub(crate) fn is_closed(&self) -> bool {
-        self.place == Place::End
+        self.position == Position::End
     }
 
     /// The text of the next object and the line on which it begins; `None` after the last one.
@@ -97,8 +97,8 @@ impl<R: BufRead> Objects<R> {
         }
         let begun = self.line;
         self.object.clear();
-        let is_member = self.place == Place::Members;
-        let mut inside = Inside { depth: u32::from(is_member), ..Inside::default() };
+        let is_member = self.position == Position::Members;
+        let mut scanner = Scanner { depth: u32::from(is_member), ..Scanner::default() };
         if is_member {
             self.object.push(b'{');
         }
@@ -109,7 +109,7 @@ impl<R: BufRead> Objects<R> {
                 return Ok(Some((begun, &self.object)));
             }
             let end =
-                chunk.iter().position(|&byte| inside.ends_with(byte) || is_member && inside.separates(byte));
+                chunk.iter().position(|&byte| scanner.advance(byte) || is_member && scanner.separates(byte));
             let used = end.map_or(chunk.len(), |end| end + 1);
             self.line += newlines(&chunk[..used]);
             reserve(&mut self.object, used, begun)?;
@@ -117,8 +117,9 @@ impl<R: BufRead> Objects<R> {
             self.input.consume(used);
             if end.is_some() {
                 match self.object.last_mut() {
+                    // The comma after a member becomes the closing brace of its own object.
                     Some(last @ b',') => *last = b'}',
-                    _ if is_member && inside.depth == 0 => self.place = Place::End,
+                    _ if is_member && scanner.depth == 0 => self.position = Position::End,
                     _ => {}
                 }
                 return Ok(Some((begun, &self.object)));
@@ -151,26 +152,26 @@ impl<R: BufRead> Objects<R> {
             let malformed = |what: String| Err(RowError::Malformed { line, what });
             let chunk = self.input.fill_buf().map_err(|error| undecodable(error, line))?;
             let Some(&byte) = chunk.first() else {
-                let open = match self.place {
-                    Place::Array => "array",
-                    Place::Members => "object",
+                let open = match self.position {
+                    Position::Array => "array",
+                    Position::Members => "object",
                     _ => return Ok(false),
                 };
                 return malformed(format!("the {open} is never closed; the input may be truncated"));
             };
-            match (self.place, byte) {
-                (_, b' ' | b'\t' | b'\r' | b'\n') | (Place::Array | Place::Rows, b',') => {}
-                (Place::Start, b'[') => self.place = Place::Array,
-                (Place::BeforeMembers, b'{') => self.place = Place::Members,
-                (Place::Array, b']') | (Place::Members, b'}') => self.place = Place::End,
-                (Place::Members, _) => return Ok(true),
-                (Place::Start | Place::Rows | Place::Array, b'{') => {
-                    if self.place == Place::Start {
-                        self.place = Place::Rows;
+            match (self.position, byte) {
+                (_, b' ' | b'\t' | b'\r' | b'\n') | (Position::Array | Position::Rows, b',') => {}
+                (Position::Start, b'[') => self.position = Position::Array,
+                (Position::BeforeMembers, b'{') => self.position = Position::Members,
+                (Position::Array, b']') | (Position::Members, b'}') => self.position = Position::End,
+                (Position::Members, _) => return Ok(true),
+                (Position::Start | Position::Rows | Position::Array, b'{') => {
+                    if self.position == Position::Start {
+                        self.position = Position::Rows;
                     }
                     return Ok(true);
                 }
-                (Place::End, _) => {
+                (Position::End, _) => {
                     return malformed(format!(
                         "unexpected data after the end of the JSON text: {}",
                         self.excerpt()
@@ -189,18 +190,28 @@ impl<R: BufRead> Objects<R> {
 
 /// A JSON text without the white space between its tokens. Numbers and the order of members stay as written.
 pub(crate) fn compact(text: &[u8]) -> Vec<u8> {
-    let mut inside = Inside::default();
-    let is_kept = |byte: &u8| {
-        inside.ends_with(*byte);
-        inside.in_string || !byte.is_ascii_whitespace()
-    };
-    text.iter().copied().filter(is_kept).collect()
+    let mut scanner = Scanner::default();
+    let mut compacted = Vec::new();
+    for &byte in text {
+        scanner.advance(byte);
+        if scanner.in_string || !byte.is_ascii_whitespace() {
+            compacted.push(byte);
+        }
+    }
+    compacted
 }
 
 /// The number of commas between the members of an object.
 pub(crate) fn commas(object: &[u8]) -> usize {
-    let mut inside = Inside::default();
-    object.iter().filter(|byte| !inside.ends_with(**byte) && inside.separates(**byte)).count()
+    let mut scanner = Scanner::default();
+    let mut count = 0;
+    for &byte in object {
+        let is_end = scanner.advance(byte);
+        if !is_end && scanner.separates(byte) {
+            count += 1;
+        }
+    }
+    count
 }
 
 fn newlines(bytes: &[u8]) -> u64 {

@@ -1,5 +1,8 @@
 //! Records of separated fields, some of them quoted: the syntax of RFC 4180, as spreadsheets write it.
 //!
+//! The reader is a state machine over single bytes. In `a, "b ""c"""`, the second field is `b "c"`: spaces before an
+//! opening quote are dropped, and two quotes within quotes stand for one.
+//!
 //! Invariant: quotes either enclose a whole field or are part of its text. Any other quote is refused with
 //! its line, because everything up to the next quote would become one value. Blank lines are skipped.
 
@@ -30,20 +33,27 @@ pub(crate) struct Records<R> {
     separator: u8,
     bytes_max: u64,
     /// The current line, counted from 1.
-    reached: u64,
+    current_line: u64,
     /// The line on which the record began.
     line: u64,
     bytes: Vec<u8>,
-    /// The end of each field in `bytes`, and whether the field was quoted.
-    fields: Vec<(usize, bool)>,
+    fields: Vec<FieldEnd>,
     /// The last record ended with a carriage return, so a newline that follows belongs to it.
-    returned: bool,
+    follows_return: bool,
     /// Quotes are ordinary bytes.
     keeps_quotes: bool,
     /// Carriage returns are ordinary bytes.
     keeps_returns: bool,
     /// The end of an error about quotes.
     quote_advice: String,
+}
+
+/// The end of a field in the bytes of its record.
+#[derive(Clone, Copy, Debug)]
+struct FieldEnd {
+    offset: usize,
+    /// Whether the field was quoted.
+    quoted: bool,
 }
 
 /// The position of the reader in a field.
@@ -65,11 +75,11 @@ impl<R: BufRead> Records<R> {
             input,
             separator,
             bytes_max: row_bytes_max(escaped),
-            reached: 1,
+            current_line: 1,
             line: 1,
             bytes: Vec::new(),
             fields: Vec::new(),
-            returned: false,
+            follows_return: false,
             keeps_quotes: false,
             keeps_returns: false,
             quote_advice: String::new(),
@@ -90,10 +100,10 @@ impl<R: BufRead> Records<R> {
     pub(crate) fn advance(&mut self) -> Result<bool, RowError> {
         self.bytes.clear();
         self.fields.clear();
-        self.line = self.reached;
+        self.line = self.current_line;
         let mut state = State::Start(0);
         loop {
-            let line = self.reached;
+            let line = self.current_line;
             let chunk = self.input.fill_buf().map_err(|error| undecodable(error, line))?;
             if chunk.is_empty() {
                 return self.end(state);
@@ -105,12 +115,12 @@ impl<R: BufRead> Records<R> {
             let mut ended = false;
             for &byte in chunk {
                 used += 1;
-                if std::mem::take(&mut self.returned) && byte == b'\n' {
+                if std::mem::take(&mut self.follows_return) && byte == b'\n' {
                     continue;
                 }
                 let ends_line = byte == b'\n' || byte == b'\r' && !self.keeps_returns;
                 if byte == b'\n' || ends_line && !matches!(state, State::Quoted(_)) {
-                    self.reached += 1;
+                    self.current_line += 1;
                 }
                 state = match (state, byte) {
                     (State::Quoted(from), b'"') => State::Closing(from),
@@ -123,10 +133,10 @@ impl<R: BufRead> Records<R> {
                         State::Quoted(from)
                     }
                     _ if ends_line => {
-                        self.returned = byte == b'\r';
+                        self.follows_return = byte == b'\r';
                         if self.fields.is_empty() && matches!(state, State::Start(_)) {
                             // A blank line.
-                            self.line = self.reached;
+                            self.line = self.current_line;
                             State::Start(0)
                         } else {
                             close(&mut self.bytes, &mut self.fields, state);
@@ -138,7 +148,7 @@ impl<R: BufRead> Records<R> {
                         close(&mut self.bytes, &mut self.fields, state);
                         State::Start(0)
                     }
-                    (State::Start(_), b'"') if !self.keeps_quotes => State::Quoted(self.reached),
+                    (State::Start(_), b'"') if !self.keeps_quotes => State::Quoted(self.current_line),
                     (State::Start(spaces), b' ') => State::Start(spaces + 1),
                     (State::Start(spaces), _) => {
                         self.bytes.resize(self.bytes.len() + spaces, b' ');
@@ -176,10 +186,10 @@ impl<R: BufRead> Records<R> {
 
     /// A field of the record, counted from 0. Fields after the last one are blank.
     pub(crate) fn field(&self, index: usize) -> Field<'_> {
-        let Some(&(end, quoted)) = self.fields.get(index) else {
+        let Some(&FieldEnd { offset: end, quoted }) = self.fields.get(index) else {
             return Field { bytes: b"", quoted: false };
         };
-        let start = index.checked_sub(1).map_or(0, |before| self.fields[before].0);
+        let start = index.checked_sub(1).map_or(0, |before| self.fields[before].offset);
         Field { bytes: &self.bytes[start..end], quoted }
     }
 
@@ -218,17 +228,17 @@ impl<R: BufRead> Records<R> {
 
     /// The beginning of the current field, for a message.
     fn shown(&self) -> String {
-        let start = self.fields.last().map_or(0, |(end, _)| *end);
+        let start = self.fields.last().map_or(0, |field| field.offset);
         shown(&self.bytes[start..])
     }
 }
 
 /// Ends a field.
-fn close(bytes: &mut Vec<u8>, fields: &mut Vec<(usize, bool)>, state: State) {
+fn close(bytes: &mut Vec<u8>, fields: &mut Vec<FieldEnd>, state: State) {
     if let State::Start(spaces) = state {
         bytes.resize(bytes.len() + spaces, b' ');
     }
-    fields.push((bytes.len(), matches!(state, State::Closing(_))));
+    fields.push(FieldEnd { offset: bytes.len(), quoted: matches!(state, State::Closing(_)) });
 }
 
 #[cfg(test)]

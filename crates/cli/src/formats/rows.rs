@@ -293,7 +293,7 @@ pub(crate) fn reserve<T>(row: &mut Vec<T>, more: usize, line: u64) -> Result<(),
     let mut reserved = row.try_reserve_exact(more + row.len() / 8);
     let bytes = size_of_val(&row[..]);
     if reserved.is_ok() && bytes as u64 > ROW_VALUE_BYTES_MAX {
-        // Only its parser can tell whether such a row is too long, and that one makes up to two copies.
+        // Only its parser can tell whether such a row is too long, and the parser makes up to two copies.
         reserved = std::hint::black_box(&mut Vec::<u8>::new()).try_reserve_exact(2 * row.capacity());
     }
     reserved.map_err(|_| {

@@ -15,11 +15,18 @@ const ROWS_MAX: usize = 200;
 #[derive(Clone, Copy, Debug, Default)]
 struct Shape {
     /// Every row has two columns.
-    fits: bool,
+    has_two_columns: bool,
     /// Every row has the same number of columns, at least two.
     is_even: bool,
     /// The number of the row that names the columns, if there is one.
-    names: Option<usize>,
+    header_row: Option<usize>,
+}
+
+/// The number of fields in a row that is not blank.
+struct RowWidth {
+    /// Without the blank fields at its end.
+    filled: usize,
+    total: usize,
 }
 
 /// The separator of a table that begins with `start`. `is_whole` says whether `start` is the whole table.
@@ -33,7 +40,7 @@ pub(crate) fn separator(start: &[u8], is_whole: bool, is_wide: bool) -> Result<u
         return Ok(declared);
     }
     let shapes = SEPARATORS.map(|separator| (separator, shape(start, separator, is_whole)));
-    if let Some((separator, _)) = shapes.iter().find(|(_, shape)| shape.names == Some(0)) {
+    if let Some((separator, _)) = shapes.iter().find(|(_, shape)| shape.header_row == Some(0)) {
         return Ok(*separator);
     }
     let even: Vec<_> =
@@ -46,18 +53,20 @@ pub(crate) fn separator(start: &[u8], is_whole: bool, is_wide: bool) -> Result<u
         }
         _ => {}
     }
-    let fits = |wanted: u8| shapes.iter().any(|(separator, shape)| *separator == wanted && shape.fits);
-    if fits(b',') && fits(b';') && has_decimal_commas(start) {
+    let has_two_columns =
+        |wanted: u8| shapes.iter().any(|(separator, shape)| *separator == wanted && shape.has_two_columns);
+    if has_two_columns(b',') && has_two_columns(b';') && has_decimal_commas(start) {
         return Err(
             "the separator may be a comma or a semicolon; choose with --separator ',' or --separator ';'"
                 .to_owned(),
         );
     }
-    let found = shapes
-        .iter()
-        .find(|(_, shape)| shape.fits)
-        .or(shapes.iter().find(|(_, shape)| shape.names.is_some()));
-    Ok(found.map(|(separator, _)| *separator).or(even.first().copied()).unwrap_or(b','))
+    let with_two_columns = shapes.iter().find(|(_, shape)| shape.has_two_columns);
+    let with_header = shapes.iter().find(|(_, shape)| shape.header_row.is_some());
+    match with_two_columns.or(with_header) {
+        Some((separator, _)) => Ok(*separator),
+        None => Ok(even.first().copied().unwrap_or(b',')),
+    }
 }
 
 /// The separator in a first line `sep=;`, which some programs write for Excel.
@@ -73,24 +82,24 @@ pub(crate) fn declared(start: &[u8]) -> Option<u8> {
 fn shape(start: &[u8], separator: u8, is_whole: bool) -> Shape {
     let mut records = Records::new(start, separator, false);
     let mut widths = Vec::new();
-    let mut names = None;
+    let mut header_row = None;
     while widths.len() < ROWS_MAX && matches!(records.advance(), Ok(true)) {
         if columns(records.fields()).is_some() {
-            names = names.or(Some(widths.len()));
+            header_row = header_row.or(Some(widths.len()));
         }
         let last = (0..records.width()).rfind(|&index| !records.field(index).is_blank());
         // A row with an empty value still has two columns.
         let filled = last.map(|last| if records.width() > 1 { last.max(1) + 1 } else { 1 });
-        widths.push(filled.map(|filled| (filled, records.width())));
+        widths.push(filled.map(|filled| RowWidth { filled, total: records.width() }));
     }
     if !is_whole && widths.len() < ROWS_MAX {
         // The last row may be cut off.
         widths.pop();
     }
     let rows = || widths.iter().flatten();
-    let Some((_, first)) = rows().next() else { return Shape { names, ..Shape::default() } };
-    let is_even = *first > 1 && rows().all(|(_, width)| width == first);
-    Shape { fits: rows().all(|(filled, _)| *filled == 2), is_even, names }
+    let Some(first) = rows().next() else { return Shape { header_row, ..Shape::default() } };
+    let is_even = first.total > 1 && rows().all(|row| row.total == first.total);
+    Shape { has_two_columns: rows().all(|row| row.filled == 2), is_even, header_row }
 }
 
 /// Whether every comma is between digits, as in decimal numbers.

@@ -55,8 +55,11 @@ pub(crate) fn columns<'r>(fields: impl Iterator<Item = Field<'r>>) -> Option<[us
     for (index, field) in fields.enumerate() {
         let name = field.bytes.trim_ascii();
         for (column, expected) in found.iter_mut().zip([&b"key"[..], b"value"]) {
-            if name.eq_ignore_ascii_case(expected) && column.replace(index).is_some() {
-                return None;
+            if name.eq_ignore_ascii_case(expected) {
+                if column.is_some() {
+                    return None;
+                }
+                *column = Some(index);
             }
         }
     }

@@ -55,14 +55,17 @@ impl<R: BufRead> ReadRows for Reader<R> {
                 };
                 return Err(malformed(format!("there is no tab between a key and a value: {shown}{hint}")));
             };
-            let (key, value) = (&text[..tab], &text[tab + 1..]);
+            let key = &text[..tab];
+            let value = &text[tab + 1..];
             if is_text && header.is_none() && line == 1 && is_header(key, value) {
                 self.has_header = true;
                 continue;
             }
             if is_text && header.is_none() && line <= HEADER_ROWS {
                 let fields = text.split(|byte| *byte == b'\t').map(|bytes| Field { bytes, quoted: false });
-                self.header_as_entry = self.header_as_entry.or(columns(fields).map(|_| line));
+                if columns(fields).is_some() {
+                    self.header_as_entry.get_or_insert(line);
+                }
             }
             // An export begins with the empty key, if that exists.
             if is_text && !(line == 1 && key.is_empty()) {
@@ -72,7 +75,8 @@ impl<R: BufRead> ReadRows for Reader<R> {
                 }
             }
             let plain = |what, text| self.dialect.decode(what, text).map_err(malformed);
-            let (key, value) = (plain("key", key)?, plain("value", value)?);
+            let key = plain("key", key)?;
+            let value = plain("value", value)?;
             return Ok(Some(Row::new(key, value, line)));
         }
         Ok(None)
@@ -119,7 +123,8 @@ pub(crate) fn is_enclosed(key: &[u8], value: &[u8]) -> bool {
 /// Whether the first line is a header from a spreadsheet. In small letters, `key` and `value` may as well be
 /// a first test entry.
 fn is_header(key: &[u8], value: &[u8]) -> bool {
-    let (key, value) = (key.trim_ascii(), value.trim_ascii());
+    let key = key.trim_ascii();
+    let value = value.trim_ascii();
     let is_named = key.eq_ignore_ascii_case(b"key") && value.eq_ignore_ascii_case(b"value");
     is_named && (key, value) != (b"key", b"value")
 }

@@ -34,12 +34,15 @@ pub(super) fn parse(source: &mut Source<'_>) {
             let taken = |value: &OsString| global.value("value", value, false).is_ok();
             assert!(arguments.value.iter().all(taken));
         }
-        Verb::Del(arguments) => arguments.keys.iter().for_each(|key| bytes(global, key)),
+        Verb::Del(arguments) => {
+            for key in &arguments.keys {
+                bytes(global, key);
+            }
+        }
         Verb::Scan(arguments) => {
-            [&arguments.prefix, &arguments.from, &arguments.to]
-                .into_iter()
-                .flatten()
-                .for_each(|key| bytes(global, key));
+            for key in [&arguments.prefix, &arguments.from, &arguments.to].into_iter().flatten() {
+                bytes(global, key);
+            }
         }
         Verb::Import(arguments) => assert!((1..=1_000_000).contains(&arguments.batch)),
         _ => {}

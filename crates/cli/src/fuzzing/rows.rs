@@ -19,9 +19,10 @@ fn chosen(source: &mut Source<'_>) -> (Format, Dialect) {
     let format = FORMATS[usize::from(choice % 4)];
     let header = [None, Some(true), Some(false)][usize::from(choice >> 2 & 3).min(2)];
     // Only the writer of csv writes a header.
-    let header = header.filter(|_| format == Format::Csv);
+    let header = if format == Format::Csv { header } else { None };
     let escaped = choice & 0x10 != 0 && format.can_be_escaped();
-    let (drop_keys, text) = (choice & 0x20 != 0, choice & 0x40 != 0);
+    let drop_keys = choice & 0x20 != 0;
+    let text = choice & 0x40 != 0;
     (format, Dialect { escaped, header, drop_keys, text, ..Dialect::EXACT })
 }
 

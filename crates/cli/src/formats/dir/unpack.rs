@@ -50,8 +50,8 @@ pub(crate) struct Policy {
 }
 
 impl Unpacked {
-    /// Counts the entries of `place` that were not among the `listed` ones, which have keys. A commit after
-    /// the view hides them.
+    /// Counts the entries of `place` that have no key: all its entries, minus the `listed` entries with keys. The count is
+    /// skipped for a part of the keys, and if a commit has followed the view.
     pub(crate) fn count_unnamed(&mut self, place: &Place, listed: u64) -> Result<()> {
         let now = place.extent()?;
         if place.range == KeyRange::ALL && now.sequence == place.held()?.sequence() {
@@ -147,27 +147,29 @@ fn check_keys(place: &Place, target: &Path, store: Option<&Path>) -> Result<u64>
         let key = escape_key(key);
         Failure::Refused(format!("cannot export key {key} to a directory: it {why}; nothing was written"))
     };
-    let own = store.and_then(|store| store.strip_prefix(target).ok());
+    let store_in_target = store.and_then(|store| store.strip_prefix(target).ok());
     let mut count = 0;
     let mut previous = Vec::new();
     for row in place.rows(Scan::keys(place.range.clone()))? {
         interrupt::check()?;
         let key = row?.key;
         check(&key).map_err(|why| refused(&key, &why))?;
-        if own.is_some_and(|own| path_of(&key).starts_with(own)) {
+        if store_in_target.is_some_and(|store| path_of(&key).starts_with(store)) {
             return Err(refused(&key, "would be written into the store itself"));
         }
         for directory in directories(&key) {
             // The directories that this key shares with the previous one have been checked already.
-            let known = previous.starts_with(directory) && previous.get(directory.len()) == Some(&b'/');
-            // Another spelling may lead there too.
-            if !known
-                && own.is_some()
+            let is_checked = previous.starts_with(directory) && previous.get(directory.len()) == Some(&b'/');
+            if is_checked {
+                continue;
+            }
+            // Another spelling may lead into the store too.
+            if store_in_target.is_some()
                 && fs::canonicalize(target.join(path_of(directory))).ok().as_deref() == store
             {
                 return Err(refused(&key, "would be written into the store itself"));
             }
-            if !known && has_key(place, directory)? {
+            if has_key(place, directory)? {
                 let other = escape_key(directory);
                 return Err(refused(
                     &key,
@@ -205,8 +207,9 @@ impl<'a> Unpacker<'a> {
         interrupt::check()?;
         self.make_directories(key)?;
         let path = self.target.join(path_of(key));
-        if is_there(&path)? && (!self.force || has_other_spelling(&path)?) {
-            let (key, path) = (escape_key(key), path.display());
+        if exists(&path)? && (!self.force || has_other_spelling(&path)?) {
+            let key = escape_key(key);
+            let path = path.display();
             return Err(Failure::Refused(format!(
                 "cannot export key {key}: {path} already exists, perhaps because this file system is \
                  case-insensitive"
@@ -217,7 +220,10 @@ impl<'a> Unpacker<'a> {
             Ok(bytes)
         });
         // The original failure matters more. If the partial file stays, its name says that it is partial.
-        written.inspect_err(|_| drop(fs::remove_file(&self.partial)))
+        if written.is_err() {
+            drop(fs::remove_file(&self.partial));
+        }
+        written
     }
 
     fn fill_partial(&self, key: &[u8]) -> Result<u64> {
@@ -272,7 +278,7 @@ fn has_other_spelling(path: &Path) -> Result<bool> {
     Ok(!path.is_symlink() && real_path(path)?.file_name() != path.file_name())
 }
 
-fn is_there(path: &Path) -> Result<bool> {
+fn exists(path: &Path) -> Result<bool> {
     match fs::symlink_metadata(path) {
         Ok(_) => Ok(true),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),

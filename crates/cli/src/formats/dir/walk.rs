@@ -48,7 +48,8 @@ impl Tree {
     ///
     /// Both paths must be canonical, so that the store is recognized whatever name the user gave it.
     pub(crate) fn new(root: PathBuf, store: Option<PathBuf>, all: bool) -> Self {
-        let walk = walk_of(&root, store, !all, all).sort_by_file_name(|left, right| left.cmp(right)).build();
+        let skip = if all { Skip::Nothing } else { Skip::GitAndIgnored };
+        let walk = walk_of(&root, store, skip).sort_by_file_name(|left, right| left.cmp(right)).build();
         Self { root, walk }
     }
 
@@ -56,7 +57,7 @@ impl Tree {
     /// files, links and other things that the first walk has found.
     pub(crate) fn count_ignored(root: &Path, store: Option<PathBuf>, found: u64) -> u64 {
         // The first walk has reported unreadable files.
-        let files = walk_of(root, store, false, false).build().flatten();
+        let files = walk_of(root, store, Skip::Git).build().flatten();
         let files = files.filter(|entry| entry.file_type().is_some_and(|kind| !kind.is_dir()));
         let limit = usize::try_from(found.saturating_add(IGNORED_MAX)).unwrap_or(usize::MAX);
         (files.take(limit).count() as u64).saturating_sub(found)
@@ -64,11 +65,11 @@ impl Tree {
 
     /// Whether a walk without `all` skips a file below `root`.
     pub(crate) fn hides_files(root: &Path) -> bool {
-        let files = |all: bool| {
-            let found = walk_of(root, None, !all, all).build().flatten();
+        let files = |skip| {
+            let found = walk_of(root, None, skip).build().flatten();
             found.filter(|entry| entry.file_type().is_some_and(|kind| kind.is_file())).count()
         };
-        files(false) < files(true)
+        files(Skip::GitAndIgnored) < files(Skip::Nothing)
     }
 
     fn classify(&self, entry: &DirEntry) -> Result<Option<TreeEntry>> {
@@ -92,15 +93,28 @@ impl Tree {
     }
 }
 
-/// Configures a walk that skips the store and, unless `git` is set, `.git`.
-fn walk_of(root: &Path, store: Option<PathBuf>, ignoring: bool, git: bool) -> WalkBuilder {
+/// The files that a walk skips, apart from the store.
+#[derive(Clone, Copy, PartialEq)]
+enum Skip {
+    Nothing,
+    /// Everything in `.git`.
+    Git,
+    /// Everything in `.git`, and the files that a `.gitignore` excludes.
+    GitAndIgnored,
+}
+
+/// Configures a walk that skips the directory `store`, and the files that `skip` names.
+fn walk_of(root: &Path, store: Option<PathBuf>, skip: Skip) -> WalkBuilder {
     let mut walk = WalkBuilder::new(root);
-    walk.standard_filters(false).git_ignore(ignoring).require_git(false).follow_links(false).filter_entry(
-        move |entry| {
-            entry.depth() == 0
-                || (Some(entry.path()) != store.as_deref() && (git || entry.file_name() != ".git"))
-        },
-    );
+    walk.standard_filters(false)
+        .git_ignore(skip == Skip::GitAndIgnored)
+        .require_git(false)
+        .follow_links(false);
+    walk.filter_entry(move |entry| {
+        let is_store = Some(entry.path()) == store.as_deref();
+        let is_skipped_git = skip != Skip::Nothing && entry.file_name() == ".git";
+        entry.depth() == 0 || !(is_store || is_skipped_git)
+    });
     walk
 }
 
@@ -247,7 +261,8 @@ mod tests {
     fn f25_links_and_special_files_are_found_and_not_followed() {
         use std::os::unix::fs::symlink;
         use std::os::unix::net::UnixListener;
-        let (inside, outside) = (tempfile::tempdir().unwrap(), tree());
+        let inside = tempfile::tempdir().unwrap();
+        let outside = tree();
         let root = inside.path().canonicalize().unwrap();
         symlink(outside.path(), root.join("out")).unwrap();
         symlink(outside.path().join("a.txt"), root.join("file")).unwrap();

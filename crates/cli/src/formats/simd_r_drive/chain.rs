@@ -85,15 +85,16 @@ impl<'f> Chain<'f> {
         each: &mut dyn FnMut(Region) -> io::Result<()>,
     ) -> io::Result<()> {
         let mut at = 0;
-        let mut known = 0;
+        // The index of the first element of `ends` that is not before `at`.
+        let mut end_index = 0;
         while at < self.length {
             progress.set_position(at);
-            while self.ends[known] < at {
-                known += 1;
+            while self.ends[end_index] < at {
+                end_index += 1;
             }
             // The end of the file is the last known end, so another one follows `at`.
-            let is_linked = self.ends[known] == at;
-            let next = self.ends[known + usize::from(is_linked)];
+            let is_linked = self.ends[end_index] == at;
+            let next = self.ends[end_index + usize::from(is_linked)];
             let linked = if is_linked { self.check(at, next)?.map(|valid| (valid, next)) } else { None };
             let valid = if linked.is_some() { linked } else { self.search(at, next)? };
             let (region, end) = match valid {
@@ -131,7 +132,8 @@ impl<'f> Chain<'f> {
         };
         for start in starts(at).filter(|&start| start < end - TRAILER_BYTES) {
             let length = end - TRAILER_BYTES - start;
-            let (mut hasher, mut offset) = (Hasher::new(), start);
+            let mut hasher = Hasher::new();
+            let mut offset = start;
             while offset < start + length {
                 let bytes = self.window.at(offset, 1)?;
                 let piece = bytes.len().min(usize::try_from(start + length - offset).unwrap_or(usize::MAX));
@@ -162,22 +164,24 @@ impl<'f> Chain<'f> {
     /// The shortest payload at `start` that is followed by its checksum and a link to `at`.
     fn search_payload(&mut self, at: u64, start: u64, until: u64) -> io::Result<Option<(u64, Trailer)>> {
         const LEAST: usize = TRAILER + 1;
+        // The link is in the bytes 8 to 15 of a trailer. Only where they match is a checksum compared.
         let link = at.to_le_bytes();
-        let (mut hasher, mut offset) = (Hasher::new(), start);
+        let mut hasher = Hasher::new();
+        let mut offset = start;
         while offset + LEAST as u64 <= until {
             let bytes = self.window.at(offset, LEAST)?;
             let bytes = &bytes[..bytes.len().min(usize::try_from(until - offset).unwrap_or(usize::MAX))];
             let mut hashed = 0;
-            // A payload has at least one byte; its last byte is the one before `place`.
-            for place in 1..=bytes.len() - TRAILER {
-                if bytes[place + 8..place + 16] != link {
+            // A payload has at least one byte; its last byte is the one before `split`.
+            for split in 1..=bytes.len() - TRAILER {
+                if bytes[split + 8..split + 16] != link {
                     continue;
                 }
-                hasher.update(&bytes[hashed..place]);
-                hashed = place;
-                let trailer = Trailer::read(&bytes[place..]);
+                hasher.update(&bytes[hashed..split]);
+                hashed = split;
+                let trailer = Trailer::read(&bytes[split..]);
                 if hasher.clone().finalize() == trailer.checksum {
-                    return Ok(Some((offset + place as u64 - start, trailer)));
+                    return Ok(Some((offset + split as u64 - start, trailer)));
                 }
             }
             let next = bytes.len() - TRAILER;

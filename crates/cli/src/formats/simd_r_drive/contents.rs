@@ -78,7 +78,8 @@ impl Contents {
                  checksum",
             ));
         }
-        let (mut stored, mut damaged) = (Vec::new(), Vec::new());
+        let mut stored = Vec::new();
+        let mut damaged = Vec::new();
         for (hash, value) in newest {
             match value {
                 Ok(value) => stored.push(value),

@@ -21,14 +21,18 @@ impl Names {
     ///
     /// [`Failure::Input`] for a backslash that begins no escape, and for two keys with one hash.
     pub(crate) fn read(path: &Path, text: &[u8], raw: bool) -> Result<Self> {
+        if text.is_empty() {
+            return Ok(Self::default());
+        }
         let mut names = HashMap::new();
         let lines = text.strip_suffix(b"\n").unwrap_or(text).split(|&byte| byte == b'\n');
-        for (line, number) in lines.zip(1..).filter(|_| !text.is_empty()) {
+        for (line, number) in lines.zip(1..) {
             let refused =
                 |what: String| Failure::Input(format!("{} line {}: {what}", path.display(), count(number)));
             let key = if raw { line.to_vec() } else { unescape(line).map_err(refused)? };
             let hash = key_hash(&key);
-            if let Some(other) = names.insert(hash, key)
+            let replaced = names.insert(hash, key);
+            if let Some(other) = replaced
                 && other != names[&hash]
             {
                 let what = format!("{} and {} have the same hash", escape(&other), escape(&names[&hash]));
