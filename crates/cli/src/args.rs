@@ -371,7 +371,7 @@ impl Arguments {
         );
         if needs_store && self.global.store.is_none() && self.global.endpoints.is_empty() {
             self.global.store = crate::settings::default_store(variables)?.map(PathBuf::from);
-            // It would shut out the writer of a bucket, or push the older commits out of a cluster.
+            // A benchmark would shut out the writer of a bucket, or push the older commits out of a cluster.
             if self.global.store.is_some() && matches!(self.verb, Verb::Bench(_)) {
                 let text = "bench disturbs a store that is in use, so it ignores PENTAD_STORE; name a place with \
                             --store or --endpoints";
@@ -437,12 +437,17 @@ impl Global {
 
     /// The options for opening a store.
     pub(crate) fn options(&self) -> Options {
-        let options = Options::new()
+        let mut options = Options::new()
             .join_shared(true)
             .interrupted_by(crate::interrupt::requested)
             .lock_timeout(self.lock_timeout);
-        let options = self.compression().into_iter().fold(options, Options::compression);
-        self.index_memory_bytes.into_iter().fold(options, Options::index_memory_bytes)
+        if let Some(compression) = self.compression() {
+            options = options.compression(compression);
+        }
+        if let Some(bytes) = self.index_memory_bytes {
+            options = options.index_memory_bytes(bytes);
+        }
+        options
     }
 
     /// `None` keeps the recorded setting.

@@ -180,7 +180,7 @@ fn hint(error: &Error) -> &'static str {
     }
 }
 
-/// The same for the error of a node.
+/// The next step after the error of a node, or an empty text if there is no advice.
 fn remote_hint(failure: &pentad_client::Failure) -> &'static str {
     match failure.kind() {
         _ if failure.required_action.is_some() => "",

@@ -10,10 +10,10 @@ use crate::output::warn;
 use crate::place::Place;
 use crate::text::human::counted;
 
-/// What a verb knows about a store that it is about to fill.
+/// The size bound and the eviction counter of a store, as a verb reads them before it fills the store.
 #[derive(Clone, Debug)]
 pub(crate) struct Capacity {
-    /// The size bound in bytes, if the store has one and tells it.
+    /// The size bound in bytes, if the store has a bound and reports it.
     pub(crate) size_max: Option<u64>,
     pub(crate) evictions: Evictions,
 }
@@ -32,7 +32,7 @@ impl Capacity {
     }
 }
 
-/// The counter of a store at one moment.
+/// The eviction counter of a store at one moment.
 #[derive(Clone, Debug)]
 pub(crate) enum Evictions {
     /// The store does not evict, or its server is too old to say so.
@@ -66,7 +66,7 @@ impl Evictions {
         }
     }
 
-    /// Reports the evictions since this moment, and returns whether there may be any.
+    /// Warns of the evictions since this counter was read. Returns whether the store may have evicted entries.
     pub(crate) fn report(&self, place: &Place) -> bool {
         if matches!(self, Self::Never) {
             return false;

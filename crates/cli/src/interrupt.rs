@@ -52,11 +52,14 @@ pub(crate) fn next() -> std::io::Result<impl Future<Output = ()>> {
     cfg_select! {
         windows => {
             use tokio::signal::windows::{ctrl_break, ctrl_c, ctrl_close};
-            let (mut interrupt, mut terminate, mut hangup) = (ctrl_c()?, ctrl_break()?, Some(ctrl_close()?));
+            let mut interrupt = ctrl_c()?;
+            let mut terminate = ctrl_break()?;
+            let mut hangup = Some(ctrl_close()?);
         }
         _ => {
             use tokio::signal::unix::{SignalKind, signal};
-            let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+            let mut interrupt = signal(SignalKind::interrupt())?;
+            let mut terminate = signal(SignalKind::terminate())?;
             let mut hangup = (!hangup_is_ignored()).then(|| signal(SignalKind::hangup())).transpose()?;
         }
     }

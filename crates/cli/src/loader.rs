@@ -9,7 +9,7 @@
 //! [`BYTES_PER_SYNC`] bytes or [`PAUSE_MAX`], whichever comes first.
 
 use std::fmt;
-use std::io::{self, Read};
+use std::io::Read;
 use std::time::{Duration, Instant};
 
 use pentad_engine::{ErrorKind, Sequence};
@@ -20,7 +20,7 @@ use crate::error::{Failure, Result};
 use crate::evictions::{Capacity, Evictions};
 use crate::interrupt;
 use crate::output::{Output, warn};
-use crate::payload::stage;
+use crate::payload::{Staged, stage};
 use crate::place::Place;
 use crate::progress::Progress;
 use crate::text::escape::escape;
@@ -90,7 +90,9 @@ pub(crate) struct Loader<'a> {
     batch_entries: u64,
     batch_bytes: u64,
     batch_end: Option<Position>,
+    /// The entries that a sync has covered.
     durable: Loaded,
+    /// The committed entries, including the durable entries.
     committed: Loaded,
     unsynced_batches: u64,
     /// Entries of a failed commit whose outcome is unknown.
@@ -132,7 +134,9 @@ impl<'a> Loader<'a> {
     pub(crate) fn enter(&mut self, namespace: Option<String>) -> Result<()> {
         if namespace != self.namespace {
             self.commit()?;
-            namespace.iter().try_for_each(|name| self.into.part(name, true).map(drop))?;
+            if let Some(name) = &namespace {
+                self.into.part(name, true)?;
+            }
             self.namespace = namespace;
         }
         Ok(())
@@ -143,7 +147,7 @@ impl<'a> Loader<'a> {
     }
 
     /// Reads a value for [`Loader::add`]; see [`stage`].
-    pub(crate) fn stage(&self, source: &mut dyn Read, progress: &Progress) -> Result<io::Result<Content>> {
+    pub(crate) fn stage(&self, source: &mut dyn Read, progress: &Progress) -> Result<Staged> {
         stage(&**self.into, source, progress)
     }
 
@@ -202,7 +206,9 @@ impl<'a> Loader<'a> {
         if self.batch_bytes + value.length() > self.bytes_per_batch {
             self.commit()?;
         }
-        if let (0, Some(name)) = (self.batch_entries, &self.namespace) {
+        if self.batch_entries == 0
+            && let Some(name) = &self.namespace
+        {
             self.batch.in_namespace(name);
         }
         self.batch_entries += 1;
@@ -225,15 +231,20 @@ impl<'a> Loader<'a> {
     /// Finishes the load, given the result of the source. Makes the entries durable, even after a failure. A
     /// failure gains a description of the imported entries.
     pub(crate) fn finish<T>(mut self, fed: Result<T>) -> Result<(Loaded, T)> {
-        let failure = match fed.and_then(|fed| self.settle().and_then(|()| self.compress()).map(|()| fed)) {
+        let completed = fed.and_then(|fed| {
+            self.commit_and_sync()?;
+            self.compress()?;
+            Ok(fed)
+        });
+        let failure = match completed {
             Ok(fed) => {
                 self.durable.may_have_evicted = self.evictions.report(self.into);
                 return Ok((self.durable, fed));
             }
             Err(failure) => failure,
         };
-        // If a store has failed, the batch is dropped. Earlier ones may still become durable.
-        let settled = if matches!(failure, Failure::Store(_)) { self.sync() } else { self.settle() };
+        // If a store has failed, the batch is dropped. Earlier batches may still become durable.
+        let settled = if matches!(failure, Failure::Store(_)) { self.sync() } else { self.commit_and_sync() };
         self.evictions.report(self.into);
         let state = match settled {
             // A closed pipe of acknowledgements has been noticed already.
@@ -243,11 +254,14 @@ impl<'a> Loader<'a> {
         Err(failure.after(state))
     }
 
+    /// Compresses the entries that were loaded into a new directory.
+    ///
     /// Short values shrink only outside the batch log, and nobody needs the commits that have filled a new store.
     fn compress(&self) -> Result<()> {
-        let (Some(store), Some(last), true) = (&self.into.store, self.durable.last, self.into.was_new) else {
+        if !self.into.was_new {
             return Ok(());
-        };
+        }
+        let (Some(store), Some(last)) = (&self.into.store, self.durable.last) else { return Ok(()) };
         let progress = Progress::new("compressing", Some(0));
         let compressed = store.compress_load(Sequence(last), &mut |done| {
             progress.set(done.done_bytes, done.total_bytes);
@@ -264,7 +278,7 @@ impl<'a> Loader<'a> {
         Ok(())
     }
 
-    fn settle(&mut self) -> Result<()> {
+    fn commit_and_sync(&mut self) -> Result<()> {
         self.commit()?;
         self.sync()
     }
@@ -300,11 +314,15 @@ impl<'a> Loader<'a> {
     fn count(&mut self, outcome: pentad_keyspace::Result<Outcome>) -> Result<()> {
         let entries = std::mem::take(&mut self.batch_entries);
         let bytes = std::mem::take(&mut self.batch_bytes);
-        let outcome = outcome.map_err(Failure::from).inspect_err(|failure| {
-            if failure.is_outcome_unknown() {
-                self.uncertain = entries;
+        let outcome = match outcome.map_err(Failure::from) {
+            Ok(outcome) => outcome,
+            Err(failure) => {
+                if failure.is_outcome_unknown() {
+                    self.uncertain = entries;
+                }
+                return Err(failure);
             }
-        })?;
+        };
         self.committed.entries += entries;
         self.committed.bytes += bytes;
         self.committed.last = outcome.sequence.or(self.committed.last);

@@ -52,7 +52,8 @@ pub(crate) fn start(form: LogFormat) -> io::Result<()> {
 pub(crate) fn flush() -> bool {
     let waited =
         CHANGED.wait_timeout_while(queue(), FLUSH_MAX, |queue| queue.is_writing || !queue.text.is_empty());
-    !waited.unwrap_or_else(PoisonError::into_inner).1.timed_out()
+    let (_queue, wait) = waited.unwrap_or_else(PoisonError::into_inner);
+    !wait.timed_out()
 }
 
 fn is_file() -> bool {

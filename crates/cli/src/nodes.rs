@@ -85,9 +85,9 @@ impl<'e> Nodes<'e> {
                 members.join(", ")
             ));
         }
-        match failed.is_empty() {
-            true => Ok(()),
-            false => Err(Failure::Cluster(format!("{verb} has failed on {}", failed.join(", ")))),
+        if failed.is_empty() {
+            return Ok(());
         }
+        Err(Failure::Cluster(format!("{verb} has failed on {}", failed.join(", "))))
     }
 }

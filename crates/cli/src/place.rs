@@ -23,15 +23,15 @@ pub(crate) struct Place {
     keyspace: Arc<dyn Keyspace>,
     /// The address as the user gave it.
     pub(crate) shown: String,
-    /// The same keyspace in the engine, if it is in a directory.
+    /// The engine's handle of the keyspace, if the place is a directory.
     pub(crate) store: Option<Store>,
     /// The connection, if the place is behind a server.
     pub(crate) client: Option<Client>,
-    /// Whether it is a directory that had no commit when the verb began.
+    /// Whether the place is a directory that had no commit when the verb began.
     pub(crate) was_new: bool,
     /// The keys that an export or a copy takes.
     pub(crate) range: KeyRange,
-    /// The name of a namespace that only the view still has. The keyspace is then the main one.
+    /// The name of a namespace that only the view still has. `keyspace` is then the main keyspace.
     dropped_name: Option<String>,
     at: At,
     view: OnceLock<Arc<dyn View>>,
@@ -62,7 +62,7 @@ impl Place {
         }
     }
 
-    /// The same place and view for the keys of `range`, in its namespaces too.
+    /// A copy of this place, with its view, that covers only the keys of `range`. The range applies to its namespaces too.
     pub(crate) fn limited_to(&self, range: KeyRange) -> Self {
         Self { range, ..self.clone() }
     }
@@ -129,7 +129,7 @@ impl Place {
         Ok(Self { dropped_name: Some(name.to_owned()), view: view.into(), ..self.clone() })
     }
 
-    /// The view of the verb. The first call takes it.
+    /// The view that the verb reads. The first call opens the view, and later calls return it again.
     pub(crate) fn held(&self) -> Result<&dyn View> {
         if let Some(view) = self.view.get() {
             return Ok(&**view);
@@ -167,7 +167,9 @@ impl Place {
 
     /// Refuses `option` unless the place `is_capable` of it.
     pub(crate) fn needs(&self, is_capable: bool, option: &str) -> Result<()> {
-        let refused = || Failure::Usage(format!("{option} is not available for {}", self.shown));
-        is_capable.then_some(()).ok_or_else(refused)
+        if is_capable {
+            return Ok(());
+        }
+        Err(Failure::Usage(format!("{option} is not available for {}", self.shown)))
     }
 }

@@ -90,7 +90,8 @@ impl<'a> Session<'a> {
 
     /// The place at `address`, with the settings and the namespace of the arguments.
     pub(crate) fn new(global: &'a Global, address: Address) -> Self {
-        let (options, security) = (global.options(), global.security.settings());
+        let options = global.options();
+        let security = global.security.settings();
         let key_file = global.encryption_key_file.as_ref();
         Self { address, namespace: global.namespace(), options, security, key_file, at: At::NOW }
     }
@@ -129,7 +130,10 @@ impl<'a> Session<'a> {
             (true, Some(_)) => {
                 return Err(Failure::Usage("--at and --damaged cannot be used together".to_owned()));
             }
-            (true, None) => self.check_directory("--damaged").map(|()| Access::Damaged)?,
+            (true, None) => {
+                self.check_directory("--damaged")?;
+                Access::Damaged
+            }
             (false, Some(_)) => Access::History,
             (false, None) => Access::Read,
         };
@@ -155,7 +159,7 @@ impl<'a> Session<'a> {
             }
         };
         if let Some(store) = opened.as_engine() {
-            return run(store, enter);
+            return run_and_close(store, enter);
         }
         let result = enter();
         // The verb has waited for its commits. A failure here would make a script repeat them.
@@ -184,10 +188,11 @@ impl<'a> Session<'a> {
         Ok(options.open_address(&self.address, mode)?)
     }
 
-    /// A reading verb also takes the directory of a stopped node.
+    /// Opens the store in a directory. A reading verb also takes the directory of a stopped node.
     fn open_directory(&self, named: &Path, access: Access, mode: OpenMode) -> Result<AsyncStore> {
         let path = if access.is_write() {
-            check_writable(named).map(|()| named.into())?
+            check_writable(named)?;
+            named.into()
         } else {
             store_to_read(named)?
         };
@@ -230,7 +235,8 @@ fn warn_of_damage(path: &Path, skipped: &[Skipped]) {
     ));
 }
 
-fn run<T>(store: &Store, work: impl FnOnce() -> Result<T>) -> Result<T> {
+/// Runs `work`, closes the store, and warns of a checkpoint that could not be read or written.
+fn run_and_close<T>(store: &Store, work: impl FnOnce() -> Result<T>) -> Result<T> {
     let unread = store.stats().checkpoint_failure;
     if let Some(failure) = &unread {
         warn(&format!("a checkpoint could not be read, so opening took longer: {failure}"));

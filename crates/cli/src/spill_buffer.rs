@@ -83,7 +83,9 @@ mod tests {
     fn f33_a_long_value_moves_into_a_file() {
         let mut buffer = Box::new(SpillBuffer::Memory(Vec::new()));
         let pieces = (0..40).map(|number| vec![number; 1 << 20]);
-        pieces.clone().for_each(|piece| buffer.append(&piece));
+        for piece in pieces.clone() {
+            buffer.append(&piece);
+        }
         let has_files = RealDisk.scratch(&std::env::temp_dir(), 128 << 20).is_ok();
         assert!(matches!(*buffer, SpillBuffer::File { .. }) || !has_files);
         assert!(pieces.eq(buffer.finish().chunks(1 << 20)));

@@ -18,7 +18,11 @@ const BYTES_PER_COLUMN_MAX: usize = 16;
 
 /// The width of standard output; `None` unless it is a terminal.
 pub(crate) fn columns() -> Option<usize> {
-    io::stdout().is_terminal().then(|| Term::stdout().size().1.into())
+    if !io::stdout().is_terminal() {
+        return None;
+    }
+    let (_rows, columns) = Term::stdout().size();
+    Some(columns.into())
 }
 
 /// Whether `lines` and the next prompt fit on the screen together.

@@ -106,7 +106,10 @@ fn time(text: &str) -> Option<SystemTime> {
     let text = text.to_ascii_uppercase().replacen(' ', "T", 1);
     let (local, zone) = text.split_at(text.rfind(['Z', '+', '-'])?);
     let is_plain = local.get(19..)?.bytes().all(|byte| byte == b'.' || byte.is_ascii_digit());
-    let local = humantime::parse_rfc3339(&format!("{local}Z")).ok().filter(|_| is_plain)?;
+    if !is_plain {
+        return None;
+    }
+    let local = humantime::parse_rfc3339(&format!("{local}Z")).ok()?;
     if zone == "Z" {
         return Some(local);
     }

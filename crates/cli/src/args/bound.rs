@@ -41,11 +41,11 @@ pub(super) fn size_max(text: &str) -> std::result::Result<u64, String> {
 }
 
 pub(super) fn size_bound(size_max: u64, evict: bool) -> Result<SizeBound> {
-    match evict {
-        true if size_max == SizeBound::NONE.bytes() => {
-            Err(Failure::Usage("--evict needs a size bound in bytes".to_owned()))
-        }
-        true => Ok(SizeBound::evicting(size_max)),
-        false => Ok(SizeBound::refusing(size_max)),
+    if !evict {
+        return Ok(SizeBound::refusing(size_max));
     }
+    if size_max == SizeBound::NONE.bytes() {
+        return Err(Failure::Usage("--evict needs a size bound in bytes".to_owned()));
+    }
+    Ok(SizeBound::evicting(size_max))
 }

@@ -85,8 +85,10 @@ impl CopyArgs {
         }
         let session = |address: &PathBuf, certs: &Option<PathBuf>, token_file: &Option<PathBuf>| {
             let session = Session::new(global, Address::resolve(address)?);
-            let security = certs.as_ref().map_or(session.security, |certs| Security::new().certs(certs));
-            let security = token_file.iter().fold(security, Security::token_file);
+            let mut security = certs.as_ref().map_or(session.security, |certs| Security::new().certs(certs));
+            if let Some(file) = token_file {
+                security = security.token_file(file);
+            }
             Ok::<_, Failure>(Session { security, ..session })
         };
         let target = session(&self.to, &self.to_certs, &self.to_token_file)?;

@@ -88,7 +88,9 @@ mod tests {
         for line in fitted.lines() {
             assert!(measure_text_width(line) <= 80 || line.starts_with("  pentad "), "{line}");
         }
-        command.get_subcommands_mut().for_each(check);
+        for verb in command.get_subcommands_mut() {
+            check(verb);
+        }
     }
 
     #[test]

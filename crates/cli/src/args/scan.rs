@@ -95,7 +95,8 @@ mod tests {
 
     #[test]
     fn f16_bounds_that_cross_hold_nothing() {
-        let (a, b) = (Some(Bytes::from("a")), Some(Bytes::from("b")));
+        let a = Some(Bytes::from("a"));
+        let b = Some(Bytes::from("b"));
         for range in [key_range(None, b.clone(), a.clone()), key_range(a, b, None)] {
             assert!(!["", "a", "ab", "b", "c"].iter().any(|key| range.holds(key.as_bytes())));
         }

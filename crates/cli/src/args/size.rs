@@ -40,7 +40,7 @@ pub(super) fn bytes(text: &str) -> Result<u64, String> {
     u64::try_from(u128::from(units) * scale + numerator * scale / denominator).map_err(|_| too_large())
 }
 
-/// The same for an argument that also takes `word`, which the error then names.
+/// Parses a size for an argument that also takes `word`, such as `none`. The error names that word too.
 pub(super) fn bytes_or(word: &str, text: &str) -> Result<u64, String> {
     bytes(text).map_err(|why| why.replacen("expected", &format!("expected `{word}` or"), 1))
 }
@@ -74,8 +74,10 @@ pub(super) fn within<T: TryFrom<u64>>(
         if size < *range.start() {
             return Err(format!("the least size is {}", human::bytes(*range.start())));
         }
-        let fitting = T::try_from(size).ok().filter(|_| size <= *range.end());
-        fitting.ok_or_else(|| format!("the largest size is {} bytes", human::count(*range.end())))
+        match T::try_from(size) {
+            Ok(fitting) if size <= *range.end() => Ok(fitting),
+            _ => Err(format!("the largest size is {} bytes", human::count(*range.end()))),
+        }
     }
 }
 

@@ -56,7 +56,8 @@ pub(crate) fn verify(global: &Global, url: &str) -> Result<()> {
 pub(crate) fn compact(global: &Global, url: &str, prune: bool) -> Result<()> {
     let backend = options(url, global.encryption_key()?)?.create(false).open(url)?;
     let pruned = if prune { backend.store().prune(u64::MAX)? } else { 0 };
-    let (done, entries) = (backend.store().compact()?, wait(all_entries(&*backend.keyspace()))?);
+    let done = backend.store().compact()?;
+    let entries = wait(all_entries(&*backend.keyspace()))?;
     backend.close()?;
     let object = json!({
         "segments_before": done.tables_before,

@@ -3,7 +3,7 @@
 
 use std::ffi::OsString;
 
-use super::known::Known;
+use super::known::Schema;
 use crate::error::{Failure, Result};
 
 /// The prefix of the variables.
@@ -28,7 +28,7 @@ pub(super) struct Variable {
 ///
 /// [`Failure::Usage`] for a variable that has the prefix but names no setting, so that typing errors are
 /// noticed.
-pub(super) fn settings(variables: &[(OsString, OsString)], known: &Known) -> Result<Vec<Variable>> {
+pub(super) fn settings(variables: &[(OsString, OsString)], schema: &Schema) -> Result<Vec<Variable>> {
     let mut found = Vec::new();
     for (variable, value) in variables {
         let Some(variable) = variable.to_str().filter(|name| name.starts_with(PREFIX) && *name != CONFIG)
@@ -37,7 +37,7 @@ pub(super) fn settings(variables: &[(OsString, OsString)], known: &Known) -> Res
         };
         let name = variable[PREFIX.len()..].to_ascii_lowercase().replace('_', "-");
         let refused = |why: String| Failure::Usage(format!("{variable}: {why}"));
-        let setting = known.find(&name).map_err(refused)?;
+        let setting = schema.find(&name).map_err(refused)?;
         let value = match (setting.is_switch, value.to_str()) {
             (false, _) => Some(value.clone()),
             (true, Some("true" | "1")) => Some(OsString::new()),
@@ -69,7 +69,7 @@ mod tests {
 
     fn found(name: &str, value: &str) -> Result<Vec<(String, Option<OsString>)>> {
         let variables = [(name.into(), value.into())];
-        let found = settings(&variables, &Known::new())?;
+        let found = settings(&variables, &Schema::new())?;
         Ok(found.into_iter().map(|found| (found.name, found.value)).collect())
     }
 

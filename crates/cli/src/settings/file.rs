@@ -5,7 +5,7 @@ use std::path::Path;
 
 use toml::de::{DeTable, DeValue};
 
-use super::known::{Known, Setting};
+use super::known::{Schema, Setting};
 use crate::error::{Failure, Result};
 
 /// A setting in the file. The value is the option's value on the command line, or `None` for a switch that is
@@ -22,13 +22,13 @@ pub(super) struct Given {
 /// # Errors
 ///
 /// [`Failure::Usage`], with the line, for invalid TOML, an unknown setting, or a value of the wrong type.
-pub(super) fn read(path: &Path, known: &Known) -> Result<Vec<Given>> {
+pub(super) fn read(path: &Path, schema: &Schema) -> Result<Vec<Given>> {
     let text = fs::read_to_string(path).map_err(|error| Failure::io("read", path, error))?;
-    parse(&text, known)
+    parse(&text, schema)
         .map_err(|(line, why)| Failure::Usage(format!("{}, line {line}: {why}", path.display())))
 }
 
-fn parse(text: &str, known: &Known) -> std::result::Result<Vec<Given>, (usize, String)> {
+fn parse(text: &str, schema: &Schema) -> std::result::Result<Vec<Given>, (usize, String)> {
     let line_of = |offset: usize| 1 + text.as_bytes()[..offset].iter().filter(|byte| **byte == b'\n').count();
     let table = DeTable::parse(text).map_err(|error| {
         let offset = error.span().map_or(0, |span| span.start.min(text.len()));
@@ -37,7 +37,7 @@ fn parse(text: &str, known: &Known) -> std::result::Result<Vec<Given>, (usize, S
     let mut given = Vec::new();
     for (key, value) in table.get_ref() {
         let line = line_of(key.span().start);
-        let setting = known.find(key.get_ref()).map_err(|why| (line, why))?;
+        let setting = schema.find(key.get_ref()).map_err(|why| (line, why))?;
         let value = value_of(setting, value.get_ref()).map_err(|why| (line, why))?;
         given.push(Given { name: setting.name.clone(), value, line });
     }
@@ -83,7 +83,7 @@ mod tests {
     type Row = (String, Option<String>, usize);
 
     fn parsed(text: &str) -> std::result::Result<Vec<Row>, (usize, String)> {
-        let given = parse(text, &Known::new())?;
+        let given = parse(text, &Schema::new())?;
         Ok(given.into_iter().map(|given| (given.name, given.value, given.line)).collect())
     }
 

@@ -12,11 +12,11 @@ const OTHERS: [&str; 8] =
 
 /// All settings: the directory first, then in the order of `serve --help`.
 #[derive(Debug)]
-pub(crate) struct Known {
+pub(crate) struct Schema {
     settings: Vec<Setting>,
 }
 
-/// One of them.
+/// One setting of `serve`.
 #[derive(Clone, Debug)]
 pub(crate) struct Setting {
     /// The id of the argument in clap.
@@ -30,7 +30,7 @@ pub(crate) struct Setting {
     pub(crate) defaults: Vec<OsString>,
 }
 
-impl Known {
+impl Schema {
     pub(crate) fn new() -> Self {
         let mut command = Arguments::command();
         command.build();
@@ -89,14 +89,14 @@ mod tests {
 
     #[test]
     fn settings_are_the_options_of_serve() {
-        let known = Known::new();
-        let find = |name| known.find(name).unwrap();
+        let schema = Schema::new();
+        let find = |name| schema.find(name).unwrap();
         assert_eq!(find("listen").defaults, ["127.0.0.1:7420"]);
         assert!(find("insecure").is_switch && find("join").is_list && !find("store").is_switch);
         for name in ["endpoints", "token-file", "raw", "json", "config", "wait-for-store", "help"] {
-            assert!(known.find(name).is_err(), "{name}");
+            assert!(schema.find(name).is_err(), "{name}");
         }
-        assert!(known.find("snapshot-byte").unwrap_err().ends_with("did you mean `snapshot-bytes`?"));
+        assert!(schema.find("snapshot-byte").unwrap_err().ends_with("did you mean `snapshot-bytes`?"));
     }
 
     #[test]

@@ -19,5 +19,5 @@ mod secrets;
 mod sources;
 
 pub(crate) use environment::default_store;
-pub(crate) use known::{Known, Setting};
+pub(crate) use known::{Schema, Setting};
 pub(crate) use sources::{Sources, command_line};

@@ -32,13 +32,13 @@ pub(super) fn check_line(line: &[OsString]) -> Result<()> {
 
 /// Refuses a secret as the value of the option or setting `name`.
 pub(super) fn check_value(name: &str, value: &OsStr) -> Result<()> {
-    match has_secret(value) {
-        false => Ok(()),
-        true => Err(Failure::Usage(format!(
-            "{name} was given a secret, which is not shown here; --token-file takes the path of a file with a \
-             token, and PENTAD_TOKEN takes the token itself; --encryption-key-file takes a path too"
-        ))),
+    if !has_secret(value) {
+        return Ok(());
     }
+    Err(Failure::Usage(format!(
+        "{name} was given a secret, which is not shown here; --token-file takes the path of a file with a \
+         token, and PENTAD_TOKEN takes the token itself; --encryption-key-file takes a path too"
+    )))
 }
 
 fn check_matches(command: &Command, matches: &ArgMatches) -> Result<()> {
@@ -49,16 +49,18 @@ fn check_matches(command: &Command, matches: &ArgMatches) -> Result<()> {
             continue;
         }
         let name = argument.get_long().map_or_else(|| id.to_uppercase(), |long| format!("--{long}"));
-        matches
-            .try_get_raw(id)
-            .into_iter()
-            .flatten()
-            .flatten()
-            .try_for_each(|value| check_value(&name, value))?;
+        if let Ok(Some(values)) = matches.try_get_raw(id) {
+            for value in values {
+                check_value(&name, value)?;
+            }
+        }
     }
-    let verb =
-        matches.subcommand().and_then(|(name, matches)| Some((command.find_subcommand(name)?, matches)));
-    verb.map_or(Ok(()), |(command, matches)| check_matches(command, matches))
+    if let Some((name, matches)) = matches.subcommand()
+        && let Some(verb) = command.find_subcommand(name)
+    {
+        check_matches(verb, matches)?;
+    }
+    Ok(())
 }
 
 fn has_secret(word: &OsStr) -> bool {

@@ -9,7 +9,7 @@ use clap::error::{ContextKind, ContextValue};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory as _};
 
-use super::known::{Known, Setting};
+use super::known::{Schema, Setting};
 use super::{environment, file, secrets};
 use crate::args::Arguments;
 use crate::error::{Failure, Result};
@@ -35,8 +35,16 @@ impl fmt::Display for Origin {
 /// The settings that are not on the command line.
 #[derive(Debug, Default)]
 pub(crate) struct Sources {
-    /// Name, value and source. A switch that is off has no value.
-    settings: Vec<(String, Option<OsString>, Origin)>,
+    settings: Vec<SettingValue>,
+}
+
+/// The value that the file or the environment gives to a setting.
+#[derive(Debug)]
+struct SettingValue {
+    name: String,
+    /// `None` for a switch that is off.
+    value: Option<OsString>,
+    origin: Origin,
 }
 
 impl Sources {
@@ -44,35 +52,43 @@ impl Sources {
     pub(crate) fn read(
         file: Option<&Path>,
         variables: &[(OsString, OsString)],
-        known: &Known,
+        schema: &Schema,
     ) -> Result<Self> {
-        let found = environment::settings(variables, known)?;
+        let found = environment::settings(variables, schema)?;
         let mut settings: Vec<_> = found
             .into_iter()
-            .map(|found| (found.name, found.value, Origin::Environment(found.variable)))
+            .map(|found| SettingValue {
+                name: found.name,
+                value: found.value,
+                origin: Origin::Environment(found.variable),
+            })
             .collect();
         if let Some(path) = file {
-            for given in file::read(path, known)? {
-                if !settings.iter().any(|(name, ..)| *name == given.name) {
+            for given in file::read(path, schema)? {
+                if !settings.iter().any(|setting| setting.name == given.name) {
                     let origin = Origin::File(path.to_owned(), given.line);
-                    settings.push((given.name, given.value.map(OsString::from), origin));
+                    settings.push(SettingValue {
+                        name: given.name,
+                        value: given.value.map(OsString::from),
+                        origin,
+                    });
                 }
             }
         }
         // A variable in the operator's shell must not move a node away from the directory in its file.
-        if !settings.iter().any(|(name, ..)| name == "store")
+        if !settings.iter().any(|setting| setting.name == "store")
             && let Some(store) = environment::default_store(variables)?
         {
             let origin = Origin::Environment(environment::STORE.to_owned());
-            settings.push(("store".to_owned(), Some(store.clone()), origin));
+            settings.push(SettingValue { name: "store".to_owned(), value: Some(store.clone()), origin });
         }
         Ok(Self { settings })
     }
 
     /// The value of a setting, and its source.
     pub(crate) fn get(&self, setting: &Setting) -> Option<(Option<&OsStr>, &Origin)> {
-        let found = self.settings.iter().find(|(name, ..)| *name == setting.name);
-        found.map(|(_, value, origin)| (value.as_deref(), origin))
+        let found = self.settings.iter().find(|given| given.name == setting.name)?;
+        Some((found.value.as_deref(), &found.origin))
     }
 
     /// Appends these settings to `line`, except those in `typed`.
@@ -84,13 +100,16 @@ impl Sources {
         &self,
         mut line: Vec<OsString>,
         typed: Option<&ArgMatches>,
-        known: &Known,
+        schema: &Schema,
     ) -> Result<Vec<OsString>> {
-        for (name, value, origin) in &self.settings {
-            let Ok(setting) = known.find(name) else { continue };
+        for SettingValue { name, value, origin } in &self.settings {
+            let Ok(setting) = schema.find(name) else { continue };
             let is_typed =
                 typed.is_some_and(|typed| typed.value_source(&setting.id) == Some(ValueSource::CommandLine));
-            let Some(value) = value.as_ref().filter(|_| !is_typed) else { continue };
+            if is_typed {
+                continue;
+            }
+            let Some(value) = value else { continue };
             secrets::check_value(&format!("{origin}: `{name}`"), value)?;
             let mut option = OsString::from(format!("--{name}"));
             if !setting.is_switch {
@@ -110,7 +129,7 @@ impl Sources {
     fn explain(&self, error: &clap::Error) -> Option<Failure> {
         let Some(ContextValue::String(option)) = error.get(ContextKind::InvalidArg) else { return None };
         let name = option.trim_start_matches("--").split([' ', '=']).next()?;
-        let (.., origin) = self.settings.iter().find(|(setting, ..)| setting == name)?;
+        let origin = &self.settings.iter().find(|setting| setting.name == name)?.origin;
         let text = error.to_string();
         let text = text.lines().take_while(|line| !line.is_empty()).collect::<Vec<_>>().join(" ");
         Some(Failure::Usage(format!("{origin}: {}", text.trim_start_matches("error: "))))
@@ -131,8 +150,8 @@ pub(crate) fn command_line(line: Vec<OsString>, variables: &[(OsString, OsString
     let Some(typed) = typed.subcommand_matches("serve") else { return Ok(line) };
     let file = typed.get_one::<PathBuf>("config").cloned();
     let file = file.or_else(|| environment::config(variables).map(PathBuf::from));
-    let known = Known::new();
-    Sources::read(file.as_deref(), variables, &known)?.complete(line, Some(typed), &known)
+    let schema = Schema::new();
+    Sources::read(file.as_deref(), variables, &schema)?.complete(line, Some(typed), &schema)
 }
 
 #[cfg(test)]

@@ -30,7 +30,7 @@ pub(crate) fn write_row(
     out.write_all(b"}\n")
 }
 
-/// The same without the braces and the newline.
+/// Writes the fields of one entry, without braces and without a newline.
 pub(crate) fn write_fields(
     out: &mut dyn Write,
     key: &[u8],

@@ -1,5 +1,9 @@
 //! Converts the keys of a typed table to text and back: `ada,42` for the key type `str,u64`.
 //!
+//! A key type is a list of parts with commas between them. A part is `str`, `bytes`, `char`, `bool`, `Uuid`, a number
+//! type such as `u64` or `f32`, or `[N]` for an array of N bytes. The text of a key has one value for each part, also
+//! with commas between them. A comma within any part but the last is written `\x2c`.
+//!
 //! Invariant: the text of a key parses to the same bytes. Only NaN loses its sign and payload.
 
 use std::fmt::{Debug, Write as _};
@@ -70,7 +74,9 @@ impl Part {
             Self::Text => escape(&<&[u8] as TableKey>::read(bytes, is_last)?),
             Self::Array(length) => {
                 let mut text = String::new();
-                bytes.split_off(..length)?.iter().try_for_each(|byte| write!(text, "{byte:02x}")).ok()?;
+                for byte in bytes.split_off(..length)? {
+                    write!(text, "{byte:02x}").ok()?;
+                }
                 text
             }
         };
@@ -80,10 +86,12 @@ impl Part {
 
 /// The parts of a key type, with their names.
 #[derive(Debug)]
-pub(crate) struct KeyFormat(Vec<(String, Part)>);
+pub(crate) struct KeyFormat {
+    parts: Vec<(String, Part)>,
+}
 
 impl KeyFormat {
-    /// An unknown part has an unknown length, so it takes the rest of the key as bytes.
+    /// Parses a key type. An unknown part has an unknown length, so it takes the rest of the key as bytes.
     pub(crate) fn new(key_type: &str) -> Self {
         let mut parts = Vec::new();
         for name in key_type.split(',') {
@@ -93,18 +101,19 @@ impl KeyFormat {
                 break;
             }
         }
-        Self(parts)
+        Self { parts }
     }
 
     /// The bytes of a key, or of its first parts unless it `is_whole`.
     pub(crate) fn parse(&self, text: &[u8], is_whole: bool) -> Result<Vec<u8>, String> {
-        let texts = Vec::from_iter(text.splitn(self.0.len(), |byte| *byte == b','));
-        if is_whole && let Some((name, _)) = self.0.get(texts.len()) {
+        let texts = Vec::from_iter(text.splitn(self.parts.len(), |byte| *byte == b','));
+        if is_whole && let Some((name, _)) = self.parts.get(texts.len()) {
             return Err(format!("part {} ({name}) is missing; commas separate the parts", texts.len() + 1));
         }
         let mut bytes = Vec::new();
-        for (number, (text, (name, part))) in (1..).zip(texts.into_iter().zip(&self.0)) {
-            part.parse(&unescape(text)?, number == self.0.len(), &mut bytes).ok_or_else(|| match part {
+        for (number, (text, (name, part))) in (1..).zip(texts.into_iter().zip(&self.parts)) {
+            let is_last = number == self.parts.len();
+            part.parse(&unescape(text)?, is_last, &mut bytes).ok_or_else(|| match part {
                 Part::Array(length) => format!("part {number} must be {length} bytes in hexadecimal"),
                 _ => format!("part {number} must have the type {name}; a comma within a part is \\x2c"),
             })?;
@@ -114,7 +123,7 @@ impl KeyFormat {
 
     /// The bytes of a key to store. A program could not read a `str` that is not UTF-8.
     pub(crate) fn parse_new(&self, text: &[u8]) -> Result<Vec<u8>, String> {
-        for (part, (name, _)) in text.splitn(self.0.len(), |byte| *byte == b',').zip(&self.0) {
+        for (part, (name, _)) in text.splitn(self.parts.len(), |byte| *byte == b',').zip(&self.parts) {
             if name == "str" && String::from_utf8(unescape(part)?).is_err() {
                 return Err("a part of the type str must be UTF-8".to_owned());
             }
@@ -124,12 +133,13 @@ impl KeyFormat {
 
     /// The name of a part whose type the command does not know.
     pub(crate) fn unknown_part(&self) -> Option<&str> {
-        self.0.iter().map(|(name, _)| &**name).find(|name| Part::named(name).is_none())
+        self.parts.iter().map(|(name, _)| &**name).find(|name| Part::named(name).is_none())
     }
 
     /// The printable text of a key. `None` if the key has another type.
     pub(crate) fn show(&self, mut key: &[u8]) -> Option<String> {
-        let parts = (1..).zip(&self.0).map(|(number, (_, part))| part.show(&mut key, number == self.0.len()));
+        let parts =
+            (1..).zip(&self.parts).map(|(number, (_, part))| part.show(&mut key, number == self.parts.len()));
         let text = parts.collect::<Option<Vec<_>>>()?.join(",");
         key.is_empty().then_some(text)
     }

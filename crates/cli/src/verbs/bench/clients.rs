@@ -23,7 +23,8 @@ pub(crate) fn run(global: &Global, arguments: &BenchArgs) -> Result<()> {
     let value: Vec<u8> = (0..arguments.value_bytes).map(|_| random.bits().to_le_bytes()[0]).collect();
     table::with(global, arguments, |table| {
         let bench = Bench { arguments, table, value: &value };
-        let (mut output, mut results) = (Output::new(), Vec::new());
+        let mut output = Output::new();
+        let mut results = Vec::new();
         report::load(&mut output, global.json, arguments.rows, bench.load()?)?;
         for workload in &arguments.workloads {
             let mut mix = workload.mix();
@@ -50,7 +51,8 @@ impl Bench<'_> {
     fn load(&self) -> Result<Duration> {
         let rows = self.arguments.rows;
         let batch_rows = ((4 << 20) / self.value.len().max(1)).min(1_000);
-        let (progress, begun) = (Progress::of_steps("load".to_owned(), rows), Instant::now());
+        let progress = Progress::of_steps("load".to_owned(), rows);
+        let begun = Instant::now();
         let loaded = (0..rows).step_by(batch_rows).try_for_each(|first| {
             interrupt::check()?;
             progress.set_position(first);

@@ -83,9 +83,13 @@ impl Table<'_> {
     /// Reads at most `rows` rows, and returns whether there was one.
     pub(super) fn scan(&self, from: &[u8], rows: u8) -> Result<bool> {
         let scan = Scan { limit: rows.into(), ..Scan::new(KeyRange::new(from..)) };
-        Blocking(wait(self.place.scan(scan, self.consistency))?.1).try_fold(false, |_, row| {
-            black_box(row?.into_pair().1.to_vec());
-            Ok(true)
-        })
+        let (_, rows) = wait(self.place.scan(scan, self.consistency))?;
+        let mut has_rows = false;
+        for row in Blocking(rows) {
+            let (_, value) = row?.into_pair();
+            black_box(value.to_vec());
+            has_rows = true;
+        }
+        Ok(has_rows)
     }
 }

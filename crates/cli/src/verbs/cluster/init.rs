@@ -9,7 +9,8 @@ use crate::output::Output;
 
 pub(super) fn run(global: &Global) -> Result<()> {
     let path = global.store()?;
-    let (is_changed, path) = (Node::grow(path)?, path.display());
+    let is_changed = Node::grow(path)?;
+    let path = path.display();
     let mut output = Output::new();
     if global.json {
         output.json(&json!({ "changed": is_changed }))?;

@@ -15,7 +15,9 @@ use crate::text::human::counted;
 pub(super) fn run(global: &Global, yes: bool) -> Result<()> {
     let path = global.store()?;
     let survivor = Survivor::open(path)?;
-    let (id, membership, last) = (survivor.id(), survivor.membership(), survivor.last_entry());
+    let id = survivor.id();
+    let membership = survivor.membership();
+    let last = survivor.last_entry();
     if survivor.is_majority() {
         let text =
             format!("node {id} is the only voter of its cluster, so nothing needs to be recovered: start it");

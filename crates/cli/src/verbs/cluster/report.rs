@@ -54,7 +54,7 @@ fn health_of(answer: &MembersResponse, id: u32) -> MemberHealth {
     answer.health.iter().find(|health| health.id == id).cloned().unwrap_or_default()
 }
 
-fn filled(text: &str) -> Option<&str> {
+fn non_empty(text: &str) -> Option<&str> {
     Some(text).filter(|text| !text.is_empty())
 }
 
@@ -71,9 +71,9 @@ pub(super) fn members(global: &Global, answer: &MembersResponse) -> Result<()> {
                 "applied": member.applied_index,
                 "matched": member.matched_index,
                 "reachable": member.reachable,
-                "version": filled(&health.version),
+                "version": non_empty(&health.version),
                 "lag_ms": health.lag_ms,
-                "problem": filled(&health.problem),
+                "problem": non_empty(&health.problem),
             })
         });
         output.json(&Value::Array(list.collect()))?;
@@ -95,7 +95,7 @@ pub(super) fn members(global: &Global, answer: &MembersResponse) -> Result<()> {
             member.address,
             role_word(member.role()),
             status_word(member.status()),
-            filled(&health_of(answer, member.id).version).unwrap_or("-"),
+            non_empty(&health_of(answer, member.id).version).unwrap_or("-"),
         ))?;
     }
     output.finish()
@@ -107,7 +107,7 @@ pub(super) fn status(
     members: Result<MembersResponse, Failure>,
 ) -> Result<()> {
     let health = members.as_ref().map(|members| members.health.clone()).unwrap_or_default();
-    let versions = || health.iter().map(|member| (member.id, filled(&member.version)));
+    let versions = || health.iter().map(|member| (member.id, non_empty(&member.version)));
     let writability = writability::of(members);
     let node = answer.node.clone().unwrap_or_default();
     let id = Some(node.node_id).filter(|id| *id != 0);
@@ -134,8 +134,8 @@ pub(super) fn status(
             "member": answer.is_member,
             "cluster": cluster,
             "writable": writability.is_writable,
-            "why_not": filled(&writability.why_not),
-            "warning": filled(&writability.warning),
+            "why_not": non_empty(&writability.why_not),
+            "warning": non_empty(&writability.warning),
             "versions": Value::from_iter(versions().map(|(id, version)| (id.to_string(), version))),
             "differing": answer.differing,
         }))?;
@@ -166,7 +166,7 @@ pub(super) fn status(
         ("sequence", answer.applied_sequence.to_string()),
         ("keys", answer.live_keys.to_string()),
         ("version", answer.version.clone()),
-        ("versions", filled(&versions).unwrap_or("-").to_owned()),
+        ("versions", non_empty(&versions).unwrap_or("-").to_owned()),
     ] {
         output.line(&format!("{name:<15} {value}"))?;
     }

@@ -36,7 +36,7 @@ async fn ask(global: &Global, verb: &ClusterVerb) -> Result<()> {
     if let ClusterVerb::Bootstrap { addresses } = verb {
         // Only the first named node may bootstrap the cluster, so no other node is asked.
         let client = global.client().connect([addresses[0].clone()]).await?.with_deadline(CHANGE_MAX);
-        return changed(global, &client, client.cluster().bootstrap(addresses.clone()).await?).await;
+        return print_change(global, &client, client.cluster().bootstrap(addresses.clone()).await?).await;
     }
     let unnamed = || {
         let text = "no cluster was given; name some of its nodes with --endpoints HOST:PORT,HOST:PORT";
@@ -44,11 +44,12 @@ async fn ask(global: &Global, verb: &ClusterVerb) -> Result<()> {
     };
     let endpoints = global.endpoints().ok_or_else(unnamed)?;
     let client = global.client().connect(endpoints.iter().cloned()).await?;
-    let (querying, changing) = (client.with_deadline(ANSWER_MAX), client.with_deadline(CHANGE_MAX));
+    let querying = client.with_deadline(ANSWER_MAX);
+    let changing = client.with_deadline(CHANGE_MAX);
     let cluster = changing.cluster();
     match verb {
         ClusterVerb::Status => {
-            let (_, status) = first(&querying, endpoints).await?;
+            let (_, status) = first_answering(&querying, endpoints).await?;
             report::status(global, &status, health(&querying).await)
         }
         ClusterVerb::Members => report::members(global, &health(&querying).await?),
@@ -56,20 +57,20 @@ async fn ask(global: &Global, verb: &ClusterVerb) -> Result<()> {
             unreachable!("it was done above")
         }
         ClusterVerb::Add { address, learner } => {
-            changed(global, &client, cluster.add(address, !learner).await?).await
+            print_change(global, &client, cluster.add(address, !learner).await?).await
         }
-        &ClusterVerb::Promote { id } => changed(global, &client, cluster.promote(id).await?).await,
-        &ClusterVerb::Remove { id } => changed(global, &client, cluster.remove(id).await?).await,
+        &ClusterVerb::Promote { id } => print_change(global, &client, cluster.promote(id).await?).await,
+        &ClusterVerb::Remove { id } => print_change(global, &client, cluster.remove(id).await?).await,
         &ClusterVerb::Transfer { id } => report::leader(global, cluster.transfer(id).await?.as_ref()),
         ClusterVerb::Snapshot => {
-            let (address, _) = first(&querying, endpoints).await?;
+            let (address, _) = first_answering(&querying, endpoints).await?;
             report::snapshot(global, cluster.snapshot(Some(address)).await?.index)
         }
     }
 }
 
 /// Prints the members after a change. If the cluster reports no health, it is derived from the members.
-async fn changed(global: &Global, client: &Client, members: wire::MembersResponse) -> Result<()> {
+async fn print_change(global: &Global, client: &Client, members: wire::MembersResponse) -> Result<()> {
     let wire::MembersResponse { members, leader_id, cluster_id } = members;
     let health = health(&client.with_deadline(ANSWER_MAX)).await;
     let health = health.ok().filter(|health| health.members.len() == members.len()).unwrap_or_default();
@@ -82,10 +83,8 @@ async fn health(client: &Client) -> Result<MembersResponse, pentad_client::Failu
     let mut answer = client.cluster().complete_health().await?;
     if answer.health.is_empty() {
         let asked = answer.members.iter().map(async |member| {
-            let status = match member.reachable {
-                true => client.cluster().status_of(&member.address).await.ok(),
-                false => None,
-            };
+            let status =
+                if member.reachable { client.cluster().status_of(&member.address).await.ok() } else { None };
             MemberHealth {
                 id: member.id,
                 version: status.unwrap_or_default().version,
@@ -98,7 +97,7 @@ async fn health(client: &Client) -> Result<MembersResponse, pentad_client::Failu
 }
 
 /// The first of the named nodes that answers, and its status.
-async fn first<'e>(client: &Client, endpoints: &'e [String]) -> Result<(&'e str, StatusResponse)> {
+async fn first_answering<'e>(client: &Client, endpoints: &'e [String]) -> Result<(&'e str, StatusResponse)> {
     let mut silent = pentad_client::Failure::new(FailureKind::Unavailable, "no node was named");
     for address in endpoints {
         match client.cluster().complete_status_of(address).await {

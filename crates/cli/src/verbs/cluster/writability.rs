@@ -41,7 +41,8 @@ pub(super) fn of(answer: Result<MembersResponse, Failure>) -> Writability {
 /// Derives the answer from the reachable members, for nodes of older versions that do not send it.
 fn counted(answer: &MembersResponse) -> Writability {
     let voters = || answer.members.iter().filter(|member| member.status() == MemberStatus::Active);
-    let (all, answering) = (voters().count(), voters().filter(|member| member.reachable).count());
+    let all = voters().count();
+    let answering = voters().filter(|member| member.reachable).count();
     let needed = all / 2 + 1;
     let leads = voters().any(|member| answer.leader_id == Some(member.id) && member.reachable);
     let why_not = match (answering >= needed, leads) {

@@ -8,7 +8,7 @@ use std::collections::HashSet;
 
 use futures_util::{StreamExt as _, stream};
 use pentad_keyspace::{
-    Aged, Blocking, Bytes, Content, KeyRange, Lookup, Row, Scan, ValueReader, Values, View, wait,
+    Aged, Blocking, Bytes, Content, Items, KeyRange, Lookup, Row, Scan, ValueReader, Values, View, wait,
 };
 
 use super::collisions::Collisions;
@@ -19,56 +19,107 @@ use crate::payload::{STREAM_BYTES_MIN, stage};
 use crate::place::Place;
 use crate::progress::Progress;
 
-/// Copies the rows of `from` that `select` accepts, and its prehashed entries. Returns the number of the latter.
+/// The entries without a key in one keyspace, which are stored by hash only.
+#[derive(Default)]
+struct Prehashed {
+    hashes: HashSet<u64>,
+    /// The hashes whose prehashed entry is newer than a keyed entry. These are copied after the keyed entries.
+    copied_last: HashSet<u64>,
+    /// The position of the oldest prehashed entry in a listing from newest to oldest, counted from 1.
+    oldest_rank: usize,
+}
+
+impl Prehashed {
+    /// Lists the entries of `from` by age, without their values.
+    fn find(from: &Place) -> Result<Self> {
+        let mut found = Self::default();
+        // No prefix selects an entry without a key.
+        if from.range != KeyRange::ALL || !from.held()?.may_have_prehashed() {
+            return Ok(found);
+        }
+        for (entry, rank) in newest_first(from, Values::None, usize::MAX)?.zip(1..) {
+            interrupt::check()?;
+            let Aged { key, hash, .. } = entry?;
+            if key.is_none() {
+                found.hashes.insert(hash);
+                found.oldest_rank = rank;
+            } else if found.hashes.contains(&hash) {
+                found.copied_last.insert(hash);
+            }
+        }
+        Ok(found)
+    }
+
+    /// Copies the prehashed entries that go before the keyed entries. An entry that a newer keyed entry hides goes before
+    /// them in any case, and leaves `copied_last`.
+    fn copy_early_entries(
+        &mut self,
+        from: &Place,
+        loader: &mut Loader<'_>,
+        progress: &Progress,
+    ) -> Result<()> {
+        if self.oldest_rank == 0 {
+            return Ok(());
+        }
+        let mut hidden = HashSet::new();
+        for (entry, rank) in newest_first(from, Values::Short, self.oldest_rank)?.zip(1..) {
+            interrupt::check()?;
+            let Aged { key, hash, mut value, .. } = entry?;
+            if key.is_some() {
+                if self.hashes.contains(&hash) {
+                    hidden.insert(hash);
+                }
+                continue;
+            }
+            if hidden.contains(&hash) {
+                self.copied_last.remove(&hash);
+                if value.is_none() {
+                    // No lookup finds an entry that a keyed entry hides, so this long value must pass through memory.
+                    value = Some(value_at_rank(from, rank)?.ok_or_else(|| unlisted(&Position::Hash(hash)))?);
+                }
+            }
+            if !self.copied_last.contains(&hash) {
+                copy_prehashed(from, hash, value, loader, progress)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn newest_first(from: &Place, values: Values, limit: usize) -> Result<Blocking<Items<Aged>>> {
+    Ok(Blocking(from.held()?.newest_first(values, limit)))
+}
+
+/// The whole value of the entry at `rank` in a listing from newest to oldest, counted from 1.
+fn value_at_rank(from: &Place, rank: usize) -> Result<Option<Bytes>> {
+    let mut value = None;
+    for entry in newest_first(from, Values::All, rank)? {
+        value = entry?.value;
+    }
+    Ok(value)
+}
+
+/// Copies one prehashed entry. `listed` is its value, unless the listing has left it out.
+fn copy_prehashed(
+    from: &Place,
+    hash: u64,
+    listed: Option<Bytes>,
+    loader: &mut Loader<'_>,
+    progress: &Progress,
+) -> Result<()> {
+    let value = content(from.held()?, Lookup::Hash(hash), listed, loader.target(), progress)?;
+    loader.add_hashed(hash, None, value, Position::Hash(hash))
+}
+
+/// Copies the rows of `from` that `select` accepts, and its prehashed entries. Returns the number of prehashed entries.
 pub(crate) fn copy_entries(
     from: &Place,
     loader: &mut Loader<'_>,
     progress: &Progress,
     select: &mut dyn FnMut(&Row) -> bool,
 ) -> Result<u64> {
-    let by_age = |values, limit| Ok::<_, Failure>(Blocking(from.held()?.newest_first(values, limit)));
-    // `newer` has the prehashed entries that shadow a keyed one. The oldest entry is at `end`.
-    let (mut prehashed, mut newer, mut end) = (HashSet::new(), HashSet::new(), 0);
-    // No prefix selects an entry without a key.
-    let has_prehashed = from.range == KeyRange::ALL && from.held()?.may_have_prehashed();
-    let entries = has_prehashed.then(|| by_age(Values::None, usize::MAX)).transpose()?;
-    for (entry, rank) in entries.into_iter().flatten().zip(1..) {
-        interrupt::check()?;
-        let Aged { key, hash, .. } = entry?;
-        if key.is_none() {
-            prehashed.insert(hash);
-            end = rank;
-        } else if prehashed.contains(&hash) {
-            newer.insert(hash);
-        }
-    }
-    let add_hashed = |loader: &mut Loader<'_>, hash, value| {
-        let value = content(from.held()?, Lookup::Hash(hash), value, loader.target(), progress)?;
-        loader.add_hashed(hash, None, value, Position::Hash(hash))
-    };
-    let mut hidden = HashSet::new();
-    let entries = (end > 0).then(|| by_age(Values::Short, end)).transpose()?;
-    for (entry, rank) in entries.into_iter().flatten().zip(1..) {
-        interrupt::check()?;
-        let Aged { key, hash, mut value, .. } = entry?;
-        if key.is_some() {
-            hidden.extend(prehashed.get(&hash).copied());
-            continue;
-        }
-        if hidden.contains(&hash) {
-            newer.remove(&hash);
-            if value.is_none() {
-                // No lookup finds an entry that a keyed one shadows, so this long value must pass through
-                // memory.
-                let last =
-                    by_age(Values::All, rank)?.try_fold(None, |_, entry| entry.map(|entry| entry.value))?;
-                value = Some(last.ok_or_else(|| unlisted(&Position::Hash(hash)))?);
-            }
-        }
-        if !newer.contains(&hash) {
-            add_hashed(loader, hash, value)?;
-        }
-    }
+    let mut prehashed = Prehashed::find(from)?;
+    prehashed.copy_early_entries(from, loader, progress)?;
     let mut collisions = Collisions::default();
     for row in from.rows(Scan { values: Values::Short, deadlines: true, ..Scan::new(from.range.clone()) })? {
         let row = row?;
@@ -81,9 +132,11 @@ pub(crate) fn copy_entries(
         let value = content(from.held()?, Lookup::Key(&row.key), row.value, loader.target(), progress)?;
         loader.add(&row.key, value, row.deadline.into(), Position::Key(row.key.clone()))?;
     }
-    newer.into_iter().try_for_each(|hash| add_hashed(loader, hash, None))?;
+    for hash in prehashed.copied_last {
+        copy_prehashed(from, hash, None, loader, progress)?;
+    }
     collisions.restore_order(from, loader, progress)?;
-    Ok(prehashed.len() as u64)
+    Ok(prehashed.hashes.len() as u64)
 }
 
 /// The value of an entry, ready for a put into `into`. `listed` is that value, unless the listing has left it out.
@@ -108,7 +161,7 @@ pub(crate) fn content(
         None => wait(from.pieces(lookup))?.ok_or_else(|| unlisted(&position()))?,
     };
     let staged = stage(&**into, &mut ValueReader::new(pieces), progress)?;
-    staged.map_err(|error| Failure::value(&position().to_string(), error))
+    staged.or_fail(|error| Failure::value(&position().to_string(), error))
 }
 
 fn unlisted(position: &Position) -> Failure {

@@ -1,6 +1,6 @@
 //! Keeps the recorded key types of tables right, when rows arrive from another store.
 //!
-//! Invariant: the records change before the first row arrives, so an interrupted command leaves no wrong one.
+//! Invariant: the records change before the first row arrives, so an interrupted command leaves no wrong record.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
@@ -20,7 +20,8 @@ fn is_withheld(error: &Error) -> bool {
     matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::Unsupported)
 }
 
-/// The rows move without any withheld records. This says so, once.
+/// Turns the error for withheld records into a default value, so that the rows move without those records. Warns of
+/// each kind of `loss` once.
 pub(super) fn or_warn<T: Default>(result: pentad_keyspace::Result<T>, loss: &'static str) -> Result<T> {
     static REPORTED: Mutex<BTreeSet<&str>> = Mutex::new(BTreeSet::new());
     match result {
@@ -60,7 +61,9 @@ fn add_record(batch: &mut Batch, into: &Place, namespace: &str, table: &TableInf
     let start = format!("{name}\0");
     let present = tables_of(&*wait(into.view(At::NOW))?, namespace, &KeyRange::prefix(&start))?;
     match present.first() {
-        None => _ = batch.in_namespace(CATALOG).put(catalog_key(namespace, start.as_bytes()), key_type),
+        None => {
+            batch.in_namespace(CATALOG).put(catalog_key(namespace, start.as_bytes()), key_type);
+        }
         Some(present) if present == table => {}
         Some(present) => {
             return Err(Failure::Refused(format!(
@@ -77,7 +80,11 @@ pub(crate) fn record_table(into: &Place, table: &TableInfo) -> Result<bool> {
     let mut batch = Batch::new();
     match add_record(&mut batch, into, into.name(), table) {
         Err(Failure::Refused(_)) => Ok(false),
-        added => added.and_then(|()| commit(into, batch)).map(|()| true),
+        Err(failure) => Err(failure),
+        Ok(()) => {
+            commit(into, batch)?;
+            Ok(true)
+        }
     }
 }
 

@@ -45,7 +45,8 @@ pub(crate) fn run(global: &Global, arguments: &CopyArgs) -> Result<()> {
     let [source, target] = arguments.sessions(global)?;
     interrupt::watch()?;
     let begun = Instant::now();
-    let (as_of, range) = (AsOf { at: arguments.selection.at }, arguments.selection.range(global)?);
+    let as_of = AsOf { at: arguments.selection.at };
+    let range = arguments.selection.range(global)?;
     let is_whole = global.namespace().is_none() && !arguments.no_namespaces;
     let (copied, sequence, has_changed) = source.read(Reading::default(), as_of, |from| {
         let sequence = from.held()?.sequence();
@@ -53,7 +54,8 @@ pub(crate) fn run(global: &Global, arguments: &CopyArgs) -> Result<()> {
         let target = arguments.alignment.apply(target, from.store.as_ref().map(Store::alignment))?;
         let copied = copy_store(from, &target, is_whole, arguments.force)?;
         // The copy is complete, also if the source no longer answers.
-        Ok((copied, sequence, as_of.at.is_none() && from.extent().is_ok_and(|now| now.sequence > sequence)))
+        let has_changed = as_of.at.is_none() && from.extent().is_ok_and(|now| now.sequence > sequence);
+        Ok((copied, sequence, has_changed))
     })?;
     let mut output = Output::new();
     if global.json {
@@ -93,52 +95,26 @@ pub(crate) fn copy_store(from: &Place, target: &Session<'_>, is_whole: bool, for
     from.held()?;
     let names = names_of(from, is_whole)?;
     let leased = leased_keys_of(from, from.held()?, usize::MAX)?;
-    let check_bucket = |into: &Place| {
-        check_target(from, into, is_whole, force)?;
-        key_types::records(from, into, &names)
-    };
-    match (&target.address, from.directory()) {
-        (Address::Directory(path), Some(source))
-            if is_past(from) && real_path(path)? == real_path(source)? => {}
-        (Address::Directory(path), Some(source)) if real_path(path)?.starts_with(real_path(source)?) => {
-            let text = format!("cannot copy to {}: it is the source, or inside it", path.display());
-            return Err(Failure::Refused(text));
-        }
-        (Address::Bucket(_), _) => match target.open(Access::Read, check_bucket) {
-            Err(failure) if failure.is_missing() => {}
-            checked => drop(checked?),
-        },
-        _ => {}
-    }
+    check_unopened_target(from, target, &names, is_whole, force)?;
     target.open(Access::Create, |into| {
         check_target(from, into, is_whole, force)?;
         key_types::copy_key_types(from, into, &names)?;
-        let (mut loader, progress) = (Loader::new(into, BATCH_ROWS, None), Progress::new("copying", None));
+        let mut loader = Loader::new(into, BATCH_ROWS, None);
+        let progress = Progress::new("copying", None);
         let now = wait(into.view(At::NOW))?.time();
-        let mut parts = Vec::new();
-        let fed = [None].into_iter().chain(names.iter().map(Some)).try_for_each(|name| {
-            let part = name.map_or_else(|| Ok(from.clone()), |name| from.part(name, false))?;
-            loader.enter(name.cloned())?;
-            let mut keys = 0;
-            let prehashed = copy_entries(&part, &mut loader, &progress, &mut |row| {
-                if name.is_none() && leased.contains(&row.key) {
-                    return false;
-                }
-                keys += 1;
-                // An expired entry would replace a later value of its key, and so delete it.
-                row.deadline.is_none_or(|deadline| deadline > now)
-            })?;
-            parts.push((name, part, keys + prehashed, prehashed));
-            Ok(())
-        });
+        let fed = copy_keyspaces(from, &names, &leased, now, &mut loader, &progress);
         let loaded = loader.finish(fed);
         progress.clear();
-        let (loaded, ()) = loaded.map_err(|failure| failure.after(INCOMPLETE.to_owned()))?;
-        let (entries, bytes, namespaces) = (loaded.entries, loaded.bytes, names.len() as u64);
-        let mut copied = Copied { entries, bytes, namespaces, ..Copied::default() };
-        for (name, part, entries, prehashed) in parts {
-            let into = name.map_or_else(|| Ok(into.clone()), |name| into.part(name, false))?;
-            copied.found += count(&part, &into, entries, force, &loaded)?;
+        let (loaded, keyspaces) = loaded.map_err(|failure| failure.after(INCOMPLETE.to_owned()))?;
+        let mut copied = Copied {
+            entries: loaded.entries,
+            bytes: loaded.bytes,
+            namespaces: names.len() as u64,
+            ..Copied::default()
+        };
+        for CopiedKeyspace { name, source, entries, prehashed } in keyspaces {
+            let into = keyspace_of(into, name)?;
+            copied.found += check_count(&source, &into, entries, force, &loaded)?;
             copied.prehashed += prehashed;
         }
         if let Some(example) = leased.iter().min() {
@@ -152,7 +128,85 @@ pub(crate) fn copy_store(from: &Place, target: &Session<'_>, is_whole: bool, for
     })
 }
 
-/// A copy of these keys would have no lease, so a lock would stay locked. Only the main keyspace has leases.
+/// The checks before the target is opened for writing, which would create a directory or fence off a bucket's writer.
+fn check_unopened_target(
+    from: &Place,
+    target: &Session<'_>,
+    names: &[String],
+    is_whole: bool,
+    force: bool,
+) -> Result<()> {
+    let check_bucket = |into: &Place| {
+        check_target(from, into, is_whole, force)?;
+        key_types::records(from, into, names)
+    };
+    match (&target.address, from.directory()) {
+        (Address::Directory(path), Some(source))
+            if is_past(from) && real_path(path)? == real_path(source)? =>
+        {
+            Ok(())
+        }
+        (Address::Directory(path), Some(source)) if real_path(path)?.starts_with(real_path(source)?) => {
+            let text = format!("cannot copy to {}: it is the source, or inside it", path.display());
+            Err(Failure::Refused(text))
+        }
+        (Address::Bucket(_), _) => match target.open(Access::Read, check_bucket) {
+            Err(failure) if failure.is_missing() => Ok(()),
+            checked => checked.map(drop),
+        },
+        _ => Ok(()),
+    }
+}
+
+/// One keyspace whose entries have gone to the loader.
+struct CopiedKeyspace<'n> {
+    /// The name of the namespace; `None` for the keyspace that the copy began with.
+    name: Option<&'n String>,
+    source: Place,
+    /// The entries of the source without its leased keys. The count includes expired and prehashed entries.
+    entries: u64,
+    prehashed: u64,
+}
+
+/// Passes `from` and its namespaces `names` to the loader. Leaves out the `leased` keys of `from`, and all entries that
+/// have expired at `now`.
+fn copy_keyspaces<'n>(
+    from: &Place,
+    names: &'n [String],
+    leased: &HashSet<Bytes>,
+    now: u64,
+    loader: &mut Loader<'_>,
+    progress: &Progress,
+) -> Result<Vec<CopiedKeyspace<'n>>> {
+    let mut keyspaces = Vec::new();
+    for name in [None].into_iter().chain(names.iter().map(Some)) {
+        let source = keyspace_of(from, name)?;
+        loader.enter(name.cloned())?;
+        let mut keys = 0;
+        let prehashed = copy_entries(&source, loader, progress, &mut |row| {
+            if name.is_none() && leased.contains(&row.key) {
+                return false;
+            }
+            keys += 1;
+            // An expired entry would replace a later value of its key, and so delete it.
+            row.deadline.is_none_or(|deadline| deadline > now)
+        })?;
+        keyspaces.push(CopiedKeyspace { name, source, entries: keys + prehashed, prehashed });
+    }
+    Ok(keyspaces)
+}
+
+/// The existing namespace `name` of `place`, or without a name `place` itself.
+fn keyspace_of(place: &Place, name: Option<&String>) -> Result<Place> {
+    match name {
+        Some(name) => place.part(name, false),
+        None => Ok(place.clone()),
+    }
+}
+
+/// The keys of `from` that have a lease of etcd. Only the main keyspace has leases.
+///
+/// A copy of such a key would have no lease, so a lock would stay locked.
 pub(crate) fn leased_keys_of(from: &Place, view: &dyn View, limit: usize) -> Result<HashSet<Bytes>> {
     if !from.name().is_empty() {
         return Ok(HashSet::new());
@@ -176,11 +230,12 @@ pub(crate) fn names_of(place: &Place, is_whole: bool) -> Result<Vec<String>> {
     fault.map_or(Ok(names), |fault| Err(Failure::Damage(fault)))
 }
 
-/// An older commit may return into its own store.
+/// Whether the source is an older commit. Such a commit may be copied into its own store.
 fn is_past(from: &Place) -> bool {
     matches!(from.at(), At::Commit(_))
 }
 
+/// Refuses a target that is the source, and without `force` a target that has entries.
 fn check_target(from: &Place, into: &Place, is_whole: bool, force: bool) -> Result<()> {
     let refused = |why: &str| Err(Failure::Refused(format!("cannot copy to {}: {why}", into.shown)));
     if from.store_id() == into.store_id() && from.name() == into.name() && !is_past(from) {
@@ -199,8 +254,9 @@ fn check_target(from: &Place, into: &Place, is_whole: bool, force: bool) -> Resu
     refused(&format!("it has {} already; --force adds to them", counted(entries, "entry", "entries")))
 }
 
-/// The entries of `into`. Fails unless they are the `copied` ones that have not expired, or more after `force`.
-fn count(from: &Place, into: &Place, copied: u64, force: bool, loaded: &Loaded) -> Result<u64> {
+/// Counts the entries of `into`. Fails if there are fewer than the `copied` entries that have not expired, or, without
+/// `force`, more than `copied`.
+fn check_count(from: &Place, into: &Place, copied: u64, force: bool, loaded: &Loaded) -> Result<u64> {
     let found = into.extent()?.entries;
     let mut expired = 0;
     if found < copied {
@@ -259,11 +315,14 @@ mod tests {
             later.always().at(pentad_engine::Timestamp(store.now().0 + 1_000 * 1_000_000_000));
             store.commit(later).unwrap();
         }
-        let counts = || [false, true].map(|force| count(&from, &into, 2, force, &Loaded::default()).ok());
+        let counts =
+            || [false, true].map(|force| check_count(&from, &into, 2, force, &Loaded::default()).ok());
         assert_eq!(counts(), [None, None]);
         put(&into, "lasting", 3_600);
         assert_eq!(counts(), [Some(1), Some(1)]);
-        ["a", "b"].into_iter().for_each(|key| put(&into, key, 3_600));
+        for key in ["a", "b"] {
+            put(&into, key, 3_600);
+        }
         assert_eq!(counts(), [None, Some(3)]);
     }
 }

@@ -18,28 +18,30 @@ pub(super) struct Caveats {
     start: Vec<u8>,
     /// The length of the complete rows in `start`.
     rows_bytes: usize,
-    /// The entries that need each option of `import`.
+    /// The number of entries that need `import --exact`.
     exact: u64,
+    /// The number of entries that need `import --escaped`.
     escaped: u64,
+    /// The number of entries that need `import --formulas-as-text`.
     marked: u64,
-    /// The entries with formulas that are not marked as text, and the first key.
+    /// The number of entries with formulas that are not marked as text.
     formulas: u64,
+    /// The key of the first entry with an unmarked formula.
     first_formula: Option<String>,
 }
 
 impl Caveats {
     pub(super) fn new(format: Format, dialect: Dialect) -> Self {
-        let (start, first_formula) = (Vec::new(), None);
         Self {
             format,
             dialect,
-            start,
+            start: Vec::new(),
             rows_bytes: 0,
             exact: 0,
             escaped: 0,
             marked: 0,
             formulas: 0,
-            first_formula,
+            first_formula: None,
         }
     }
 
@@ -90,17 +92,19 @@ impl Caveats {
                 && !reads_as_written(self.format, self.dialect, dialect, &self.start, self.rows_bytes)
         };
         let has_no_header = self.dialect.header == Some(false);
+        // If an import would misread the beginning of the output, that counts as one entry.
+        let needs_exact = self.exact.max(u64::from(is_misread(self.dialect.header)));
+        let needs_no_header = u64::from(has_no_header && is_misread(None));
         let needed = [
-            (self.exact.max(is_misread(self.dialect.header).into()), "--exact"),
-            ((has_no_header && is_misread(None)).into(), "--no-header"),
+            (needs_exact, "--exact"),
+            (needs_no_header, "--no-header"),
             (self.escaped, "--escaped"),
             (self.marked, "--formulas-as-text"),
         ];
         let options: Vec<_> =
             needed.iter().filter(|(entries, _)| *entries > 0).map(|(_, option)| *option).collect();
         let mut warnings = Vec::new();
-        if let Some(entries) = needed.iter().map(|(entries, _)| *entries).max().filter(|entries| *entries > 0)
-        {
+        if let Some(entries @ 1..) = needed.iter().map(|(entries, _)| *entries).max() {
             let entries = counted(entries, "entry is", "entries are");
             let at_least = if options.len() > 1 { "at least " } else { "" };
             warnings.push(format!(
@@ -145,7 +149,7 @@ mod tests {
     use super::*;
     use crate::formats::{Choice, WriteError, writer};
     use crate::verbs::export::rows::write_entry;
-    use crate::verbs::import::Wanted;
+    use crate::verbs::import::RowOptions;
 
     type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
 
@@ -188,7 +192,8 @@ mod tests {
 
     /// The output and its warnings; `None` if the format refuses an entry.
     fn export(format: Format, dialect: Dialect, pairs: &Pairs) -> Option<(Vec<u8>, String)> {
-        let (mut rows, mut out) = (writer(format, dialect).unwrap(), Vec::new());
+        let mut rows = writer(format, dialect).unwrap();
+        let mut out = Vec::new();
         let mut caveats = Caveats::new(format, dialect);
         rows.begin(&mut caveats.record(&mut out)).unwrap();
         for (key, value) in pairs {
@@ -211,12 +216,17 @@ mod tests {
             escaped,
             text: !advice.contains("--exact"),
             header: advice.contains("--no-header").then_some(false),
-            marked_formulas: Formulas::of(format, escaped).filter(|_| advice.contains("--formulas-as-text")),
+            marked_formulas: if advice.contains("--formulas-as-text") {
+                Formulas::of(format, escaped)
+            } else {
+                None
+            },
             ..Dialect::EXACT
         };
-        let wanted = Wanted { format, dialect, choice: Choice::default(), separator: None, encoding: None };
+        let options =
+            RowOptions { format, dialect, choice: Choice::default(), separator: None, encoding: None };
         let plan =
-            wanted.settle_start(Path::new("export"), bytes, true).map_err(|failure| failure.to_string())?;
+            options.plan_stream(Path::new("export"), bytes, true).map_err(|failure| failure.to_string())?;
         let mut rows = plan.reader(bytes).unwrap();
         Ok(std::iter::from_fn(|| rows.next_row().unwrap()).map(|row| (row.key, row.value)).collect())
     }
@@ -234,13 +244,13 @@ mod tests {
             for format in [Format::Lines, Format::Tsv, Format::Csv, Format::Jsonl, Format::Json] {
                 let mut pairs: Pairs = entries.clone().into_iter().collect();
                 if format == Format::Lines {
-                    pairs.iter_mut().zip(1..).for_each(|((key, _), line)| *key = format!("{line:012}").into());
+                    for ((key, _), line) in pairs.iter_mut().zip(1..) { *key = format!("{line:012}").into(); }
                 }
                 let escaped = escaped && format.can_be_escaped();
                 let dialect = Dialect {
                     escaped,
                     header: (no_header && format == Format::Csv).then_some(false),
-                    marked_formulas: Formulas::of(format, escaped).filter(|_| marks),
+                    marked_formulas: if marks { Formulas::of(format, escaped) } else { None },
                     ..Dialect::EXACT
                 };
                 let Some((bytes, advice)) = export(format, dialect, &pairs) else { continue };

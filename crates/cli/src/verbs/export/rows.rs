@@ -55,7 +55,8 @@ pub(super) fn write_rows(
         }
         Target::file(path, policy.force)?
     };
-    let (exported, caveats) = (Unpacked::default(), Caveats::new(format, dialect));
+    let exported = Unpacked::default();
+    let caveats = Caveats::new(format, dialect);
     let mut export = Export { rows, format, dialect, table, target, policy, progress, exported, caveats };
     match export.write_all(place, arguments.all_namespaces) {
         Ok(()) => {}
@@ -106,7 +107,8 @@ impl Export<'_> {
             let refused = |key: &[u8], why: &str| {
                 let within =
                     namespace.map(|name| format!(" of the namespace {}", escape_key(name.as_bytes())));
-                let (key, within) = (escape_key(key), within.unwrap_or_default());
+                let key = escape_key(key);
+                let within = within.unwrap_or_default();
                 Failure::Refused(format!("{format} cannot hold key {key}{within}: {why}"))
             };
             let row = row.map_err(Failure::from).and_then(|row| Ok((value_of(place, &row, &refused)?, row)));
@@ -141,6 +143,8 @@ impl Export<'_> {
     }
 }
 
+/// Whether a catalog record belongs to a namespace that no longer exists.
+///
 /// Versions before 0.1.3 and `pentad-engine` leave the records of tables behind when they drop a namespace.
 fn is_of_dropped_namespace(place: &Place, record: &[u8]) -> Result<bool> {
     let Some((namespace, _)) = split_catalog_key(record) else { return Ok(false) };
@@ -153,7 +157,8 @@ fn is_of_dropped_namespace(place: &Place, record: &[u8]) -> Result<bool> {
 
 /// The value of a row. A value that is too long for a row is refused before it is read.
 fn value_of(place: &Place, row: &Row, refused: &dyn Fn(&[u8], &str) -> Failure) -> Result<Bytes> {
-    let (view, lookup) = (place.held()?, Lookup::Key(&row.key));
+    let view = place.held()?;
+    let lookup = Lookup::Key(&row.key);
     let length = match &row.value {
         Some(value) => value.len() as u64,
         None => wait(view.info(lookup))?.map_or(0, |info| info.length),

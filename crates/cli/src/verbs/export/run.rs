@@ -35,12 +35,16 @@ pub(crate) fn run(global: &Global, arguments: &ExportArgs) -> Result<()> {
         let target = Session { namespace: None, ..Session::new(global, address) };
         return export(global, arguments, |place, _| write_store(place, &target, arguments));
     }
-    let format = format(arguments)?;
+    check_compression(arguments)?;
+    let format = select_format(arguments)?;
+    check_options(arguments, format)?;
+    let marked_formulas =
+        if arguments.formulas_as_text { Formulas::of(format, arguments.escaped) } else { None };
     let dialect = Dialect {
         escaped: arguments.escaped,
         header: arguments.no_header.then_some(false),
         drop_keys: arguments.drop_keys,
-        marked_formulas: Formulas::of(format, arguments.escaped).filter(|_| arguments.formulas_as_text),
+        marked_formulas,
         ..Dialect::EXACT
     };
     let policy = Policy { force: arguments.force, skip_damaged: arguments.skip_damaged };
@@ -59,7 +63,9 @@ pub(crate) fn run(global: &Global, arguments: &ExportArgs) -> Result<()> {
         if table.is_none() {
             exported.warnings.extend(lost_types(place, arguments.all_namespaces));
         }
-        if let (Some(table), Some(name), false) = (&table, &arguments.table, arguments.drop_keys) {
+        if !arguments.drop_keys
+            && let (Some(table), Some(name)) = (&table, &arguments.table)
+        {
             exported.warnings.push(table.import_note(name));
         }
         Ok(exported)
@@ -143,7 +149,9 @@ fn export(
     }
     let unknown = fault.map(|fault| format!("namespaces may be missing from this export: {fault}"));
     let notes = exported.warnings.iter().cloned().chain(losses(&exported));
-    notes.chain(namespaces_left_out(&others)).chain(unknown).for_each(|note| warn(&note));
+    for note in notes.chain(namespaces_left_out(&others)).chain(unknown) {
+        warn(&note);
+    }
     match exported.damaged {
         0 => Ok(()),
         entries => {
@@ -205,8 +213,8 @@ fn report(
     output.finish()
 }
 
-fn format(arguments: &ExportArgs) -> Result<Format> {
-    let standard = is_standard(&arguments.path);
+/// Refuses a path that promises a compressor other than gzip. With `--format`, it only warns.
+fn check_compression(arguments: &ExportArgs) -> Result<()> {
     if let Some(extension) = other_compression(&arguments.path)
         && arguments.format != Some(Format::Dir)
         && !arguments.path.is_dir()
@@ -221,6 +229,12 @@ fn format(arguments: &ExportArgs) -> Result<Format> {
         // Existing scripts rely on such a file, for example as their backup.
         warn(&format!("{path} will not be compressed: {advice}"));
     }
+    Ok(())
+}
+
+/// The format that `--format` names, or else the format that the path suggests.
+fn select_format(arguments: &ExportArgs) -> Result<Format> {
+    let standard = is_standard(&arguments.path);
     let format = match arguments.format {
         Some(Format::Dir) if standard => {
             return Err(Failure::Usage(
@@ -247,6 +261,11 @@ fn format(arguments: &ExportArgs) -> Result<Format> {
             None => Format::Dir,
         },
     };
+    Ok(format)
+}
+
+/// Refuses the options that do not apply to `format`.
+fn check_options(arguments: &ExportArgs, format: Format) -> Result<()> {
     let unfit = |option: &str, formats: &str| {
         let name = format.name();
         Err(Failure::Usage(format!("{option} is for {formats}, and the output is {name}")))
@@ -269,7 +288,7 @@ fn format(arguments: &ExportArgs) -> Result<Format> {
     if arguments.all_namespaces && !matches!(format, Format::Jsonl | Format::Json) {
         return unfit("--all-namespaces", "jsonl and json");
     }
-    Ok(format)
+    Ok(())
 }
 
 /// Whether `path` has the extension of an unsupported file type. The user then does not expect a directory.

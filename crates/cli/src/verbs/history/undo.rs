@@ -106,7 +106,7 @@ fn report(global: &Global, commit: u64, counts: Counts) -> Result<()> {
 }
 
 impl Undo<'_> {
-    /// Without a name or a prefix, it searches all namespaces.
+    /// Restores the entries that the commit has deleted. Without a `namespace` or a prefix, it searches all namespaces.
     fn restore_all(&self, namespace: Option<&str>, counts: &mut Counts) -> Result<()> {
         if let Some(name) = namespace
             && let Some(before) = self.view_in_same_namespace(name)?
@@ -126,6 +126,8 @@ impl Undo<'_> {
             }
         }
         // The writes of the undo may push the commit out of the batch log, so the search comes first.
+        // The namespaces in `logged` still exist, so the log lists their deleted keys. The namespaces in `dropped` were
+        // dropped by the commit or since.
         let mut logged = Vec::new();
         let mut dropped = Vec::new();
         for name in &names {
@@ -151,11 +153,17 @@ impl Undo<'_> {
     }
 
     fn has_entries(&self, view: &dyn View) -> Result<bool> {
-        if Blocking(view.scan(Scan { limit: 1, ..Scan::keys(self.range()) })).next().transpose()?.is_some() {
+        let first_row =
+            Blocking(view.scan(Scan { limit: 1, ..Scan::keys(self.range()) })).next().transpose()?;
+        if first_row.is_some() {
             return Ok(true);
         }
-        Ok(self.range() == KeyRange::ALL
-            && Blocking(view.newest_first(Values::None, 1)).next().transpose()?.is_some())
+        if self.range() != KeyRange::ALL {
+            return Ok(false);
+        }
+        // A scan does not find the entries without a key.
+        let newest = Blocking(view.newest_first(Values::None, 1)).next().transpose()?;
+        Ok(newest.is_some())
     }
 
     fn has_deletes_in(&self, name: &str) -> Result<bool> {
@@ -191,8 +199,8 @@ impl Undo<'_> {
         self.prefix.as_ref().filter(|prefix| !prefix.is_empty()).map_or(KeyRange::ALL, KeyRange::prefix)
     }
 
-    /// Makes the restorer at its first use, because it reads all later commits.
-    fn start<'s, 'r>(
+    /// The restorer in `slot`. It is created at its first use, because that reads all later commits.
+    fn restorer_in<'s, 'r>(
         &'r self,
         slot: &'s mut Option<Restorer<'r>>,
         place: &'r Place,
@@ -214,13 +222,14 @@ impl Undo<'_> {
             keys.sort_unstable();
             keys.dedup();
             for keys in keys.chunks(CHUNK_KEYS) {
-                self.start(&mut restorer, &place, &*before)?.restore(keys, counts)?;
+                self.restorer_in(&mut restorer, &place, &*before)?.restore(keys, counts)?;
             }
             Ok(())
         })
     }
 
-    /// The log lists no keys of a dropped namespace. So this restores those that the view after the commit lacks.
+    /// Restores the keys of a dropped namespace that `before` has and `after` lacks. The log lists no keys of such a
+    /// namespace.
     fn restore_missing(
         &self,
         name: &str,
@@ -233,7 +242,7 @@ impl Undo<'_> {
         let mut restorer = None;
         if after.is_none() {
             counts.namespaces += 1;
-            self.start(&mut restorer, &place, &*before)?.restore_prehashed(counts)?;
+            self.restorer_in(&mut restorer, &place, &*before)?.restore_prehashed(counts)?;
         }
         let mut rows = Blocking(before.scan(Scan::keys(self.range()))).peekable();
         while rows.peek().is_some() {
@@ -248,7 +257,7 @@ impl Undo<'_> {
                 keys.retain(|key| !kept.contains(key));
             }
             if !keys.is_empty() {
-                self.start(&mut restorer, &place, &*before)?.restore(&keys, counts)?;
+                self.restorer_in(&mut restorer, &place, &*before)?.restore(&keys, counts)?;
             }
         }
         Ok(())

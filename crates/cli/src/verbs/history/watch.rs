@@ -21,7 +21,8 @@ use crate::text::time::rfc3339;
 pub(crate) fn run(global: &Global, arguments: &WatchArgs) -> Result<()> {
     let key = global.key("--key", arguments.key.as_deref())?.map(WatchFilter::Key);
     let prefix = global.key("--prefix", arguments.prefix.as_deref())?.map(WatchFilter::Prefix);
-    let (filter, previous) = (key.or(prefix).unwrap_or_default(), arguments.previous);
+    let filter = key.or(prefix).unwrap_or_default();
+    let previous = arguments.previous;
     session::open(global, if previous { Access::History } else { Access::Read }, |place| {
         place.needs(!previous || place.capabilities().history, "--previous")?;
         let from = arguments.from.or(place.extent()?.oldest_commit);
@@ -33,7 +34,10 @@ pub(crate) fn run(global: &Global, arguments: &WatchArgs) -> Result<()> {
             let event = match events.0.next().now_or_never() {
                 Some(event) => event,
                 // The next commit may take long to arrive.
-                None => output.flush().map(|()| events.next())?,
+                None => {
+                    output.flush()?;
+                    events.next()
+                }
             };
             let Some(event) = event else { break };
             let commit = match event? {
@@ -58,7 +62,7 @@ pub(crate) fn run(global: &Global, arguments: &WatchArgs) -> Result<()> {
 /// tabs.
 fn write_line(out: &mut dyn Write, sequence: u64, change: &Change, with_previous: bool) -> io::Result<()> {
     write!(out, "{sequence}\t{}", operation(change))?;
-    let previous = change.previous.as_ref().filter(|_| with_previous);
+    let previous = if with_previous { change.previous.as_ref() } else { None };
     for (label, bytes) in [("\t", Some(&change.key)), ("\t", change.value.as_ref()), ("\twas\t", previous)] {
         if let Some(bytes) = bytes {
             out.write_all(label.as_bytes())?;
@@ -83,13 +87,16 @@ fn write_object(out: &mut dyn Write, commit: &Commit, with_previous: bool) -> io
         }
         write_field(out, "key", &change.key)?;
         write!(out, r#","op":"{}""#, operation(change))?;
-        match &change.previous {
-            _ if !with_previous => {}
-            Some(previous) => out.write_all(b",").and_then(|()| write_field(out, "previous", previous))?,
-            None => out.write_all(br#","previous":null"#)?,
+        if with_previous {
+            out.write_all(b",")?;
+            match &change.previous {
+                Some(previous) => write_field(out, "previous", previous)?,
+                None => out.write_all(br#""previous":null"#)?,
+            }
         }
         if let Some(value) = &change.value {
-            out.write_all(b",").and_then(|()| write_field(out, "value", value))?;
+            out.write_all(b",")?;
+            write_field(out, "value", value)?;
         }
         out.write_all(b"}")?;
     }

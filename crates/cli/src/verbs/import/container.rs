@@ -84,7 +84,7 @@ impl Container {
                 examples.offer(key);
             }
             let staged = loader.stage(&mut stored.open(&self.file), progress)?;
-            let staged = staged.map_err(|error| input::failure(&self.name, error))?;
+            let staged = staged.or_fail(|error| input::failure(&self.name, error))?;
             loader.add_hashed(stored.hash, key, staged, Position::Byte(stored.offset + stored.length))?;
         }
         let unused =

@@ -11,6 +11,7 @@ use crate::formats::{ROW_VALUE_BYTES_MAX, ReadRows, Row, RowError};
 use crate::input;
 use crate::interrupt;
 use crate::loader::{Loader, Position};
+use crate::payload::Staged;
 use crate::progress::Progress;
 use crate::text::human::count;
 use crate::verbs::import::remarks::Remarks;
@@ -49,7 +50,10 @@ pub(crate) fn feed_rows(
         let row = match rows.next_row() {
             Ok(Some(row)) => row,
             Ok(None) => {
-                return rows.empty_namespaces().iter().try_for_each(|name| loader.enter(Some(name.clone())));
+                for name in rows.empty_namespaces() {
+                    loader.enter(Some(name))?;
+                }
+                return Ok(());
             }
             Err(RowError::Io(error)) => return Err(input::failure(name, error)),
             Err(RowError::Malformed { line, what } | RowError::NotText { line, what }) => {
@@ -102,14 +106,14 @@ pub(crate) fn feed_tree(
                     .map_err(|what| Failure::Input(format!("cannot import {}: {what}", path.display())))?;
                 let staged = match open_file(&path) {
                     Ok(mut file) => loader.stage(&mut file, progress)?,
-                    Err(error) => Err(error),
+                    Err(error) => Staged::Unreadable(error),
                 };
                 match staged {
-                    Ok(staged) => {
+                    Staged::Value(value) => {
                         examples.offer(&key);
-                        loader.add(&key, staged, Expiry::Never, Position::File(key.clone()))?;
+                        loader.add(&key, value, Expiry::Never, Position::File(key.clone()))?;
                     }
-                    Err(error) => {
+                    Staged::Unreadable(error) => {
                         let why = format!("{}: {error}", path.display());
                         note(progress, &mut skipped.unreadable, "file that cannot be read", &why);
                     }

@@ -48,11 +48,27 @@ const NAMES: [&str; 32] = [
 #[derive(Debug, Default)]
 pub(crate) struct FirstEntry {
     rows: u64,
-    /// The line, key and value of the first entry, if these are short enough for names.
-    first: Option<(u64, [String; 2])>,
-    /// For key and value: how many later rows have a number there, and whether one has other text.
-    numbers: [u64; 2],
-    has_text: [bool; 2],
+    /// The first entry, if its key and value are short enough to be the names of columns.
+    first: Option<Candidate>,
+    /// The contents of the later rows, for the key and for the value.
+    columns: [Column; 2],
+}
+
+/// A row that may be a header.
+#[derive(Debug)]
+struct Candidate {
+    line: u64,
+    /// The key and the value.
+    fields: [String; 2],
+}
+
+/// The contents of one column below the first entry.
+#[derive(Debug, Default)]
+struct Column {
+    /// How many rows have a number in the column.
+    numbers: u64,
+    /// Whether a row has other text in the column.
+    has_text: bool,
 }
 
 impl FirstEntry {
@@ -64,19 +80,24 @@ impl FirstEntry {
         let fields = [row.key.trim_ascii(), value.trim_ascii()];
         if self.rows == 1 {
             let are_short = fields.iter().all(|field| field.len() <= NAME_BYTES_MAX);
-            self.first =
-                are_short.then(|| (row.line, fields.map(|field| String::from_utf8_lossy(field).into())));
+            if are_short {
+                let fields = fields.map(|field| String::from_utf8_lossy(field).into());
+                self.first = Some(Candidate { line: row.line, fields });
+            }
             return;
         }
-        for (column, field) in fields.into_iter().enumerate() {
-            self.numbers[column] += u64::from(is_number(field));
-            self.has_text[column] |= !field.is_empty() && !is_number(field);
+        for (column, field) in self.columns.iter_mut().zip(fields) {
+            column.numbers += u64::from(is_number(field));
+            column.has_text |= !field.is_empty() && !is_number(field);
         }
     }
 
     /// The note for a table whose header the reader has skipped.
     pub(crate) fn below_header(&self) -> Option<String> {
-        let row = self.describe().filter(|_| self.looks_like_names())?;
+        if !self.looks_like_names() {
+            return None;
+        }
+        let row = self.describe()?;
         Some(format!(
             "{row} looks like a second header and was imported as an entry; if it is one, remove that line"
         ))
@@ -84,7 +105,7 @@ impl FirstEntry {
 
     /// The note for a table without a header. If the format usually has one (`is_usual`), any two words count.
     pub(crate) fn without_header(&self, is_usual: bool) -> Option<String> {
-        let (_, [key, value]) = self.first.as_ref()?;
+        let [key, value] = &self.first.as_ref()?.fields;
         let row = self.describe()?;
         let advice = "--header skips it, and --no-header suppresses this note";
         if self.rows > 1 && key.eq_ignore_ascii_case("value") && value.eq_ignore_ascii_case("key") {
@@ -103,16 +124,17 @@ impl FirstEntry {
     }
 
     fn describe(&self) -> Option<String> {
-        let (line, [key, value]) = self.first.as_ref()?;
+        let Candidate { line, fields: [key, value] } = self.first.as_ref()?;
         Some(format!("line {} ({}, {})", count(*line), shown(key.as_bytes()), shown(value.as_bytes())))
     }
 
     /// Whether the first entry has two common names, or text above a column of numbers.
     fn looks_like_names(&self) -> bool {
-        let Some((_, fields)) = &self.first else { return false };
+        let Some(Candidate { fields, .. }) = &self.first else { return false };
         let heads_numbers = |column: usize| {
             let numbers_min = if fields.iter().any(|field| is_name(field)) { 1 } else { 2 };
-            !fields[column].is_empty() && self.numbers[column] >= numbers_min && !self.has_text[column]
+            let Column { numbers, has_text } = self.columns[column];
+            !fields[column].is_empty() && numbers >= numbers_min && !has_text
         };
         !fields.iter().any(|field| is_number(field.as_bytes()))
             && (fields.iter().all(|field| is_name(field)) || heads_numbers(0) || heads_numbers(1))

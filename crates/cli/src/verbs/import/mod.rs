@@ -16,6 +16,6 @@ mod run;
 mod source;
 
 #[cfg(test)]
-pub(crate) use plan::Wanted;
+pub(crate) use plan::RowOptions;
 pub(crate) use plan::{START_BYTES, reads_as_written};
 pub(crate) use run::run;

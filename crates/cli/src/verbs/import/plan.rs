@@ -27,7 +27,7 @@ pub(crate) const START_BYTES: usize = 256 << 10;
 
 /// The user's options for the rows.
 #[derive(Debug)]
-pub(crate) struct Wanted {
+pub(crate) struct RowOptions {
     pub(crate) format: Format,
     pub(crate) dialect: Dialect,
     pub(crate) choice: Choice,
@@ -56,24 +56,28 @@ struct Survey {
     has_enclosed: bool,
 }
 
-impl Wanted {
+impl RowOptions {
     /// Reads `file` to its end, and decides how to read it again.
-    pub(super) fn settle_file(&self, name: &Path, file: &RowFile<'_>) -> Result<Plan> {
-        let again = || file.contents();
+    pub(super) fn plan_file(&self, name: &Path, file: &RowFile<'_>) -> Result<Plan> {
+        let reopen = || file.contents();
         let mut start = Vec::new();
-        let read = again().take(START_BYTES as u64).read_to_end(&mut start);
+        let read = reopen().take(START_BYTES as u64).read_to_end(&mut start);
         read.map_err(|error| input::failure(name, error))?;
-        self.settle(name, &start, start.len() < START_BYTES, &again)
+        self.checked_plan(name, &start, start.len() < START_BYTES, &reopen)
     }
 
     /// Decides how to read an input that begins with `start`. `is_whole` says whether `start` is the whole
     /// input.
-    pub(crate) fn settle_start(&self, name: &Path, start: &[u8], is_whole: bool) -> Result<Plan> {
-        if is_whole { self.settle(name, start, true, &|| start) } else { self.plan(name, start, false) }
+    pub(crate) fn plan_stream(&self, name: &Path, start: &[u8], is_whole: bool) -> Result<Plan> {
+        if is_whole {
+            self.checked_plan(name, start, true, &|| start)
+        } else {
+            self.first_plan(name, start, false)
+        }
     }
 
     /// The plan that the beginning suggests.
-    fn plan(&self, name: &Path, start: &[u8], is_whole: bool) -> Result<Plan> {
+    fn first_plan(&self, name: &Path, start: &[u8], is_whole: bool) -> Result<Plan> {
         let Self { format, mut dialect, .. } = *self;
         let refused = |what: String| Failure::Input(format!("cannot import {}: {what}", name.display()));
         let mut coding = Coding::EXACT;
@@ -110,17 +114,20 @@ impl Wanted {
         Ok(plan)
     }
 
-    /// Tries this plan on all rows, and then the plans that its errors suggest.
-    fn settle<R: BufRead>(
+    /// Finds a plan that can read all rows. `reopen` returns the input from its first byte.
+    ///
+    /// It tries the first plan, and then the plans that its errors suggest: another meaning of quotes, no header, and binary
+    /// data.
+    fn checked_plan<R: BufRead>(
         &self,
         name: &Path,
         start: &[u8],
         is_whole: bool,
-        again: &dyn Fn() -> R,
+        reopen: &dyn Fn() -> R,
     ) -> Result<Plan> {
-        let plan = self.plan(name, start, is_whole)?;
-        let checked = plan.check(again());
-        if let Some(better) = plan.with_other_quoting(&checked, again) {
+        let plan = self.first_plan(name, start, is_whole)?;
+        let checked = plan.check(reopen());
+        if let Some(better) = plan.with_other_quoting(&checked, reopen) {
             return Ok(better);
         }
         // Below a header that was only guessed, the rows may still be keys and values with tabs.
@@ -132,18 +139,18 @@ impl Wanted {
                 count(*line)
             );
             let raw = Plan { dialect: self.dialect, note: Some(note), ..plan.clone() };
-            if raw.check(again()).is_ok() {
+            if raw.check(reopen()).is_ok() {
                 return Ok(raw);
             }
         }
         match checked.err() {
             None => Ok(plan),
             Some(RowError::NotText { line, .. })
-                if self.may_be_bytes() && has_control_bytes(again(), name)? =>
+                if self.may_be_bytes() && has_control_bytes(reopen(), name)? =>
             {
                 let dialect = Dialect { header: self.dialect.header, ..plan.dialect };
                 let exact = Plan { dialect, ..plan }.exact(line);
-                exact.check(again()).map_err(|error| failure(name, error))?;
+                exact.check(reopen()).map_err(|error| failure(name, error))?;
                 Ok(exact)
             }
             Some(error) => Err(failure(name, error)),
@@ -184,7 +191,7 @@ impl Plan {
     fn with_other_quoting<R: BufRead>(
         &self,
         checked: &Result<Survey, RowError>,
-        again: &dyn Fn() -> R,
+        reopen: &dyn Fn() -> R,
     ) -> Option<Self> {
         if !self.guesses_quotes() {
             return None;
@@ -192,17 +199,17 @@ impl Plan {
         let rows_min = match (checked, self.has_raw_tabs()) {
             (Err(RowError::Malformed { .. }), false) => {
                 let with = |quoting| Self { dialect: Dialect { quoting, ..self.dialect }, ..self.clone() };
-                return [Quoting::Literal, Quoting::WithTabs]
-                    .into_iter()
-                    .map(with)
-                    .find(|plan| plan.check(again()).is_ok());
+                let mut candidates = [Quoting::Literal, Quoting::WithTabs].into_iter().map(with);
+                return candidates.find(|plan| plan.check(reopen()).is_ok());
             }
             (Err(RowError::Malformed { .. }), true) => 0,
             // Every line is a valid row, so quotes must not join lines.
             (Ok(Survey { rows, has_enclosed: true }), true) => *rows,
             _ => return None,
         };
-        Some(self.enclosed()).filter(|plan| plan.check(again()).is_ok_and(|survey| survey.rows >= rows_min))
+        let enclosed = self.enclosed();
+        let fits = enclosed.check(reopen()).is_ok_and(|survey| survey.rows >= rows_min);
+        fits.then_some(enclosed)
     }
 
     /// Reads all rows without storing them.
@@ -256,9 +263,9 @@ pub(crate) fn reads_as_written(
         entries.map(|row| row.ok().map(|row| (row.key, row.value))).collect::<Option<Vec<_>>>()
     };
     let dialect = Dialect { text: true, ..read };
-    let wanted = Wanted { format, dialect, choice: Choice::default(), separator: None, encoding: None };
-    wanted
-        .plan(Path::new(""), start, start.len() < START_BYTES)
+    let options = RowOptions { format, dialect, choice: Choice::default(), separator: None, encoding: None };
+    options
+        .first_plan(Path::new(""), start, start.len() < START_BYTES)
         .is_ok_and(|plan| plan.coding == Coding::EXACT && entries(plan.dialect) == entries(written))
 }
 

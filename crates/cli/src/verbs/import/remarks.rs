@@ -19,12 +19,19 @@ pub(crate) struct Remarks {
     rows: u64,
     first: FirstEntry,
     repeats: Repeats,
-    spaced: Seen,
-    quoted_keys: Seen,
-    quoted: Seen,
-    with_tabs: Seen,
-    with_semicolons: Seen,
-    escaped: Seen,
+    /// Keys that begin or end with white space.
+    spaced: Occurrences,
+    /// Keys of tsv that seem to be quoted.
+    quoted_keys: Occurrences,
+    /// Values of tsv that seem to be quoted.
+    quoted: Occurrences,
+    /// Values of tsv that contain a tab.
+    with_tabs: Occurrences,
+    /// Keys of csv that contain a semicolon.
+    with_semicolons: Occurrences,
+    /// Fields in which every backslash begins a valid escape.
+    escaped: Occurrences,
+    /// Whether a field has a backslash that begins no escape, which shows that the input is not escaped.
     has_plain_backslash: bool,
     /// Empty lines at the end of the input.
     empty: u64,
@@ -36,12 +43,12 @@ pub(crate) struct Remarks {
 
 /// Rows of one kind: their number, and the first one.
 #[derive(Debug, Default)]
-pub(super) struct Seen {
+pub(super) struct Occurrences {
     count: u64,
     first: Option<(u64, String)>,
 }
 
-impl Seen {
+impl Occurrences {
     pub(super) fn note(&mut self, line: u64, bytes: &[u8]) {
         self.count += 1;
         self.first.get_or_insert_with(|| (line, shown(bytes)));
@@ -65,12 +72,12 @@ impl Remarks {
             rows: 0,
             first: FirstEntry::default(),
             repeats: Repeats::new(),
-            spaced: Seen::default(),
-            quoted_keys: Seen::default(),
-            quoted: Seen::default(),
-            with_tabs: Seen::default(),
-            with_semicolons: Seen::default(),
-            escaped: Seen::default(),
+            spaced: Occurrences::default(),
+            quoted_keys: Occurrences::default(),
+            quoted: Occurrences::default(),
+            with_tabs: Occurrences::default(),
+            with_semicolons: Occurrences::default(),
+            escaped: Occurrences::default(),
             has_plain_backslash: false,
             empty: 0,
             total: None,
@@ -208,7 +215,8 @@ mod tests {
     use crate::formats::reader;
 
     fn notes(format: Format, rows: &[(&str, &str)]) -> String {
-        let (dialect, choice) = (Dialect { text: true, ..Dialect::EXACT }, Choice::default());
+        let dialect = Dialect { text: true, ..Dialect::EXACT };
+        let choice = Choice::default();
         let mut remarks = Remarks::new(format, dialect, &choice, false);
         for ((key, value), line) in rows.iter().zip(1..) {
             remarks.see(&Row::new(key.as_bytes().into(), value.as_bytes().into(), line));

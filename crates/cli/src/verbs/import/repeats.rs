@@ -9,7 +9,7 @@ use pentad_engine::key_hash;
 
 use crate::formats::Row;
 use crate::text::human::count;
-use crate::verbs::import::remarks::Seen;
+use crate::verbs::import::remarks::Occurrences;
 
 /// This many hashes take 38 MB.
 const KEYS_MAX: usize = 3_500_000;
@@ -19,14 +19,17 @@ const VALUES_MAX: usize = 1_000;
 /// The keys seen so far.
 #[derive(Debug)]
 pub(crate) struct Repeats {
+    /// The hashes of the first keys, each combined with the hash of its namespace.
     keys: HashSet<u64>,
     keys_max: usize,
-    repeated: Seen,
+    repeated: Occurrences,
+    /// The namespace and the key of the previous row.
     previous: Option<(Option<String>, Vec<u8>)>,
     /// In sorted rows, equal keys are neighbours.
     is_sorted: bool,
     /// Keys that did not fit into `keys`.
     forgotten: u64,
+    /// The hashes of the first values.
     values: HashSet<u64>,
     has_equal_values: bool,
 }
@@ -36,7 +39,7 @@ impl Repeats {
         Self {
             keys: HashSet::new(),
             keys_max: KEYS_MAX,
-            repeated: Seen::default(),
+            repeated: Occurrences::default(),
             previous: None,
             is_sorted: true,
             forgotten: 0,

@@ -12,7 +12,7 @@ use crate::verbs::import::feed::Skipped;
 
 /// The target of the import, as named on the command line.
 #[derive(Clone, Debug)]
-pub(crate) struct Named {
+pub(crate) struct Destination {
     pub(crate) option: &'static str,
     pub(crate) name: String,
     /// The option that names its encryption key.
@@ -78,7 +78,7 @@ pub(crate) fn lines(
     loaded: &Loaded,
     skipped: Skipped,
     time: Duration,
-    place: &Named,
+    place: &Destination,
     examples: &Examples,
 ) -> Vec<String> {
     let mut lines = vec![format!(
@@ -115,7 +115,7 @@ pub(crate) fn lines(
 }
 
 /// The report for programs.
-pub(crate) fn object(loaded: &Loaded, skipped: Skipped, time: Duration, place: &Named) -> Value {
+pub(crate) fn object(loaded: &Loaded, skipped: Skipped, time: Duration, place: &Destination) -> Value {
     let mut object = Map::new();
     object.insert("imported".to_owned(), loaded.entries.into());
     object.insert("bytes".to_owned(), loaded.bytes.into());

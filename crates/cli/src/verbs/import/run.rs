@@ -40,23 +40,8 @@ pub(crate) fn run(global: &Global, arguments: &ImportArgs) -> Result<()> {
     let mut source = Source::find(global, arguments)?;
     interrupt::watch()?;
     let begun = Instant::now();
-    let nothing = |failure: Failure| failure.after("nothing was imported".to_owned());
-    let plan = match &mut source {
-        Source::Rows { name, origin: Origin::File(file), length, gzip, wanted } => {
-            let progress = Progress::new("checking", *length);
-            let plan = RowFile::new(name, file, *gzip, &progress).and_then(|file| {
-                *length = file.check_gzip(name)?.or(*length);
-                wanted.settle_file(name, &file)
-            });
-            progress.clear();
-            Some(plan.map_err(nothing)?)
-        }
-        Source::Container(container) => {
-            container.check(global.raw).map_err(nothing)?;
-            None
-        }
-        _ => None,
-    };
+    let plan = check_source(global, &mut source)
+        .map_err(|failure| failure.after("nothing was imported".to_owned()))?;
     let mut examples = Examples::default();
     // Programs of simd-r-drive cast values to typed slices, and rely on its 64 bytes.
     let alignment = matches!(source, Source::Container(_)).then_some(Alignment::CacheLine);
@@ -66,10 +51,30 @@ pub(crate) fn run(global: &Global, arguments: &ImportArgs) -> Result<()> {
             source.check_outside(&real_path(directory)?)?;
         }
         let (loaded, skipped) = load(global, arguments, (source, plan), place, &mut examples)?;
-        Ok((loaded, skipped, name_of(global, place)))
+        Ok((loaded, skipped, destination_of(global, place)))
     });
-    let (loaded, skipped, named) = imported.map_err(TableArgs::explain)?;
-    conclude(global, (loaded, skipped), begun.elapsed(), &named, &examples)
+    let (loaded, skipped, destination) = imported.map_err(TableArgs::explain)?;
+    conclude(global, &loaded, skipped, begun.elapsed(), &destination, &examples)
+}
+
+/// Reads a file of rows or a container to its end, and verifies it. Returns the plan for a file of rows.
+fn check_source(global: &Global, source: &mut Source) -> Result<Option<Plan>> {
+    match source {
+        Source::Rows { name, origin: Origin::File(file), length, gzip, options } => {
+            let progress = Progress::new("checking", *length);
+            let plan = RowFile::new(name, file, *gzip, &progress).and_then(|file| {
+                *length = file.check_gzip(name)?.or(*length);
+                options.plan_file(name, &file)
+            });
+            progress.clear();
+            plan.map(Some)
+        }
+        Source::Container(container) => {
+            container.check(global.raw)?;
+            Ok(None)
+        }
+        _ => Ok(None),
+    }
 }
 
 /// Imports a cluster or a store on object storage. It is opened first, so that a wrong URL creates nothing.
@@ -98,7 +103,7 @@ fn from_store(global: &Global, arguments: &ImportArgs, address: Address) -> Resu
     let begun = Instant::now();
     let mut examples = Examples::default();
     let source = Session { namespace: None, ..Session::new(global, address) };
-    let ((loaded, _), named) = source.open(Access::Read, |from| {
+    let ((loaded, _), destination) = source.open(Access::Read, |from| {
         from.held()?;
         warn_of_namespaces(from);
         arguments.alignment.apply(target(global)?, None)?.open(Access::Create, |into| {
@@ -110,10 +115,10 @@ fn from_store(global: &Global, arguments: &ImportArgs, address: Address) -> Resu
                 true
             });
             progress.clear();
-            Ok((loader.finish(fed)?, name_of(global, into)))
+            Ok((loader.finish(fed)?, destination_of(global, into)))
         })
     })?;
-    conclude(global, (loaded, Skipped::default()), begun.elapsed(), &named, &examples)
+    conclude(global, &loaded, Skipped::default(), begun.elapsed(), &destination, &examples)
 }
 
 /// An import reads only the main keyspace of a store, and goes on even if it cannot list the others.
@@ -135,34 +140,35 @@ fn warn_of_namespaces(from: &Place) {
     }
 }
 
-/// An import can take hours, so programs with `shared` must be able to start beside it.
+/// The store to import into. An import can take hours, so programs with `shared` must be able to start beside it.
 fn target(global: &Global) -> Result<Session<'_>> {
     Ok(Session { options: global.options().admit_shared(), ..Session::of(global)? })
 }
 
-fn name_of(global: &Global, place: &Place) -> report::Named {
+fn destination_of(global: &Global, place: &Place) -> report::Destination {
     let option = if global.endpoints().is_some() { "--endpoints" } else { "--store" };
     // With any other store, the key belongs to the source.
     let key_option = match global.address() {
         Ok(Address::Bucket(_)) => global.encryption_key_file.as_ref().map(crate::args::KeyFile::option),
         _ => None,
     };
-    report::Named { option, name: place.shown.clone(), key_option }
+    report::Destination { option, name: place.shown.clone(), key_option }
 }
 
 /// Prints the report. Fails if a part of the input is missing.
 fn conclude(
     global: &Global,
-    (loaded, skipped): (Loaded, Skipped),
+    loaded: &Loaded,
+    skipped: Skipped,
     time: Duration,
-    named: &report::Named,
+    destination: &report::Destination,
     examples: &Examples,
 ) -> Result<()> {
     let mut output = Output::new();
     if global.json {
-        output.json(&report::object(&loaded, skipped, time, named))?;
+        output.json(&report::object(loaded, skipped, time, destination))?;
     } else {
-        for line in report::lines(&loaded, skipped, time, named, examples) {
+        for line in report::lines(loaded, skipped, time, destination, examples) {
             output.line(&line)?;
         }
     }
@@ -240,7 +246,7 @@ fn feed(
             Ok(skipped)
         }
         Source::Container(container) => container.feed(loader, progress, examples),
-        Source::Rows { name, origin, gzip, wanted, .. } => {
+        Source::Rows { name, origin, gzip, options, .. } => {
             let mut input = Input::start(origin, gzip, progress.clone())?;
             let plan = match plan {
                 Some(plan) => plan,
@@ -248,7 +254,7 @@ fn feed(
                     let (start, is_whole) = input
                         .look_ahead(START_BYTES, LOOK_AHEAD_MAX)
                         .map_err(|error| input::failure(&name, error))?;
-                    wanted.settle_start(&name, start, is_whole)?
+                    options.plan_stream(&name, start, is_whole)?
                 }
             };
             loader.begin();
@@ -257,7 +263,9 @@ fn feed(
             feed_rows(&mut *rows, table, &mut remarks, &name, loader, examples)?;
             let left_out = rows.left_out().map(|what| format!("left out {what}"));
             let notes = rows.notes().into_iter().chain(remarks.notes(&*rows));
-            plan.note.iter().cloned().chain(left_out).chain(notes).for_each(|note| progress.note(&note));
+            for note in plan.note.iter().cloned().chain(left_out).chain(notes) {
+                progress.note(&note);
+            }
             Ok(Skipped::default())
         }
     }

@@ -12,7 +12,7 @@ use crate::gzip::{self, Gzip};
 use crate::input::Origin;
 use crate::real_path::real_path;
 use crate::verbs::import::container::Container;
-use crate::verbs::import::plan::Wanted;
+use crate::verbs::import::plan::RowOptions;
 
 /// An input that passed the first checks.
 #[derive(Debug)]
@@ -27,7 +27,7 @@ pub(crate) enum Source {
         /// The length in bytes, for a file.
         length: Option<u64>,
         gzip: Gzip,
-        wanted: Wanted,
+        options: RowOptions,
     },
     /// A container of simd-r-drive.
     Container(Container),
@@ -107,8 +107,9 @@ impl Source {
             (_, true) => Some(false),
             _ => None,
         };
-        let (escaped, text) = (arguments.escaped, !arguments.exact);
-        let marked_formulas = Formulas::of(format, escaped).filter(|_| arguments.formulas_as_text);
+        let escaped = arguments.escaped;
+        let text = !arguments.exact;
+        let marked_formulas = if arguments.formulas_as_text { Formulas::of(format, escaped) } else { None };
         let namespaces = global.namespace().is_none();
         let dialect = Dialect { escaped, header, text, marked_formulas, namespaces, ..Dialect::EXACT };
         let choice = Choice {
@@ -116,7 +117,8 @@ impl Source {
             value: arguments.value.clone(),
             row_as_json: arguments.row_as_json,
         };
-        let (separator, encoding) = (arguments.separator, arguments.encoding);
+        let separator = arguments.separator;
+        let encoding = arguments.encoding;
         // Exact rows may begin with any bytes, so only their name can tell.
         let gzip =
             if arguments.exact && !gzip::is_named(&arguments.path) { Gzip::Keep } else { Gzip::Unpack };
@@ -125,7 +127,7 @@ impl Source {
             origin,
             length,
             gzip,
-            wanted: Wanted { format, dialect, choice, separator, encoding },
+            options: RowOptions { format, dialect, choice, separator, encoding },
         })
     }
 

@@ -35,15 +35,16 @@ pub(crate) fn run(global: &Global, arguments: &DelArgs) -> Result<()> {
             |key: &Vec<u8>| table.as_ref().map_or_else(|| key.clone(), |table| table.show(key).into_bytes());
         let mut seen = HashSet::new();
         keys.retain(|key| seen.insert(key.clone()));
-        let found = find_absent(place, &keys)?;
+        let looked_up = find_absent(place, &keys)?;
         let mut batch = Batch::new();
-        for key in keys.iter().filter(|key| found.as_ref().is_none_or(|absent| !absent.contains(key))) {
+        for key in keys.iter().filter(|key| looked_up.as_ref().is_none_or(|absent| !absent.contains(key))) {
             batch.delete(key);
         }
         let Outcome { deleted, sequence, .. } =
             if batch.is_empty() { Outcome::default() } else { place.commit_blocking(batch)? };
         let absent_count = (keys.len() as u64).saturating_sub(deleted);
-        let absent = found.or_else(|| match (absent_count, deleted) {
+        // Without a lookup, the count of the commit names the absent keys only if it is all or none of them.
+        let absent = looked_up.or_else(|| match (absent_count, deleted) {
             (0, _) => Some(HashSet::new()),
             (_, 0) => Some(keys.iter().collect()),
             _ => None,
@@ -51,15 +52,7 @@ pub(crate) fn run(global: &Global, arguments: &DelArgs) -> Result<()> {
         let absent: Option<Vec<_>> =
             absent.map(|absent| keys.iter().filter(|key| absent.contains(key)).map(name).collect());
         if global.json {
-            let row = |key: &Vec<u8>| {
-                let mut row = Map::new();
-                insert_bytes(&mut row, "key", key);
-                Value::from(row)
-            };
-            let rows: Option<Vec<_>> = absent.as_ref().map(|absent| absent.iter().map(row).collect());
-            let mut output = Output::new();
-            output.json(&json!({ "deleted": deleted, "absent": rows, "sequence": sequence }))?;
-            output.finish()?;
+            print_json(deleted, absent.as_deref(), sequence)?;
         }
         let Some(absent) = absent else {
             return Err(Failure::Absent(format!(
@@ -76,6 +69,18 @@ pub(crate) fn run(global: &Global, arguments: &DelArgs) -> Result<()> {
     })
 }
 
+fn print_json(deleted: u64, absent: Option<&[Vec<u8>]>, sequence: Option<u64>) -> Result<()> {
+    let row = |key: &Vec<u8>| {
+        let mut row = Map::new();
+        insert_bytes(&mut row, "key", key);
+        Value::from(row)
+    };
+    let rows: Option<Vec<_>> = absent.map(|absent| absent.iter().map(row).collect());
+    let mut output = Output::new();
+    output.json(&json!({ "deleted": deleted, "absent": rows, "sequence": sequence }))?;
+    output.finish()
+}
+
 /// The keys that do not exist. `None` if only the commit can count them, because the token may not read or
 /// because there is just one.
 fn find_absent<'k>(place: &Place, keys: &'k [Vec<u8>]) -> Result<Option<HashSet<&'k Vec<u8>>>> {
@@ -85,7 +90,8 @@ fn find_absent<'k>(place: &Place, keys: &'k [Vec<u8>]) -> Result<Option<HashSet<
     // Nobody else writes to an open store, so a key that is missing now is missing at the commit. In a
     // cluster it was missing a moment before.
     let absent = wait(async {
-        let (view, mut absent) = (place.view(At::NOW).await?, HashSet::new());
+        let view = place.view(At::NOW).await?;
+        let mut absent = HashSet::new();
         for key in keys {
             if view.info(Lookup::Key(key)).await?.is_none() {
                 absent.insert(key);

@@ -18,7 +18,8 @@ pub(crate) fn run(global: &Global, arguments: &InfoArgs) -> Result<()> {
     let info = session::read(global, arguments.reading, AsOf::default(), |place| {
         wait(place.held()?.info(Lookup::Key(&key)))?.ok_or_else(|| place.not_found("key", &key))
     })?;
-    let (checksum, hash) = (info.checksum, key_hash(&key));
+    let checksum = info.checksum;
+    let hash = key_hash(&key);
     let expires = info.deadline.map(Timestamp).map(rfc3339);
     let mut output = Output::new();
     if global.json {

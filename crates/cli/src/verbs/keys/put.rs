@@ -82,7 +82,7 @@ pub(crate) fn run(global: &Global, arguments: &PutArgs) -> Result<()> {
 fn from_standard_input(place: &Place, table: Option<&TableRows>) -> Result<Content> {
     let unreadable = |error| input::failure(Path::new("standard input"), error);
     let mut input = Input::start(Origin::Standard, Gzip::Keep, Progress::hidden())?;
-    let staged = |source: &mut dyn Read| stage(&**place, source, &Progress::hidden())?.map_err(unreadable);
+    let staged = |source: &mut dyn Read| stage(&**place, source, &Progress::hidden())?.or_fail(unreadable);
     let Some(table) = table else { return staged(&mut input) };
     if let Some(marker) = table.raw_marker() {
         return staged(&mut marker.chain(input));

@@ -73,9 +73,9 @@ pub(super) struct Undo {
 /// Whether the store has the deleted entries.
 enum Outlook {
     Kept,
-    /// They may go before the end of the day, for this reason.
+    /// The store may drop the entries before the end of the day, for this reason.
     Brief(String),
-    /// The next compaction may drop them.
+    /// The next compaction may drop the entries.
     Unprotected,
     Gone,
     InBucket,
@@ -94,7 +94,9 @@ impl Undo {
             None if place.capabilities().history => {
                 let mut read = try_read(place, KeyRange::ALL);
                 if read.as_ref().is_err_and(Failure::is_denied) {
-                    read = try_read(place, KeyRange::prefix(prefix.insert(common_prefix(ranges))));
+                    let common = common_prefix(ranges);
+                    read = try_read(place, KeyRange::prefix(&common));
+                    prefix = Some(common);
                 }
                 read.and_then(|()| outlook_of_server(place, commit))
             }
@@ -137,7 +139,7 @@ impl Undo {
         Ok(())
     }
 
-    /// It names the files of credentials, but never a token itself.
+    /// The command line of the undo. It names the files of credentials, but never a token itself.
     fn command(&self, global: &Global, namespace: Option<&str>) -> Result<String> {
         let place: OsString = match global.address()? {
             Address::Directory(path) => path.into(),

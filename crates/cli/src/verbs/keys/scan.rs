@@ -24,10 +24,15 @@ pub(crate) fn run(global: &Global, arguments: &ScanArgs) -> Result<()> {
     session::read(global, arguments.reading, arguments.as_of, |place| {
         let view = place.held()?;
         let table = arguments.table.as_deref().map(|name| Table::open(place, name)).transpose()?;
-        let range = table.as_ref().map_or(Ok(range), |table| {
-            table.range(arguments.prefix.as_deref(), arguments.from.as_deref(), arguments.to.as_deref())
-        })?;
-        let columns = terminal::columns().filter(|_| !arguments.full && !global.raw);
+        let range = match &table {
+            Some(table) => table.range(
+                arguments.prefix.as_deref(),
+                arguments.from.as_deref(),
+                arguments.to.as_deref(),
+            )?,
+            None => range,
+        };
+        let columns = if arguments.full || global.raw { None } else { terminal::columns() };
         let mut printer =
             Printer { output: Output::new(), raw: global.raw, json: global.json, table, columns };
         if arguments.estimate {

@@ -21,10 +21,16 @@ use crate::text::human;
 /// Takes a backup, and removes old ones if the user asked for that.
 pub(crate) fn take(global: &Global, arguments: &BackupArgs) -> Result<()> {
     let bucket = global.bucket()?;
-    let mut options = reaching_both_sides(global, arguments, bucket.as_deref())?;
-    options = arguments.keep.into_iter().fold(options, |options, count| options.keep(count as usize));
-    options = arguments.keep_for.into_iter().fold(options, BackupOptions::keep_for);
-    options = arguments.interval.into_iter().fold(options, BackupOptions::interval);
+    let mut options = access_options(global, arguments, bucket.as_deref())?;
+    if let Some(count) = arguments.keep {
+        options = options.keep(count as usize);
+    }
+    if let Some(age) = arguments.keep_for {
+        options = options.keep_for(age);
+    }
+    if let Some(interval) = arguments.interval {
+        options = options.interval(interval);
+    }
     if arguments.follow {
         return super::follow::run(global, &arguments.to, options);
     }
@@ -70,11 +76,7 @@ pub(crate) fn take(global: &Global, arguments: &BackupArgs) -> Result<()> {
 }
 
 /// The credentials and the keys of the store and of its backups.
-fn reaching_both_sides(
-    global: &Global,
-    arguments: &BackupArgs,
-    bucket: Option<&str>,
-) -> Result<BackupOptions> {
+fn access_options(global: &Global, arguments: &BackupArgs, bucket: Option<&str>) -> Result<BackupOptions> {
     let key = global.encryption_key()?;
     let mut target = options_for(global, &arguments.to, bucket)?;
     if let Some(own) = &arguments.to_encryption_key_file {
@@ -85,7 +87,11 @@ fn reaching_both_sides(
         }
         target = bucket::with_key(target, own.read()?);
     }
-    Ok(key.into_iter().fold(BackupOptions::new().target(target), bucket::with_store_key))
+    let mut options = BackupOptions::new().target(target);
+    if let Some(key) = key {
+        options = bucket::with_store_key(options, key);
+    }
+    Ok(options)
 }
 
 /// The settings that reach the `backups`, and the store if it is in a `bucket`.
@@ -97,7 +103,9 @@ pub(crate) fn options_for(global: &Global, backups: &Path, bucket: Option<&str>)
     if let Address::Bucket(url) = Address::resolve(backups)? {
         options = bucket::open_options(&url, None, Access::Read)?;
     }
-    options = global.encryption_key()?.into_iter().fold(options, bucket::with_key);
+    if let Some(key) = global.encryption_key()? {
+        options = bucket::with_key(options, key);
+    }
     Ok(options.directory(LocalOptions::new().engine(global.options())))
 }
 

@@ -70,7 +70,7 @@ pub(super) fn describe(bound: Option<SizeBound>, size: u64) -> String {
     format!("{size} of at most {}; the store then {policy}", human::bytes(bound.bytes()))
 }
 
-/// The same for programs.
+/// The size and its bound as JSON, for programs.
 pub(super) fn object(bound: Option<SizeBound>, size: u64) -> Value {
     json!({
         "size_bytes": size,

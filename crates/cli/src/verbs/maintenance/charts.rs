@@ -74,7 +74,7 @@ fn filled_columns(bytes: u64, total: u64, columns: usize) -> usize {
     usize::try_from(rounded).unwrap_or(columns).min(columns)
 }
 
-/// Only a directory knows its garbage and its log, and a bucket not even its live data.
+/// The chart of live data and garbage. Only a directory knows its garbage and its log, and a bucket not even its live data.
 fn space(place: &Place, spaces: &[Space]) -> Result<Option<Chart>> {
     let bar = |label: &str, bytes, color, note: &str| Bar {
         label: label.to_owned(),
@@ -84,7 +84,10 @@ fn space(place: &Place, spaces: &[Space]) -> Result<Option<Chart>> {
     };
     let Some(store) = &place.store else {
         let estimate: Option<u64> = spaces.iter().map(|space| space.bytes).sum();
-        let Some(live) = estimate.filter(|_| place.name().is_empty()) else { return Ok(None) };
+        let Some(live) = estimate else { return Ok(None) };
+        if !place.name().is_empty() {
+            return Ok(None);
+        }
         let total = wait(place.stored_bytes())?;
         let bars = vec![
             bar("live data", live.min(total), Color::Green, "estimated"),

@@ -47,55 +47,76 @@ pub(super) struct Survey {
     shared: usize,
 }
 
+/// A prefix that has filled a page, and the range of its remaining keys.
+struct SkippedPrefix {
+    prefix: Vec<u8>,
+    uncounted: KeyRange,
+}
+
 impl Survey {
     /// Reads one page, and further ones while `may_continue`.
     pub(super) fn of(place: &Place, mut may_continue: impl FnMut() -> bool) -> Result<Self> {
         let mut survey =
             Self { prefixes: BTreeMap::new(), is_complete: false, shared: shared_length(place)? };
+        let mut skipped = survey.find_prefixes(place, &mut may_continue)?;
+        // The skipped prefixes take turns, one page each.
+        while may_continue()
+            && let Some(mut next) = skipped.pop_front()
+        {
+            if let Some(last) = survey.add_page(place, &next.uncounted)?.get(PAGE_KEYS - 1) {
+                next.uncounted.pass(last.clone(), false);
+                skipped.push_back(next);
+            }
+        }
+        for unfinished in skipped {
+            survey.estimate_rest(place, unfinished)?;
+        }
+        Ok(survey)
+    }
+
+    /// Pages through the keyspace, and skips the rest of each prefix that fills a page. Returns the skipped prefixes.
+    fn find_prefixes(
+        &mut self,
+        place: &Place,
+        mut may_continue: impl FnMut() -> bool,
+    ) -> Result<VecDeque<SkippedPrefix>> {
         let mut unseen = KeyRange::ALL;
         let mut skipped = VecDeque::new();
         loop {
-            let keys = survey.add_page(place, &unseen)?;
+            let keys = self.add_page(place, &unseen)?;
             let Some(last) = keys.get(PAGE_KEYS - 1) else {
-                survey.is_complete = true;
-                break;
+                self.is_complete = true;
+                return Ok(skipped);
             };
             unseen.pass(last.clone(), false);
-            let prefix = prefix_of(last, survey.shared);
-            if prefix.len() > survey.shared
-                && keys[0].starts_with(prefix)
-                && let Bound::Excluded(end) = KeyRange::prefix(prefix).end
-            {
+            let prefix = prefix_of(last, self.shared);
+            let fills_page = prefix.len() > self.shared && keys[0].starts_with(prefix);
+            if fills_page && let Bound::Excluded(end) = KeyRange::prefix(prefix).end {
                 let start = std::mem::replace(&mut unseen.start, Bound::Included(end.clone()));
-                skipped.push_back((prefix.to_vec(), KeyRange { start, end: Bound::Excluded(end) }));
+                let uncounted = KeyRange { start, end: Bound::Excluded(end) };
+                skipped.push_back(SkippedPrefix { prefix: prefix.to_vec(), uncounted });
             }
             if !may_continue() {
-                for open in [prefix, &last[..survey.shared]] {
-                    survey.prefixes.entry(open.to_vec()).and_modify(|usage| usage.count = Count::AtLeast);
+                for open in [prefix, &last[..self.shared]] {
+                    self.prefixes.entry(open.to_vec()).and_modify(|usage| usage.count = Count::AtLeast);
                 }
-                break;
+                return Ok(skipped);
             }
         }
-        while may_continue()
-            && let Some((prefix, mut rest)) = skipped.pop_front()
-        {
-            if let Some(last) = survey.add_page(place, &rest)?.get(PAGE_KEYS - 1) {
-                rest.pass(last.clone(), false);
-                skipped.push_back((prefix, rest));
-            }
+    }
+
+    /// Adds an estimate for the keys of a prefix that were not counted. Without estimates, its count is a lower bound.
+    fn estimate_rest(&mut self, place: &Place, skipped: SkippedPrefix) -> Result<()> {
+        let usage = self.prefixes.entry(skipped.prefix).or_default();
+        usage.count = Count::AtLeast;
+        if place.capabilities().estimates {
+            // The bytes of an estimate assume that all entries of the store have one size.
+            let keys = wait(place.held()?.estimate(skipped.uncounted))?.keys;
+            usage.bytes += usage.bytes / usage.keys.max(1) * keys;
+            usage.keys += keys;
+            usage.count = Count::Estimated;
         }
-        for (prefix, rest) in skipped {
-            let usage = survey.prefixes.entry(prefix).or_default();
-            usage.count = Count::AtLeast;
-            if place.capabilities().estimates {
-                // The bytes of an estimate assume that all entries of the store have one size.
-                let keys = wait(place.held()?.estimate(rest))?.keys;
-                usage.bytes += usage.bytes / usage.keys.max(1) * keys;
-                usage.keys += keys;
-                usage.count = Count::Estimated;
-            }
-        }
-        Ok(survey)
+        Ok(())
     }
 
     /// Counts the first page of `range`, and returns its keys.
@@ -126,6 +147,10 @@ fn prefix_of(key: &[u8], shared: usize) -> &[u8] {
     &key[..separator.map_or(shared, |at| at + 1)]
 }
 
+/// The length of the prefix that all keys share, judged by the first and the last key.
+///
+/// For the keys from `/registry/pods/a` to `/registry/roles/b`, the shared prefix is `/registry/`. For the keys from
+/// `user:1` to `user:9` it is empty, because `user:` is their last level.
 fn shared_length(place: &Place) -> Result<usize> {
     let end = |reverse| -> Result<Bytes> {
         let row = place.rows(Scan { reverse, limit: 1, ..Scan::keys(KeyRange::ALL) })?.next().transpose()?;

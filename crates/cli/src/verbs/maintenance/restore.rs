@@ -50,9 +50,11 @@ pub(crate) fn run(global: &Global, arguments: &RestoreArgs) -> Result<()> {
         )),
         _ => refusal(error),
     };
-    let point =
+    let mut point =
         if arguments.damaged { RestorePoint::even_if_damaged() } else { arguments.at.unwrap_or_default() };
-    let point = arguments.number.into_iter().fold(point, RestorePoint::in_backup);
+    if let Some(number) = arguments.number {
+        point = point.in_backup(number);
+    }
     let mut restore = |to: Address| backups.restore_observed(point, &to, &mut on_progress).map_err(failure);
     let report = match bucket {
         Some(url) => restore(Address::Bucket(url)),
@@ -65,15 +67,24 @@ pub(crate) fn run(global: &Global, arguments: &RestoreArgs) -> Result<()> {
     let report = report?;
     if global.compression().is_some() {
         if arguments.cluster || !report.damage.is_empty() {
-            crate::output::warn(
-                "the compression stays that of the backup; give the option to `serve` or `repair`",
-            );
+            warn("the compression stays that of the backup; give the option to `serve` or `repair`");
         } else {
             // An open records the setting.
             global.options().open(global.store()?)?.close()?;
         }
     }
-    let Restored { backup, sequence, entries, damage } = &report;
+    print_report(global, arguments, &report, &place, begun)
+}
+
+/// Prints the result of a restore into `place`. Fails if the new store is damaged.
+fn print_report(
+    global: &Global,
+    arguments: &RestoreArgs,
+    report: &Restored,
+    place: &str,
+    begun: Instant,
+) -> Result<()> {
+    let Restored { backup, sequence, entries, damage } = report;
     let mut output = Output::new();
     if global.json {
         let mut object = object(backup);

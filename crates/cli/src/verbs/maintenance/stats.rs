@@ -32,11 +32,14 @@ pub(crate) fn run(global: &Global, arguments: &StatsArgs) -> Result<()> {
         let spaces = Space::of_all(place)?;
         lines.extend(spaces.iter().map(Space::row).map(line));
         object["namespaces"] = spaces.iter().map(Space::object).collect();
-        if let Some(columns) = terminal::columns().filter(|_| !global.json) {
+        if !global.json
+            && let Some(columns) = terminal::columns()
+        {
             let keys = lines[0].clone();
             lines = in_two_columns(&lines, columns);
             lines.extend(charts::lines(place, &spaces, columns));
             if !terminal::has_room_for(&lines) {
+                // The first line scrolls off the screen, so the number of keys is repeated at the end.
                 lines.extend([String::new(), keys]);
             }
         }
@@ -74,8 +77,12 @@ fn of_keyspace(place: &Place) -> Result<(Vec<String>, Value)> {
         ("last commit", human::count(sequence)),
         ("oldest kept", commit(oldest_commit.map(Sequence))),
     ];
-    rows.extend(place.capabilities().history.then(|| ("readable from", commit(oldest_view.map(Sequence)))));
-    rows.extend(fault.clone().map(|fault| ("namespaces", fault)));
+    if place.capabilities().history {
+        rows.push(("readable from", commit(oldest_view.map(Sequence))));
+    }
+    if let Some(fault) = &fault {
+        rows.push(("namespaces", fault.clone()));
+    }
     let object = json!({
         "keys": entries,
         "sequence": sequence,
@@ -89,7 +96,8 @@ fn of_keyspace(place: &Place) -> Result<(Vec<String>, Value)> {
 /// The sizes and the unusual settings of a store, for people and for programs.
 fn of_store(store: &Store) -> Result<(Vec<String>, Value)> {
     let stats = store.stats();
-    let (mut lines, mut object) = (lines(&stats), object(&stats));
+    let mut lines = lines(&stats);
+    let mut object = object(&stats);
     if let Some(retention) = retention(store.retention()) {
         lines.push(line(("retention", retention.clone())));
         object["retention"] = retention.into();

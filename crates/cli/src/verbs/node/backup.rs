@@ -58,8 +58,12 @@ impl ServerBackup {
             .target(options_for(global, to, None)?)
             .start_wait_max(START_MAX)
             .on_event(log);
-        options = arguments.backup_keep_for.into_iter().fold(options, BackupOptions::keep_for);
-        options = arguments.backup_interval.into_iter().fold(options, BackupOptions::interval);
+        if let Some(age) = arguments.backup_keep_for {
+            options = options.keep_for(age);
+        }
+        if let Some(interval) = arguments.backup_interval {
+            options = options.interval(interval);
+        }
         let subject = match store {
             Some(store) => BackupSubject::Keyspace(Arc::new(Directory::new(store.clone()))),
             None => {
@@ -89,7 +93,7 @@ impl ServerBackup {
     }
 }
 
-/// The server of a plain store always leads.
+/// Whether the server is the leader. The server of a plain store always leads.
 fn leads(server: &Server) -> bool {
     server.owner().status().role() == Role::Leader
 }

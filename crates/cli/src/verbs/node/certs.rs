@@ -30,7 +30,7 @@ const CLIENTS_NAME: &str = "Pentad CA for clients";
 const NODES_NAME: &str = "Pentad CA for nodes";
 
 /// Certificates are valid from this long before now, because a clock in the wrong time zone is hours behind.
-const BEFORE: Duration = Duration::from_secs(24 * 3_600);
+const BACKDATING: Duration = Duration::from_secs(24 * 3_600);
 
 /// The loopback names.
 const OWN_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
@@ -59,8 +59,8 @@ fn make_cas(dir: &Path, valid: Duration) -> Result<()> {
     for (name, certificate, key) in [(CLIENTS_NAME, CA, CA_KEY), (NODES_NAME, NODE_CA, NODE_CA_KEY)] {
         let pair = KeyPair::generate().map_err(generation_failure)?;
         let signed = ca(name, valid)?.self_signed(&pair).map_err(generation_failure)?;
-        write(&dir.join(key), &pair.serialize_pem(), true)?;
-        write(&dir.join(certificate), &signed.pem(), false)?;
+        write(&dir.join(key), &pair.serialize_pem(), Readers::Owner)?;
+        write(&dir.join(certificate), &signed.pem(), Readers::Everyone)?;
     }
     let shown = shell_word(&dir.display().to_string());
     print_lines(&[
@@ -73,13 +73,13 @@ fn make_cas(dir: &Path, valid: Duration) -> Result<()> {
 }
 
 fn make_node(ca_dir: &Path, out: &Path, hosts: &[String], valid: Duration) -> Result<()> {
-    hosts.iter().try_for_each(|host| check_host(host))?;
+    for host in hosts {
+        check_host(host)?;
+    }
     let mut names = hosts.to_vec();
     names.extend(OWN_HOSTS.map(str::to_owned));
-    let issuers = [(CLIENTS_NAME, CA_KEY), (NODES_NAME, NODE_CA_KEY)]
-        .map(|(name, key)| issuer(name, &ca_dir.join(key)));
-    let [clients, nodes] = issuers;
-    let (clients, nodes) = (clients?, nodes?);
+    let clients = issuer(CLIENTS_NAME, &ca_dir.join(CA_KEY))?;
+    let nodes = issuer(NODES_NAME, &ca_dir.join(NODE_CA_KEY))?;
     make_directory(out)?;
     for name in [CA, NODE_CA] {
         trust(&ca_dir.join(name), &out.join(name))?;
@@ -141,14 +141,14 @@ fn issue(
     [certificate, key]: [PathBuf; 2],
 ) -> Result<()> {
     let pair = KeyPair::generate().map_err(generation_failure)?;
-    limit(&mut params, valid)?;
+    set_validity(&mut params, valid)?;
     params.distinguished_name.push(DnType::CommonName, name);
     params.use_authority_key_identifier_extension = true;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     let signed = params.signed_by(&pair, issuer).map_err(generation_failure)?;
     // A node that reads the files in between finds a key and a certificate that do not match, and waits.
-    write(&key, &pair.serialize_pem(), true)?;
-    write(&certificate, &signed.pem(), false)
+    write(&key, &pair.serialize_pem(), Readers::Owner)?;
+    write(&certificate, &signed.pem(), Readers::Everyone)
 }
 
 /// Adds the CAs in the file `ca` to the file `trusted`. Other CAs stay there, because other nodes still have
@@ -159,15 +159,16 @@ fn trust(ca: &Path, trusted: &Path) -> Result<()> {
         Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
         old => old.map_err(|error| Failure::io("read", trusted, error))?,
     };
-    let (new, old) = (certificates_in(&new), certificates_in(&old));
+    let new = certificates_in(&new);
+    let old = certificates_in(&old);
     let lacks =
         |all: &[&str], one: &str| !all.iter().any(|it| it.split_whitespace().eq(one.split_whitespace()));
     let added: Vec<&str> = new.iter().copied().filter(|one| lacks(&old, one)).collect();
     let text: String = old.iter().chain(&added).map(|one| format!("{one}\n")).collect();
-    write(trusted, &text, false)?;
+    write(trusted, &text, Readers::Everyone)?;
     if old.iter().any(|one| lacks(&new, one)) {
-        let (ca, trusted) =
-            (shell_word(&ca.display().to_string()), shell_word(&trusted.display().to_string()));
+        let ca = shell_word(&ca.display().to_string());
+        let trusted = shell_word(&trusted.display().to_string());
         if !added.is_empty() {
             warn(&format!(
                 "{trusted} lacked this CA; all nodes and clients must trust it before this node switches \
@@ -196,9 +197,10 @@ fn check(global: &Global, dir: &Path, host: Option<&str>) -> Result<()> {
     let credentials = loaded.ok_or_else(|| Failure::Refused("no directory was named".to_owned()))?;
     let mut output = Output::new();
     for (path, end) in credentials.expiries() {
-        match global.json {
-            true => output.json(&json!({ "file": path.display().to_string(), "expires": date(end) }))?,
-            false => output.line(&format!("{}\tuntil {}", path.display(), date(end)))?,
+        if global.json {
+            output.json(&json!({ "file": path.display().to_string(), "expires": date(end) }))?;
+        } else {
+            output.line(&format!("{}\tuntil {}", path.display(), date(end)))?;
         }
     }
     output.finish()?;
@@ -217,7 +219,7 @@ fn check(global: &Global, dir: &Path, host: Option<&str>) -> Result<()> {
 
 fn ca(name: &str, valid: Duration) -> Result<CertificateParams> {
     let mut params = CertificateParams::default();
-    limit(&mut params, valid)?;
+    set_validity(&mut params, valid)?;
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -248,14 +250,15 @@ fn day_in(valid: Duration) -> Result<String> {
 }
 
 /// Makes a certificate valid from now until `valid` has passed.
-fn limit(params: &mut CertificateParams, valid: Duration) -> Result<()> {
+fn set_validity(params: &mut CertificateParams, valid: Duration) -> Result<()> {
     // A certificate cannot express times after the year 9999.
     const LONGEST: Duration = Duration::from_secs(100 * 365 * 86_400);
     if valid > LONGEST {
         return Err(Failure::Usage("a certificate can be valid for at most 100 years".to_owned()));
     }
-    let (now, first) = (now()?, date_time_ymd(1970, 1, 1));
-    params.not_before = first + now.saturating_sub(BEFORE);
+    let now = now()?;
+    let first = date_time_ymd(1970, 1, 1);
+    params.not_before = first + now.saturating_sub(BACKDATING);
     params.not_after = first + now + valid;
     params.distinguished_name = rcgen::DistinguishedName::new();
     Ok(())
@@ -268,8 +271,16 @@ fn make_directory(dir: &Path) -> Result<()> {
     builder.recursive(true).create(dir).map_err(|error| Failure::io("make", dir, error))
 }
 
+/// The users who may read a file.
+#[derive(Clone, Copy, PartialEq)]
+enum Readers {
+    Owner,
+    Everyone,
+}
+
+/// Writes and syncs a file under another name, and then renames it to `path`.
 #[cfg_attr(windows, expect(unused_variables, reason = "a file inherits the permissions of its directory"))]
-fn write(path: &Path, text: &str, is_secret: bool) -> Result<()> {
+fn write(path: &Path, text: &str, readers: Readers) -> Result<()> {
     let unfinished = path.with_extension("unfinished");
     let failed = |error| Failure::io("write", path, error);
     // A leftover of an interrupted command may have other permissions.
@@ -280,7 +291,10 @@ fn write(path: &Path, text: &str, is_secret: bool) -> Result<()> {
     let mut options = OpenOptions::new();
     options.write(true).create_new(true);
     #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, if is_secret { 0o600 } else { 0o644 });
+    std::os::unix::fs::OpenOptionsExt::mode(
+        &mut options,
+        if readers == Readers::Owner { 0o600 } else { 0o644 },
+    );
     let mut file = options.open(&unfinished).map_err(failed)?;
     file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).map_err(failed)?;
     fs::rename(&unfinished, path).map_err(failed)
@@ -288,7 +302,9 @@ fn write(path: &Path, text: &str, is_secret: bool) -> Result<()> {
 
 fn print_lines(lines: &[&str]) -> Result<()> {
     let mut output = Output::new();
-    lines.iter().try_for_each(|line| output.line(line))?;
+    for line in lines {
+        output.line(line)?;
+    }
     output.finish()
 }
 

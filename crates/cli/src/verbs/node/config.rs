@@ -10,7 +10,7 @@ use super::serve;
 use crate::args::{Arguments, ConfigArgs, ConfigVerb, Global, Verb};
 use crate::error::Result;
 use crate::output::Output;
-use crate::settings::{Known, Setting, Sources};
+use crate::settings::{Schema, Setting, Sources};
 
 /// Checks or shows the settings.
 pub(crate) fn run(global: &Global, arguments: &ConfigArgs) -> Result<()> {
@@ -26,28 +26,28 @@ pub(crate) fn run(global: &Global, arguments: &ConfigArgs) -> Result<()> {
 }
 
 /// The settings of file and environment. Fails if a node would refuse them.
-fn settings(file: Option<&Path>) -> Result<(Known, Sources)> {
-    let known = Known::new();
+fn settings(file: Option<&Path>) -> Result<(Schema, Sources)> {
+    let schema = Schema::new();
     let variables: Vec<_> = std::env::vars_os().collect();
-    let sources = Sources::read(file, &variables, &known)?;
-    let line = sources.complete(["pentad", "serve"].map(OsString::from).to_vec(), None, &known)?;
+    let sources = Sources::read(file, &variables, &schema)?;
+    let line = sources.complete(["pentad", "serve"].map(OsString::from).to_vec(), None, &schema)?;
     let arguments = Arguments::parse_from(line);
     if let Verb::Serve(serve) = &arguments.verb {
         serve::check(&arguments.global, serve)?;
     }
-    Ok((known, sources))
+    Ok((schema, sources))
 }
 
 fn show(global: &Global, file: Option<&Path>) -> Result<()> {
-    let (known, sources) = settings(file)?;
+    let (schema, sources) = settings(file)?;
     let mut output = Output::new();
-    for setting in known.iter() {
+    for setting in schema.iter() {
         let (value, from) = match sources.get(setting) {
             Some((value, origin)) => (Some(shown(setting, value)), origin.to_string()),
             None if setting.is_switch => (Some("false".to_owned()), "default".to_owned()),
             None => (setting.defaults.first().map(|value| shown(setting, Some(value))), "default".to_owned()),
         };
-        let value = value.filter(|_| !setting.is_secret() || from == "default");
+        let value = if setting.is_secret() && from != "default" { None } else { value };
         if global.json {
             let value = value.and_then(|value| serde_json::from_str::<serde_json::Value>(&value).ok());
             output.json(&json!({ "key": setting.name, "value": value, "from": from }))?;

@@ -5,9 +5,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use pentad_cluster_backend::{Node, NodeBuilder};
+use pentad_cluster_backend::Node;
 use pentad_d_engine::DEngine;
-use pentad_engine::{ErrorKind, Options, Store};
+use pentad_engine::{ErrorKind, Store};
 use pentad_etcd::Etcd;
 use pentad_keyspace::Address;
 use pentad_local_backend::Directory;
@@ -50,8 +50,12 @@ pub(crate) fn run(global: &Global, arguments: &ServeArgs) -> Result<()> {
         tracing::info!(file = %file.display(), "settings are read from a file");
     }
     let mut options = arguments.limits.apply(Server::builder()).listen(&arguments.listen).security(security);
-    options = arguments.http.iter().fold(options, ServerBuilder::http);
-    options = arguments.advertise.iter().fold(options, ServerBuilder::advertise);
+    if let Some(address) = &arguments.http {
+        options = options.http(address);
+    }
+    if let Some(address) = &arguments.advertise {
+        options = options.advertise(address);
+    }
     if arguments.no_tokens {
         options = options.without_tokens();
     }
@@ -63,18 +67,7 @@ pub(crate) fn run(global: &Global, arguments: &ServeArgs) -> Result<()> {
         let signal = interrupt::next()
             .map_err(|error| Failure::Io { doing: "cannot install the signal handlers".to_owned(), error })?;
         let (server, store) = start(global, arguments, data, options)?;
-        if let Some(address) = &arguments.redis {
-            let address = server.serve_protocol(address, Redis::default()).await.map_err(refused)?;
-            tracing::info!(%address, "clients of Redis are served");
-        }
-        if let Some(address) = &arguments.etcd {
-            let address = server.serve_protocol(address, Etcd::default()).await.map_err(refused)?;
-            tracing::info!(%address, "clients of etcd are served");
-        }
-        if let Some(address) = &arguments.d_engine {
-            let address = server.serve_protocol(address, DEngine::default()).await.map_err(refused)?;
-            tracing::info!(%address, "clients of d-engine are served");
-        }
+        serve_other_protocols(&server, arguments).await?;
         let mut backup = ServerBackup::start(global, arguments, &server, store.as_ref())?;
         log::flush();
         print_address(global, &server)?;
@@ -87,7 +80,9 @@ pub(crate) fn run(global: &Global, arguments: &ServeArgs) -> Result<()> {
         notify_manager("STOPPING=1");
         limit_shutdown();
         // A node lends its files only while it runs. A store also does after its last write.
-        if let Some(backup) = backup.take_if(|_| store.is_none()) {
+        if store.is_none()
+            && let Some(backup) = backup.take()
+        {
             backup.stop().await;
         }
         server.shutdown().await;
@@ -97,6 +92,23 @@ pub(crate) fn run(global: &Global, arguments: &ServeArgs) -> Result<()> {
         let closed = store.as_ref().map_or(Ok(()), Store::close);
         ended.and(closed.map_err(Failure::from))
     })
+}
+
+/// Opens the ports for clients of Redis, etcd and d-engine that the arguments ask for.
+async fn serve_other_protocols(server: &Server, arguments: &ServeArgs) -> Result<()> {
+    if let Some(address) = &arguments.redis {
+        let address = server.serve_protocol(address, Redis::default()).await.map_err(refused)?;
+        tracing::info!(%address, "clients of Redis are served");
+    }
+    if let Some(address) = &arguments.etcd {
+        let address = server.serve_protocol(address, Etcd::default()).await.map_err(refused)?;
+        tracing::info!(%address, "clients of etcd are served");
+    }
+    if let Some(address) = &arguments.d_engine {
+        let address = server.serve_protocol(address, DEngine::default()).await.map_err(refused)?;
+        tracing::info!(%address, "clients of d-engine are served");
+    }
+    Ok(())
 }
 
 /// Ends the process if its shutdown takes too long, because a disk that hangs blocks the close of a store for ever.
@@ -123,13 +135,18 @@ fn start(
     data: Data,
     options: ServerBuilder,
 ) -> Result<(Server, Option<Store>)> {
-    let (retention, whole_history) = (arguments.limits.retention, arguments.etcd.is_some());
+    let retention = arguments.limits.retention;
+    let whole_history = arguments.etcd.is_some();
     let size_bound = arguments.limits.size_bound()?;
     match data {
         Data::Store => {
-            let engine = global.options().create(arguments.standalone).whole_history(whole_history);
-            let engine = retention.into_iter().fold(engine, Options::retention);
-            let engine = size_bound.into_iter().fold(engine, Options::size_bound);
+            let mut engine = global.options().create(arguments.standalone).whole_history(whole_history);
+            if let Some(retention) = retention {
+                engine = engine.retention(retention);
+            }
+            if let Some(bound) = size_bound {
+                engine = engine.size_bound(bound);
+            }
             let store = match engine.clone().shared(cfg!(unix)).open(global.store()?) {
                 Err(error) if error.kind() == ErrorKind::InvalidInput => {
                     let store = engine.open(global.store()?)?;
@@ -155,14 +172,30 @@ fn start(
             node = node.snapshot_bytes(arguments.snapshot_bytes).log_entries_kept(arguments.log_entries_kept);
             node = node.log_bytes_kept(arguments.log_bytes_kept).one_copy(!arguments.two_copies);
             node = node.whole_history(whole_history);
-            node = global.compression().into_iter().fold(node, NodeBuilder::compression);
-            node = retention.into_iter().fold(node, NodeBuilder::retention);
-            node = size_bound.into_iter().fold(node, NodeBuilder::size_bound);
-            node = global.index_memory_bytes.into_iter().fold(node, NodeBuilder::index_memory_bytes);
-            node = arguments.join.iter().fold(node, NodeBuilder::join);
-            node = if arguments.wait { node.wait() } else { node };
-            node = if arguments.moved { node.moved() } else { node };
-            node = if arguments.new_cluster { node.new_cluster() } else { node };
+            if let Some(compression) = global.compression() {
+                node = node.compression(compression);
+            }
+            if let Some(retention) = retention {
+                node = node.retention(retention);
+            }
+            if let Some(bound) = size_bound {
+                node = node.size_bound(bound);
+            }
+            if let Some(bytes) = global.index_memory_bytes {
+                node = node.index_memory_bytes(bytes);
+            }
+            for address in &arguments.join {
+                node = node.join(address);
+            }
+            if arguments.wait {
+                node = node.wait();
+            }
+            if arguments.moved {
+                node = node.moved();
+            }
+            if arguments.new_cluster {
+                node = node.new_cluster();
+            }
             Ok((node.start()?.server().clone(), None))
         }
     }
@@ -199,9 +232,10 @@ fn print_address(global: &Global, server: &Server) -> Result<()> {
     let address = server.address().map(|address| address.to_string()).unwrap_or_default();
     let id = server.owner().status().node.map(|node| node.node_id).filter(|id| *id != 0);
     let mut output = Output::new();
-    match global.json {
-        true => output.json(&json!({ "listening": address, "node": id }))?,
-        false => output.line(&format!("listening on {address}"))?,
+    if global.json {
+        output.json(&json!({ "listening": address, "node": id }))?;
+    } else {
+        output.line(&format!("listening on {address}"))?;
     }
     output.finish()
 }
@@ -249,15 +283,16 @@ fn data_of(global: &Global, arguments: &ServeArgs) -> Result<Data> {
     }
     let read_only = [("--read-only", arguments.read_only)];
     if !arguments.standalone && !is_plain_store(path)? {
-        return refuse(&read_only, "is for the server of a bucket; a node takes --learner")
-            .map(|()| Data::Node);
+        refuse(&read_only, "is for the server of a bucket; a node takes --learner")?;
+        return Ok(Data::Node);
     }
     refuse(&read_only, "is for the server of a bucket; give the clients tokens with the scope `read`")?;
     refuse(&[("--namespace", global.namespace().is_some())], WHOLE_STORE)?;
     check_writable(path).map_err(|failure| failure.after("to start a node, omit --standalone".to_owned()))?;
     let why = "is for a node, and not for a plain store: `pentad cluster init` turns a store into the first node, and \
                further nodes join with empty directories";
-    refuse(&for_nodes, why).map(|()| Data::Store)
+    refuse(&for_nodes, why)?;
+    Ok(Data::Store)
 }
 
 /// The security settings. Unencrypted connections need `--insecure`, and the node then accepts them only from
@@ -265,11 +300,11 @@ fn data_of(global: &Global, arguments: &ServeArgs) -> Result<Data> {
 fn security(global: &Global, arguments: &ServeArgs) -> Result<Security> {
     let refused = |text: &str| Err(Failure::Usage(text.to_owned()));
     if arguments.insecure {
-        return match global.security.names_certs() {
-            true => refused("--certs encrypts connections, and --insecure does not: use only one of them"),
-            // The shell may have set PENTAD_CERTS for its clients, which must not prevent such a node.
-            false => Ok(Security::new()),
-        };
+        if global.security.names_certs() {
+            return refused("--certs encrypts connections, and --insecure does not: use only one of them");
+        }
+        // The shell may have set PENTAD_CERTS for its clients, which must not prevent such a node.
+        return Ok(Security::new());
     }
     let security = global.security.settings();
     if security.certs_directory().is_none() {

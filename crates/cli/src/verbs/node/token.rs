@@ -65,9 +65,10 @@ async fn create(
     if let Some(name) = certificate {
         let id = client.tokens().grant_certificate(name, grant).await?;
         let mut output = Output::new();
-        match global.json {
-            true => output.json(&json!({ "id": id }))?,
-            false => output.line(&format!("granted the rights to {id}"))?,
+        if global.json {
+            output.json(&json!({ "id": id }))?;
+        } else {
+            output.line(&format!("granted the rights to {id}"))?;
         }
         return output.finish();
     }
@@ -78,9 +79,10 @@ async fn create(
     protect_standard_output();
     let token = client.tokens().create(grant).await?;
     let mut output = Output::new();
-    match global.json {
-        true => output.json(&json!({ "id": token.id(), "token": token.reveal() }))?,
-        false => output.line(&token.reveal())?,
+    if global.json {
+        output.json(&json!({ "id": token.id(), "token": token.reveal() }))?;
+    } else {
+        output.line(&token.reveal())?;
     }
     output.finish()?;
     warn(&format!("this is token {}; it is not stored, and cannot be shown again", token.id()));
@@ -114,9 +116,10 @@ async fn create_in_file(global: &Global, client: &Client, grant: Grant, path: &P
         }
     })?;
     let mut output = Output::new();
-    match global.json {
-        true => output.json(&json!({ "id": id, "file": path.display().to_string() }))?,
-        false => output.line(&format!("wrote the token {id} to {}", path.display()))?,
+    if global.json {
+        output.json(&json!({ "id": id, "file": path.display().to_string() }))?;
+    } else {
+        output.line(&format!("wrote the token {id} to {}", path.display()))?;
     }
     output.finish()
 }
@@ -134,12 +137,14 @@ fn protect_standard_output() {
     if !metadata.is_file() || mode & 0o004 == 0 {
         return;
     }
-    warn(
-        match metadata.len() == 0 && file.set_permissions(fs::Permissions::from_mode(mode & 0o700)).is_ok() {
-            true => "standard output is a file that every user could read; now only its owner can",
-            false => "standard output is a file that every user can read; fix that with `chmod o-r`",
-        },
-    );
+    if metadata.len() == 0 {
+        let restricted = file.set_permissions(fs::Permissions::from_mode(mode & 0o700));
+        if restricted.is_ok() {
+            warn("standard output is a file that every user could read; now only its owner can");
+            return;
+        }
+    }
+    warn("standard output is a file that every user can read; fix that with `chmod o-r`");
 }
 
 async fn list(global: &Global, client: &Client) -> Result<()> {
@@ -181,9 +186,10 @@ async fn revoke(global: &Global, client: &Client, id: &str) -> Result<()> {
         return Err(Failure::Absent(format!("there is no token {}", escape(id.as_bytes()))));
     }
     let mut output = Output::new();
-    match global.json {
-        true => output.json(&json!({ "revoked": id }))?,
-        false => output.line(&format!("revoked the token {id}"))?,
+    if global.json {
+        output.json(&json!({ "revoked": id }))?;
+    } else {
+        output.line(&format!("revoked the token {id}"))?;
     }
     output.finish()
 }

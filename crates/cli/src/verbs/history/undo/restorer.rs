@@ -18,8 +18,9 @@ use crate::place::Place;
 use crate::progress::Progress;
 use crate::verbs::copy::{content, leased_keys_of, record_table, tables_of};
 
-/// The most keys and bytes in one commit.
+/// The most keys in one commit.
 pub(super) const CHUNK_KEYS: usize = 1000;
+/// The entries are committed when they have reached this many bytes.
 const CHUNK_BYTES: u64 = 4 << 20;
 
 /// The fate of the deleted entries.
@@ -108,8 +109,8 @@ impl<'a> Restorer<'a> {
         self.commit(&entries, counts)
     }
 
-    /// The store may forget the key type of a table without rows.
-    /// Returns `false` for a row that no longer fits its table.
+    /// Records the key type of the table that `key` belongs to, because the store may forget the type of a table without
+    /// rows. Returns `false` if the table has rows of another type now.
     fn restore_type_of(&mut self, key: &[u8]) -> Result<bool> {
         let Some(end) = key.iter().position(|byte| *byte == 0) else { return Ok(true) };
         let Ok(at) = self.tables.binary_search_by(|table| table.name.as_bytes().cmp(&key[..end])) else {
@@ -123,6 +124,7 @@ impl<'a> Restorer<'a> {
         Ok(has_old_type)
     }
 
+    /// Puts the entries whose keys are still absent. If a condition fails, it retries each half of the entries.
     fn commit(&self, entries: &[Entry], counts: &mut Counts) -> Result<()> {
         if entries.is_empty() {
             return Ok(());

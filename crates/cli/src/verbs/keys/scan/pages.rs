@@ -29,7 +29,9 @@ pub(super) fn list(place: &Place, scan: Scan, arguments: &ScanArgs, mut printer:
         printer.output.json(&json!({ "next": next }))?;
     }
     printer.output.finish()?;
-    if let Some(token) = next.filter(|_| !printer.json) {
+    if !printer.json
+        && let Some(token) = next
+    {
         warn(&format!("there is more: --resume {token}"));
     }
     Ok(())
@@ -45,9 +47,8 @@ fn converted(token: &[u8], place: &Place, scan: &Scan) -> Option<Bytes> {
     let key = if let Some(store) = &place.store {
         // The engine checks its own token.
         let order = if scan.reverse { Order::Backward } else { Order::Forward };
-        store
-            .page(scan.range.clone(), order, 0, Some(&pentad_engine::PageToken::from_bytes(token).ok()?))
-            .ok()?;
+        let engine_token = pentad_engine::PageToken::from_bytes(token).ok()?;
+        store.page(scan.range.clone(), order, 0, Some(&engine_token)).ok()?;
         token.get(9..)?
     } else {
         let (checksum, key) = token.strip_prefix(&[u8::from(scan.reverse)])?.split_first_chunk()?;

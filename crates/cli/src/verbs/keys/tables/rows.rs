@@ -70,7 +70,9 @@ impl TableRows {
 
     /// Records the key type of a new table. The record binds nobody until the table has a row.
     pub(crate) fn record(&self, place: &Place) -> Result<()> {
-        if let Some(key_type) = self.table.key_type.as_ref().filter(|_| self.is_new) {
+        if self.is_new
+            && let Some(key_type) = &self.table.key_type
+        {
             let mut batch = Batch::new();
             batch.in_namespace(CATALOG).put(catalog_key(place.name(), &self.table.start), key_type.clone());
             wait(place.namespace(CATALOG, true))?;
@@ -119,7 +121,8 @@ impl TableRows {
     /// Says how to import an export of the table `name`.
     pub(crate) fn import_note(&self, name: &str) -> String {
         let mut options = shell_option("--table", name.as_ref());
-        let key_type = self.table.key_type.as_ref().filter(|_| self.table.format.unknown_part().is_none());
+        let has_unknown_part = self.table.format.unknown_part().is_some();
+        let key_type = if has_unknown_part { None } else { self.table.key_type.as_ref() };
         if let Some(key_type) = key_type {
             options += &format!(" --key-type {}", shell_word(key_type));
         }
