@@ -28,7 +28,7 @@ use crate::options::{Durability, Options};
 
 pub(crate) use self::encoding::{put_bounds, take_bound};
 pub(crate) use self::operation::{
-    Condition, Content, Contents, Held, Operation, Span, StoreKeyspace, SystemValue,
+    Condition, Content, Contents, Operation, Span, StoreKeyspace, StoredValue, SystemValue,
 };
 pub use self::payload::Payload;
 pub(crate) use self::payload::PayloadSource;

@@ -37,7 +37,7 @@ pub(crate) struct Committer {
     pub(crate) context: Option<LogContext>,
     /// The range tombstones in the log.
     pub(crate) range_tombstones: LiveRangeTombstones,
-    /// The settings in the log. Held while a change of them is committed.
+    /// The settings in the log. The lock is held while a change of the settings is committed.
     pub(crate) settings: Mutex<Settings>,
 }
 
@@ -85,8 +85,8 @@ impl Committer {
         if state.namespaces.find(name)?.is_some() {
             return Ok(());
         }
-        let Some(keyspace) = state.namespaces.last().number().checked_add(1).and_then(Keyspace::numbered)
-        else {
+        let next_number = state.namespaces.last().number().checked_add(1);
+        let Some(keyspace) = next_number.and_then(Keyspace::numbered) else {
             let text =
                 format!("{} has had 2^32 namespaces, as many as its format can count", state.dir.display());
             return Err(Error::new(ErrorKind::LimitExceeded, text));
@@ -169,7 +169,7 @@ impl Committer {
         })
     }
 
-    /// Frees that file in an idle store.
+    /// Frees the file that was allocated for the next segment, because the store is idle.
     pub(crate) fn cancel_next_file(&self) {
         if let Some(context) = &self.context {
             context.sealer.unless_stopped(|| context.cancel_next_file());

@@ -22,8 +22,9 @@ use crate::numbers::{LogOffset, SegmentId, Sequence, Timestamp};
 
 /// The position of a written commit.
 #[derive(Debug)]
-pub(super) struct Written {
+pub(super) struct WrittenCommit {
     pub(super) sequence: Option<Sequence>,
+    /// The start of the commit's frame in its segment.
     pub(super) offset: u64,
     /// The end of the log after the commit.
     pub(super) tail: LogOffset,
@@ -32,11 +33,12 @@ pub(super) struct Written {
 /// The commits of a group, in the order of the log.
 #[derive(Debug, Default)]
 pub(super) struct Encoded {
-    pub(super) commits: Vec<Written>,
+    pub(super) commits: Vec<WrittenCommit>,
     /// The size of all entries.
     pub(super) bytes: u64,
-    /// The streams to which they refer.
+    /// The streams to which the entries refer.
     pub(super) streams: Vec<SegmentId>,
+    /// Finds the earlier change of a key that the group writes more than once.
     repeats: Repeats,
     /// The key revision of each change, unless no key can come twice.
     revisions: Vec<KeyRevision>,
@@ -54,8 +56,8 @@ impl Encoded {
 }
 
 impl Committer {
-    /// Appends the frames of `steps` to `frames`, and fills the empty `group`. The caller must write the frames, or
-    /// poison the store.
+    /// Appends the frames of `steps` to `frames`, and fills the empty `group` and `changes`. The caller must write the
+    /// frames, or poison the store.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn encode<'s>(
         &self,
@@ -92,19 +94,19 @@ impl Committer {
             for (item, ordinal) in plan.items.iter().zip(0..) {
                 planted::split_frame(writer, frames, &mut frame, plan, ordinal);
                 let name = item.name();
-                let mut before = resolver.previous(&name);
+                let mut previous = resolver.previous(&name);
                 if let Some(is_deleted) = &is_in_deleted_range {
-                    before = before.filter(|before| !is_deleted(&name, before));
+                    previous = previous.filter(|previous| !is_deleted(&name, previous));
                 }
-                let stored = || {
-                    let live = before.as_ref().filter(|before| before.version.is_live_at(plan.time))?;
+                let stored_revision = || {
+                    let live = previous.as_ref().filter(|previous| previous.version.is_live_at(plan.time))?;
                     Some(resolver.revision(&name, live))
                 };
                 let commit = header.rank_of(item.entry().subject);
-                let earlier = group.repeats.note(&name, commit, changes);
-                let earlier = earlier.map(|at| (&changes[at], group.revisions[at]));
+                let earlier_at = group.repeats.note(&name, commit, changes);
+                let earlier = earlier_at.map(|at| (&changes[at], group.revisions[at]));
                 let revision =
-                    if records_revisions { revision_of(item, plan, earlier, stored) } else { None };
+                    if records_revisions { revision_of(item, plan, earlier, stored_revision) } else { None };
                 if may_repeat {
                     group.revisions.push(revision.unwrap_or_else(|| KeyRevision::first(header.sequence)));
                 }
@@ -128,16 +130,16 @@ impl Committer {
                     group.streams.push(segment);
                 }
                 let change = push_in_place(changes, || Change::new(name, version, (commit, ordinal)));
-                change.set_previous(before);
+                change.set_previous(previous);
             }
             frames.close(&mut frame);
             let tail = writer.active.segment.log_offset(frames.position());
-            group.commits.push(Written { sequence: plan.sequence, offset, tail });
+            group.commits.push(WrittenCommit { sequence: plan.sequence, offset, tail });
         }
     }
 
-    /// Tells whether a key was deleted with its range. It then counts as new, also for the commit that deletes the
-    /// range. If that commit had put the key itself before, the key has a tombstone of its own.
+    /// Returns a test of whether a key was deleted with its range. Such a key counts as new, also for the commit that
+    /// deletes the range. If that commit had put the key itself before, the key has a tombstone of its own.
     ///
     /// Call this before the lookups, because a sweep may remove a found version and then its tombstone. Returns
     /// `None` if no range was deleted.

@@ -20,8 +20,10 @@ use std::cell::Cell;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use super::batch::{Batch, Content, Contents, CountingRules, Expiry, Held, Operation, Span, StoreKeyspace};
-use super::committer::size_bound::Shortfall;
+use super::batch::{
+    Batch, Content, Contents, CountingRules, Expiry, Operation, Span, StoreKeyspace, StoredValue,
+};
+use super::committer::size_bound::{Candidate, Shortfall};
 use super::item::{Item, ItemKey, ItemValue};
 use super::overlay::Overlay;
 use super::stream::StreamFile;
@@ -65,7 +67,7 @@ pub(crate) struct Evaluation<'g> {
     keyspace: Keyspace,
     /// Whether the store or the group may have a hash-only entry.
     has_hash_only: bool,
-    /// Whether that is so, and the current batch [merges hashes](Batch::merge_hashes).
+    /// Whether a hash-only entry may exist, and the current batch [merges hashes](Batch::merge_hashes).
     merges_hashes: bool,
     /// The most entries of the current commit.
     entries_max: usize,
@@ -77,14 +79,16 @@ pub(crate) struct Evaluation<'g> {
     is_alone: bool,
     /// The ranges that the current commit has deleted.
     ranges: Option<Box<DeletedRanges>>,
-    /// The bytes of stored values that the group has asked for, and the limit on them.
+    /// The bytes of stored values that the group has asked for.
     read_bytes: Cell<u64>,
+    /// The limit on `read_bytes`.
     read_bytes_max: u64,
     /// Whether the caller evaluates a batch again that may fit into the size bound later.
     pub(super) may_defer: bool,
     /// The record of range deletes, if a commit of the group has written it.
     undo_spans: Option<Vec<crate::state::undo::Span>>,
-    /// Set if the last batch has failed in that way. It got no receipt, and its callbacks did not run.
+    /// Set if the last batch does not fit into the size bound yet, and is deferred. That batch got no receipt, and its
+    /// callbacks did not run.
     pub(super) shortfall: Option<Box<Shortfall>>,
 }
 
@@ -146,7 +150,7 @@ impl<'g> Evaluation<'g> {
         self.read_bytes_max = bytes;
     }
 
-    /// Whether a batch has failed at that limit.
+    /// Whether a batch has failed at the limit of [`Self::limit_reads`].
     pub(crate) fn exceeds_read_limit(&self) -> bool {
         self.read_bytes.get() > self.read_bytes_max
     }
@@ -164,9 +168,9 @@ impl<'g> Evaluation<'g> {
             plan.answer = Some(Box::new(first));
             return Ok(());
         }
-        let added = if self.counts_keys { self.added.clone() } else { Vec::new() };
-        let dropped = self.dropped.len();
-        let streams = self.streams.len();
+        let added_before = if self.counts_keys { self.added.clone() } else { Vec::new() };
+        let dropped_before = self.dropped.len();
+        let streams_before = self.streams.len();
         self.view.time = self.time.max(batch.at.unwrap_or_default());
         self.entries_max = batch.operations_max(&self.state.options);
         self.merges_hashes = batch.merges_hashes && self.has_hash_only;
@@ -178,15 +182,19 @@ impl<'g> Evaluation<'g> {
         }
         match &planned {
             Ok(()) if plan.is_written() => {
-                self.overlay.iter_mut().for_each(|overlay| overlay.keep());
+                if let Some(overlay) = &mut self.overlay {
+                    overlay.keep();
+                }
                 self.last_sequence = plan.sequence.unwrap_or(self.last_sequence);
                 self.time = plan.time;
             }
             _ => {
-                self.overlay.iter_mut().for_each(|overlay| overlay.roll_back());
-                self.added = added;
-                self.streams.truncate(streams);
-                self.dropped.truncate(dropped);
+                if let Some(overlay) = &mut self.overlay {
+                    overlay.roll_back();
+                }
+                self.added = added_before;
+                self.streams.truncate(streams_before);
+                self.dropped.truncate(dropped_before);
                 self.ranges = None;
             }
         }
@@ -200,28 +208,11 @@ impl<'g> Evaluation<'g> {
     #[cfg_attr(optimized, inline(always))]
     fn try_plan(&mut self, batch: &'g Batch, plan: &mut Plan<'g>) -> Result<()> {
         let contents = &batch.contents;
-        for condition in &contents.conditions {
-            self.enter(batch, condition.place, &[])?;
-            let key = contents.bytes(condition.key);
-            if !self.condition_holds(key, &condition.expect)? {
-                let refused = || Err(current_state::condition_error(key, &condition.expect));
-                return if condition.is_ensured { refused() } else { Ok(()) };
-            }
-        }
-        for condition in &contents.range_conditions {
-            self.enter(batch, condition.place, &[])?;
-            if !self.range_holds(condition)? {
-                return Ok(());
-            }
-        }
-        for reads in &batch.reads {
-            self.enter(batch, Some(StoreKeyspace::of(&reads.snapshot)), &[])?;
-            if !self.is_unchanged(reads) || (reads.is_expiry_a_conflict && self.has_expired(reads)) {
-                return Ok(());
-            }
+        if !self.conditions_hold(batch)? {
+            return Ok(());
         }
         likely_ok!(self.enter(batch, None, &[]));
-        let before = self.added_to(batch.keyspace);
+        let added_before = self.added_to(batch.keyspace);
         plan.applied = true;
         plan.time = self.view.time;
         plan.has_distinct_keys = batch.has_distinct_keys;
@@ -236,18 +227,9 @@ impl<'g> Evaluation<'g> {
             return Ok(());
         }
         if let Some(limit) = batch.keys_max
-            && self.added_to(batch.keyspace) > before
+            && self.added_to(batch.keyspace) > added_before
         {
-            let held = self.state.len_at(batch.keyspace, self.view.time);
-            let keys = held.saturating_add_signed(self.added_to(batch.keyspace));
-            if keys > limit {
-                return Err(Error::new(
-                    ErrorKind::LimitExceeded,
-                    format!(
-                        "the keyspace would have {keys} keys, and the limit is {limit}; nothing was written"
-                    ),
-                ));
-            }
+            self.check_key_limit(batch.keyspace, limit)?;
         }
         if !plan.items.is_empty() || !plan.dropped.is_empty() || !plan.ranges.is_empty() || batch.always {
             plan.sequence = Some(self.last_sequence.next());
@@ -257,11 +239,10 @@ impl<'g> Evaluation<'g> {
         plan.compress(self.state.compression);
         if let Some(bound) = self.state.size.bound {
             let is_first = self.last_sequence == self.view.sequence;
-            if let Err((error, shortfall)) =
-                self.state.admit_plan(bound, batch, plan, self.view, is_first, self.may_defer)
-            {
-                self.shortfall = shortfall.filter(|_| self.may_defer);
-                return Err(error);
+            let candidate = Candidate { bound, batch, plan, view: self.view, is_first };
+            if let Err(refusal) = self.state.admit_plan(candidate, self.may_defer) {
+                self.shortfall = if self.may_defer { refusal.shortfall } else { None };
+                return Err(refusal.error);
             }
         }
         likely_ok!(self.plan_system(batch, plan));
@@ -269,6 +250,49 @@ impl<'g> Evaluation<'g> {
             self.plan_undo(plan);
         }
         Ok(())
+    }
+
+    /// Whether the conditions of a batch and the reads of its transaction hold. A condition of [`Batch::ensure`] that
+    /// does not hold is an error.
+    #[cfg_attr(optimized, inline(always))]
+    fn conditions_hold(&mut self, batch: &'g Batch) -> Result<bool> {
+        let contents = &batch.contents;
+        for condition in &contents.conditions {
+            self.enter(batch, condition.place, &[])?;
+            let key = contents.bytes(condition.key);
+            if !self.condition_holds(key, &condition.expect)? {
+                if condition.is_ensured {
+                    return Err(current_state::condition_error(key, &condition.expect));
+                }
+                return Ok(false);
+            }
+        }
+        for condition in &contents.range_conditions {
+            self.enter(batch, condition.place, &[])?;
+            if !self.range_holds(condition)? {
+                return Ok(false);
+            }
+        }
+        for reads in &batch.reads {
+            self.enter(batch, Some(StoreKeyspace::of(&reads.snapshot)), &[])?;
+            if !self.is_unchanged(reads) || (reads.is_expiry_a_conflict && self.has_expired(reads)) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Fails if the group would leave more than `limit` live keys in `keyspace`.
+    #[cfg_attr(optimized, inline(always))]
+    fn check_key_limit(&self, keyspace: Keyspace, limit: u64) -> Result<()> {
+        let published = self.state.len_at(keyspace, self.view.time);
+        let keys = published.saturating_add_signed(self.added_to(keyspace));
+        if keys <= limit {
+            return Ok(());
+        }
+        let text =
+            format!("the keyspace would have {keys} keys, and the limit is {limit}; nothing was written");
+        Err(Error::new(ErrorKind::LimitExceeded, text))
     }
 
     #[inline(never)]
@@ -298,17 +322,21 @@ impl<'g> Evaluation<'g> {
             {
                 plan.previous.push(self.previous(contents.bytes(*key))?);
             }
-            let deleted = plan.deleted;
+            let deleted_before = plan.deleted;
             self.plan_operation(contents, operation, plan)?;
             if let Some(view) = batch.deletes_live_since {
-                let bytes = |span| contents.bytes(span);
+                // The keys that the operation may have missed because they have expired.
                 let missed = match *operation {
-                    Operation::Delete { key } if plan.deleted == deleted => Some([Bound::Included(key); 2]),
+                    Operation::Delete { key } if plan.deleted == deleted_before => {
+                        Some([Bound::Included(key); 2])
+                    }
                     Operation::DeleteRange { lower, upper } => Some([lower, upper]),
                     _ => None,
                 };
-                plan.applied &= !missed
-                    .is_some_and(|bounds| self.has_expired_since(bounds.map(|bound| bound.map(bytes)), view));
+                if let Some(spans) = missed {
+                    let bounds = spans.map(|bound| bound.map(|span| contents.bytes(span)));
+                    plan.applied &= !self.has_expired_since(bounds, view);
+                }
             }
             check_entries(plan, batch, self.entries_max)?;
         }
@@ -443,7 +471,9 @@ impl<'g> Evaluation<'g> {
             self.count_added(space.keyspace(key), exists - existed);
         }
         let sequence = self.last_sequence.next();
-        self.overlay.iter_mut().for_each(|overlay| overlay.record(item, sequence));
+        if let Some(overlay) = &mut self.overlay {
+            overlay.record(item, sequence);
+        }
     }
 
     fn value(
@@ -452,15 +482,15 @@ impl<'g> Evaluation<'g> {
         contents: &'g Contents,
         value: &'g Content,
     ) -> Result<ItemValue<'g>> {
-        let held = match value {
+        let stored = match value {
             Content::Copied(span) => return Ok(ItemValue::Borrowed(contents.bytes(*span))),
             Content::Bytes(bytes) => return Ok(ItemValue::Borrowed(bytes)),
-            Content::Held(held) => held,
+            Content::Stored(stored) => stored,
         };
-        match &**held {
-            Held::Value(value) => Ok(ItemValue::Borrowed(value)),
-            Held::Shared(value) => Ok(ItemValue::Shared(value)),
-            Held::Stream(stream) => self.stream_value(plan, stream),
+        match &**stored {
+            StoredValue::Value(value) => Ok(ItemValue::Borrowed(value)),
+            StoredValue::Shared(value) => Ok(ItemValue::Shared(value)),
+            StoredValue::Stream(stream) => self.stream_value(plan, stream),
         }
     }
 

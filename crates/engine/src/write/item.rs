@@ -34,7 +34,7 @@ pub(crate) enum ItemKey<'g> {
     Found(Space, Bytes),
     /// A hash alone, as 8 big-endian bytes, which is its name in the index.
     Hash([u8; 8]),
-    /// The same in a namespace, after the number of the namespace.
+    /// A hash alone in a namespace: the number of the namespace, followed by the hash.
     NamedHash([u8; 12]),
     /// The key of a system entry.
     System(&'g [u8]),
@@ -87,7 +87,7 @@ impl Item<'_> {
         FrameEntry { subject, value, deadline: self.deadline, moved: None, revision: None }
     }
 
-    /// The same with its key revision.
+    /// The entry in the form for the log, with its key revision.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn entry_with(&self, revision: Option<KeyRevision>) -> FrameEntry<'_> {
         FrameEntry { revision, ..self.entry() }
@@ -116,7 +116,7 @@ impl Item<'_> {
         }
     }
 
-    /// Its [size under a bound](crate::index::entry_size); 0 for a tombstone.
+    /// The item's [size under a bound](crate::index::entry_size); 0 for a tombstone.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn size(&self) -> u64 {
         let length = match &self.value {

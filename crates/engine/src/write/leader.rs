@@ -37,7 +37,7 @@ use crate::state::size::space_wait::SpaceWait;
 const QUICK_BYTES_MAX: u64 = 5 << 18;
 /// A short entry takes as long as this many further bytes of a value.
 const QUICK_BYTES_PER_ENTRY: u64 = 384;
-/// It reads fewer bytes of stored values, because they may come from the disk.
+/// A quick commit reads at most this many bytes of stored values, because they may come from the disk.
 const QUICK_READ_BYTES_MAX: u64 = 256 << 10;
 
 /// The ways to run a group.
@@ -47,24 +47,31 @@ enum Attempt {
     Quick,
     /// The group ends before a job that may fit into the size bound later.
     Ordinary,
-    /// The size bound refuses such a job.
+    /// An eviction has not helped, so the size bound refuses a job that does not fit.
     Last,
 }
 
 /// Why a group was not committed.
 enum Obstacle {
-    /// Its first job needs an eviction.
+    /// The first job needs an eviction.
     SizeBound(Box<Shortfall>),
     /// The disk has no space for this many of the first jobs.
     FullDisk { jobs: usize, error: Error },
 }
 
+/// The result of evaluating the jobs of a group.
+struct Evaluated {
+    /// How many of the first jobs were evaluated. The next job, if any, waits for room under the size bound.
+    jobs: usize,
+    needs_sync: bool,
+}
+
 impl Leader<Job, JobResult> for Committer {
     fn lead(&self, mut jobs: &[Job], results: &mut Vec<JobResult>) {
         while !jobs.is_empty() {
-            let group;
-            (group, jobs) = jobs.split_at(self.first_group_length(jobs));
+            let (group, rest) = jobs.split_at(self.first_group_length(jobs));
             self.commit_group(group, results);
+            jobs = rest;
         }
     }
 
@@ -154,6 +161,7 @@ impl Committer {
         let first = results.len();
         let mut attempt = Attempt::Ordinary;
         let mut space_wait = SpaceWait::default();
+        // Each job gets one result, so the jobs without a result remain.
         while let rest @ [_, ..] = &jobs[results.len() - first..] {
             let group = if attempt == Attempt::Last { &rest[..1] } else { rest };
             let mut steps: Vec<Step<'_>> = std::mem::take(&mut self.buffers().steps);
@@ -204,7 +212,9 @@ impl Committer {
             Err(error) => {
                 std::hint::cold_path();
 
-                jobs.iter().for_each(|_| report(Err(error.clone())));
+                for _ in jobs {
+                    report(Err(error.clone()));
+                }
                 return None;
             }
         };
@@ -219,9 +229,64 @@ impl Committer {
         if must_be_quick {
             evaluation.limit_reads(QUICK_READ_BYTES_MAX);
         }
+        let Evaluated { jobs: evaluated, needs_sync } =
+            self.evaluate_jobs(writer, &mut evaluation, jobs, steps);
+        std::mem::swap(&mut evaluation.spare_items, &mut buffers.items);
+        if evaluated == 0 {
+            std::hint::cold_path();
+
+            return evaluation.shortfall.map(|shortfall| Box::new(Obstacle::SizeBound(shortfall)));
+        }
+        let jobs = &jobs[..evaluated];
+        let steps = &mut steps[..evaluated];
+        // The job with the weakest claim on the disk reserve decides for the whole group.
+        let purpose = jobs.iter().map(Job::purpose).min().unwrap_or(WritePurpose::Maintenance);
+        let group = Group::new(steps, evaluation.streams(), time, needs_sync, purpose);
+        if must_be_quick && (evaluation.exceeds_read_limit() || !self.needs_only_a_write(writer, &group)) {
+            std::hint::cold_path();
+
+            buffers.keep_items(steps);
+            return None;
+        }
+        let mut tail = state.published.tail();
+        if let Err(failure) = self.write_group(writer, &group, &mut buffers) {
+            std::hint::cold_path();
+
+            drop(buffers);
+            drop(guard);
+            let error = self.note_failure(failure);
+            if error.kind() == ErrorKind::DiskFull && !must_be_quick {
+                return Some(Box::new(Obstacle::FullDisk { jobs: evaluated, error }));
+            }
+            for _ in jobs {
+                report(Err(error.clone()));
+            }
+            return None;
+        }
+        // Every commit returns a greater tail than the one before, also within a group.
+        let mut tails = buffers.encoded.commits.iter().map(|commit| commit.tail);
+        for step in &mut *steps {
+            if step.is_written() {
+                tail = tails.next().unwrap_or(tail);
+            }
+            report(step.take_result(tail));
+        }
+        buffers.keep_items(steps);
+        None
+    }
+
+    /// Turns each job into its step, and stops before a commit that may fit into the size bound later.
+    #[cfg_attr(optimized, inline(always))]
+    fn evaluate_jobs<'g>(
+        &self,
+        writer: &LogWriter,
+        evaluation: &mut Evaluation<'g>,
+        jobs: &'g [Job],
+        steps: &mut [Step<'g>],
+    ) -> Evaluated {
         let mut last_sequence = writer.state.last_sequence;
-        let mut retention_watermark = state.batches.oldest_or_next();
-        let mut recorded = writer.state.retention_watermark;
+        let mut retention_watermark = self.state.batches.oldest_or_next();
+        let mut logged_watermark = writer.state.retention_watermark;
         let mut needs_sync = false;
         let mut evaluated = 0;
         for at in 0..jobs.len() {
@@ -251,53 +316,14 @@ impl Committer {
                     let wanted = (*before).min(last_sequence.next()).max(retention_watermark);
                     let count = wanted.0 - retention_watermark.0;
                     retention_watermark = wanted;
-                    let needs_frame = retention_watermark > recorded;
-                    recorded = recorded.max(retention_watermark);
+                    let needs_frame = retention_watermark > logged_watermark;
+                    logged_watermark = logged_watermark.max(retention_watermark);
                     *step = Step::Prune { retention_watermark, count, needs_frame };
                 }
             }
             evaluated += 1;
         }
-        std::mem::swap(&mut evaluation.spare_items, &mut buffers.items);
-        if evaluated == 0 {
-            std::hint::cold_path();
-
-            return evaluation.shortfall.map(|shortfall| Box::new(Obstacle::SizeBound(shortfall)));
-        }
-        let jobs = &jobs[..evaluated];
-        let steps = &mut steps[..evaluated];
-        // The job with the weakest claim on the disk reserve decides for the whole group.
-        let purpose = jobs.iter().map(Job::purpose).min().unwrap_or(WritePurpose::Maintenance);
-        let group = Group::new(steps, evaluation.streams(), time, needs_sync, purpose);
-        if must_be_quick && (evaluation.exceeds_read_limit() || !self.needs_only_a_write(writer, &group)) {
-            std::hint::cold_path();
-
-            buffers.keep_items(steps);
-            return None;
-        }
-        let mut tail = state.published.tail();
-        if let Err(failure) = self.write_group(writer, &group, &mut buffers) {
-            std::hint::cold_path();
-
-            drop(buffers);
-            drop(guard);
-            let error = self.note_failure(failure);
-            if error.kind() == ErrorKind::DiskFull && !must_be_quick {
-                return Some(Box::new(Obstacle::FullDisk { jobs: evaluated, error }));
-            }
-            jobs.iter().for_each(|_| report(Err(error.clone())));
-            return None;
-        }
-        // Every commit returns a greater tail than the one before, also within a group.
-        let mut tails = buffers.encoded.commits.iter().map(|commit| commit.tail);
-        for step in &mut *steps {
-            if step.is_written() {
-                tail = tails.next().unwrap_or(tail);
-            }
-            report(step.take_result(tail));
-        }
-        buffers.keep_items(steps);
-        None
+        Evaluated { jobs: evaluated, needs_sync }
     }
 
     /// Whether the steps of a quick job need only one short write: no pause, no new disk space and no new feature flag.
@@ -325,8 +351,8 @@ impl Committer {
     /// Refuses the jobs that found the disk full, except those that may use more of the reserve than their group.
     #[cold]
     fn refuse_or_use_reserve(&self, jobs: &[Job], full: &Error, results: &mut Vec<JobResult>) {
-        let refused = jobs.iter().map(Job::purpose).min();
-        let is_eligible = |job: &Job| Some(job.purpose()) > refused;
+        let group_purpose = jobs.iter().map(Job::purpose).min();
+        let is_eligible = |job: &Job| Some(job.purpose()) > group_purpose;
         for neighbours in jobs.chunk_by(|job, next| is_eligible(job) == is_eligible(next)) {
             if is_eligible(&neighbours[0]) {
                 self.commit_group(neighbours, results);
@@ -345,7 +371,7 @@ impl Committer {
         buffers: &mut GroupBuffers,
     ) -> Result<(), WriteFailure> {
         let Group { steps, streams, time, needs_sync, purpose, bytes, entries, .. } = *group;
-        // Also a group without a write gives answers, and changes the head.
+        // The fence applies even to a group without a write, because that group gives answers and changes the head.
         let fenced = writer.active.file.check_fence();
         likely_ok!(fenced.map_err(|e| WriteFailure::Fatal(Error::io("write to", &self.state.dir, &e))));
         let encoded = &mut buffers.encoded;
@@ -403,7 +429,7 @@ impl Committer {
         }
         // Other processes come first. No catalog may then depend on a commit that they cannot see.
         likely_ok!(writer.publish());
-        self.make_visible(writer, steps, (encoded, &changes), time);
+        self.make_visible(writer, steps, encoded, &changes, time);
         buffers.changes = emptied(changes);
         Ok(())
     }
@@ -419,9 +445,9 @@ impl Committer {
             .filter(|feature| !self.state.log.feature_flags.is_enabled(*feature))
     }
 
-    /// Whether a commit may delete a range that is large enough for a range tombstone. Costs a few searches
-    /// of the index.
-    fn may_delete_large_range(&self, batch: &Batch, before: &[Job]) -> bool {
+    /// Whether a commit may delete a range that is large enough for a range tombstone. `earlier_jobs` precede it in its
+    /// group. Costs a few searches of the index.
+    fn may_delete_large_range(&self, batch: &Batch, earlier_jobs: &[Job]) -> bool {
         if !batch.contents.summary.has_ranges {
             return false;
         }
@@ -429,23 +455,25 @@ impl Committer {
         let entries = |job: &Job| job.batch().map_or(0, |batch| batch.contents.entries());
         let mut added: Option<usize> = None;
         let mut keyspace = batch.keyspace;
-        batch.contents.operations.iter().any(|operation| match operation {
-            Operation::Enter(place) => {
-                keyspace = place.keyspace;
-                false
+        for operation in &batch.contents.operations {
+            match operation {
+                Operation::Enter(place) => keyspace = place.keyspace,
+                Operation::DeleteRange { lower, upper } => {
+                    let bound = |bound: &Bound<Span>| bound.map(|span| batch.contents.bytes(span).to_vec());
+                    let (lower, upper) = keyspace.bounds((bound(lower), bound(upper)));
+                    let bounds = (lower.as_ref().map(Vec::as_slice), upper.as_ref().map(Vec::as_slice));
+                    let stored = self.state.index.count_about(keyspace.keys(), bounds);
+                    let stored = usize::try_from(stored).unwrap_or(usize::MAX);
+                    // Earlier jobs of the group may add keys to the range.
+                    let added = *added.get_or_insert_with(|| earlier_jobs.iter().map(entries).sum());
+                    if stored.saturating_add(added) >= enough {
+                        return true;
+                    }
+                }
+                _ => {}
             }
-            Operation::DeleteRange { lower, upper } => {
-                let bound = |bound: &Bound<Span>| bound.map(|span| batch.contents.bytes(span).to_vec());
-                let (lower, upper) = keyspace.bounds((bound(lower), bound(upper)));
-                let bounds = (lower.as_ref().map(Vec::as_slice), upper.as_ref().map(Vec::as_slice));
-                let held = usize::try_from(self.state.index.count_about(keyspace.keys(), bounds))
-                    .unwrap_or(usize::MAX);
-                // Earlier jobs of the group may add keys to the range.
-                let added = *added.get_or_insert_with(|| before.iter().map(entries).sum());
-                held.saturating_add(added) >= enough
-            }
-            _ => false,
-        })
+        }
+        false
     }
 
     /// Enables key revisions in the identity before the first one is written, which happens at the first
@@ -477,10 +505,13 @@ impl Committer {
         streams: &[Arc<StreamFile>],
     ) -> Result<(), WriteFailure> {
         let state = &*self.state;
-        let new: Vec<&Arc<StreamFile>> = {
-            let mut seen = BTreeSet::new();
-            streams.iter().filter(|stream| !stream.is_listed() && seen.insert(stream.record.id)).collect()
-        };
+        let mut new = Vec::new();
+        let mut seen = BTreeSet::new();
+        for stream in streams {
+            if !stream.is_listed() && seen.insert(stream.record.id) {
+                new.push(stream);
+            }
+        }
         if new.is_empty() {
             return Ok(());
         }
@@ -489,13 +520,19 @@ impl Committer {
         writer.sync()?;
         let listed = state.log.catalog.update(|catalog| {
             writer.record_state(catalog);
-            new.iter().for_each(|stream| catalog.add(stream.record.clone()));
+            for stream in &new {
+                catalog.add(stream.record.clone());
+            }
         });
         if !matches!(listed, Err(WriteFailure::Refused(_))) {
             // Refer to the streams before the index does, so that compaction never considers them unused.
-            new.iter().for_each(|stream| writer.active.segment.refer(stream.record.id));
+            for stream in &new {
+                writer.active.segment.refer(stream.record.id);
+            }
             // Also after a partial failure, because one copy of the catalog may list the file.
-            new.iter().for_each(|stream| stream.set_listed());
+            for stream in &new {
+                stream.set_listed();
+            }
         }
         listed?;
         let segments = new.iter().map(|stream| {

@@ -80,12 +80,20 @@ impl Committer {
         let state = &*self.state;
         let can_link =
             state.log.identity.alignment == Alignment::Compact && state.compression == Compression::None;
-        let Some(offer) = items.rev().find_map(offer_in).filter(|_| can_link) else {
-            return writer.reserve(bytes, purpose).map(|()| None);
+        let offer = match items.rev().find_map(offer_in) {
+            Some(offer) if can_link => offer,
+            _ => {
+                writer.reserve(bytes, purpose)?;
+                return Ok(None);
+            }
         };
         // Each segment is linked once. A second link would count the values of the first as garbage.
         let nonce = offer.segment.nonce;
-        let is_new = !writer.link_attempts.contains(&nonce) && self.leave_linked(writer, bytes, purpose)?;
+        let is_new = if writer.link_attempts.contains(&nonce) {
+            false
+        } else {
+            self.leave_linked(writer, bytes, purpose)?
+        };
         writer.reserve(bytes, purpose)?;
         let log = Arc::clone(&writer.active.segment);
         if is_new {
@@ -130,23 +138,12 @@ impl Committer {
     /// Gives a segment of a record log a name in the store, and lists it in the catalog.
     fn link(&self, writer: &LogWriter, source: &Segment) -> Result<Arc<Segment>, WriteFailure> {
         let state = &*self.state;
-        let (disk, map) = (&state.environment.disk, source.map().map_err(WriteFailure::Refused)?);
+        let disk = &state.environment.disk;
+        let map = source.map().map_err(WriteFailure::Refused)?;
         let record = SegmentRecord::linked(writer.context.take_segment_id(), source.nonce);
         let path = state.dir.join(names::segment(record.id, SegmentKind::Linked));
         disk.link(&source.path, &path).map_err(|e| WriteFailure::Refused(Error::io("link", &path, &e)))?;
-        let listed = self.check_nonce(&path, source.nonce).and_then(|()| {
-            if !planted(Bug::NoDirectorySync) {
-                uninterrupted(|| disk.sync_dir(&state.dir))
-                    .map_err(|e| WriteFailure::Fatal(Error::io("sync the directory", &state.dir, &e)))?;
-            }
-            state.log.feature_flags.enable(
-                Feature::LinkedSegments,
-                &**disk,
-                &state.dir,
-                &state.log.catalog,
-            )?;
-            state.log.catalog.update(|catalog| catalog.add(record.clone()))
-        });
+        let listed = self.list_link(&path, &record, source.nonce);
         // After a partial failure, one copy of the catalog may list the file, so it must stay.
         if matches!(listed, Err(WriteFailure::Refused(_))) {
             discard(disk, &path);
@@ -154,15 +151,24 @@ impl Committer {
         listed.map(|()| Arc::new(Segment::mapped(&state.dir, &record, map)))
     }
 
+    /// Makes a new link durable, and adds it to the catalog.
+    fn list_link(&self, path: &Path, record: &SegmentRecord, nonce: Nonce) -> Result<(), WriteFailure> {
+        let state = &*self.state;
+        let disk = &*state.environment.disk;
+        self.check_nonce(path, nonce)?;
+        if !planted(Bug::NoDirectorySync) {
+            uninterrupted(|| disk.sync_dir(&state.dir))
+                .map_err(|e| WriteFailure::Fatal(Error::io("sync the directory", &state.dir, &e)))?;
+        }
+        state.log.feature_flags.enable(Feature::LinkedSegments, disk, &state.dir, &state.log.catalog)?;
+        state.log.catalog.update(|catalog| catalog.add(record.clone()))
+    }
+
     /// Refuses a file that has taken the name of the segment since it was shared.
     fn check_nonce(&self, path: &Path, nonce: Nonce) -> Result<(), WriteFailure> {
         let mut bytes = [0; segment_header::BYTES];
-        let read = self
-            .state
-            .environment
-            .disk
-            .open(path, Access::Read)
-            .and_then(|file| file.read_full_at(&mut bytes, 0));
+        let file = self.state.environment.disk.open(path, Access::Read);
+        let read = file.and_then(|file| file.read_full_at(&mut bytes, 0));
         let read = read.map_err(|e| WriteFailure::Refused(Error::io("read", path, &e)))?;
         match SegmentHeader::decode(&bytes[..read]) {
             Some(header) if header.nonce == nonce => Ok(()),

@@ -22,23 +22,39 @@ pub(crate) enum Pending<'g> {
 /// The changes of the group so far.
 #[derive(Debug, Default)]
 pub(crate) struct Overlay<'g> {
-    /// Keys of the store's own keyspace, and full keys of namespaces.
+    /// The changes to keys of the store's own keyspace.
     keys: HashMap<Cow<'g, [u8]>, Pending<'g>>,
+    /// The changes to keys of namespaces, by their full keys.
     named: HashMap<Cow<'g, [u8]>, Pending<'g>>,
+    /// The changes to hash-only entries.
     hashes: HashMap<(Keyspace, u64), Pending<'g>>,
-    /// The subjects in these maps, including former ones, with the hashes that the index uses.
+    /// The subjects in the three maps, including undone ones, with the hashes that the index uses.
     subjects: Vec<(u64, PendingKey<'g>)>,
     /// The first `hashed` subjects by hash. Few groups need them, so each lookup adds the missing ones.
     by_hash: HashMap<u64, Vec<PendingKey<'g>>>,
     hashed: usize,
-    /// Likewise the first `sorted` subjects in key order: those of `keys`, and those of `named`.
-    in_order: [BTreeSet<Cow<'g, [u8]>>; 2],
+    /// The keys of the first `sorted` subjects. Few groups need them, so each range lookup adds the missing ones.
+    in_order: SortedKeys<'g>,
     sorted: usize,
-    /// The live keys of `keys` and of `named` in order, from the first range delete on.
-    puts: Option<[BTreeSet<Cow<'g, [u8]>>; 2]>,
+    /// The live keys, from the first range delete on.
+    puts: Option<SortedKeys<'g>>,
     /// The number of recorded changes. It gives each one its position in the group.
     changes: usize,
+    /// The subjects that the current commit has changed, each with its state before the change.
     undo: Vec<(PendingKey<'g>, Option<Pending<'g>>)>,
+}
+
+/// Keys in ascending order, as the index names them.
+#[derive(Debug, Default)]
+struct SortedKeys<'g> {
+    own: BTreeSet<Cow<'g, [u8]>>,
+    named: BTreeSet<Cow<'g, [u8]>>,
+}
+
+impl<'g> SortedKeys<'g> {
+    fn of(&mut self, space: Space) -> &mut BTreeSet<Cow<'g, [u8]>> {
+        if space == Space::Named { &mut self.named } else { &mut self.own }
+    }
 }
 
 /// The key or hash of a pending entry.
@@ -67,28 +83,27 @@ impl<'g> Overlay<'g> {
         keyspace: Keyspace,
         hash: u64,
     ) -> impl Iterator<Item = &PendingKey<'g>> {
-        for (hash, owner) in &self.subjects[self.hashed..] {
-            self.by_hash.entry(*hash).or_default().push(owner.clone());
+        for (hash, subject) in &self.subjects[self.hashed..] {
+            self.by_hash.entry(*hash).or_default().push(subject.clone());
         }
         self.hashed = self.subjects.len();
-        let held = self.by_hash.get(&hash).map_or(&[][..], Vec::as_slice);
-        held.iter().filter(move |owner| match owner {
+        let subjects = self.by_hash.get(&hash).map_or(&[][..], Vec::as_slice);
+        subjects.iter().filter(move |subject| match subject {
             PendingKey::Key(space, key) => space.keyspace(key) == keyspace,
-            PendingKey::Hash(held, _) => *held == keyspace,
+            PendingKey::Hash(its_keyspace, _) => *its_keyspace == keyspace,
         })
     }
 
     /// The keys of a range that the group has written, ascending and as the index names them.
     pub(crate) fn keys_between(&mut self, span: &KeySpan) -> impl Iterator<Item = &[u8]> {
-        for (_, owner) in &self.subjects[self.sorted..] {
-            if let PendingKey::Key(space, key) = owner {
-                self.in_order[usize::from(*space == Space::Named)].insert(key.clone());
+        for (_, subject) in &self.subjects[self.sorted..] {
+            if let PendingKey::Key(space, key) = subject {
+                self.in_order.of(*space).insert(key.clone());
             }
         }
         self.sorted = self.subjects.len();
-        let is_named = span.space == Space::Named;
-        let current = if is_named { &self.named } else { &self.keys };
-        let in_order = &self.in_order[usize::from(is_named)];
+        let current = if span.space == Space::Named { &self.named } else { &self.keys };
+        let in_order = &*self.in_order.of(span.space);
         let keys = (!span.is_empty()).then(|| in_order.range::<[u8], _>(span.bounds()));
         keys.into_iter().flatten().map(|key| &**key).filter(|key| current.contains_key(*key))
     }
@@ -99,15 +114,18 @@ impl<'g> Overlay<'g> {
             let live = changes.iter().filter(|(_, pending)| matches!(pending, Pending::Live { .. }));
             live.map(|(key, _)| key.clone()).collect()
         };
-        let puts = self.puts.get_or_insert_with(|| [live_keys(&self.keys), live_keys(&self.named)]);
-        let puts = &puts[usize::from(span.space == Space::Named)];
+        let puts = self
+            .puts
+            .get_or_insert_with(|| SortedKeys { own: live_keys(&self.keys), named: live_keys(&self.named) });
+        let puts = &*puts.of(span.space);
         let keys = (!span.is_empty()).then(|| puts.range::<[u8], _>(span.bounds()));
         keys.into_iter().flatten().map(|key| &**key)
     }
 
     /// Reserves capacity for `count` more keys of a keyspace.
     pub(crate) fn reserve(&mut self, keyspace: Keyspace, count: usize) {
-        if keyspace.is_own() { &mut self.keys } else { &mut self.named }.reserve(count);
+        let changes = if keyspace.is_own() { &mut self.keys } else { &mut self.named };
+        changes.reserve(count);
     }
 
     /// Records the effect of `item` in the commit `sequence`.
@@ -122,7 +140,7 @@ impl<'g> Overlay<'g> {
                 position: self.changes,
             },
         };
-        let owner = match &item.key {
+        let subject = match &item.key {
             ItemKey::Key(key) => PendingKey::Key(Space::Keys, Cow::Borrowed(key)),
             ItemKey::Named(full) => PendingKey::Key(Space::Named, Cow::Borrowed(full)),
             ItemKey::Found(space, key) => PendingKey::Key(*space, Cow::Owned(key.to_vec())),
@@ -133,21 +151,21 @@ impl<'g> Overlay<'g> {
             // No later operation depends on system entries.
             ItemKey::System(_) | ItemKey::OwnSystem(_) => return,
         };
-        self.track_put(&owner, Some(&pending));
-        let before = self.set(owner.clone(), pending);
+        self.track_put(&subject, Some(&pending));
+        let before = self.set(subject.clone(), pending);
         if before.is_none() {
-            self.subjects.push((item.hash, owner.clone()));
+            self.subjects.push((item.hash, subject.clone()));
         }
-        self.undo.push((owner, before));
+        self.undo.push((subject, before));
     }
 
     /// Updates `puts` for the new state of a subject.
     #[inline]
-    fn track_put(&mut self, owner: &PendingKey<'g>, pending: Option<&Pending<'g>>) {
+    fn track_put(&mut self, subject: &PendingKey<'g>, pending: Option<&Pending<'g>>) {
         if let Some(puts) = &mut self.puts
-            && let PendingKey::Key(space, key) = owner
+            && let PendingKey::Key(space, key) = subject
         {
-            let puts = &mut puts[usize::from(*space == Space::Named)];
+            let puts = puts.of(*space);
             if matches!(pending, Some(Pending::Live { .. })) {
                 puts.insert(key.clone());
             } else {
@@ -156,8 +174,9 @@ impl<'g> Overlay<'g> {
         }
     }
 
-    fn set(&mut self, owner: PendingKey<'g>, pending: Pending<'g>) -> Option<Pending<'g>> {
-        match owner {
+    /// Sets the state of a subject, and returns its former state.
+    fn set(&mut self, subject: PendingKey<'g>, pending: Pending<'g>) -> Option<Pending<'g>> {
+        match subject {
             PendingKey::Key(Space::Named, full) => self.named.insert(full, pending),
             PendingKey::Key(_, key) => self.keys.insert(key, pending),
             PendingKey::Hash(keyspace, hash) => self.hashes.insert((keyspace, hash), pending),
@@ -171,14 +190,14 @@ impl<'g> Overlay<'g> {
 
     /// Undoes the changes of the current commit.
     pub(crate) fn roll_back(&mut self) {
-        while let Some((owner, before)) = self.undo.pop() {
-            self.track_put(&owner, before.as_ref());
-            match (before, owner) {
-                (Some(pending), owner) => drop(self.set(owner, pending)),
-                (None, PendingKey::Key(Space::Named, full)) => drop(self.named.remove(&full)),
-                (None, PendingKey::Key(_, key)) => drop(self.keys.remove(&key)),
-                (None, PendingKey::Hash(keyspace, hash)) => drop(self.hashes.remove(&(keyspace, hash))),
-            }
+        while let Some((subject, before)) = self.undo.pop() {
+            self.track_put(&subject, before.as_ref());
+            match (before, subject) {
+                (Some(pending), subject) => self.set(subject, pending),
+                (None, PendingKey::Key(Space::Named, full)) => self.named.remove(&full),
+                (None, PendingKey::Key(_, key)) => self.keys.remove(&key),
+                (None, PendingKey::Hash(keyspace, hash)) => self.hashes.remove(&(keyspace, hash)),
+            };
         }
     }
 }

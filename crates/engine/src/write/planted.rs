@@ -28,12 +28,12 @@ pub(super) fn publish_then_write(
     writer: &mut LogWriter,
     frames: FrameWriter<'_>,
     steps: &[Step<'_>],
-    group: (&Encoded, &[Change<'_>]),
+    (group, changes): (&Encoded, &[Change<'_>]),
     time: Timestamp,
     needs_sync: bool,
 ) -> Result<(), WriteFailure> {
     if planted(Bug::IndexBeforeLog) {
-        committer.make_visible(writer, steps, group, time);
+        committer.make_visible(writer, steps, group, changes, time);
     } else {
         committer.state.published.publish(writer.state.last_sequence, writer.tail());
     }
@@ -44,7 +44,7 @@ pub(super) fn publish_then_write(
     if planted(Bug::IndexBeforeLog) {
         writer.active.segment.set_end(writer.active.tail);
     } else {
-        committer.make_visible(writer, steps, group, time);
+        committer.make_visible(writer, steps, group, changes, time);
     }
     Ok(())
 }

@@ -5,98 +5,142 @@
 //! Retention, expiries and garbage follow the bytes of the log, so most short commits skip them.
 
 use super::committer::Committer;
-use super::encode::Encoded;
+use super::encode::{Encoded, WrittenCommit};
 use super::evaluate::{Plan, RangeDelete};
 use super::item::{Item, ItemKey, ItemValue};
 use super::planted;
 use super::step::Step;
-use crate::index::Change;
-use crate::index::{Extent, RangeTombstone, View};
+use crate::index::{Change, Extent, RangeTombstone, View};
+use crate::log::segment::Segment;
 use crate::log::writer::LogWriter;
 use crate::numbers::{LogOffset, Sequence, Timestamp};
 use crate::state::namespaces::registration;
 
 impl Committer {
-    /// Adds the group to the indexes and publishes it.
+    /// Adds a written group to the indexes and publishes it. `began` is the store time at which the leader began to
+    /// evaluate the group.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn make_visible(
         &self,
         writer: &mut LogWriter,
         steps: &[Step<'_>],
-        (group, changes): (&Encoded, &[Change<'_>]),
+        group: &Encoded,
+        changes: &[Change<'_>],
         began: Timestamp,
     ) {
         let state = &*self.state;
         let segment = &writer.active.segment;
         segment.set_end(writer.active.tail);
-        let Encoded { commits: written, bytes, streams, .. } = group;
-        streams.iter().for_each(|stream| segment.refer(*stream));
-        let mut commits = 0;
-        for written in written {
-            segment.frame_starts().note(written.offset);
-            if let Some(sequence) = written.sequence {
-                state.batches.push(sequence);
-                commits += 1;
-            }
-        }
-        segment.count_live(bytes.cast_signed());
+        let commit_count = self.record_frames(segment, group);
+
         let mut dead = DeadBytes::default();
         if state.wakeups.has_watches() {
             // Reports pending expiries before this group writes their keys again.
             state.index.reap(writer.state.time);
-            state.watch_window.note_write(*bytes);
+            state.watch_window.note_write(group.bytes);
         }
         if !changes.is_empty() {
-            for (step, written) in steps.iter().filter(|step| step.is_written()).zip(written) {
-                if let Some(plan) = step.plan()
-                    && !plan.ranges.is_empty()
-                {
-                    self.note_ranges(plan, segment.log_offset(written.offset));
-                }
-            }
+            self.apply_range_deletes(segment, steps, &group.commits);
             state.index.apply(changes, &mut |version| dead.note(version));
         }
-        for plan in steps.iter().filter_map(Step::plan) {
-            if let Some(by) = plan.sequence {
-                plan.dropped.iter().for_each(|(keyspace, _)| state.namespaces.mark_dropped(*keyspace, by));
-            } else if let [Item { key: ItemKey::System(key), value: ItemValue::Borrowed(value), .. }] =
-                plan.items[..]
-                && let Some((name, keyspace)) = registration(key, value)
-            {
-                // Before the next group, which may have a commit of another process in this namespace.
-                state.namespaces.register(name, keyspace);
-            }
-        }
-        writer.active.is_full |= !streams.is_empty() && writer.context.streams_fill(segment);
-        // Also on a stopped clock: a visible commit took place no later than now.
+        self.update_namespaces(steps);
+        writer.active.is_full |= !group.streams.is_empty() && writer.context.streams_fill(segment);
+
+        // A visible commit took place no later than now, even on a stopped clock.
         let now = began.max(writer.state.time);
         if now > began {
             state.time.raise(now);
         }
         let tail_before = state.published.tail();
-        if let Some(last) = written.last() {
+        if let Some(last) = group.commits.last() {
             // Users see a tail that only commits and system entries advance, not sync markers and retention
             // watermarks.
             state.publish(writer.state.last_sequence, last.tail);
         }
-        let mut is_pruned = false;
-        for step in steps {
-            if let Step::Prune { retention_watermark, .. } = step {
-                state.batches.prune(*retention_watermark);
-                is_pruned = true;
-            }
-        }
-        state.counters.group(commits, writer.syncs);
+
+        let is_pruned = self.prune_batch_log(steps);
+        state.counters.group(commit_count, writer.syncs);
         if is_pruned || state.is_retention_due(tail_before, writer.tail()) {
-            state.apply_retention(writer.tail());
-            state.note_expiries_at(now);
-            let oldest_snapshot = planted::oldest_snapshot_past_readers(state, steps)
-                .unwrap_or_else(|| state.oldest_snapshot_at(now));
-            state.index.collect(oldest_snapshot, &mut |version| dead.note(version));
+            self.collect_garbage(writer, steps, now, &mut dead);
         } else if state.wakeups.has_watches() {
             state.note_expiries_at(now);
         }
         self.count_dead_bytes(dead);
+    }
+
+    /// Records the frames, streams and live bytes of a group in its segment, and its sequences in the batch log.
+    /// Returns the number of commits that have a sequence.
+    #[cfg_attr(optimized, inline(always))]
+    fn record_frames(&self, segment: &Segment, group: &Encoded) -> u64 {
+        for stream in &group.streams {
+            segment.refer(*stream);
+        }
+        let mut commit_count = 0;
+        for commit in &group.commits {
+            segment.frame_starts().note(commit.offset);
+            if let Some(sequence) = commit.sequence {
+                self.state.batches.push(sequence);
+                commit_count += 1;
+            }
+        }
+        segment.count_live(group.bytes.cast_signed());
+        commit_count
+    }
+
+    /// Gives the range tombstones of a group to the index. `commits` has one element for each written step.
+    #[cfg_attr(optimized, inline(always))]
+    fn apply_range_deletes(&self, segment: &Segment, steps: &[Step<'_>], commits: &[WrittenCommit]) {
+        let written_steps = steps.iter().filter(|step| step.is_written());
+        for (step, commit) in written_steps.zip(commits) {
+            if let Some(plan) = step.plan()
+                && !plan.ranges.is_empty()
+            {
+                self.note_ranges(plan, segment.log_offset(commit.offset));
+            }
+        }
+    }
+
+    /// Marks the namespaces that a group drops, and registers the namespaces that it creates.
+    #[cfg_attr(optimized, inline(always))]
+    fn update_namespaces(&self, steps: &[Step<'_>]) {
+        let namespaces = &self.state.namespaces;
+        for plan in steps.iter().filter_map(Step::plan) {
+            if let Some(sequence) = plan.sequence {
+                for (keyspace, _) in &plan.dropped {
+                    namespaces.mark_dropped(*keyspace, sequence);
+                }
+            } else if let [Item { key: ItemKey::System(key), value: ItemValue::Borrowed(value), .. }] =
+                plan.items[..]
+                && let Some((name, keyspace)) = registration(key, value)
+            {
+                // This cannot wait, because the next group may have a commit of another process in this namespace.
+                namespaces.register(name, keyspace);
+            }
+        }
+    }
+
+    /// Applies the prune jobs of a group to the batch log. Returns whether the group has such a job.
+    #[cfg_attr(optimized, inline(always))]
+    fn prune_batch_log(&self, steps: &[Step<'_>]) -> bool {
+        let mut is_pruned = false;
+        for step in steps {
+            if let Step::Prune { retention_watermark, .. } = step {
+                self.state.batches.prune(*retention_watermark);
+                is_pruned = true;
+            }
+        }
+        is_pruned
+    }
+
+    /// Applies the retention and the expiries, and adds the versions that no reader can reach any more to `dead`.
+    #[cfg_attr(optimized, inline(always))]
+    fn collect_garbage(&self, writer: &LogWriter, steps: &[Step<'_>], now: Timestamp, dead: &mut DeadBytes) {
+        let state = &*self.state;
+        state.apply_retention(writer.tail());
+        state.note_expiries_at(now);
+        let oldest_snapshot = planted::oldest_snapshot_past_readers(state, steps)
+            .unwrap_or_else(|| state.oldest_snapshot_at(now));
+        state.index.collect(oldest_snapshot, &mut |version| dead.note(version));
     }
 
     /// Makes the index hide the keys that a commit deletes with range tombstones. The commit's frame starts
@@ -105,8 +149,8 @@ impl Committer {
         for RangeDelete { key, losses, .. } in &plan.ranges {
             // The losses omit expired keys. After a put of such a key, nothing could find its size any more.
             self.state.note_expiries_at(plan.time);
-            let before =
-                View { sequence: Sequence(key.id.0.0 - 1), tail: offset, time: Timestamp::default() };
+            let (commit, _) = key.id;
+            let before = View { sequence: Sequence(commit.0 - 1), tail: offset, time: Timestamp::default() };
             let tombstone =
                 RangeTombstone { id: key.id, span: key.span.clone(), before, bytes: 0, is_swept: false };
             self.state.index.delete_range(tombstone, losses.take());
@@ -120,7 +164,7 @@ impl Committer {
             return;
         }
         let table = self.state.log.segments.now();
-        for (slot, bytes) in dead.by_slot {
+        for SlotBytes { slot, bytes } in dead.by_slot {
             if let Some(segment) = table.in_slot(slot) {
                 segment.count_live(-bytes.cast_signed());
             }
@@ -128,25 +172,32 @@ impl Committer {
     }
 }
 
-/// Dead bytes by slot. A group affects few segments.
+/// Dead bytes by segment. A list is enough, because a group affects few segments.
 #[derive(Debug, Default)]
 struct DeadBytes {
-    by_slot: Vec<(usize, u64)>,
-    /// The last used element. The next entry is often in the same segment.
+    by_slot: Vec<SlotBytes>,
+    /// The index in `by_slot` that was used last. The next entry is often in the same segment.
     last: usize,
+}
+
+/// The dead bytes of the segment in one slot of the segment table.
+#[derive(Debug)]
+struct SlotBytes {
+    slot: usize,
+    bytes: u64,
 }
 
 impl DeadBytes {
     /// Adds an entry that no reader can reach any more.
     fn note(&mut self, version: &Extent) {
         let slot = version.address.segment_slot();
-        if self.by_slot.get(self.last).is_none_or(|(last, _)| *last != slot) {
-            let known = self.by_slot.iter().position(|(known, _)| *known == slot);
-            self.last = known.unwrap_or(self.by_slot.len());
-            if known.is_none() {
-                self.by_slot.push((slot, 0));
+        if self.by_slot.get(self.last).is_none_or(|last| last.slot != slot) {
+            let position = self.by_slot.iter().position(|counted| counted.slot == slot);
+            self.last = position.unwrap_or(self.by_slot.len());
+            if position.is_none() {
+                self.by_slot.push(SlotBytes { slot, bytes: 0 });
             }
         }
-        self.by_slot[self.last].1 += version.bytes;
+        self.by_slot[self.last].bytes += version.bytes;
     }
 }

@@ -28,7 +28,7 @@ use std::task::{Context, Poll, Waker};
 use self::commit_task::CommitTask;
 use self::condvar::CountedCondvar;
 pub(crate) use self::group::Ticket;
-use self::group::{Caller, Spares};
+use self::group::{Caller, CallerKind, Spares};
 use crate::env::sync::{Arc, Mutex, MutexGuard, spin, yield_now};
 use crate::state::lifecycle::panic_message;
 use crate::state::wakeups::wake_all;
@@ -124,7 +124,9 @@ pub(crate) enum Offered<J, R> {
 
 /// Spins for a few microseconds.
 fn pause() {
-    std::iter::repeat_n((), SPINS_PER_ROUND).for_each(|()| spin());
+    for () in std::iter::repeat_n((), SPINS_PER_ROUND) {
+        spin();
+    }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -180,8 +182,9 @@ impl<J, R> Queue<J, R> {
     /// Runs `job`: leads its group, or waits for the leader.
     pub(crate) fn run(&self, job: J, bytes: u64, leader: &dyn Leader<J, R>) -> Result<R, Closed> {
         let mut state = self.wait_for_space(leader);
-        let ticket = state.admit(job, bytes, true, leader).ok_or(Closed)?;
-        Ok(self.wait_for_result(state, &ticket, leader).1)
+        let ticket = state.admit(job, bytes, CallerKind::Thread, leader).ok_or(Closed)?;
+        let (_state, result) = self.wait_for_result(state, &ticket, leader);
+        Ok(result)
     }
 
     /// Runs the jobs of one caller in order. They are queued together, so they share a group as far as its
@@ -195,7 +198,7 @@ impl<J, R> Queue<J, R> {
         let mut state = self.wait_for_space(leader);
         let admitted = jobs.into_iter().map(|job| {
             let bytes = bytes_of(&job);
-            state.admit(job, bytes, true, leader).ok_or(Closed)
+            state.admit(job, bytes, CallerKind::Thread, leader).ok_or(Closed)
         });
         let tickets = admitted.collect::<Result<Vec<_>, Closed>>()?;
         let mut results = Vec::with_capacity(tickets.len());
@@ -233,10 +236,10 @@ impl<J, R> Queue<J, R> {
                 state.spares.keep_ticket(ticket);
                 return (state, result);
             }
-            // After a leader has stepped down, it gets one more pause. If it comes back, both jobs share a
-            // group, and the state of the writer stays in the cache of one processor. Only the first waiter
-            // spins.
-            let had_leader = std::mem::replace(&mut has_leader, !state.may_lead());
+            // After a leader has stepped down, this caller pauses once more. If that leader comes back, both jobs share
+            // a group, and the state of the writer stays in the cache of one processor. Only the first waiter spins.
+            let had_leader = has_leader;
+            has_leader = !state.may_lead();
             if spin_rounds > 0 && (has_leader || had_leader) && state.waiting.len() <= 1 {
                 spin_rounds -= 1;
                 drop(state);
@@ -272,7 +275,7 @@ impl<J, R> Queue<J, R> {
             state = self.lead_group(state, leader);
         }
         let woken = waiter.and_then(|WaiterId(waiter)| state.space_waiters.remove(&waiter));
-        let admitted = state.admit(job, bytes, false, leader).ok_or(Closed);
+        let admitted = state.admit(job, bytes, CallerKind::Future, leader).ok_or(Closed);
         let task = if admitted.is_ok() && state.may_lead() { state.commit_task_to_wake() } else { None };
         drop(state);
         wake_all(task);
@@ -378,17 +381,17 @@ impl<J, R> Queue<J, R> {
         let mut state = lock(&self.state);
         state.bytes -= group.callers.iter().map(|caller| caller.bytes).sum::<u64>();
         state.expected_callers =
-            group.callers.iter().chain(state.callers()).filter(|caller| caller.blocking).count();
+            group.callers.iter().chain(state.callers()).filter(|caller| caller.is_blocking()).count();
         group.wakers.extend(state.take_space_waiters());
         // The next leader is notified first, because the disk is idle until it begins.
         self.step_down(state, &mut group.wakers);
         // Waiting callers check for their results under the lock and release it to wait, so this notification
         // reaches them. The lock is not held here, because they would wake up only to wait for it.
-        group
-            .callers
-            .iter()
-            .filter(|caller| caller.blocking)
-            .for_each(|caller| caller.ticket.turn.notify_one());
+        for caller in &group.callers {
+            if caller.is_blocking() {
+                caller.ticket.turn.notify_one();
+            }
+        }
         leader.group_finished();
         group.clear(leader);
         let mut state = lock(&self.state);
@@ -439,7 +442,7 @@ impl<J, R> Queue<J, R> {
             return;
         }
         let Some(next) = state.callers().next() else { return };
-        if next.blocking {
+        if next.is_blocking() {
             next.ticket.turn.notify_one();
         } else if state.commit_task.is_some() {
             wakers.splice(..0, state.commit_task_to_wake());
@@ -455,8 +458,8 @@ impl<J, R> Queue<J, R> {
 }
 
 impl<J, R> State<J, R> {
-    /// Admits a job of any length while there is any space. So short jobs cannot overtake a long one for
-    /// ever, and a job that exceeds the limit is admitted eventually.
+    /// Whether the queue has any space left. It then admits a job of any length. So short jobs cannot overtake a long
+    /// one for ever, and a job that exceeds the limit is admitted eventually.
     fn has_space(&self, bytes_max: u64) -> bool {
         self.bytes == 0 || self.bytes < bytes_max
     }
@@ -469,11 +472,12 @@ impl<J, R> State<J, R> {
         self.leading || self.is_paused || !self.waiting.is_empty()
     }
 
+    /// Queues a job, and returns the ticket for its result; `None` if the queue is closed.
     fn admit(
         &mut self,
         job: J,
         bytes: u64,
-        blocking: bool,
+        kind: CallerKind,
         leader: &dyn Leader<J, R>,
     ) -> Option<Arc<Ticket<R>>> {
         if self.closed {
@@ -482,8 +486,8 @@ impl<J, R> State<J, R> {
         let ticket = self.spares.ticket();
         let waits_for_disk = leader.waits_for_disk(&job);
         self.bytes += bytes;
-        self.waiting
-            .push_back((job, Caller { ticket: Arc::clone(&ticket), bytes, blocking, waits_for_disk }));
+        let caller = Caller { ticket: Arc::clone(&ticket), bytes, kind, waits_for_disk };
+        self.waiting.push_back((job, caller));
         Some(ticket)
     }
 

@@ -62,7 +62,8 @@ impl LiveRangeTombstones {
 pub(crate) fn read_range_tombstones<E: Entries>(index: &Index<E>) -> (Vec<RangeKey>, bool) {
     let (lower, upper) = prefix_bounds(RANGES);
     let bounds = (lower.as_ref().map(Vec::as_slice), upper.as_ref().map(Vec::as_slice));
-    let (mut ranges, mut is_lost) = (Vec::new(), false);
+    let mut ranges = Vec::new();
+    let mut is_lost = false;
     index.each_system(bounds, |entry| match entry.ok().and_then(RangeKey::decode) {
         Some(range) => ranges.push(range),
         None => is_lost = true,

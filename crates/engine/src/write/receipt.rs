@@ -96,14 +96,14 @@ impl Receipt {
     }
 }
 
+/// Fails if the request at `key` may have had a receipt that was evicted.
 fn check_not_evicted(state: &StoreState, key: &[u8]) -> Result<()> {
-    match watermark_of(key) {
-        Some((key, number)) if Some(number) <= read_watermark(state, &key)? => Err(Error::new(
-            ErrorKind::NotRetained,
-            "the request is older than the receipts that the store keeps",
-        )),
-        _ => Ok(()),
+    let Some((watermark_key, number)) = watermark_of(key) else { return Ok(()) };
+    if Some(number) <= read_watermark(state, &watermark_key)? {
+        let text = "the request is older than the receipts that the store keeps";
+        return Err(Error::new(ErrorKind::NotRetained, text));
     }
+    Ok(())
 }
 
 /// The key of the watermark for the receipt at `key`, and the number of its request. `None` unless the id
@@ -115,7 +115,6 @@ pub(crate) fn watermark_of(key: &[u8]) -> Option<(Vec<u8>, u64)> {
 
 /// The highest number of a client whose receipt was evicted.
 pub(crate) fn read_watermark(state: &StoreState, key: &[u8]) -> Result<Option<u64>> {
-    Ok(state
-        .verified_system_value(key)?
-        .and_then(|value| value.last_chunk().copied().map(u64::from_le_bytes)))
+    let Some(value) = state.verified_system_value(key)? else { return Ok(None) };
+    Ok(value.last_chunk().copied().map(u64::from_le_bytes))
 }

@@ -45,6 +45,14 @@ enum Recorded {
     Value([u64; 2]),
 }
 
+/// The value that an open wants the entry of one setting to have.
+struct Update {
+    /// `None` leaves the entry as it is.
+    wanted: Option<[u64; 2]>,
+    /// The value that an absent entry stands for, so that it need not be written.
+    implied: Option<[u64; 2]>,
+}
+
 impl Settings {
     const NAMES: [&str; 6] =
         ["retention", "history-bytes", "clock-offset", "size-bound", "compression", "bound-conversion"];
@@ -76,7 +84,7 @@ impl Settings {
         if let Recorded::Value(words) = self.size_bound { Some(SizeBound::decode(words)) } else { None }
     }
 
-    /// The bound for which a stated one stands.
+    /// The bound that applies when the options state `bound`, which may need a conversion.
     pub(crate) fn converted(&self, bound: SizeBound) -> SizeBound {
         self.applied_conversion.map_or(bound, |conversion| conversion.apply(bound))
     }
@@ -128,10 +136,12 @@ impl StoreState {
         // The ordered index answers for absent keys without loading pages of the hash index.
         let keys = self.system_keys(SETTINGS);
         for (key, recorded) in settings.entries() {
-            let found = match &keys.lost {
-                _ if keys.known.iter().any(|known| *known == key) => self.read_setting(&key),
-                Some(lost) => Err(lost.clone()),
-                None => Ok(Recorded::Absent),
+            let found = if keys.known.iter().any(|known| *known == key) {
+                self.read_setting(&key)
+            } else if let Some(error) = &keys.lost {
+                Err(error.clone())
+            } else {
+                Ok(Recorded::Absent)
             };
             *recorded = found.unwrap_or_else(|error| {
                 self.background_errors.record::<()>("reading the settings", Err(error));
@@ -139,13 +149,13 @@ impl StoreState {
             });
         }
         let options = settings.complete(&self.options);
-        let unknown = match settings.retention {
+        let fallback_retention = match settings.retention {
             Recorded::Unreadable => Retention::All,
             _ => self.options.default_retention,
         };
-        self.retention = options.retention.unwrap_or(unknown).into();
-        let unknown = (settings.history_bytes == Recorded::Unreadable).then_some(u64::MAX);
-        self.history_bytes = options.history_bytes.or(unknown);
+        self.retention = options.retention.unwrap_or(fallback_retention).into();
+        let fallback_history = (settings.history_bytes == Recorded::Unreadable).then_some(u64::MAX);
+        self.history_bytes = options.history_bytes.or(fallback_history);
         self.compression = options.compression.unwrap_or_default();
         self.resume_clock_offset(match settings.clock_offset {
             Recorded::Value([ns, since_ns]) => ClockOffset { ns, since_ns },
@@ -203,10 +213,45 @@ impl Committer {
             return Ok(());
         }
         let mut settings = self.settings.lock().unwrap_or_else(PoisonError::into_inner);
+        let updates = self.setting_updates(&settings);
+        let mut next = *settings;
+        let mut batch = Batch::new();
+        for ((key, recorded), Update { wanted, implied }) in next.entries().zip(updates) {
+            let Some(words) = wanted else { continue };
+            let is_implied = *recorded == Recorded::Absent && wanted == implied;
+            if !is_implied && *recorded != Recorded::Value(words) {
+                *recorded = Recorded::Value(words);
+                batch.contents.put_system(&key, words.map(u64::to_le_bytes).as_flattened().into());
+            }
+        }
+        if batch.is_empty() {
+            return Ok(());
+        }
+        batch.durability(Durability::Disk);
+        self.run(Job::Commit(Box::new(batch)))?;
+        if let Some(BoundConversion { former_bytes, bytes }) = settings.applied_conversion
+            && bytes > former_bytes
+            && settings.bound_conversion != next.bound_conversion
+        {
+            let text = format!(
+                "the size bound of {} is now {bytes} bytes instead of {former_bytes}, because the size no longer \
+                 depends on compression; state the new number from now on",
+                state.dir.display()
+            );
+            state.options.warn(Warning::ConvertedBound, &text);
+        }
+        *settings = next;
+        Ok(())
+    }
+
+    /// The update of each setting, in the order of [`Settings::NAMES`].
+    fn setting_updates(&self, settings: &Settings) -> [Update; 6] {
+        let state = &*self.state;
+        let options = &state.options;
         let offset = state.follow_wall_clock();
         let knows_offset = state.environment.clock.drives_store_time() || offset.is_permanent();
         let conversion = settings.applied_conversion;
-        let bound = if conversion.is_some() { state.size.bound } else { state.options.size_bound };
+        let bound = if conversion.is_some() { state.size.bound } else { options.size_bound };
         let conversion_words = match conversion {
             Some(conversion) => Some([conversion.former_bytes, conversion.bytes]),
             // This entry marks a bound that needs no conversion.
@@ -215,50 +260,21 @@ impl Committer {
             }
             None => None,
         };
-        let wanted = [
-            state.options.retention.map(encode_retention),
-            state.options.history_bytes.map(|bytes| [bytes, 0]),
-            knows_offset.then_some([offset.ns, offset.since_ns]),
-            bound.map(SizeBound::encode),
-            state.options.compression.map(|codec| [(codec != Compression::None).into(), 0]),
-            conversion_words,
-        ];
         // A store with the default retention and a right clock needs no entry.
-        let default =
-            Some(state.options.default_retention).filter(|default| *default == Retention::Automatic);
-        let implied = [
-            default.map(encode_retention),
-            None,
-            Some([0, 0]),
-            Some(SizeBound::NONE.encode()),
-            Some([0, 0]),
-            None,
-        ];
-        let (mut next, mut batch) = (*settings, Batch::new());
-        for (((key, recorded), wanted), implied) in next.entries().zip(wanted).zip(implied) {
-            let Some(words) = wanted.filter(|_| *recorded != Recorded::Absent || wanted != implied) else {
-                continue;
-            };
-            if std::mem::replace(recorded, Recorded::Value(words)) != *recorded {
-                batch.contents.put_system(&key, words.map(u64::to_le_bytes).as_flattened().into());
-            }
-        }
-        if !batch.is_empty() {
-            batch.durability(Durability::Disk);
-            self.run(Job::Commit(Box::new(batch)))?;
-            if let Some(BoundConversion { former_bytes, bytes }) = conversion
-                && bytes > former_bytes
-                && settings.bound_conversion != next.bound_conversion
-            {
-                let text = format!(
-                    "the size bound of {} is now {bytes} bytes instead of {former_bytes}, because the size no longer \
-                     depends on compression; state the new number from now on",
-                    state.dir.display()
-                );
-                state.options.warn(Warning::ConvertedBound, &text);
-            }
-            *settings = next;
-        }
-        Ok(())
+        let is_automatic = options.default_retention == Retention::Automatic;
+        [
+            Update {
+                wanted: options.retention.map(encode_retention),
+                implied: is_automatic.then_some(encode_retention(Retention::Automatic)),
+            },
+            Update { wanted: options.history_bytes.map(|bytes| [bytes, 0]), implied: None },
+            Update { wanted: knows_offset.then_some([offset.ns, offset.since_ns]), implied: Some([0, 0]) },
+            Update { wanted: bound.map(SizeBound::encode), implied: Some(SizeBound::NONE.encode()) },
+            Update {
+                wanted: options.compression.map(|codec| [(codec != Compression::None).into(), 0]),
+                implied: Some([0, 0]),
+            },
+            Update { wanted: conversion_words, implied: None },
+        ]
     }
 }

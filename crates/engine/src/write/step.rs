@@ -74,14 +74,14 @@ impl<'g> Step<'g> {
         };
         match self {
             Self::Refused(error) => Err(error.clone()),
-            Self::Commit(plan) => plan.answer.take().map_or_else(
-                || {
-                    let Plan { applied, sequence, deleted, counter, renewed, .. } = *plan;
-                    let previous = std::mem::take(&mut plan.previous);
-                    Ok(Outcome { applied, sequence, tail, deleted, counter, renewed, previous })
-                },
-                |answer| *answer,
-            ),
+            Self::Commit(plan) => {
+                if let Some(answer) = plan.answer.take() {
+                    return *answer;
+                }
+                let Plan { applied, sequence, deleted, counter, renewed, .. } = *plan;
+                let previous = std::mem::take(&mut plan.previous);
+                Ok(Outcome { applied, sequence, tail, deleted, counter, renewed, previous })
+            }
             Self::Sync => Ok(done),
             Self::Prune { count, .. } => Ok(Outcome { deleted: *count, ..done }),
         }

@@ -21,9 +21,9 @@ use crate::state::store_state::StoreState;
 pub(crate) struct Admission {
     /// The turn of the caller.
     pub(crate) turn: Option<u64>,
-    /// Whether that turn is a lock on all reads. While it is intact, no rival can take an expiring row.
+    /// Whether the caller's turn is a lock on all reads. While the lock is intact, no rival can take an expiring row.
     pub(crate) are_reads_locked: bool,
-    /// Whether that turn is a lock on all keys of the namespaces that the transaction uses.
+    /// Whether the caller's turn is a lock on all keys of the namespaces that the transaction uses.
     pub(crate) is_exclusive: bool,
     /// Whether a long exclusive transaction fails the batch, instead of holding it back.
     pub(crate) is_impatient: bool,
@@ -54,7 +54,7 @@ impl Batch {
         self.admission.is_impatient = is_impatient;
     }
 
-    /// For `pentad-local-backend`: says whether that turn is exclusive.
+    /// For `pentad-local-backend`: says whether the turn of [`Batch::in_turn`] is exclusive.
     #[doc(hidden)]
     pub fn set_exclusive(&mut self, is_exclusive: bool) {
         self.admission.is_exclusive = is_exclusive;
@@ -134,7 +134,8 @@ pub(crate) fn written_keys<'b>(state: &StoreState, batches: impl IntoIterator<It
                 | Operation::Increment { key, .. }
                 | Operation::SetExpiry { key, .. } => keys.add_key(&name, bytes(key)),
                 Operation::Rename { from, to } => {
-                    [from, to].into_iter().for_each(|key| keys.add_key(&name, bytes(key)))
+                    keys.add_key(&name, bytes(from));
+                    keys.add_key(&name, bytes(to));
                 }
                 Operation::DeleteRange { lower, upper } => {
                     keys.add(&name, Cut::span::<&[u8]>(&(lower.map(bytes), upper.map(bytes))));

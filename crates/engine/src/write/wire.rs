@@ -38,7 +38,7 @@ pub(crate) fn malformed() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "the message is malformed")
 }
 
-/// Each method returns the output, so that calls can be chained.
+/// Writes values in the wire format. Each method returns the output, so that calls can be chained.
 pub(crate) trait Encode: Write + Sized {
     fn array(&mut self, bytes: &[u8]) -> io::Result<&mut Self> {
         self.write_all(bytes).map(|()| self)
@@ -67,10 +67,13 @@ pub(crate) trait Encode: Write + Sized {
     fn option<'o, T>(
         &'o mut self,
         value: Option<T>,
-        encode: impl FnMut(&'o mut Self, T) -> io::Result<&'o mut Self>,
+        mut encode: impl FnMut(&'o mut Self, T) -> io::Result<&'o mut Self>,
     ) -> io::Result<&'o mut Self> {
         let output = self.flag(value.is_some())?;
-        value.into_iter().try_fold(output, encode)
+        match value {
+            Some(value) => encode(output, value),
+            None => Ok(output),
+        }
     }
 
     fn list<'o, 'i, T>(
@@ -146,7 +149,7 @@ pub(crate) trait Decode: Read + Sized {
     }
 
     fn option<T>(&mut self, decode: impl FnOnce(&mut Self) -> io::Result<T>) -> io::Result<Option<T>> {
-        self.flag()?.then(|| decode(self)).transpose()
+        if self.flag()? { decode(self).map(Some) } else { Ok(None) }
     }
 
     fn list<T>(&mut self, mut decode: impl FnMut(&mut Self) -> io::Result<T>) -> io::Result<Vec<T>> {

@@ -20,7 +20,7 @@ const POOL_BYTES_MAX: usize = 16 << 20;
 static POOL: Mutex<Pool> = Mutex::new(Pool::new());
 
 struct Pool {
-    /// All are empty. The last one was returned last, and may still be in the cache.
+    /// Empty buffers, in the order of their return. The last one may still be in the processor's cache.
     buffers: VecDeque<Vec<u8>>,
     bytes: usize,
 }
@@ -33,12 +33,13 @@ impl Pool {
     /// A buffer that wastes at most half of its memory on `bytes`.
     fn take(&mut self, bytes: usize) -> Option<Vec<u8>> {
         let fits = |buffer: &Vec<u8>| (bytes..=2 * bytes).contains(&buffer.capacity());
-        let buffer = self.buffers.remove(self.buffers.iter().rposition(fits)?)?;
+        let position = self.buffers.iter().rposition(fits)?;
+        let buffer = self.buffers.remove(position)?;
         self.bytes -= buffer.capacity();
         Some(buffer)
     }
 
-    /// The oldest buffers make room, so that the pool follows a change of the lengths.
+    /// Adds a buffer. The oldest buffers make room, so that the pool adapts when the lengths of values change.
     fn keep(&mut self, mut buffer: Vec<u8>) {
         buffer.clear();
         self.bytes += buffer.capacity();

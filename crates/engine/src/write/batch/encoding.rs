@@ -7,7 +7,9 @@ use std::io::{self, Read, Write};
 use std::ops::Bound;
 use std::time::Duration;
 
-use super::{Batch, Content, Contents, Expect, Expiry, Held, Operation, Payload, StoreKeyspace, SystemValue};
+use super::{
+    Batch, Content, Contents, Expect, Expiry, Operation, Payload, StoreKeyspace, StoredValue, SystemValue,
+};
 use crate::error::{Error, Result};
 use crate::format::keyspace::Keyspace;
 use crate::log::leadership::Permit;
@@ -27,7 +29,7 @@ impl Batch {
         self.contents.system.iter().any(|entry| matches!(entry.value, SystemValue::Computed(_)))
     }
 
-    /// `default` applies if the batch has no durability of its own.
+    /// Writes the batch to `output`. `default` applies if the batch has no durability of its own.
     pub(crate) fn encode<'o, W: Write>(
         &self,
         output: &'o mut W,
@@ -58,78 +60,93 @@ impl Batch {
             .number(keyspace.number().into())?
             .option(at.map(|at| at.0), W::number)?
             .option(*keys_max, W::number)?
-            .numbers(&[*always, *limits_ranges, *previous].map(u64::from))?
-            .list(&contents.conditions, |output, one| {
-                output.option(one.place, put_place)?.blob(contents.bytes(one.key))?.flag(one.is_ensured)?;
-                match &one.expect {
-                    Expect::Absent => output.number(0),
-                    Expect::Present => output.number(1),
-                    Expect::Value(value) => output.number(2)?.blob(value),
-                    Expect::Unmodified(sequence) => output.numbers(&[3, sequence.0]),
-                }
-            })?
-            .list(&contents.range_conditions, |output, one| {
-                let bounds = [&one.bounds.0, &one.bounds.1].map(|bound| bound.as_ref().map(Vec::as_slice));
-                put_bounds(output.option(one.place, put_place)?, bounds)?.numbers(&[one.keys, one.since.0])
-            })?
-            .list(&contents.operations, |output, operation| put_operation(output, contents, operation))?
-            .list(&contents.system, |output, one| {
-                let value = match &one.value {
-                    SystemValue::Given(value) => Some(value),
-                    SystemValue::Delete => None,
-                    SystemValue::Computed(_) => unreachable!("a shared store refuses functions"),
-                };
-                output
-                    .blob(contents.bytes(one.key))?
-                    .option(value, |output, value| put_value(output, contents, value))
-            })
+            .numbers(&[*always, *limits_ranges, *previous].map(u64::from))?;
+        output.list(&contents.conditions, |output, condition| {
+            output
+                .option(condition.place, put_place)?
+                .blob(contents.bytes(condition.key))?
+                .flag(condition.is_ensured)?;
+            put_expect(output, &condition.expect)
+        })?;
+        output.list(&contents.range_conditions, |output, condition| {
+            let (lower, upper) = &condition.bounds;
+            output.option(condition.place, put_place)?;
+            put_bounds(output, [lower, upper].map(|bound| bound.as_ref().map(Vec::as_slice)))?;
+            output.numbers(&[condition.keys, condition.since.0])
+        })?;
+        output.list(&contents.operations, |output, operation| put_operation(output, contents, operation))?;
+        output.list(&contents.system, |output, entry| {
+            let value = match &entry.value {
+                SystemValue::Given(value) => Some(value),
+                SystemValue::Delete => None,
+                SystemValue::Computed(_) => unreachable!("a shared store refuses functions"),
+            };
+            output.blob(contents.bytes(entry.key))?;
+            output.option(value, |output, value| put_value(output, contents, value))
+        })
     }
 
-    /// Stages the streams with `committer`. The inner error is a failure of that; the input stays usable.
+    /// Reads a batch, and stages its streams with `committer`. After the outer error, the input is unusable. The inner
+    /// error means that a stream could not be staged, but the whole batch has been read.
     pub(crate) fn decode<R: Read>(input: &mut R, committer: &Committer) -> io::Result<Result<Self>> {
         let mut batch = Self::new();
         batch.durability(if input.flag()? { Durability::Disk } else { Durability::Os });
         batch.keyspace = take_keyspace(input)?;
         batch.at = input.option(R::number)?.map(Timestamp);
         batch.keys_max = input.option(R::number)?;
-        (batch.always, batch.limits_ranges) = (input.flag()?, input.flag()?);
+        batch.always = input.flag()?;
+        batch.limits_ranges = input.flag()?;
         if input.flag()? {
             batch.with_previous();
         }
         let contents = &mut batch.contents;
         input.list(|input| {
             contents.place = input.option(take_place)?;
-            let (key, is_ensured) = (input.blob()?, input.flag()?);
-            let expect = match input.number()? {
-                0 => Expect::Absent,
-                1 => Expect::Present,
-                2 => Expect::Value(input.blob()?.into()),
-                3 => Expect::Unmodified(Sequence(input.number()?)),
-                _ => return Err(malformed()),
-            };
+            let key = input.blob()?;
+            let is_ensured = input.flag()?;
+            let expect = take_expect(input)?;
             contents.require(&key, expect, is_ensured);
             Ok(())
         })?;
         input.list(|input| {
             contents.place = input.option(take_place)?;
-            contents.require_range(
-                (take_bound(input)?, take_bound(input)?),
-                input.number()?,
-                Sequence(input.number()?),
-            );
+            let bounds = (take_bound(input)?, take_bound(input)?);
+            let keys = input.number()?;
+            let since = Sequence(input.number()?);
+            contents.require_range(bounds, keys, since);
             Ok(())
         })?;
         contents.place = None;
-        let mut values = Values { committer, failure: None };
+        let mut values = ValueReader { committer, failure: None };
         input.list(|input| take_operation(input, &mut batch, &mut values))?;
         input.list(|input| {
-            match (input.blob()?, input.option(|input| values.take(input))?) {
-                (key, Some(value)) => batch.contents.put_system(&key, value),
-                (key, None) => batch.contents.delete_system(&key),
+            let key = input.blob()?;
+            match input.option(|input| values.take(input))? {
+                Some(value) => batch.contents.put_system(&key, value),
+                None => batch.contents.delete_system(&key),
             }
             Ok(())
         })?;
         Ok(values.failure.map_or(Ok(batch), Err))
+    }
+}
+
+fn put_expect<'o, W: Write>(output: &'o mut W, expect: &Expect) -> io::Result<&'o mut W> {
+    match expect {
+        Expect::Absent => output.number(0),
+        Expect::Present => output.number(1),
+        Expect::Value(value) => output.number(2)?.blob(value),
+        Expect::Unmodified(sequence) => output.numbers(&[3, sequence.0]),
+    }
+}
+
+fn take_expect(input: &mut impl Read) -> io::Result<Expect> {
+    match input.number()? {
+        0 => Ok(Expect::Absent),
+        1 => Ok(Expect::Present),
+        2 => Ok(Expect::Value(input.blob()?.into())),
+        3 => Ok(Expect::Unmodified(Sequence(input.number()?))),
+        _ => Err(malformed()),
     }
 }
 
@@ -141,7 +158,9 @@ fn put_operation<'o, W: Write>(
     let bytes = |span: &_| contents.bytes(*span);
     match operation {
         Operation::Put { key, value, expiry } => {
-            put_expiry(put_value(output.number(0)?.blob(bytes(key))?, contents, value)?, *expiry)
+            output.number(0)?.blob(bytes(key))?;
+            put_value(output, contents, value)?;
+            put_expiry(output, *expiry)
         }
         Operation::PutHash { hash, value } => put_value(output.numbers(&[1, *hash])?, contents, value),
         Operation::Delete { key } => output.number(2)?.blob(bytes(key)),
@@ -160,7 +179,7 @@ fn put_operation<'o, W: Write>(
     }
 }
 
-fn take_operation(input: &mut impl Read, batch: &mut Batch, values: &mut Values<'_>) -> io::Result<()> {
+fn take_operation(input: &mut impl Read, batch: &mut Batch, values: &mut ValueReader<'_>) -> io::Result<()> {
     match input.number()? {
         0 => batch.put_expiring(input.blob()?, values.take(input)?, take_expiry(input)?),
         1 => batch.put_hashed(input.number()?, values.take(input)?),
@@ -171,7 +190,10 @@ fn take_operation(input: &mut impl Read, batch: &mut Batch, values: &mut Values<
         6 => batch.increment(input.blob()?, input.number()?.cast_signed()),
         7 => batch.delete_range((take_bound(input)?, take_bound(input)?)),
         8 => batch.set_expiry(input.blob()?, take_expiry(input)?),
-        9 => return take_place(input).map(|place| batch.contents.enter(place)),
+        9 => {
+            batch.contents.enter(take_place(input)?);
+            batch
+        }
         10 => batch.drop_namespace(&input.text()?),
         _ => return Err(malformed()),
     };
@@ -183,10 +205,10 @@ fn put_value<'o, W: Write>(output: &'o mut W, contents: &Contents, value: &Conte
     let bytes: &[u8] = match value {
         Content::Copied(span) => contents.bytes(*span),
         Content::Bytes(bytes) => bytes,
-        Content::Held(held) => match &**held {
-            Held::Value(value) => value,
-            Held::Shared(value) => &value.bytes,
-            Held::Stream(stream) => {
+        Content::Stored(stored) => match &**stored {
+            StoredValue::Value(value) => value,
+            StoredValue::Shared(value) => &value.bytes,
+            StoredValue::Stream(stream) => {
                 output.flag(true)?;
                 stream.read_back(|piece| output.blob(piece).map(drop))?;
                 return output.blob(&[]);
@@ -197,16 +219,17 @@ fn put_value<'o, W: Write>(output: &'o mut W, contents: &Contents, value: &Conte
 }
 
 /// Receives values, and remembers the first stream that could not be staged.
-struct Values<'a> {
+struct ValueReader<'a> {
     committer: &'a Committer,
     failure: Option<Error>,
 }
 
-impl Values<'_> {
+impl ValueReader<'_> {
     fn take(&mut self, input: &mut impl Read) -> io::Result<Payload<'static>> {
         if !input.flag()? {
             return Ok(input.blob()?.into());
         }
+        // After a failure, the remaining pieces are still read, so that the input stays usable.
         let mut stream = self.committer.stream(Permit::default());
         while let piece = input.blob()?
             && !piece.is_empty()
@@ -219,10 +242,13 @@ impl Values<'_> {
                     .unwrap_or_else(|e| Error::io("write to", &self.committer.state.dir, &e)));
             }
         }
-        Ok(stream.and_then(|writer| writer.finish()).map(Payload::from).unwrap_or_else(|error| {
-            self.failure.get_or_insert(error);
-            Payload::from("")
-        }))
+        match stream.and_then(|writer| writer.finish()) {
+            Ok(staged) => Ok(Payload::from(staged)),
+            Err(error) => {
+                self.failure.get_or_insert(error);
+                Ok(Payload::from(""))
+            }
+        }
     }
 }
 
@@ -247,11 +273,14 @@ pub(crate) fn put_bounds<'o, W: Write>(
     output: &'o mut W,
     bounds: [Bound<&[u8]>; 2],
 ) -> io::Result<&'o mut W> {
-    bounds.into_iter().try_fold(output, |output, bound| match bound {
-        Bound::Unbounded => output.number(0),
-        Bound::Included(key) => output.number(1)?.blob(key),
-        Bound::Excluded(key) => output.number(2)?.blob(key),
-    })
+    for bound in bounds {
+        match bound {
+            Bound::Unbounded => output.number(0)?,
+            Bound::Included(key) => output.number(1)?.blob(key)?,
+            Bound::Excluded(key) => output.number(2)?.blob(key)?,
+        };
+    }
+    Ok(output)
 }
 
 pub(crate) fn take_bound(input: &mut impl Read) -> io::Result<Bound<Vec<u8>>> {

@@ -45,12 +45,12 @@ pub(crate) struct Span {
 pub(crate) enum Content {
     Copied(Span),
     Bytes(Bytes),
-    Held(Box<Held>),
+    Stored(Box<StoredValue>),
 }
 
 /// A value that the store or a record log holds.
 #[derive(Clone, Debug)]
-pub(crate) enum Held {
+pub(crate) enum StoredValue {
     Value(Value),
     Stream(StagedStream),
     Shared(SharedValue),
@@ -187,7 +187,7 @@ pub(crate) struct Summary {
     plain_puts: usize,
     /// How many operations put a value under a hash.
     pub(crate) hash_puts: usize,
-    /// How many of those have their value in the memory of the batch.
+    /// How many puts under a hash have their value in the memory of the batch.
     plain_hash_puts: usize,
     /// How many operations are deletes.
     pub(crate) deletes: usize,
@@ -214,7 +214,7 @@ impl Contents {
         }
     }
 
-    /// Keeps the memory, unless that is large.
+    /// Removes the contents. Keeps the memory, unless it is large.
     #[inline]
     pub(super) fn clear(&mut self) {
         let Self {
@@ -315,7 +315,7 @@ impl Contents {
     pub(super) fn put_any(&mut self, key: Span, value: Payload<'_>, expiry: Expiry) {
         self.count_key(key.length);
         let value = self.value(value);
-        self.summary.plain_puts += usize::from(!matches!(value, Content::Held(_)));
+        self.summary.plain_puts += usize::from(!matches!(value, Content::Stored(_)));
         self.operations.push(Operation::Put { key, value, expiry });
     }
 
@@ -324,7 +324,7 @@ impl Contents {
         let value = self.value(value);
         self.summary.bytes += 8;
         self.summary.hash_puts += 1;
-        self.summary.plain_hash_puts += usize::from(!matches!(value, Content::Held(_)));
+        self.summary.plain_hash_puts += usize::from(!matches!(value, Content::Stored(_)));
         self.operations.extend(std::iter::once_with(|| Operation::PutHash { hash, value }));
     }
 
@@ -353,7 +353,8 @@ impl Contents {
     }
 
     pub(super) fn rename(&mut self, from: &[u8], to: &[u8]) {
-        let (from, to) = (self.key(from), self.key(to));
+        let from = self.key(from);
+        let to = self.key(to);
         self.summary.reads_state = true;
         self.operations.push(Operation::Rename { from, to });
     }
@@ -366,7 +367,8 @@ impl Contents {
 
     pub(super) fn delete_range(&mut self, lower: Bound<&[u8]>, upper: Bound<&[u8]>) {
         self.summary.has_ranges = true;
-        let (lower, upper) = (lower.map(|key| self.bound(key)), upper.map(|key| self.bound(key)));
+        let lower = lower.map(|key| self.bound(key));
+        let upper = upper.map(|key| self.bound(key));
         self.note_delete();
         self.operations.push(Operation::DeleteRange { lower, upper });
     }
@@ -421,18 +423,20 @@ impl Contents {
     }
 
     pub(crate) fn put_system(&mut self, key: &[u8], value: Payload<'_>) {
-        let (key, value) = (self.key(key), SystemValue::Given(self.value(value)));
+        let key = self.key(key);
+        let value = SystemValue::Given(self.value(value));
         self.system.push(SystemOperation { key, value });
     }
 
     pub(super) fn put_system_with(&mut self, key: &[u8], make: Arc<MakeValue>) {
-        let (key, value) = (self.key(key), SystemValue::Computed(Computed(make)));
+        let key = self.key(key);
+        let value = SystemValue::Computed(Computed(make));
         self.system.push(SystemOperation { key, value });
     }
 
     pub(crate) fn delete_system(&mut self, key: &[u8]) {
-        let (key, value) = (self.key(key), SystemValue::Delete);
-        self.system.push(SystemOperation { key, value });
+        let key = self.key(key);
+        self.system.push(SystemOperation { key, value: SystemValue::Delete });
     }
 
     /// The number of operations, including those on system entries.
@@ -445,7 +449,7 @@ impl Contents {
         self.summary.reads_state = true;
     }
 
-    /// A bound may be longer than a key.
+    /// Copies the bound of a range. It does not count as a key, because a bound may be longer than any key.
     fn bound(&mut self, bound: &[u8]) -> Span {
         self.summary.bytes += bound.len() as u64;
         self.copy(bound)
@@ -471,10 +475,12 @@ impl Contents {
             }
             PayloadSource::Borrowed(bytes) => (bytes.len(), Content::Bytes(buffer_pool::copy_of(bytes))),
             PayloadSource::Bytes(bytes) => (bytes.len(), Content::Bytes(bytes)),
-            PayloadSource::Value(value) => (value.len(), Content::Held(Box::new(Held::Value(value)))),
+            PayloadSource::Value(value) => {
+                (value.len(), Content::Stored(Box::new(StoredValue::Value(value))))
+            }
             PayloadSource::Shared(value) => {
                 self.summary.has_shared = true;
-                (value.bytes.len(), Content::Held(Box::new(Held::Shared(*value))))
+                (value.bytes.len(), Content::Stored(Box::new(StoredValue::Shared(*value))))
             }
             PayloadSource::Stream(stream) => {
                 match stream.place() {
@@ -485,7 +491,7 @@ impl Contents {
                         self.summary.has_spool |= file.is_spooled();
                     }
                 }
-                (0, Content::Held(Box::new(Held::Stream(stream))))
+                (0, Content::Stored(Box::new(StoredValue::Stream(stream))))
             }
         };
         self.count_value(length);
@@ -505,7 +511,7 @@ impl Contents {
         Span { start, length: bytes.len() }
     }
 
-    /// Returns the position of the next bytes.
+    /// Reserves `length` more bytes in the buffer, and returns the position at which they will start.
     #[cfg_attr(optimized, inline(always))]
     fn make_room(&mut self, length: usize) -> usize {
         self.reserve_bytes(length);

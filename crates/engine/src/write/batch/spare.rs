@@ -28,7 +28,8 @@ impl Batch {
         own.or_else(|| POOL.try_lock().ok()?.pop()).unwrap_or_default()
     }
 
-    /// Field by field, because a new batch would have to be built and moved.
+    /// Makes the batch equal to a new one. It goes field by field, because a new batch would have to be built and
+    /// moved.
     #[inline]
     fn reset(&mut self) {
         let Self {

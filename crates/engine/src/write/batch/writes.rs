@@ -44,12 +44,19 @@ impl Contents {
             return self.append_log(log, Into::into, expiry_of);
         }
         let mut order = sort_positions(0..log.entries.len(), |at| log.key(at));
-        order.dedup_by(|older, newer| older.0 == newer.0 && log.key(older.1) == log.key(newer.1));
+        // Of the writes of one key, the last is sorted first, and it stays. Equal keys have equal words.
+        order.dedup_by(|(older_word, older_at), (newer_word, newer_at)| {
+            older_word == newer_word && log.key(*older_at) == log.key(*newer_at)
+        });
         self.reserve(order.len(), log.bytes.len());
-        for together in order.chunks(PREFETCH_WRITES) {
-            together.iter().for_each(|(_, at)| prefetch(&log.entries[*at]));
-            together.iter().for_each(|(_, at)| prefetch_bytes::<4>(&log.bytes[log.entries[*at].key.start..]));
-            for &(_, at) in together {
+        for chunk in order.chunks(PREFETCH_WRITES) {
+            for &(_, at) in chunk {
+                prefetch(&log.entries[at]);
+            }
+            for &(_, at) in chunk {
+                prefetch_bytes::<4>(&log.bytes[log.entries[at].key.start..]);
+            }
+            for &(_, at) in chunk {
                 let key = log.key(at);
                 match log.write(at) {
                     Some(Write::Put(Value::Borrowed(value), expiry)) => {

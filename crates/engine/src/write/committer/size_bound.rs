@@ -1,9 +1,9 @@
 //! Keeps a store within its size bound: refuses the commits that do not fit, or evicts before them.
 //!
-//! The size that a bound limits is the live bytes of the segments minus the older versions (`state/size.rs`).
+//! The size that a bound limits is the sum of the sizes of the live entries (`state/size.rs`).
 //!
-//! The group leader measures it again after a sixty-fourth of the bound, and checks each commit when it
-//! evaluates it. Replicas measure different sizes, so in a cluster only the leader checks, before it proposes
+//! The group leader measures that size again after a sixty-fourth of the bound, and checks each commit when it
+//! evaluates the commit. Replicas measure different sizes, so in a cluster only the leader checks, before it proposes
 //! the write.
 //!
 //! Invariants:
@@ -39,8 +39,23 @@ pub(in crate::write) struct Shortfall {
     spared: BTreeMap<u64, u64>,
 }
 
-/// The error of a commit, and its shortfall if it may fit later.
-type Refusal = (Error, Option<Box<Shortfall>>);
+/// Why the size bound does not admit a commit.
+pub(in crate::write) struct Refusal {
+    pub(in crate::write) error: Error,
+    /// `None` if the commit cannot fit later either.
+    pub(in crate::write) shortfall: Option<Box<Shortfall>>,
+}
+
+/// An evaluated commit that must fit into a size bound.
+#[derive(Clone, Copy)]
+pub(in crate::write) struct Candidate<'c> {
+    pub(in crate::write) bound: SizeBound,
+    pub(in crate::write) batch: &'c Batch,
+    pub(in crate::write) plan: &'c Plan<'c>,
+    pub(in crate::write) view: View,
+    /// Whether no commit of its group comes before it.
+    pub(in crate::write) is_first: bool,
+}
 
 /// The effect of a plan on the published entries, without the exempt ones.
 struct Growth {
@@ -50,35 +65,41 @@ struct Growth {
     freed: u64,
 }
 
-/// A size of 0 stands for no entry.
+/// Whether the overhead of each entry counts towards the bound.
+#[derive(Clone, Copy)]
+enum Overhead {
+    Counted,
+    Ignored,
+}
+
+/// The size of an entry including its overhead. A size of 0 stands for no entry, which has no overhead.
 fn with_overhead(size: u64, overhead: u64) -> u64 {
     if size == 0 { 0 } else { size + overhead }
 }
 
 impl StoreState {
-    /// Fails unless the plan fits into the bound, with a shortfall if it may fit later. `is_first` says that no commit
-    /// of its group comes before it.
+    /// Fails unless the commit fits into the bound. The refusal has a shortfall if the commit may fit later.
     #[cold]
     pub(in crate::write) fn admit_plan(
         &self,
-        bound: SizeBound,
-        batch: &Batch,
-        plan: &Plan<'_>,
-        view: View,
-        is_first: bool,
+        candidate: Candidate<'_>,
         may_evict: bool,
     ) -> Result<(), Refusal> {
         if !self.size.is_checked {
             return Ok(());
         }
-        if bound.evicts() {
-            self.check_protected(bound, plan, view, is_first)?;
+        let evicts = candidate.bound.evicts();
+        if evicts {
+            self.check_protected(candidate)?;
         }
-        let counts_overhead = may_evict && bound.evicts() && self.options.count_overhead;
-        match self.check_size(bound, batch, plan, view, is_first, counts_overhead) {
-            Err((_, None)) if counts_overhead => self.check_size(bound, batch, plan, view, is_first, false),
-            verdict => verdict,
+        if may_evict && evicts && self.options.count_overhead {
+            match self.check_size(candidate, Overhead::Counted) {
+                // Overhead causes evictions, and never a refusal.
+                Err(Refusal { shortfall: None, .. }) => {}
+                verdict => return verdict,
+            }
         }
+        self.check_size(candidate, Overhead::Ignored)
     }
 
     fn is_protected_item(&self, item: &Item<'_>) -> bool {
@@ -86,13 +107,9 @@ impl StoreState {
         self.is_protected(space.keyspace(key))
     }
 
-    fn check_protected(
-        &self,
-        bound: SizeBound,
-        plan: &Plan<'_>,
-        view: View,
-        is_first: bool,
-    ) -> Result<(), Refusal> {
+    /// Fails unless the protected entries stay within their share of the bound.
+    fn check_protected(&self, candidate: Candidate<'_>) -> Result<(), Refusal> {
+        let Candidate { bound, plan, view, is_first, .. } = candidate;
         let pending = &mut self.size.budget().pending_protected_bytes;
         let written: u64 =
             plan.items.iter().filter(|item| self.is_protected_item(item)).map(Item::size).sum();
@@ -103,21 +120,16 @@ impl StoreState {
         }
         let error = || Error::new(ErrorKind::DiskFull, bound.protected_refusal());
         if !is_first {
-            return Err((error(), Some(Box::default())));
+            return Err(Refusal { error: error(), shortfall: Some(Box::default()) });
         }
         let Growth { added, freed } = self.growth_of(plan, view, 0, |item| self.is_protected_item(item));
-        if added <= freed + room() { Ok(()) } else { Err((error(), None)) }
+        if added <= freed + room() { Ok(()) } else { Err(Refusal { error: error(), shortfall: None }) }
     }
 
-    fn check_size(
-        &self,
-        bound: SizeBound,
-        batch: &Batch,
-        plan: &Plan<'_>,
-        view: View,
-        is_first: bool,
-        counts_overhead: bool,
-    ) -> Result<(), Refusal> {
+    /// Takes the bytes of the commit from the budget. If the budget is used up, measures the store again, and fails
+    /// unless the commit fits.
+    fn check_size(&self, candidate: Candidate<'_>, overhead: Overhead) -> Result<(), Refusal> {
+        let Candidate { bound, plan, view, is_first, .. } = candidate;
         let mut budget = self.size.budget();
         if is_first {
             budget.pending_bytes = 0;
@@ -130,36 +142,39 @@ impl StoreState {
             budget.pending_bytes += added;
             return Ok(());
         }
-        let entries = self.size_bytes();
-        budget.entry_overhead = if counts_overhead { self.entry_overhead() } else { 0 };
-        let size = entries + budget.entry_overhead * self.sized_entries();
+
+        let entry_bytes = self.size_bytes();
+        budget.entry_overhead = match overhead {
+            Overhead::Counted => self.entry_overhead(),
+            Overhead::Ignored => 0,
+        };
+        let size = entry_bytes + budget.entry_overhead * self.sized_entries();
         let written = written_with(budget.entry_overhead);
         added = written;
         let free = bound.bytes().saturating_sub(size);
         let mut freed = 0;
         if budget.pending_bytes + added > free {
-            Growth { added, freed } = self.growth_of(plan, view, budget.entry_overhead, |_| true);
-            freed += plan.ranges.iter().map(|range| range.losses.borrow().size).sum::<u64>();
+            // The commit may still fit, because it replaces or deletes entries.
+            let growth = self.growth_of(plan, view, budget.entry_overhead, |_| true);
+            added = growth.added;
+            freed = growth.freed + plan.ranges.iter().map(|range| range.losses.borrow().size).sum::<u64>();
         }
         // An earlier commit of the group may have deleted the same entries, and a later one may put them again.
         let needed = if is_first { added.saturating_sub(freed) } else { budget.pending_bytes + added };
         if needed > free {
-            let shortfall = match is_first {
-                true => {
-                    // An evicted entry takes its share of the overhead along.
-                    let excess = u128::from(size + needed - bound.bytes()) * u128::from(entries);
-                    let excess = u64::try_from(excess.div_ceil(size.max(1).into())).unwrap_or(u64::MAX);
-                    self.shortfall_of(bound, excess, batch, plan, view)
-                }
-                false => Some(Shortfall::default()),
+            let shortfall = if is_first {
+                // An evicted entry takes its share of the overhead along.
+                let excess = u128::from(size + needed - bound.bytes()) * u128::from(entry_bytes);
+                let excess = u64::try_from(excess.div_ceil(size.max(1).into())).unwrap_or(u64::MAX);
+                self.shortfall_of(candidate, excess)
+            } else {
+                Some(Shortfall::default())
             };
             if shortfall.is_none() {
                 self.size.note_refusal(needed);
             }
-            return Err((
-                Error::new(ErrorKind::DiskFull, bound.refusal(size, needed)),
-                shortfall.map(Box::new),
-            ));
+            let error = Error::new(ErrorKind::DiskFull, bound.refusal(size, needed));
+            return Err(Refusal { error, shortfall: shortfall.map(Box::new) });
         }
         budget.pending_bytes += added;
         // Exempt entries take room too.
@@ -175,10 +190,11 @@ impl StoreState {
         overhead: u64,
         counts: impl Fn(&Item<'_>) -> bool,
     ) -> Growth {
-        let last_items = plan.items.iter().map(|item| ((item.name().space, item.name().key), item));
+        let items_by_key = plan.items.iter().map(|item| ((item.name().space, item.name().key), item));
         let ranges = SpanSet::from_iter(plan.ranges.iter().map(|range| &range.key.span));
         let mut growth = Growth { added: 0, freed: 0 };
-        for item in BTreeMap::from_iter(last_items).into_values() {
+        // The map keeps only the last item of each key.
+        for item in BTreeMap::from_iter(items_by_key).into_values() {
             let IndexKey { space, key, .. } = item.name();
             let keyspace = space.keyspace(key);
             let is_exempt = |name: &str| is_exempt_entry(name, keyspace.strip(key), item.size());
@@ -187,22 +203,17 @@ impl StoreState {
             }
             let is_in_range = ranges.holds(space, key);
             let before = if is_in_range { 0 } else { self.published_size(item.name(), view) };
-            let [before, after] = [before, item.size()].map(|size| with_overhead(size, overhead));
+            let before = with_overhead(before, overhead);
+            let after = with_overhead(item.size(), overhead);
             growth.added += after.saturating_sub(before);
             growth.freed += before.saturating_sub(after);
         }
         growth
     }
 
-    /// The eviction for a plan that exceeds the bound by `excess`; `None` if no eviction can make it fit.
-    fn shortfall_of(
-        &self,
-        bound: SizeBound,
-        excess: u64,
-        batch: &Batch,
-        plan: &Plan<'_>,
-        view: View,
-    ) -> Option<Shortfall> {
+    /// The eviction for a commit that exceeds the bound by `excess`; `None` if no eviction can make it fit.
+    fn shortfall_of(&self, candidate: Candidate<'_>, excess: u64) -> Option<Shortfall> {
+        let Candidate { bound, batch, plan, view, .. } = candidate;
         if !bound.evicts() {
             return None;
         }
@@ -243,7 +254,8 @@ impl Committer {
         commit: impl Fn(&Job) -> Option<JobResult>,
     ) -> bool {
         let state = &*self.state;
-        let (mut wanted, mut evicted) = (shortfall.bytes, 0);
+        let mut wanted = shortfall.bytes;
+        let mut evicted = 0;
         while wanted > 0 {
             let entries = state.oldest_entries(wanted, |hash| shortfall.spared.contains_key(&hash));
             if entries.is_empty() {

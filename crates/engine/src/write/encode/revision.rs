@@ -19,8 +19,11 @@ pub(super) fn revision_of(
     earlier: Option<(&Change<'_>, KeyRevision)>,
     stored: impl FnOnce() -> Option<KeyRevision>,
 ) -> Option<KeyRevision> {
-    let previous = match earlier.filter(|_| !planted(Bug::CountFromBeforeTheGroup)) {
-        _ if matches!(item.value, ItemValue::Tombstone) || item.key.is_system() => None,
+    let earlier = if planted(Bug::CountFromBeforeTheGroup) { None } else { earlier };
+    if matches!(item.value, ItemValue::Tombstone) || item.key.is_system() {
+        return None;
+    }
+    let previous = match earlier {
         Some((change, revision)) => change.version.is_live_at(plan.time).then_some(revision),
         None => stored(),
     };

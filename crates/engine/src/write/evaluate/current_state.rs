@@ -26,14 +26,15 @@ pub(super) const PREFETCH_OPERATIONS: usize = 32;
 /// A live entry.
 #[derive(Debug)]
 pub(super) struct LiveEntry<'g> {
-    pub(super) at: EntryPlace<'g>,
+    pub(super) at: EntryLocation<'g>,
     pub(super) deadline: Option<Timestamp>,
     /// `None` if the entry is older than the group.
     pub(super) position_in_group: Option<usize>,
 }
 
+/// Where a live entry is: in the published index, or in an earlier operation of the group.
 #[derive(Debug)]
-pub(super) enum EntryPlace<'g> {
+pub(super) enum EntryLocation<'g> {
     Index(Version, Space),
     Group(ItemValue<'g>, Sequence),
 }
@@ -56,7 +57,7 @@ impl<'g> Evaluation<'g> {
     pub(super) fn condition_holds(&self, key: &[u8], expect: &Expect) -> Result<bool> {
         let found = self.find_merged(key);
         // An unreadable entry may be a tombstone or belong to another key, so it gives the error of its read.
-        if let Some(LiveEntry { at: EntryPlace::Index(version, space), .. }) = &found
+        if let Some(LiveEntry { at: EntryLocation::Index(version, space), .. }) = &found
             && !version.is_readable()
         {
             self.read_with_retry(version, *space, key, |version, subject| {
@@ -75,7 +76,7 @@ impl<'g> Evaluation<'g> {
     /// Prefetches the entries that the next operations look up, so that their cache misses overlap.
     pub(super) fn prefetch_looked_up(&self, contents: &Contents, next: &[Operation]) {
         let index = &self.state.index;
-        let pending = next.iter().take(PREFETCH_OPERATIONS).filter_map(|operation| match operation {
+        let lookups = next.iter().take(PREFETCH_OPERATIONS).filter_map(|operation| match operation {
             Operation::Delete { key } | Operation::DeleteAny { key } => {
                 Some(index.begin(self.keyspace.hash(contents.bytes(*key))))
             }
@@ -85,7 +86,11 @@ impl<'g> Evaluation<'g> {
             _ => None,
         });
         let mut reader = index.reader();
-        Vec::from_iter(pending).iter_mut().for_each(|pending| index.prefetch_entry(pending, &mut reader));
+        // All lookups begin before the first one continues.
+        let mut lookups = Vec::from_iter(lookups);
+        for lookup in &mut lookups {
+            index.prefetch_entry(lookup, &mut reader);
+        }
     }
 
     /// The live entry of a key in the current keyspace.
@@ -101,7 +106,7 @@ impl<'g> Evaluation<'g> {
                 Pending::Deleted => None,
                 Pending::Live { deadline: Some(deadline), .. } if *deadline <= self.view.time => None,
                 Pending::Live { value, deadline, sequence, position } => Some(LiveEntry {
-                    at: EntryPlace::Group(value.clone(), *sequence),
+                    at: EntryLocation::Group(value.clone(), *sequence),
                     deadline: *deadline,
                     position_in_group: Some(*position),
                 }),
@@ -114,7 +119,7 @@ impl<'g> Evaluation<'g> {
         }
         let version = self.state.index.find(space, key, hash, self.view)?;
         Some(LiveEntry {
-            at: EntryPlace::Index(version, space),
+            at: EntryLocation::Index(version, space),
             deadline: version.deadline(),
             position_in_group: None,
         })
@@ -159,10 +164,10 @@ impl<'g> Evaluation<'g> {
     }
 
     /// The value of an entry, ready to be written under another key.
-    pub(super) fn value_to_move(&self, key: &[u8], at: &EntryPlace<'g>) -> Result<ItemValue<'g>> {
+    pub(super) fn value_to_move(&self, key: &[u8], at: &EntryLocation<'g>) -> Result<ItemValue<'g>> {
         match at {
-            EntryPlace::Group(value, _) => Ok(value.clone()),
-            EntryPlace::Index(version, space) => {
+            EntryLocation::Group(value, _) => Ok(value.clone()),
+            EntryLocation::Index(version, space) => {
                 self.read_with_retry(version, *space, key, |version, subject| {
                     self.count_read(version.bytes)?;
                     Ok(self.state.owned_value_at(version, subject)?.into())
@@ -174,28 +179,36 @@ impl<'g> Evaluation<'g> {
     /// The commit that wrote an entry.
     pub(super) fn sequence_of(&self, key: &[u8], found: &LiveEntry<'g>) -> Result<Sequence> {
         match &found.at {
-            EntryPlace::Group(_, sequence) => Ok(*sequence),
-            EntryPlace::Index(version, space) => self.read_with_retry(version, *space, key, |version, _| {
-                let segment = self.state.segment_of(version);
-                let sequence = self.state.sequence_of(version);
-                if sequence.0 > 0 {
-                    return Ok(sequence);
-                }
-                let path = segment.map_or_else(|| self.state.dir.clone(), |segment| segment.path.clone());
-                Err(Error::damaged(&path, version.address.offset(), "the frame of an entry cannot be read"))
-            }),
+            EntryLocation::Group(_, sequence) => Ok(*sequence),
+            EntryLocation::Index(version, space) => {
+                self.read_with_retry(version, *space, key, |version, _| {
+                    let segment = self.state.segment_of(version);
+                    let sequence = self.state.sequence_of(version);
+                    if sequence.0 > 0 {
+                        return Ok(sequence);
+                    }
+                    let path = segment.map_or_else(|| self.state.dir.clone(), |segment| segment.path.clone());
+                    Err(Error::damaged(
+                        &path,
+                        version.address.offset(),
+                        "the frame of an entry cannot be read",
+                    ))
+                })
+            }
         }
     }
 
     /// Whether the value of an entry equals `expected`.
     pub(super) fn value_is(&self, key: &[u8], found: &LiveEntry<'g>, expected: &[u8]) -> Result<bool> {
         match &found.at {
-            EntryPlace::Group(ItemValue::External { length, .. }, _) if *length != expected.len() as u64 => {
+            EntryLocation::Group(ItemValue::External { length, .. }, _)
+                if *length != expected.len() as u64 =>
+            {
                 Ok(false)
             }
-            EntryPlace::Group(ItemValue::Tombstone, _) => Ok(false),
-            EntryPlace::Group(..) => self.with_bytes(key, found, |bytes| *bytes == *expected),
-            EntryPlace::Index(version, space) => {
+            EntryLocation::Group(ItemValue::Tombstone, _) => Ok(false),
+            EntryLocation::Group(..) => self.with_bytes(key, found, |bytes| *bytes == *expected),
+            EntryLocation::Index(version, space) => {
                 // If the lengths differ, the value need not be read.
                 let payload = self.read_with_retry(version, *space, key, |version, subject| {
                     self.state.payload_at(version, subject)
@@ -211,7 +224,7 @@ impl<'g> Evaluation<'g> {
     /// The value of a key, if it exists.
     pub(super) fn previous(&self, key: &[u8]) -> Result<Option<Bytes>> {
         let Some(found) = self.find_key(key) else { return Ok(None) };
-        if let EntryPlace::Index(version, space) = &found.at {
+        if let EntryLocation::Index(version, space) = &found.at {
             let payload = self.read_with_retry(version, *space, key, |version, subject| {
                 self.state.payload_at(version, subject)
             })?;
@@ -229,18 +242,18 @@ impl<'g> Evaluation<'g> {
         read: impl FnOnce(&[u8]) -> T,
     ) -> Result<T> {
         Ok(match &found.at {
-            EntryPlace::Group(ItemValue::Borrowed(bytes), _) => read(bytes),
-            EntryPlace::Group(ItemValue::Owned(bytes), _) => read(bytes),
-            EntryPlace::Group(ItemValue::Streamed(_), _) => return Err(own_stream_error()),
-            EntryPlace::Group(ItemValue::Shared(value), _) => read(&value.bytes),
-            EntryPlace::Group(ItemValue::Tombstone, _) => read(&[]),
-            EntryPlace::Group(ItemValue::Compressed(_), _) => {
+            EntryLocation::Group(ItemValue::Borrowed(bytes), _) => read(bytes),
+            EntryLocation::Group(ItemValue::Owned(bytes), _) => read(bytes),
+            EntryLocation::Group(ItemValue::Streamed(_), _) => return Err(own_stream_error()),
+            EntryLocation::Group(ItemValue::Shared(value), _) => read(&value.bytes),
+            EntryLocation::Group(ItemValue::Tombstone, _) => read(&[]),
+            EntryLocation::Group(ItemValue::Compressed(_), _) => {
                 unreachable!("the overlay has the original values")
             }
-            EntryPlace::Group(ItemValue::External { segment, length, checksum }, _) => {
+            EntryLocation::Group(ItemValue::External { segment, length, checksum }, _) => {
                 read(&self.external(*segment, *length, *checksum, key)?)
             }
-            EntryPlace::Index(version, space) => {
+            EntryLocation::Index(version, space) => {
                 let payload = self.read_with_retry(version, *space, key, |version, subject| {
                     self.state.payload_at(version, subject)
                 })?;

@@ -11,6 +11,8 @@ use crate::write::item::{Item, ItemKey, ItemValue};
 use crate::write::overlay::PendingKey;
 
 impl<'g> Evaluation<'g> {
+    /// Puts a value under a hash. If the batch merges hashes and exactly one live key has this hash, that key gets the
+    /// value.
     pub(super) fn put_hashed(&mut self, plan: &mut Plan<'g>, hash: u64, value: ItemValue<'g>) {
         let mut key = ItemKey::hash(self.keyspace, hash);
         if self.merges_hashes
@@ -23,6 +25,7 @@ impl<'g> Evaluation<'g> {
         self.add(plan, Item { key, hash: self.keyspace.mixed(hash), value, deadline: None });
     }
 
+    /// Deletes every key with this hash, and the hash-only entry.
     pub(super) fn delete_all(&mut self, plan: &mut Plan<'g>, hash: u64) {
         let mixed = self.keyspace.mixed(hash);
         for key in self.live_keys_with(hash) {
@@ -47,7 +50,7 @@ impl<'g> Evaluation<'g> {
         }
         let Some(hashed) = self.find_hash_only(key_hash(key)) else { return keyed };
         let Some(keyed) = keyed else { return Some(hashed) };
-        let is_hash_newer = if keyed.position_in_group.or(hashed.position_in_group).is_some() {
+        let is_hash_newer = if keyed.position_in_group.is_some() || hashed.position_in_group.is_some() {
             hashed.position_in_group > keyed.position_in_group
         } else {
             let newer = self.state.index.find_key_or_hash(self.keyspace, key, self.view);
@@ -78,9 +81,11 @@ impl<'g> Evaluation<'g> {
                 keys.push(Bytes::copy_from_slice(&key));
             }
         }
-        for pending in self.overlay.iter_mut().flat_map(|overlay| overlay.with_hash(keyspace, mixed)) {
-            if let PendingKey::Key(_, key) = pending {
-                keys.push(Bytes::copy_from_slice(key));
+        if let Some(overlay) = &mut self.overlay {
+            for pending in overlay.with_hash(keyspace, mixed) {
+                if let PendingKey::Key(_, key) = pending {
+                    keys.push(Bytes::copy_from_slice(key));
+                }
             }
         }
         keys.sort_unstable();

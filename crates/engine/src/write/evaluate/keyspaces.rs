@@ -39,6 +39,7 @@ impl<'g> Evaluation<'g> {
         Err(Error::new(ErrorKind::KeyNotFound, text))
     }
 
+    /// How many keys the group has added to `keyspace` so far, minus the deleted ones.
     pub(super) fn added_to(&self, keyspace: Keyspace) -> i64 {
         self.added.iter().find(|(counted, _)| *counted == keyspace).map_or(0, |(_, keys)| *keys)
     }

@@ -29,7 +29,7 @@ pub(crate) struct Plan<'g> {
     pub(crate) has_distinct_keys: bool,
     /// Bytes of the keys and values in the frame. A replica adds the short stream files that it puts or moves.
     pub(crate) bytes: u64,
-    /// The part of them that are copies of streams. The limit of a batch leaves these out.
+    /// The part of `bytes` that is copied from streams. The limit of a batch leaves this part out.
     pub(crate) stream_bytes: u64,
     /// The most bytes that the items can take in the frame.
     pub(crate) bytes_max: u64,
@@ -43,12 +43,13 @@ pub(crate) struct Plan<'g> {
     pub(crate) dropped: Vec<(Keyspace, Vec<u8>)>,
     pub(crate) renewed: u64,
     pub(crate) previous: Vec<Option<Bytes>>,
-    /// The ranges that are deleted with one entry each, the number of keys in them, and the length of the
-    /// lists of these keys.
+    /// The ranges that are deleted with one entry each.
     pub(crate) ranges: Vec<RangeDelete>,
+    /// The number of keys that `ranges` delete.
     pub(crate) range_keys: u64,
+    /// The total length of the keys that `ranges` delete.
     pub(crate) range_bytes: u64,
-    /// The [bytes](crate::state::undo::log_bytes) of its range deletes and dropped namespaces.
+    /// The [bytes](crate::state::undo::log_bytes) of the batch's range deletes and dropped namespaces.
     pub(crate) undo_bytes: u64,
     /// The error of a batch of which only the receipt is written, or the first result of a repeated one.
     pub(crate) answer: Option<Box<JobResult>>,
@@ -107,9 +108,10 @@ pub(super) fn check_entries(plan: &Plan<'_>, batch: &Batch, entries_max: usize) 
         let text = format!("{what} is {actual} or more, and the limit is {limit}; nothing was written");
         Err(Error::new(ErrorKind::InvalidInput, text))
     };
-    let (in_ranges, range_bytes) =
-        if batch.limits_ranges { (plan.range_keys, plan.range_bytes) } else { (0, 0) };
-    let (entries, limit) = (plan.items.len() as u64 + in_ranges, entries_max as u64);
+    let range_keys = if batch.limits_ranges { plan.range_keys } else { 0 };
+    let range_bytes = if batch.limits_ranges { plan.range_bytes } else { 0 };
+    let entries = plan.items.len() as u64 + range_keys;
+    let limit = entries_max as u64;
     if entries > limit {
         return limit_error("the number of entries that the batch writes", entries, limit);
     }

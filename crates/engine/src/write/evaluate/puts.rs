@@ -40,7 +40,7 @@ impl<'g> Evaluation<'g> {
                     let value = match value {
                         Content::Copied(value) => contents.bytes(*value),
                         Content::Bytes(value) => value,
-                        Content::Held(_) => unreachable!("the summary counts the plain puts"),
+                        Content::Stored(_) => unreachable!("the summary counts the plain puts"),
                     };
                     let item = || Item {
                         key: ItemKey::hash(self.keyspace, *hash),

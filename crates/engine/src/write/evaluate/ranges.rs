@@ -8,6 +8,7 @@ use bytes::Bytes;
 use super::{Evaluation, Plan};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::address::Address;
+use crate::format::keyspace::Bounds;
 use crate::format::limits::BATCH_BYTES_MAX;
 use crate::format::range::{KeyList, KeySpan, RangeId, RangeKey};
 use crate::index::{CommitPosition, DeletedTotals, Direction, Entry, SpanSet, Version, View};
@@ -20,7 +21,7 @@ use crate::write::overlay::Pending;
 /// A range that is deleted with one entry.
 #[derive(Debug)]
 pub(crate) struct RangeDelete {
-    /// The key of that entry, which contains the bounds of the range.
+    /// The key of the range tombstone, which contains the bounds of the range.
     pub(crate) key: RangeKey,
     /// The encoded list of the deleted keys.
     pub(super) keys: Vec<u8>,
@@ -32,7 +33,7 @@ pub(crate) struct RangeDelete {
 #[derive(Debug, Default)]
 pub(super) struct DeletedRanges {
     all: SpanSet,
-    /// The overlay does not have the keys of these.
+    /// The ranges that were deleted with a range tombstone. The overlay does not have their keys.
     pub(super) by_tombstone: SpanSet,
 }
 
@@ -46,12 +47,11 @@ impl<'g> Evaluation<'g> {
         let space = self.keyspace.keys();
         let owned = |bound: Bound<&[u8]>| bound.map(<[u8]>::to_vec);
         let span = KeySpan::new(space, self.keyspace.bounds((owned(lower), owned(upper))));
-        // Smaller ranges are deleted key by key.
-        let enough =
-            match self.state.log.reserve.range_tombstone_keys(self.state.options.range_tombstone_keys) {
-                keys if self.is_alone && RangeKey::fits(&span) => keys,
-                _ => usize::MAX,
-            };
+        let tombstone_keys =
+            self.state.log.reserve.range_tombstone_keys(self.state.options.range_tombstone_keys);
+        let may_use_tombstone = self.is_alone && RangeKey::fits(&span);
+        // A range with fewer keys is deleted key by key.
+        let enough = if may_use_tombstone { tombstone_keys } else { usize::MAX };
         let mut keys: Vec<Bytes> = Vec::new();
         let mut size = 0;
         let has_older_rules = self.counting_rules == CountingRules::BesideOlderReplicas;
@@ -93,8 +93,10 @@ impl<'g> Evaluation<'g> {
     /// Deletes the keys between the bounds with one entry, except those that this commit itself has put: they
     /// are deleted key by key.
     fn delete_large_range(&mut self, plan: &mut Plan<'g>, span: KeySpan) -> Result<()> {
-        let (space, keyspace) = (span.space, self.keyspace);
-        let (mut list, mut losses) = (KeyList::default(), DeletedTotals::default());
+        let space = span.space;
+        let keyspace = self.keyspace;
+        let mut list = KeyList::default();
+        let mut losses = DeletedTotals::default();
         let position = u32::try_from(plan.items.len()).expect("a commit has fewer entries");
         let new_parts = self.ranges.get_or_insert_default().by_tombstone.insert(&span);
         let is_readable = self.each_in(&new_parts, |address, entry| {
@@ -171,8 +173,8 @@ impl<'g> Evaluation<'g> {
     /// Whether an entry that a pinned view sees between the bounds has reached its deadline.
     pub(super) fn has_expired_since(&self, bounds: [Bound<&[u8]>; 2], view: View) -> bool {
         let bounds = bounds.map(|bound| bound.map(<[u8]>::to_vec));
-        let (span, mut has_expired) =
-            (KeySpan::new(self.keyspace.keys(), self.keyspace.bounds(bounds.into())), false);
+        let span = KeySpan::new(self.keyspace.keys(), self.keyspace.bounds(bounds.into()));
+        let mut has_expired = false;
         self.state.index.scan(span.space, span.bounds(), view, Direction::Forward, |address, entry| {
             has_expired =
                 Version::of(address, entry).deadline().is_some_and(|deadline| deadline <= self.view.time);
@@ -182,23 +184,22 @@ impl<'g> Evaluation<'g> {
     }
 
     /// The keys of a range that the group has written, ascending.
-    fn own_between(&mut self, span: &KeySpan) -> Vec<Bytes> {
-        self.overlay
-            .iter_mut()
-            .flat_map(|overlay| overlay.keys_between(span))
-            .map(Bytes::copy_from_slice)
-            .collect()
+    fn written_between(&mut self, span: &KeySpan) -> Vec<Bytes> {
+        let Some(overlay) = &mut self.overlay else { return Vec::new() };
+        overlay.keys_between(span).map(Bytes::copy_from_slice).collect()
     }
 
     /// Whether a range has as many live keys as the condition says, and none that was written later.
     pub(super) fn range_holds(&mut self, condition: &RangeCondition) -> Result<bool> {
         let span = KeySpan::new(self.keyspace.keys(), self.keyspace.bounds(condition.bounds.clone()));
-        let own = self.own_between(&span);
-        let (mut live, mut holds) = (0, true);
+        let group_keys = self.written_between(&span);
+        let mut live = 0;
+        let mut holds = true;
         // The log is in commit order, so only the entry with the greatest offset needs a lookup of its commit.
-        let (mut newest_offset, mut newest_key) = (None, Vec::new());
+        let mut newest_offset = None;
+        let mut newest_key = Vec::new();
         let is_readable = self.each_in(std::slice::from_ref(&span), |_, entry| {
-            if own.binary_search_by(|own| (**own).cmp(entry.key)).is_ok() {
+            if group_keys.binary_search_by(|key| (**key).cmp(entry.key)).is_ok() {
                 return ControlFlow::Continue(());
             }
             live += 1;
@@ -214,16 +215,19 @@ impl<'g> Evaluation<'g> {
             if holds { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
         self.state.check_readable(is_readable)?;
-        let is_old = |key: &[u8]| {
+        let is_old =
+            |key: &[u8], found| -> Result<bool> { Ok(self.sequence_of(key, &found)? <= condition.since) };
+        for key in &group_keys {
             let key = self.keyspace.strip(key);
-            self.find_key(key).map(|found| Ok(self.sequence_of(key, &found)? <= condition.since))
-        };
-        for is_old in own.iter().filter_map(|key| is_old(key)) {
-            holds &= is_old?;
-            live += 1;
+            if let Some(found) = self.find_key(key) {
+                holds &= is_old(key, found)?;
+                live += 1;
+            }
         }
         if holds && newest_offset.is_some() {
-            holds = is_old(&newest_key).unwrap_or(Ok::<_, Error>(false))?;
+            let key = self.keyspace.strip(&newest_key);
+            let Some(found) = self.find_key(key) else { return Ok(false) };
+            holds = is_old(key, found)?;
         }
         Ok(holds && live == condition.keys)
     }
@@ -254,18 +258,21 @@ impl<'g> Evaluation<'g> {
             return true;
         }
         let index = &self.state.index;
-        let (keyspace, space) = (self.keyspace, self.keyspace.keys());
+        let keyspace = self.keyspace;
+        let space = self.keyspace.keys();
         let is_same = |key: &[u8]| {
             let full = keyspace.full(key);
             self.overlay.as_ref().is_none_or(|overlay| overlay.get(space.subject(&full)).is_none())
                 && index.is_unchanged(space, &full, keyspace.hash(key), view)
         };
-        reads.keys.iter().all(is_same)
-            && (planted(Bug::PhantomMissed)
-                || reads.ranges.iter().all(|bounds| {
-                    let span = KeySpan::new(space, keyspace.bounds(bounds.clone()));
-                    self.overlay.as_mut().is_none_or(|overlay| overlay.keys_between(&span).next().is_none())
-                        && index.is_unchanged_between(space, span.bounds(), view)
-                }))
+        if !reads.keys.iter().all(is_same) {
+            return false;
+        }
+        let is_same_range = |bounds: &Bounds| {
+            let span = KeySpan::new(space, keyspace.bounds(bounds.clone()));
+            self.overlay.as_mut().is_none_or(|overlay| overlay.keys_between(&span).next().is_none())
+                && index.is_unchanged_between(space, span.bounds(), view)
+        };
+        planted(Bug::PhantomMissed) || reads.ranges.iter().all(is_same_range)
     }
 }

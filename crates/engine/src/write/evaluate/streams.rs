@@ -82,8 +82,8 @@ impl<'g> Evaluation<'g> {
             return Ok(value);
         }
         let context = self.context.ok_or_else(|| self.state.lifecycle.closed_error())?;
-        // The commit has a permit of its own.
-        // A compaction needs the log writer, which this thread holds.
+        // The file needs no permit, because the commit has one. It must not wait for space either, because a
+        // compaction needs the log writer, which this thread holds.
         let no_wait = StreamWait::default();
         let mut file = FileWriter::create(self.state, &context.next_segment, Permit::default(), no_wait)?;
         file.append(bytes)?;
@@ -105,7 +105,8 @@ impl<'g> Evaluation<'g> {
     }
 }
 
-/// Replicas of version 0.1.2 refuse such a batch, so all others must too.
+/// The error for a batch that reads a stream that it puts itself. Replicas of version 0.1.2 refuse such a batch, so all
+/// others must too.
 pub(super) fn own_stream_error() -> Error {
     Error::new(ErrorKind::InvalidInput, "a batch cannot look at the value of a stream that it puts itself")
 }

@@ -27,12 +27,8 @@ impl<'g> Evaluation<'g> {
     fn add_system_entries(&mut self, batch: &'g Batch, plan: &mut Plan<'g>) -> Result<()> {
         for (keyspace, name_entry) in plan.dropped.clone() {
             let (key, value) = dropped_entry(keyspace, plan.sequence.unwrap_or_default());
-            let value = ItemValue::Owned(PayloadBytes::Owned(value.into()));
-            for (key, value) in [(name_entry, ItemValue::Tombstone), (key, value)] {
-                let hash = Space::System.hash(&key);
-                let item = Item { key: ItemKey::OwnSystem(key), hash, value, deadline: None };
-                plan.take(item, self.state.log.identity.alignment.bytes());
-            }
+            self.add_system_entry(plan, name_entry, ItemValue::Tombstone);
+            self.add_system_entry(plan, key, owned(value));
         }
         self.plan_ranges(plan);
         if batch.receipt.is_some() {
@@ -47,10 +43,10 @@ impl<'g> Evaluation<'g> {
             let value = match &operation.value {
                 SystemValue::Delete => ItemValue::Tombstone,
                 SystemValue::Given(content) => self.value(plan, &batch.contents, content)?,
-                SystemValue::Computed(made) => {
-                    let value = made.of(&outcome);
+                SystemValue::Computed(computed) => {
+                    let value = computed.of(&outcome);
                     self.check_length(value.len() as u64)?;
-                    ItemValue::Owned(PayloadBytes::Owned(value.into()))
+                    owned(value)
                 }
             };
             let key = batch.contents.bytes(operation.key);
@@ -62,6 +58,14 @@ impl<'g> Evaluation<'g> {
         Ok(())
     }
 
+    /// Adds a system entry that owns its key.
+    #[inline]
+    fn add_system_entry(&self, plan: &mut Plan<'g>, key: Vec<u8>, value: ItemValue<'g>) {
+        let hash = Space::System.hash(&key);
+        let item = Item { key: ItemKey::OwnSystem(key), hash, value, deadline: None };
+        plan.take(item, self.state.log.identity.alignment.bytes());
+    }
+
     /// Records a range delete for [its undo](undo).
     #[cold]
     pub(super) fn plan_undo(&mut self, plan: &mut Plan<'g>) {
@@ -71,7 +75,7 @@ impl<'g> Evaluation<'g> {
         }
         let spans = self.undo_spans.get_or_insert_with(|| self.state.undo_spans());
         self.state.add_to_spans(spans, commit, plan.undo_bytes);
-        let value = ItemValue::Owned(PayloadBytes::Owned(undo::encode(spans).into()));
+        let value = owned(undo::encode(spans));
         let item = Item {
             key: ItemKey::System(undo::KEY),
             hash: Space::System.hash(undo::KEY),
@@ -84,7 +88,8 @@ impl<'g> Evaluation<'g> {
     /// The outcome of a plan, with the end of the log before it.
     pub(crate) fn outcome_of(&self, plan: &Plan<'g>) -> Outcome {
         let Plan { applied, sequence, deleted, counter, renewed, .. } = *plan;
-        let (tail, previous) = (self.state.published.tail(), plan.previous.clone());
+        let tail = self.state.published.tail();
+        let previous = plan.previous.clone();
         Outcome { applied, sequence, tail, deleted, counter, renewed, previous }
     }
 
@@ -99,18 +104,16 @@ impl<'g> Evaluation<'g> {
         plan.time = self.time;
         plan.items.reserve_exact(entries.len());
         for (key, value) in entries {
-            let value = value
-                .map_or(ItemValue::Tombstone, |value| ItemValue::Owned(PayloadBytes::Owned(value.into())));
-            let item =
-                Item { hash: Space::System.hash(&key), key: ItemKey::OwnSystem(key), value, deadline: None };
-            plan.take(item, self.state.log.identity.alignment.bytes());
+            self.add_system_entry(plan, key, value.map_or(ItemValue::Tombstone, owned));
         }
     }
 
-    /// The result that a request has already. Its repeat writes nothing, but waits for the sync of its group.
+    /// The recorded result of a request that was committed before. The repeat writes nothing, but waits for the sync of
+    /// its group.
     #[inline]
     pub(super) fn first_result(&self, batch: &Batch) -> Option<JobResult> {
-        batch.request().and(batch.receipt.as_ref())?.find(self.state)
+        batch.request()?;
+        batch.receipt.as_ref()?.find(self.state)
     }
 
     /// Adds the receipt to the result of an evaluation.
@@ -127,35 +130,31 @@ impl<'g> Evaluation<'g> {
             plan.answer = Some(Box::new(Err(error)));
         }
         plan.time = self.time;
-        let result = plan.answer.as_deref().cloned().unwrap_or_else(|| Ok(self.outcome_of(plan)));
-        let (key, value) = (receipt.key(), receipt.value(self.time, &result));
+        let result = match plan.answer.as_deref() {
+            Some(answer) => answer.clone(),
+            None => Ok(self.outcome_of(plan)),
+        };
+        let key = receipt.key();
+        let value = receipt.value(self.time, &result);
         if let Receipt::Request(_) = receipt {
             self.state.receipts.add((key.len() + value.len()) as u64, self.time);
         }
-        let value = ItemValue::Owned(PayloadBytes::Owned(value.into()));
-        let item =
-            Item { hash: Space::System.hash(&key), key: ItemKey::OwnSystem(key), value, deadline: None };
-        plan.take(item, self.state.log.identity.alignment.bytes());
+        self.add_system_entry(plan, key, owned(value));
         Ok(())
     }
 
     /// Adds the range tombstones and the lists of the deleted keys.
     fn plan_ranges(&self, plan: &mut Plan<'g>) {
-        let (sequence, mut ranges) = (plan.sequence.unwrap_or_default(), std::mem::take(&mut plan.ranges));
-        let mut take = |key: Vec<u8>, value| {
-            let hash = Space::System.hash(&key);
-            let item = Item { key: ItemKey::OwnSystem(key), hash, value, deadline: None };
-            plan.take(item, self.state.log.identity.alignment.bytes());
-        };
-        let made = |bytes: Vec<u8>| ItemValue::Owned(PayloadBytes::Owned(bytes.into()));
+        let sequence = plan.sequence.unwrap_or_default();
+        let mut ranges = std::mem::take(&mut plan.ranges);
         for (range, number) in ranges.iter_mut().zip(0..) {
             range.key.id = (sequence, number);
-            take(DELETED_KEYS.to_vec(), made(std::mem::take(&mut range.keys)));
-            take(range.key.encode(), made(Vec::new()));
+            self.add_system_entry(plan, DELETED_KEYS.to_vec(), owned(std::mem::take(&mut range.keys)));
+            self.add_system_entry(plan, range.key.encode(), owned(Vec::new()));
         }
         if !ranges.is_empty() {
             // Only readers of this commit need the lists. As entries, they are deleted at once.
-            take(DELETED_KEYS.to_vec(), ItemValue::Tombstone);
+            self.add_system_entry(plan, DELETED_KEYS.to_vec(), ItemValue::Tombstone);
         }
         plan.ranges = ranges;
     }
@@ -170,6 +169,10 @@ impl<'g> Evaluation<'g> {
         );
         Err(Error::new(ErrorKind::InvalidInput, text))
     }
+}
+
+fn owned<'g>(value: Vec<u8>) -> ItemValue<'g> {
+    ItemValue::Owned(PayloadBytes::Owned(value.into()))
 }
 
 /// Refuses a commit whose previous values would not fit into its receipt.

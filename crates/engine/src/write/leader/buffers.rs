@@ -9,7 +9,7 @@ use crate::write::step::Step;
 
 /// The next group finds the vectors of a group with up to this many entries.
 const BUSY_ENTRIES_MAX: usize = 16 << 10;
-/// An idle store keeps no more.
+/// An idle store keeps the vectors for at most this many entries.
 const IDLE_ENTRIES_MAX: usize = 16;
 
 #[derive(Debug, Default)]

@@ -56,7 +56,9 @@ fn f19_of_two_transactions_in_one_group_that_read_what_the_other_writes_one_comm
     let snapshot = store.snapshot().unwrap();
     let job = |reads: &[&str], range: Option<(&str, &str)>, writes: &str| {
         let mut keys = pentad_draft::Reads::default();
-        reads.iter().for_each(|key| keys.add_key(key.as_bytes()));
+        for key in reads {
+            keys.add_key(key.as_bytes());
+        }
         let mut read = Validation::new(&snapshot, &keys);
         let bound = |key: &str| Bound::Included(key.as_bytes().to_vec());
         read.ranges.extend(range.map(|(from, to)| (bound(from), bound(to))));
@@ -96,7 +98,7 @@ fn a_value_that_holds_the_last_handle_of_the_store_closes_it_when_it_is_let_go()
     };
     let options = Options::new().segment_bytes(8192).environment(environment);
     let (done, result) = std::sync::mpsc::channel();
-    let (of_thread, here) = (options.clone(), done);
+    let of_thread = options.clone();
     let thread = std::thread::Builder::new().spawn(move || {
         let store = of_thread.open("/store").unwrap();
         let mut batch = Batch::new();
@@ -105,7 +107,7 @@ fn a_value_that_holds_the_last_handle_of_the_store_closes_it_when_it_is_let_go()
         drop(store);
         let mut context = std::task::Context::from_waker(std::task::Waker::noop());
         let polled = std::future::Future::poll(std::pin::Pin::new(&mut commit), &mut context);
-        here.send(matches!(polled, std::task::Poll::Ready(Ok(_)))).unwrap();
+        done.send(matches!(polled, std::task::Poll::Ready(Ok(_)))).unwrap();
     });
     let committed =
         result.recv_timeout(std::time::Duration::from_secs(30)).expect("it does not wait for itself");

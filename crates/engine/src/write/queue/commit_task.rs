@@ -30,7 +30,11 @@ impl<J, R> State<J, R> {
     /// The waker of the commit task, if the task sleeps. The caller must call it.
     pub(super) fn commit_task_to_wake(&mut self) -> Option<Waker> {
         let task = self.commit_task.as_mut()?;
-        (!std::mem::replace(&mut task.is_awake, true)).then(|| task.waker.clone())
+        if task.is_awake {
+            return None;
+        }
+        task.is_awake = true;
+        Some(task.waker.clone())
     }
 }
 
@@ -62,7 +66,8 @@ impl<J, R> Queue<J, R> {
     pub(super) fn serve(&self, leader: &dyn Leader<J, R>, linger: &mut Linger) {
         let mut state = lock(&self.state);
         while !state.waiting.is_empty() && state.may_lead() {
-            let syncs_for_future = state.callers().any(|caller| caller.waits_for_disk && !caller.blocking);
+            let syncs_for_future =
+                state.callers().any(|caller| caller.waits_for_disk && !caller.is_blocking());
             state = self.lead_group(state, leader);
             if syncs_for_future && state.waiting.is_empty() {
                 drop(state);
@@ -77,10 +82,13 @@ impl<J, R> Queue<J, R> {
 
     /// Spins until a job waits, for a limited time. Returns whether one came.
     fn spin_for_job(&self) -> bool {
-        (0..LINGER_ROUNDS_MAX).any(|_| {
+        for _ in 0..LINGER_ROUNDS_MAX {
             pause();
-            !lock(&self.state).waiting.is_empty()
-        })
+            if !lock(&self.state).waiting.is_empty() {
+                return true;
+            }
+        }
+        false
     }
 
     /// Detaches the commit task without waiting for it. From then on, waiting futures lead themselves.
@@ -121,8 +129,9 @@ impl<L, J, R> Drop for Server<L, J, R> {
 /// Exponential backoff after spins in which no job came.
 #[derive(Debug, Default)]
 pub(super) struct Linger {
-    /// The number of groups to skip after the last failed spin, and how many of them remain.
+    /// The number of groups to skip after the last failed spin.
     skips: u32,
+    /// How many groups are still to be skipped.
     skips_left: u32,
 }
 

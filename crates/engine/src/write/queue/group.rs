@@ -37,9 +37,24 @@ pub(super) struct Slot<R> {
 pub(super) struct Caller<R> {
     pub(super) ticket: Arc<Ticket<R>>,
     pub(super) bytes: u64,
-    /// Whether a thread waits on the ticket's `turn`; otherwise a future waits.
-    pub(super) blocking: bool,
+    pub(super) kind: CallerKind,
     pub(super) waits_for_disk: bool,
+}
+
+/// How a caller waits for its result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum CallerKind {
+    /// A thread blocks on the ticket's `turn`.
+    Thread,
+    /// A future leaves its waker in the ticket's slot.
+    Future,
+}
+
+impl<R> Caller<R> {
+    #[inline]
+    pub(super) fn is_blocking(&self) -> bool {
+        self.kind == CallerKind::Thread
+    }
 }
 
 /// The jobs that a leader executes together.
@@ -85,7 +100,12 @@ impl<J, R> Group<J, R> {
     /// Drops the jobs and the tickets. The thread must neither lead nor hold a lock.
     pub(super) fn clear(&mut self, leader: &dyn Leader<J, R>) {
         // Like a waker, a job may own the last handle of the store, whose drop closes the store, or may panic.
-        drop(catch_unwind(AssertUnwindSafe(|| self.jobs.drain(..).for_each(|job| leader.discard(job)))));
+        let discard_all = || {
+            for job in self.jobs.drain(..) {
+                leader.discard(job);
+            }
+        };
+        drop(catch_unwind(AssertUnwindSafe(discard_all)));
         self.callers.clear();
     }
 }

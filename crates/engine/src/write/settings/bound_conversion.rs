@@ -23,12 +23,15 @@ impl StoreState {
     /// The conversion that applies to `wanted`, which is the stated bound or else the recorded one.
     pub(super) fn bound_conversion(&self, settings: &Settings, wanted: SizeBound) -> Option<BoundConversion> {
         let unchanged = BoundConversion { former_bytes: wanted.bytes(), bytes: wanted.bytes() };
-        let conversion = match settings.bound_conversion {
-            Recorded::Value([former_bytes, bytes]) => BoundConversion { former_bytes, bytes },
-            _ if !self.may_be_former_bound(settings, wanted) => self.options.bound_conversion?,
+        let conversion = if let Recorded::Value([former_bytes, bytes]) = settings.bound_conversion {
+            BoundConversion { former_bytes, bytes }
+        } else if !self.may_be_former_bound(settings, wanted) {
+            self.options.bound_conversion?
+        } else if self.has_had_later_writer() {
             // The store records this too, because the checkpoint may go.
-            _ if self.has_had_later_writer() => unchanged,
-            _ => self.convert(wanted.bytes()),
+            unchanged
+        } else {
+            self.convert(wanted.bytes())
         };
         if self.options.is_bound_literal && wanted.bytes() == conversion.former_bytes {
             return Some(unchanged);
@@ -37,7 +40,8 @@ impl StoreState {
         applies.then_some(conversion)
     }
 
-    /// Only version 0.1.1 has recorded a bound, and compressed without recording that.
+    /// Whether `wanted` may be a bound of version 0.1.1. Only that version has recorded a bound, and compressed without
+    /// recording the compression.
     fn may_be_former_bound(&self, settings: &Settings, wanted: SizeBound) -> bool {
         let Some(recorded) = settings.size_bound() else { return false };
         let compressed = Features::COMPRESSED_VALUES | Features::DICTIONARIES;
@@ -69,7 +73,10 @@ impl StoreState {
         Ok(None)
     }
 
-    /// The entries take the same share of the new bound as they took of the former one.
+    /// Converts a bound so that the entries take the same share of the new bound as they took of the former one.
+    ///
+    /// For example, 100 MB of entries are stored in 40 MB under a bound of 80 MB. They took half of it, so the new
+    /// bound is 200 MB.
     fn convert(&self, former_bytes: u64) -> BoundConversion {
         let stored = self.former_size_bytes().max(1);
         let saved = self.size_bytes().saturating_sub(stored);

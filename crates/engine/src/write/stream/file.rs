@@ -31,7 +31,7 @@ use crate::value::Value;
 /// A stream of an evicting store measures the disk this often.
 const SPACE_CHECK_BYTES: u64 = 256 << 10;
 
-/// Writes the file of a stream. It must be dropped after an error.
+/// Writes the file of a stream. After an error, the writer must be dropped.
 pub(crate) struct FileWriter {
     file: Box<dyn File>,
     name: TemporaryName,
@@ -41,11 +41,14 @@ pub(crate) struct FileWriter {
     owner: Option<Owner>,
     /// The length of the value so far.
     written: u64,
-    /// The checksum of its last chunk, which the table does not have yet, and the length of that chunk.
+    /// The checksum of the last chunk of the value, which `table` does not have yet.
     chunk: crc32fast::Hasher,
+    /// The length of the last chunk so far.
     chunk_bytes: usize,
-    steps: AlignedWriter,
+    output: AlignedWriter,
+    /// The checksums of the finished chunks.
     table: Vec<u8>,
+    /// The checksum of all finished chunks together.
     whole: crc32fast::Hasher,
     space_wait: StreamWait,
 }
@@ -152,7 +155,7 @@ impl FileWriter {
             written: 0,
             chunk: checksum::new_hasher(),
             chunk_bytes: 0,
-            steps: AlignedWriter::buffered(segment_header::LENGTH),
+            output: AlignedWriter::buffered(segment_header::LENGTH),
             table: Vec::new(),
             whole: crc32fast::Hasher::new(),
             space_wait: StreamWait::default(),
@@ -165,19 +168,20 @@ impl FileWriter {
         mut write: impl FnMut(&dyn File, &mut AlignedWriter) -> io::Result<()>,
     ) -> Result<()> {
         let failed = |cause| Error::io("write to", &self.name.path, &cause);
-        self.space_wait.repeat(|| write(&*self.file, &mut self.steps).map_err(failed))
+        self.space_wait.repeat(|| write(&*self.file, &mut self.output).map_err(failed))
     }
 
     pub(crate) fn append(&mut self, mut bytes: &[u8]) -> Result<()> {
         while !bytes.is_empty() {
             let (taken, rest) = bytes.split_at(bytes.len().min(CHUNK_SIZE - self.chunk_bytes));
             if self.written.is_multiple_of(SPACE_CHECK_BYTES) {
-                self.space_wait.until_fits(SPACE_CHECK_BYTES + self.steps.buffered_bytes());
+                self.space_wait.until_fits(SPACE_CHECK_BYTES + self.output.buffered_bytes());
             }
-            let start = self.steps.end();
-            self.write(|file, steps| {
-                let accepted = usize::try_from(steps.end() - start).expect("a chunk is short");
-                steps.append(file, &taken[accepted..])
+            let start = self.output.end();
+            self.write(|file, output| {
+                // A repeated write skips the bytes that the failed attempt has accepted.
+                let accepted = usize::try_from(output.end() - start).expect("a chunk is short");
+                output.append(file, &taken[accepted..])
             })?;
             self.written += taken.len() as u64;
             self.chunk.update(taken);
@@ -202,7 +206,7 @@ impl FileWriter {
         if self.chunk_bytes > 0 {
             self.end_chunk();
         }
-        self.write(|file, steps| steps.flush(file))?;
+        self.write(|file, output| output.flush(file))?;
         let end = segment_header::LENGTH + self.written;
         let mut rest = vec![0; usize::try_from(align_up(end, UNIT) - end).expect("padding is short")];
         rest.extend_from_slice(&self.table);
@@ -251,7 +255,7 @@ pub(crate) struct StreamFile {
     pub(crate) is_moved_value: bool,
     spool: Option<Box<dyn File>>,
     name: TemporaryName,
-    /// It follows the name, so that the file is removed before the permit ends.
+    /// This field follows `name`, so that a drop removes the file before the permit ends.
     owner: Option<Owner>,
     is_durable: AtomicBool,
     /// Keeps compaction from removing the segment while another commit may still put it.
@@ -264,7 +268,8 @@ impl StreamFile {
         self.record.payload_length
     }
 
-    /// Whether it was written to the open store with this catalog. A later open of that store has removed the file.
+    /// Whether the file was written to the open store with this catalog. A later open of that store has removed
+    /// the file.
     pub(super) fn belongs_to(&self, catalog: &Arc<CatalogFile>) -> bool {
         self.owner.as_ref().is_some_and(|owner| Arc::ptr_eq(&owner.catalog, catalog))
     }
@@ -331,7 +336,7 @@ impl StreamFile {
         }
     }
 
-    /// Upgrades as long as a commit may still refer to the value.
+    /// A handle that upgrades as long as a commit may still refer to the value.
     pub(crate) fn lease(&self) -> Weak<()> {
         Arc::downgrade(&self.lease)
     }

@@ -17,7 +17,7 @@ impl Contents {
         self.summary.plain_puts + self.summary.keyspace_switches == self.operations.len()
     }
 
-    /// The same for puts under a hash.
+    /// Whether every operation puts a value from the memory of the batch under a hash, or switches the keyspace.
     #[inline]
     pub(crate) fn has_only_plain_hash_puts(&self) -> bool {
         self.summary.plain_hash_puts + self.summary.keyspace_switches == self.operations.len()
@@ -29,8 +29,8 @@ impl Contents {
         &self.full_keys
     }
 
-    /// Spares the group leader an allocation for each key of plain puts. The first operation is in `keyspace`. No
-    /// operation may be added afterwards.
+    /// Builds the full keys of a batch of plain puts, which spares the group leader an allocation for each key. The
+    /// first operation is in `keyspace`. No operation may be added afterwards.
     #[inline]
     pub(crate) fn prepare_full_keys(&mut self, keyspace: Keyspace) {
         if (!keyspace.is_own() || self.summary.keyspace_switches > 0) && self.has_only_plain_puts() {

@@ -135,14 +135,17 @@ fn spawn(
     leader: &Arc<Doubler>,
     work: impl FnOnce(&Jobs, &Doubler) + 'static,
 ) -> thread::JoinHandle<()> {
-    let (queue, leader) = (Arc::clone(queue), Arc::clone(leader));
+    let queue = Arc::clone(queue);
+    let leader = Arc::clone(leader);
     thread::spawn(move || work(&queue, &leader))
 }
 
 /// A model of the commit task, which runs only after a wakeup. Returns a function that stops it.
 fn start_task(queue: &Arc<Jobs>, leader: &Arc<Doubler>) -> impl FnOnce() + use<> {
-    let (task, is_stopped) = (TestWaker::new(), Arc::new(AtomicBool::new(false)));
-    let (waker, stop) = (Waker::from(PlainArc::clone(&task)), Arc::clone(&is_stopped));
+    let task = TestWaker::new();
+    let is_stopped = Arc::new(AtomicBool::new(false));
+    let waker = Waker::from(PlainArc::clone(&task));
+    let stop = Arc::clone(&is_stopped);
     queue.attach(waker.clone());
     let worker = spawn(queue, leader, move |queue, leader| {
         task.wait();

@@ -136,7 +136,8 @@ fn jobs_of_one_caller_are_one_group_as_far_as_its_bytes_go() {
 
 #[test]
 fn a_ticket_serves_the_next_caller_only_after_its_result_was_taken() {
-    let (queue, leader) = (Jobs::new(100), Doubler::default());
+    let queue = Jobs::new(100);
+    let leader = Doubler::default();
     let waker = Waker::noop();
     let [unread, read] = [1, 2].map(|job| queued(&queue, job, 1, waker));
     assert_eq!(poll(&queue, &read, waker, &leader), Poll::Ready(Ok(4)));
@@ -257,7 +258,8 @@ fn f25_a_leader_that_panics_leaves_nobody_waiting() {
     assert!(poll(&queue, &future, &waker, &leader).is_pending());
     let callers: Vec<_> = [13, 14]
         .map(|job| {
-            let (queue, leader) = (Arc::clone(&queue), Arc::clone(&leader));
+            let queue = Arc::clone(&queue);
+            let leader = Arc::clone(&leader);
             std::thread::Builder::new().spawn(move || queue.run(job, 1, &*leader)).unwrap()
         })
         .into();
