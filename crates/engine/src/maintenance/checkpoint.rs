@@ -65,7 +65,7 @@ struct CheckpointState {
     /// The current checkpoint, if this store wrote it and has not mapped its runs yet.
     unmapped: Option<PathBuf>,
     failure: Option<Error>,
-    /// The damage that reads have found in the current checkpoint, if the open took that one.
+    /// The damage that reads have found in the current checkpoint, if the open has loaded that checkpoint.
     damage: Option<Arc<OnceLock<Error>>>,
 }
 
@@ -83,9 +83,17 @@ struct Summary {
 struct Frozen {
     head: Head,
     image: FrozenIndex,
-    /// The segments, with the number of frame starts in each.
+    /// The segments with frames, each with its entry for the table of the checkpoint.
     segments: Vec<(CoveredSegment, Arc<Segment>)>,
     tail: LogOffset,
+}
+
+/// What a close of the store does to a checkpoint that is being written.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OnClose {
+    Stop,
+    /// The close itself writes the checkpoint.
+    Continue,
 }
 
 impl Checkpoints {
@@ -116,7 +124,8 @@ impl Checkpoints {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         // A damaged checkpoint counts as missing, so that the store writes a new one.
         if let Some(damage) = state.damage.take_if(|damage| damage.get().is_some()) {
-            (state.current, state.failure) = (None, damage.get().cloned());
+            state.current = None;
+            state.failure = damage.get().cloned();
         }
         state
     }
@@ -154,15 +163,8 @@ impl Maintenance {
         match self.checkpoints.current() {
             Some((_, covered)) => tail.0.saturating_sub(covered.0),
             None => {
-                let framed = |segment: &Arc<Segment>| segment.kind.has_frames();
-                self.state
-                    .log
-                    .segments
-                    .all()
-                    .iter()
-                    .filter(|segment| framed(segment))
-                    .map(|segment| segment.end())
-                    .sum()
+                let segments = self.state.log.segments.all();
+                segments.iter().filter(|segment| segment.kind.has_frames()).map(|segment| segment.end()).sum()
             }
         }
     }
@@ -176,30 +178,33 @@ impl Maintenance {
     pub(super) fn checkpoint_is_due(&self, limit: GarbageLimit) -> bool {
         let tail = self.state.published.tail();
         let last = self.checkpoints.last_written();
-        let wanted = self.state.options.checkpoint_bytes;
-        let interval = wanted.max(last.bytes).max(1);
+        let checkpoint_bytes = self.state.options.checkpoint_bytes;
+        let interval = checkpoint_bytes.max(last.bytes).max(1);
+        let is_idle = limit == GarbageLimit::Idle;
         if self.obsolete_bytes.load(Ordering::Relaxed) / OBSOLETE_FACTOR >= interval
-            || (limit == GarbageLimit::Idle && self.has_pending())
+            || (is_idle && self.has_pending())
         {
             return true;
         }
         let has_grown = tail.0.saturating_sub(last.tail.0) >= interval;
         let is_missing = self.checkpoints.current().is_none();
         if self.needs_history() {
-            // The attempt removes the present one.
+            // An attempt to write a checkpoint then only removes the current checkpoint.
             return !is_missing;
         }
-        let is_worth_it =
-            (has_grown || (limit == GarbageLimit::Idle && is_missing)) && self.checkpoint_pays(tail);
-        wanted < u64::MAX
-            && (is_worth_it || (limit == GarbageLimit::Idle && !is_missing && self.index_has_shrunk()))
+        if checkpoint_bytes == u64::MAX {
+            return false;
+        }
+        let shortens_replay = (has_grown || (is_idle && is_missing)) && self.checkpoint_pays(tail);
+        shortens_replay || (is_idle && !is_missing && self.index_has_shrunk())
     }
 
     /// The idle time after which a new checkpoint should spare other processes the replay of the log; `None` if
     /// none is needed. The store waits two seconds, or a second for each time that the uncovered log fits into
     /// the checkpoint. So a large store with rare writes does not keep rewriting its indexes.
     pub(super) fn renewal_delay(&self) -> Option<Duration> {
-        let ((bytes, _), tail) = (self.checkpoints.current()?, self.state.published.tail());
+        let (bytes, _) = self.checkpoints.current()?;
+        let tail = self.state.published.tail();
         let seconds = bytes.checked_div(self.uncovered_bytes(tail))?.max(2);
         (self.checkpoint_pays(tail) && self.may_defer(0)).then(|| Duration::from_secs(seconds))
     }
@@ -235,13 +240,13 @@ impl Maintenance {
             state.index.move_history(state.view());
         }
         let frozen = self.committer.with_log_writer(|writer| Ok(self.freeze(writer)))?;
-        let durable = || {
+        let sync_log = || {
             if !planted(Bug::CheckpointAboveMark) {
                 self.committer.sync_beside_commits()?;
             }
             Ok(())
         };
-        self.write_and_record(frozen, true, durable)
+        self.write_and_record(frozen, OnClose::Stop, sync_log)
     }
 
     /// Writes a checkpoint while the store is being closed, if that pays. The whole log is durable.
@@ -263,7 +268,7 @@ impl Maintenance {
             state.index.collect(state.oldest_snapshot(), &mut |version| state.count_dead(version));
             // The store can be closed properly without a checkpoint, and the next open then undoes the pending
             // compactions. The statistics report the failure.
-            drop(self.write_and_record(self.freeze(writer), false, || Ok(())));
+            drop(self.write_and_record(self.freeze(writer), OnClose::Continue, || Ok(())));
         }
     }
 
@@ -329,15 +334,14 @@ impl Maintenance {
         Frozen { head, image, segments, tail: writer.tail() }
     }
 
-    /// Writes a frozen state and records the result. With `stops_at_close`, gives up when the store is
-    /// closed.
+    /// Writes a frozen state and records the result. `sync_log` must make the frames that the state covers durable.
     fn write_and_record(
         &self,
         frozen: Frozen,
-        stops_at_close: bool,
-        durable: impl FnOnce() -> Result<()>,
+        on_close: OnClose,
+        sync_log: impl FnOnce() -> Result<()>,
     ) -> Result<()> {
-        let written = self.write_checkpoint(&frozen, stops_at_close, durable);
+        let written = self.write_checkpoint(&frozen, on_close, sync_log);
         self.state.index.thaw();
         let recorded = written.and_then(|(path, bytes)| {
             let current = Some(Summary { bytes, tail: frozen.tail, records: frozen.image.records() });
@@ -350,35 +354,32 @@ impl Maintenance {
             };
             self.remove_checkpoints(Some(&path))
         });
-        recorded.inspect_err(|error| {
-            if error.kind() != ErrorKind::Closed {
-                self.checkpoints.state().failure = Some(error.clone());
-            }
-        })
+        if let Err(error) = &recorded
+            && error.kind() != ErrorKind::Closed
+        {
+            self.checkpoints.state().failure = Some(error.clone());
+        }
+        recorded
     }
 
+    /// Writes the file, and commits the pending compactions. Returns the path and the length of the file.
     fn write_checkpoint(
         &self,
         frozen: &Frozen,
-        stops_at_close: bool,
-        durable: impl FnOnce() -> Result<()>,
+        on_close: OnClose,
+        sync_log: impl FnOnce() -> Result<()>,
     ) -> Result<(PathBuf, u64)> {
         let state = &self.state;
         let disk = &state.environment.disk;
-        // A checkpoint only shortens the next open, so it must not take the last space from puts or from the reserve.
-        let leaves_space = || match state.log.reserve.disk_space().is_full {
-            true => Err(state.log.reserve.no_space("a checkpoint would leave no space for puts")),
-            false => Ok(()),
-        };
-        leaves_space()?;
+        self.check_space_for_puts()?;
         let mut writer = CheckpointWriter::new(disk, &state.dir)?;
-        let written = self
-            .write_sections(frozen, stops_at_close, &mut writer)
-            .and_then(|()| self.verify_sources(&frozen.image))
-            .and_then(|()| durable())
-            .and_then(|()| writer.finish(with_written_slots(&frozen.head, &writer.table)))
-            .and_then(|bytes| leaves_space().map(|()| bytes))
-            .inspect_err(|_| discard_unfinished(&**disk, &state.dir))?;
+        let length = match self.fill_file(frozen, on_close, sync_log, &mut writer) {
+            Ok(length) => length,
+            Err(error) => {
+                discard_unfinished(&**disk, &state.dir);
+                return Err(error);
+            }
+        };
         let path = writer.name(&frozen.head)?;
         if self.has_pending()
             && let Err(failure) = self.commit_catalog(|_| {})
@@ -389,7 +390,33 @@ impl Maintenance {
             }
             return Err(self.committer.note_failure(failure));
         }
-        Ok((path, written))
+        Ok((path, length))
+    }
+
+    /// Completes the file of a checkpoint, which has no final name yet. Returns its length.
+    fn fill_file(
+        &self,
+        frozen: &Frozen,
+        on_close: OnClose,
+        sync_log: impl FnOnce() -> Result<()>,
+        writer: &mut CheckpointWriter,
+    ) -> Result<u64> {
+        self.write_sections(frozen, on_close, writer)?;
+        self.verify_sources(&frozen.image)?;
+        sync_log()?;
+        let length = writer.finish(with_written_slots(&frozen.head, &writer.table))?;
+        self.check_space_for_puts()?;
+        Ok(length)
+    }
+
+    /// Fails on a full disk. A checkpoint only shortens the next open, so it must not take the last space from puts or
+    /// from the reserve.
+    fn check_space_for_puts(&self) -> Result<()> {
+        let reserve = &self.state.log.reserve;
+        if reserve.disk_space().is_full {
+            return Err(reserve.no_space("a checkpoint would leave no space for puts"));
+        }
+        Ok(())
     }
 
     /// Verifies the arrays after their copy, so that damage during the copy counts too.
@@ -403,12 +430,12 @@ impl Maintenance {
     fn write_sections(
         &self,
         frozen: &Frozen,
-        stops_at_close: bool,
+        on_close: OnClose,
         writer: &mut CheckpointWriter,
     ) -> Result<()> {
         let state = &self.state;
         let check_closing = || {
-            let is_closing = stops_at_close && state.lifecycle.closing.load(Ordering::Acquire);
+            let is_closing = on_close == OnClose::Stop && state.lifecycle.closing.load(Ordering::Acquire);
             if is_closing { Err(state.lifecycle.closed_error()) } else { Ok(()) }
         };
         let Frozen { image, segments, .. } = frozen;

@@ -34,11 +34,14 @@ impl Maintenance {
     pub(super) fn map_runs(&self) {
         let state = &self.state;
         let _compacting = state.exclude_compaction();
-        let path = self.checkpoints.unmapped().filter(|_| state.lifecycle.check_writable().is_ok());
-        let mapped = path.map_or(Ok(()), |path| self.map_runs_of(&path));
-        state
-            .background_errors
-            .record("mapping the checkpoint", mapped.map(|()| self.checkpoints.set_mapped()));
+        let mapped = match self.checkpoints.unmapped() {
+            Some(path) if state.lifecycle.check_writable().is_ok() => self.map_runs_of(&path),
+            _ => Ok(()),
+        };
+        if mapped.is_ok() {
+            self.checkpoints.set_mapped();
+        }
+        state.background_errors.record("mapping the checkpoint", mapped);
     }
 
     fn map_runs_of(&self, path: &Path) -> Result<()> {

@@ -30,11 +30,19 @@ use std::sync::atomic::Ordering;
 
 use super::compaction::GarbageLimit;
 use super::tasks::Maintenance;
-use crate::error::{ErrorKind, Result};
+use crate::error::{Error, ErrorKind, Result};
 use crate::format::catalog::Catalog;
 use crate::format::names;
 use crate::log::reserve::SEGMENTS_LEFT;
 use crate::log::writer::WriteFailure;
+
+/// What became of a checkpoint. A failed checkpoint costs only time at the next open, so some callers ignore it.
+#[derive(Debug)]
+pub(super) enum CheckpointOutcome {
+    NotDue,
+    Written,
+    Failed(Error),
+}
 
 impl Maintenance {
     /// Whether a compaction is pending.
@@ -79,40 +87,57 @@ impl Maintenance {
     /// Commits the pending compactions with a new checkpoint, or without one if that fails. The statistics
     /// report a failed checkpoint.
     pub(super) fn commit_pending(&self) -> Result<()> {
-        if self.has_pending() { self.checkpoint_or_give_way(GarbageLimit::Idle).map(drop) } else { Ok(()) }
-    }
-
-    /// Writes a checkpoint, and commits the pending compactions even if that fails. The outer error means that
-    /// the commit failed, the inner one that only the checkpoint did.
-    fn checkpoint_or_give_way(&self, limit: GarbageLimit) -> Result<Result<()>> {
-        match self.checkpoint_locked(limit) {
-            // The close commits them.
-            Err(error) if error.kind() == ErrorKind::Closed => Ok(Err(error)),
-            Err(error) if self.has_pending() && self.state.lifecycle.check_writable().is_err() => Err(error),
-            written => self.commit_without_checkpoint().map(|()| written),
+        if self.has_pending() {
+            self.commit_with_checkpoint(GarbageLimit::Idle)?;
         }
+        Ok(())
     }
 
-    /// Frees the obsolete segments if the disk needs their space, and writes a checkpoint if one is due. Returns
-    /// errors like [`Self::checkpoint_or_give_way`].
-    pub(super) fn checkpoint_if_due_locked(&self, limit: GarbageLimit) -> Result<Result<()>> {
+    /// Writes a checkpoint, and commits the pending compactions even if the checkpoint fails. An error means that they
+    /// could not be committed.
+    fn commit_with_checkpoint(&self, limit: GarbageLimit) -> Result<CheckpointOutcome> {
+        let outcome = match self.checkpoint_locked(limit) {
+            Ok(()) => CheckpointOutcome::Written,
+            // The close commits the pending compactions.
+            Err(error) if error.kind() == ErrorKind::Closed => return Ok(CheckpointOutcome::Failed(error)),
+            Err(error) if self.has_pending() && self.state.lifecycle.check_writable().is_err() => {
+                return Err(error);
+            }
+            Err(error) => CheckpointOutcome::Failed(error),
+        };
+        self.commit_without_checkpoint()?;
+        Ok(outcome)
+    }
+
+    /// Frees the obsolete segments if the disk needs their space, and writes a checkpoint if one is due. An error means
+    /// that the pending compactions could not be committed. The caller must hold the compaction lock.
+    pub(super) fn checkpoint_if_due_locked(&self, limit: GarbageLimit) -> Result<CheckpointOutcome> {
         let had_pending = self.has_pending();
         if had_pending && !self.may_defer(0) {
             self.commit_without_checkpoint()?;
         }
-        let written =
-            if self.checkpoint_is_due(limit) { self.checkpoint_or_give_way(limit)? } else { Ok(()) };
+        let outcome = if self.checkpoint_is_due(limit) {
+            self.commit_with_checkpoint(limit)?
+        } else {
+            CheckpointOutcome::NotDue
+        };
         if had_pending && !self.has_pending() {
             self.state.background_errors.record("removing range tombstones", self.retire_ranges());
         }
-        Ok(written)
+        Ok(outcome)
     }
 
-    /// Takes the compaction lock if there may be work, and runs [`Self::checkpoint_if_due_locked`].
-    pub(super) fn checkpoint_if_due(&self, limit: GarbageLimit) -> Option<Result<()>> {
-        (self.has_pending() || self.checkpoint_is_due(limit)).then(|| {
-            let _compacting = self.state.exclude_compaction();
-            self.checkpoint_if_due_locked(limit)?
-        })
+    /// Takes the compaction lock and runs [`Self::checkpoint_if_due_locked`], but reports a failed checkpoint as
+    /// an error too. Returns `false`, without taking the lock, if no compaction is pending and no checkpoint is
+    /// due.
+    pub(super) fn checkpoint_if_due(&self, limit: GarbageLimit) -> Result<bool> {
+        if !self.has_pending() && !self.checkpoint_is_due(limit) {
+            return Ok(false);
+        }
+        let _compacting = self.state.exclude_compaction();
+        match self.checkpoint_if_due_locked(limit)? {
+            CheckpointOutcome::NotDue | CheckpointOutcome::Written => Ok(true),
+            CheckpointOutcome::Failed(error) => Err(error),
+        }
     }
 }

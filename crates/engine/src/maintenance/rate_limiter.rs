@@ -49,8 +49,14 @@ impl<'a> RateLimiter<'a> {
     /// A limiter that pauses with `wait`, or never if that is `None`.
     pub(crate) fn new(state: &'a StoreState, wait: Option<&'a Wait<'a>>) -> Self {
         let slice_start_ns = Cell::new(state.environment.clock.monotonic_ns());
-        let (skips_pauses, unchecked_bytes) = (Cell::new(false), Cell::new(0));
-        Self { state, wait, progress: None, skips_pauses, slice_start_ns, unchecked_bytes }
+        Self {
+            state,
+            wait,
+            progress: None,
+            skips_pauses: Cell::new(false),
+            slice_start_ns,
+            unchecked_bytes: Cell::new(0),
+        }
     }
 
     /// A limiter that reports progress and never pauses, for a caller that waits for the result.
@@ -94,13 +100,14 @@ impl<'a> RateLimiter<'a> {
         Ok(())
     }
 
-    /// Like [`Self::step`], for work that can no longer be stopped.
+    /// Counts `bytes` of work that can no longer be stopped, and pauses if the slice is over.
     pub(super) fn step_uncancellable(&self, bytes: u64) {
         if self.is_due(bytes) && !self.state.lifecycle.closing.load(Ordering::Acquire) {
             self.pause();
         }
     }
 
+    /// Counts `bytes` of work, and returns whether it is time to read the clock.
     fn is_due(&self, bytes: u64) -> bool {
         let unchecked = self.unchecked_bytes.get() + bytes;
         self.unchecked_bytes.set(if unchecked < CLOCK_READ_BYTES { unchecked } else { 0 });

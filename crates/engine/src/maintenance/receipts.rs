@@ -53,7 +53,8 @@ impl Maintenance {
 
     /// The next readable keys of receipts, and then of watermarks.
     fn receipt_keys(&self, from: Bound<&[u8]>, count: usize) -> Vec<Vec<u8>> {
-        let (mut keys, (_, end)) = (Vec::new(), prefix_bounds(WATERMARKS));
+        let mut keys = Vec::new();
+        let (_, end) = prefix_bounds(WATERMARKS);
         self.state.index.try_each_system((from, end.as_ref().map(Vec::as_slice)), |key| {
             keys.extend(key.map(<[u8]>::to_vec));
             if keys.len() < count { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -61,14 +62,20 @@ impl Maintenance {
         keys
     }
 
+    /// Removes the entries among `keys` that have outlived [`LIFETIME_NS`], and evicts the clients' receipts from
+    /// before `evicted_before`.
     fn remove_old(&self, keys: &[Vec<u8>], evicted_before: Timestamp) -> Result<()> {
-        let (now, mut removed, mut watermarks) = (self.state.time.now(), Vec::new(), BTreeMap::new());
+        let now = self.state.time.now();
+        let mut removed = Vec::new();
+        let mut watermarks = BTreeMap::new();
         for key in keys {
-            let time = match self.state.verified_system_value(key) {
-                // It stays for `verify` and for a repeat to report, and must not stop the sweep.
+            let value = match self.state.verified_system_value(key) {
+                // A damaged receipt stays for `verify` and for a repeat to report, and must not stop the sweep.
                 Err(error) if error.kind() == ErrorKind::Damaged => continue,
-                value => value?.and_then(|value| value.first_chunk().copied()).map_or(0, u64::from_le_bytes),
+                value => value?,
             };
+            // Receipts and watermarks begin with the time at which they were written.
+            let time = value.and_then(|value| value.first_chunk().copied()).map_or(0, u64::from_le_bytes);
             if now.0.saturating_sub(time) >= LIFETIME_NS && !watermarks.contains_key(key) {
                 removed.push(key);
             } else if time < evicted_before.0
@@ -88,7 +95,9 @@ impl Maintenance {
             let number = number.max(read_watermark(&self.state, &key)?.unwrap_or(0));
             batch.contents.put_system(&key, [now.0, number].map(u64::to_le_bytes).concat().into());
         }
-        removed.into_iter().for_each(|key| batch.contents.delete_system(key));
+        for key in removed {
+            batch.contents.delete_system(key);
+        }
         self.committer.run(Job::Commit(Box::new(batch))).map(drop)
     }
 }

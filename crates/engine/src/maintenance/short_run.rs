@@ -42,19 +42,20 @@ impl Maintenance {
     /// Runs the compactions that earlier runs owe, if they did not close the store. The statistics report a failure.
     pub(crate) fn compact_at_open(&self) {
         let state = &self.state;
-        if !self.is_liable() || !self.follows_unclosed_runs() {
+        if !self.may_owe_compactions() || !self.follows_unclosed_runs() {
             return;
         }
         let compacted = state.lifecycle.poison_on_panic("compacting", || {
             let Some(_permit) = state.permit()? else { return Ok(()) };
             let parts = OPEN_BYTES_MAX.div_ceil(state.options.segment_bytes);
             self.compact_owed(if self.owes_everything() { u64::MAX } else { parts }, None)?;
-            self.checkpoint_if_due(GarbageLimit::Busy).unwrap_or(Ok(()))
+            self.checkpoint_if_due(GarbageLimit::Busy).map(drop)
         });
         state.background_errors.record("compacting", compacted);
     }
 
-    /// An open after a kill seals the active segment early, and begins a new one.
+    /// Whether several earlier runs did not close the store. An open after a kill seals the active segment early, and
+    /// begins a new segment.
     fn follows_unclosed_runs(&self) -> bool {
         let table = self.state.log.segments.held();
         let Some((active, sealed)) = table.logs().split_last() else { return false };
@@ -66,14 +67,15 @@ impl Maintenance {
         early.count() >= UNCLOSED_RUNS_MIN
     }
 
-    /// Only a run with the history can compact beside an undo.
+    /// Whether this run must compact without a limit. Only a run with the history can compact beside an undo.
     fn owes_everything(&self) -> bool {
         self.has_replayed_all && self.state.undo_window().is_some()
     }
 
     /// Runs the compactions that this run owes. Commits go on meanwhile. The statistics report a failure.
     pub(crate) fn compact_before_close(&self, threads: &Threads) {
-        let (state, parts) = (&self.state, self.owed_parts());
+        let state = &self.state;
+        let parts = self.owed_parts();
         if parts > 0 {
             let compacted =
                 state.lifecycle.poison_on_panic("compacting", || self.compact_owed(parts, Some(threads)));
@@ -81,7 +83,8 @@ impl Maintenance {
         }
     }
 
-    fn is_liable(&self) -> bool {
+    /// Whether this is a short run of a writable store on disk that compacts automatically.
+    fn may_owe_compactions(&self) -> bool {
         let state = &self.state;
         state.options.auto_compact
             && state.environment.background
@@ -91,8 +94,9 @@ impl Maintenance {
             && state.environment.clock.monotonic_ns().saturating_sub(self.started_ns) < SHORT_RUN_NS
     }
 
+    /// The number of partial compactions that this run owes at its close.
     fn owed_parts(&self) -> u64 {
-        if !self.is_liable() {
+        if !self.may_owe_compactions() {
             return 0;
         }
         if self.owes_everything() {
@@ -101,7 +105,7 @@ impl Maintenance {
         let tail = self.state.published.tail();
         let step_bytes = self.state.options.segment_bytes / STEPS_PER_SEGMENT;
         let start = tail.0 - self.state.counters.appended(tail);
-        let has_streams = start < tail.0 && !self.split_by_streams().0.is_empty();
+        let has_streams = start < tail.0 && !self.split_by_streams().listed.is_empty();
         tail.0 / step_bytes - start / step_bytes + u64::from(has_streams) * PARTS_FOR_STREAMS
     }
 
@@ -110,11 +114,11 @@ impl Maintenance {
         self.state.note_expiries();
         self.sweep_namespaces();
         self.try_sweep_ranges();
-        // The first test fails while the task holds the compaction lock.
+        // `compaction_is_due` returns `false` while the compactor task holds the compaction lock.
         if !self.compaction_is_due(limit)
             && !self.garbage().exceeds(limit)
             && !self.has_pending()
-            && self.split_by_streams().0.is_empty()
+            && self.split_by_streams().listed.is_empty()
         {
             return Ok(());
         }
@@ -125,11 +129,15 @@ impl Maintenance {
         if self.state.compaction_lock.try_lock().is_err() {
             return Ok(());
         }
-        let left = Cell::new(parts);
-        match self.compact_garbage_until(limit, None, &|| left.replace(left.get() - 1) == 1) {
+        let parts_left = Cell::new(parts);
+        let has_paid = || {
+            parts_left.set(parts_left.get() - 1);
+            parts_left.get() == 0
+        };
+        match self.compact_garbage_until(limit, None, &has_paid) {
             Err(error) if error.kind() != ErrorKind::Cancelled => Err(error),
             // The close of a shared store may write no checkpoint, which would undo pending compactions.
-            _ => self.checkpoint_if_due(GarbageLimit::Idle).unwrap_or(Ok(())),
+            _ => self.checkpoint_if_due(GarbageLimit::Idle).map(drop),
         }
     }
 }

@@ -25,11 +25,9 @@ impl Maintenance {
     pub(super) fn sweep_ranges(&self) {
         let state = &self.state;
         let tombstones = &self.committer.range_tombstones;
-        if tombstones
-            .list()
-            .iter()
-            .all(|tombstone| matches!(tombstone.covered, CoveredEntries::BeforeSegment(_)))
-        {
+        let is_swept =
+            |tombstone: &LiveRangeTombstone| matches!(tombstone.covered, CoveredEntries::BeforeSegment(_));
+        if tombstones.list().iter().all(is_swept) {
             return;
         }
         // Collects older garbage first, so that none of it is still queued when its versions are gone.
@@ -82,7 +80,9 @@ impl Maintenance {
             return Ok(());
         }
         let mut batch = Batch::new();
-        obsolete.iter().for_each(|tombstone| batch.contents.delete_system(&tombstone.key));
+        for tombstone in &obsolete {
+            batch.contents.delete_system(&tombstone.key);
+        }
         self.committer.run(Job::Commit(Box::new(batch)))?;
         let retired = BTreeSet::from_iter(obsolete.iter().map(|tombstone| tombstone.id));
         tombstones.list().retain(|tombstone| !retired.contains(&tombstone.id));

@@ -102,12 +102,9 @@ impl Maintenance {
             state.lifecycle.poison_on_panic("compacting", || self.compact_garbage(limit, None))?;
         }
         if is_idle {
-            state.lifecycle.poison_on_panic("sorting", || self.sort_if_due(None)).transpose()?;
+            state.lifecycle.poison_on_panic("sorting", || self.sort_if_due(None))?;
         }
-        state
-            .lifecycle
-            .poison_on_panic("writing a checkpoint", || self.checkpoint_if_due(limit))
-            .transpose()?;
+        state.lifecycle.poison_on_panic("writing a checkpoint", || self.checkpoint_if_due(limit))?;
         self.map_runs();
         state.log.catalog.remove_unpinned();
         self.scrub.run(None);
@@ -125,18 +122,18 @@ impl Maintenance {
             state.note_expiries();
         }
         // Cleared before the time of the marker is read. Later expiries belong to the next marker.
-        let expiries = record_expiries && state.expiry_seen.swap(false, Ordering::AcqRel);
-        let needs_marker = {
-            let mut guard = self.committer.writer.try_lock().ok();
-            // If a commit is being written, its frame carries the durable watermark.
-            guard.as_mut().and_then(|guard| guard.as_mut()).is_some_and(|writer| {
-                writer.buffers.trim(Buffers::IDLE_BYTES_MAX);
-                self.committer.buffers().trim();
-                buffer_pool::trim();
-                writer.state.durable_watermark > writer.written_watermark
-            })
-        };
-        if !expiries && !needs_marker {
+        let has_expiries = record_expiries && state.expiry_seen.swap(false, Ordering::AcqRel);
+        let mut needs_marker = false;
+        // If a commit is being written, its frame carries the durable watermark.
+        if let Ok(mut guard) = self.committer.writer.try_lock()
+            && let Some(writer) = guard.as_mut()
+        {
+            writer.buffers.trim(Buffers::IDLE_BYTES_MAX);
+            self.committer.buffers().trim();
+            buffer_pool::trim();
+            needs_marker = writer.state.durable_watermark > writer.written_watermark;
+        }
+        if !has_expiries && !needs_marker {
             return Ok(());
         }
         let mut written = self.committer.with_log_writer(|writer| {
@@ -144,10 +141,10 @@ impl Maintenance {
             writer.active.segment.set_end(writer.active.tail);
             Ok(())
         });
-        if expiries && written.is_ok() {
+        if has_expiries && written.is_ok() {
             written = self.committer.sync_beside_commits();
         }
-        if expiries && written.is_err() {
+        if has_expiries && written.is_err() {
             state.expiry_seen.store(true, Ordering::Release);
         }
         written

@@ -23,8 +23,8 @@
 //! | event | wakes |
 //! | --- | --- |
 //! | a commit, sync, prune, checkpoint or expiry; the end of the history | the marker task, which wakes the merger and the compactor |
-//! | the first watch begins, or the last one ends | the same |
-//! | a read notices that the wall clock has jumped ahead | the same |
+//! | the first watch begins, or the last one ends | the marker task |
+//! | a read notices that the wall clock has jumped ahead | the marker task |
 //! | the active segment grows or is full | the sealer task |
 //! | the active segment is half full | the task for the next file |
 //! | a write buffer of the ordered index is long | the flush task, which wakes the merger |
@@ -69,7 +69,7 @@ use super::compaction::GarbageLimit;
 use super::tasks::Maintenance;
 use super::warm_up::WarmUp;
 use crate::env::lock::{Condvar, Mutex, MutexGuard, OnceLock};
-use crate::env::{Lane, Task, memory_limit};
+use crate::env::{Lane, Task, Trigger, memory_limit};
 use crate::error::{Error, ErrorKind, Result};
 use crate::write::queue::Queue;
 
@@ -142,76 +142,96 @@ impl Threads {
         if state.waits_for_space() {
             self.start_freeing_space(maintenance);
         }
-
-        let mut merger = Merger::new(state);
-        let task = self.add(maintenance, Lane::Index, "merging the index", move |of, _| {
-            // A merge changes no file, but a deposed leader must not report the expiries of outdated keys.
-            with_permit(of, || Some(Duration::ZERO))?;
-            merger.run(of)
-        });
-        state.index.merge_requested.connect(&task);
-        state.index.merge_may_be_due.connect(&task);
-
-        let task = self.add(maintenance, Lane::Index, "sorting new keys", |of, _| {
-            let index = &of.state.index;
-            index.flush_is_due.take();
-            index.flush_buffers();
-            (!index.flush_is_due.arm()).then_some(Duration::ZERO)
-        });
-        state.index.flush_is_due.connect(&task);
-
-        let mut compactor = Compactor::new(state);
-        let task = self.add(maintenance, Lane::Bulk, "compacting", move |of, stop| {
-            with_permit(of, || compactor.run(of, stop))
-        });
-        maintenance.compaction_may_be_due.connect(&task);
-        state.pins.oldest_released.connect(&task);
-        self.compactor.get_or_init(|| task);
-
-        let mut marker = Marker::new(state);
-        let task = self.add(maintenance, Lane::Urgent, "writing a sync marker", move |of, _| {
-            with_permit(of, || marker.run(of))
-        });
-        Marker::triggers(state).into_iter().for_each(|trigger| trigger.connect(&task));
-        // The last process may have left work.
-        state.changed.fire();
-
-        let task = self.add(maintenance, Lane::Bulk, "removing old receipts", |of, _| {
-            with_permit(of, || {
-                of.sweep_receipts();
-                of.state.receipts.sweep_is_due.take();
-                Some(if of.state.receipts.sweep_is_due.arm() { 60 * delay::SECOND } else { Duration::ZERO })
-            })
-        });
-        state.receipts.sweep_is_due.connect(&task);
-        if maintenance.has_receipts() {
-            task.wake();
-        }
-
+        self.start_merger(maintenance);
+        self.start_flush(maintenance);
+        self.start_compactor(maintenance);
+        self.start_marker(maintenance);
+        self.start_receipt_sweep(maintenance);
         if state.options.scrub_bytes_per_second > 0 {
             self.start_scrub(maintenance);
         }
         Ok(())
     }
 
+    fn start_merger(&self, maintenance: &Arc<Maintenance>) {
+        let state = &maintenance.state;
+        let mut merger = Merger::new(state);
+        let task = self.add(maintenance, Lane::Index, "merging the index", move |maintenance, _| {
+            // A merge changes no file, but a deposed leader must not report the expiries of outdated keys.
+            with_permit(maintenance, || Some(Duration::ZERO))?;
+            merger.run(maintenance)
+        });
+        state.index.merge_requested.connect(&task);
+        state.index.merge_may_be_due.connect(&task);
+    }
+
+    fn start_flush(&self, maintenance: &Arc<Maintenance>) {
+        let task = self.add(maintenance, Lane::Index, "sorting new keys", |maintenance, _| {
+            let index = &maintenance.state.index;
+            index.flush_is_due.take();
+            index.flush_buffers();
+            sleep_until(&index.flush_is_due)
+        });
+        maintenance.state.index.flush_is_due.connect(&task);
+    }
+
+    fn start_compactor(&self, maintenance: &Arc<Maintenance>) {
+        let state = &maintenance.state;
+        let mut compactor = Compactor::new(state);
+        let task = self.add(maintenance, Lane::Bulk, "compacting", move |maintenance, stop| {
+            with_permit(maintenance, || compactor.run(maintenance, stop))
+        });
+        maintenance.compaction_may_be_due.connect(&task);
+        state.pins.oldest_released.connect(&task);
+        self.compactor.get_or_init(|| task);
+    }
+
+    fn start_marker(&self, maintenance: &Arc<Maintenance>) {
+        let state = &maintenance.state;
+        let mut marker = Marker::new(state);
+        let task = self.add(maintenance, Lane::Urgent, "writing a sync marker", move |maintenance, _| {
+            with_permit(maintenance, || marker.run(maintenance))
+        });
+        for trigger in Marker::triggers(state) {
+            trigger.connect(&task);
+        }
+        // The last process may have left work.
+        state.changed.fire();
+    }
+
+    fn start_receipt_sweep(&self, maintenance: &Arc<Maintenance>) {
+        let task = self.add(maintenance, Lane::Bulk, "removing old receipts", |maintenance, _| {
+            with_permit(maintenance, || {
+                maintenance.sweep_receipts();
+                let is_due = &maintenance.state.receipts.sweep_is_due;
+                is_due.take();
+                Some(if is_due.arm() { 60 * delay::SECOND } else { Duration::ZERO })
+            })
+        });
+        maintenance.state.receipts.sweep_is_due.connect(&task);
+        if maintenance.has_receipts() {
+            task.wake();
+        }
+    }
+
     fn start_sealer(&self, maintenance: &Arc<Maintenance>) {
         const SEALING: &str = "sealing a segment";
         let Some(context) = &maintenance.committer.context else { return };
         let sealer = Arc::clone(&context.sealer);
-        let task = self.add(maintenance, Lane::Urgent, SEALING, move |of, _| {
+        let task = self.add(maintenance, Lane::Urgent, SEALING, move |maintenance, _| {
             sealer.is_due.take();
-            let sealed = of.committer.beside_commits(|context| {
+            let sealed = maintenance.committer.beside_commits(|context| {
                 context.seal_full_segments()?;
                 context.reserve.replenish();
                 Ok(())
             });
-            if of.state.lifecycle.check_writable().is_err() {
+            if maintenance.state.lifecycle.check_writable().is_err() {
                 return None;
             }
-            if !of.state.background_errors.succeeded(SEALING, sealed) {
+            if !maintenance.state.background_errors.succeeded(SEALING, sealed) {
                 return Some(delay::SECOND);
             }
-            (!sealer.is_due.arm()).then_some(Duration::ZERO)
+            sleep_until(&sealer.is_due)
         });
         context.sealer.is_due.connect(&task);
         // The open may have filled a segment with the store's own entries.
@@ -220,60 +240,65 @@ impl Threads {
         }
     }
 
-    /// A task of its own, because a seal may take longer than the writer needs for the rest of its segment.
+    /// Starts the task for the next file. It is not part of the sealer task, because a seal may take longer than the
+    /// writer needs for the rest of its segment.
     fn start_next_file(&self, maintenance: &Arc<Maintenance>) {
         let Some(context) = &maintenance.committer.context else { return };
         let sealer = Arc::clone(&context.sealer);
-        let task = self.add(maintenance, Lane::Urgent, "preparing a segment", move |of, _| {
+        let task = self.add(maintenance, Lane::Urgent, "preparing a segment", move |maintenance, _| {
             let is_requested = &sealer.next_file.is_requested;
             is_requested.take();
             // This fails only in a store that takes no more commits.
-            of.committer.prepare_next_file().ok()?;
-            (!is_requested.arm()).then_some(Duration::ZERO)
+            maintenance.committer.prepare_next_file().ok()?;
+            sleep_until(is_requested)
         });
         context.sealer.next_file.is_requested.connect(&task);
     }
 
-    /// A task of its own, because the lane of the compactor may be busy with other stores.
+    /// Starts the task that compacts for a waiting write. It is not part of the compactor task, because the lane of the
+    /// compactor may be busy with other stores.
     fn start_freeing_space(&self, maintenance: &Arc<Maintenance>) {
         const FREEING: &str = "freeing space";
-        let task = self.add(maintenance, Lane::Urgent, FREEING, |of, _| {
-            with_permit(of, || {
-                let requests = &of.state.space_requests;
+        let task = self.add(maintenance, Lane::Urgent, FREEING, |maintenance, _| {
+            with_permit(maintenance, || {
+                let requests = &maintenance.state.space_requests;
                 requests.is_due.take();
-                requests.serve(|| match of.compact_garbage(GarbageLimit::Scarce, None) {
+                requests.serve(|| match maintenance.compact_garbage(GarbageLimit::Scarce, None) {
                     // The waiting write reports a disk that stays full.
                     Err(error) if error.kind() == ErrorKind::DiskFull => {}
-                    compacted => of.state.background_errors.record(FREEING, compacted),
+                    compacted => maintenance.state.background_errors.record(FREEING, compacted),
                 });
-                of.state.log.catalog.remove_unpinned();
-                (!requests.is_due.arm()).then_some(Duration::ZERO)
+                maintenance.state.log.catalog.remove_unpinned();
+                sleep_until(&requests.is_due)
             })
         });
         maintenance.state.space_requests.is_due.connect(&task);
     }
 
-    /// A pass sleeps between its reads and can take hours, so it must not occupy a bounded lane.
+    /// Starts the scrub task. A pass sleeps between its reads and can take hours, so it must not occupy a bounded lane.
     fn start_scrub(&self, maintenance: &Arc<Maintenance>) {
         let mut first_delay = Some(delay::SECOND);
         let task = self.add(maintenance, Lane::Urgent, "scrubbing", move |maintenance, stop| {
-            first_delay.take().or_else(|| {
-                maintenance.scrub.run(Some(&|time| !stop.wait_for(time)));
-                Some(maintenance.scrub.until_next_pass().max(delay::SECOND))
-            })
+            if let Some(delay) = first_delay.take() {
+                return Some(delay);
+            }
+            maintenance.scrub.run(Some(&|time| !stop.wait_for(time)));
+            Some(maintenance.scrub.until_next_pass().max(delay::SECOND))
         });
         task.wake();
     }
 
-    /// Readers wake these tasks. If the system refuses a thread, the readers do the work themselves.
+    /// Starts the warm-up and preload tasks, which readers wake. If the system refuses a thread, the readers do
+    /// the work themselves.
     fn start_preloads(&self, maintenance: &Arc<Maintenance>, preloads_slots: bool) {
         let state = &maintenance.state;
         let mut warm_up = WarmUp::default();
         let task = self.add(maintenance, Lane::Bulk, "warming up", move |maintenance, stop| {
             let is_due = &maintenance.state.log.segments.warm_up_is_due;
             let has_fired = is_due.take();
-            let is_more = maintenance.warm_up(&mut warm_up, &|| !stop.is_set(), &|time| !stop.wait_for(time));
-            (is_more || has_fired || !is_due.arm()).then_some(Duration::ZERO)
+            let has_more =
+                maintenance.warm_up(&mut warm_up, &|| !stop.is_set(), &|time| !stop.wait_for(time));
+            if has_more || has_fired { Some(Duration::ZERO) } else { sleep_until(is_due) }
         });
         state.log.segments.warm_up_is_due.connect(&task);
         if state.log.segments.now().all().any(|segment| segment.is_in_demand()) {
@@ -311,7 +336,7 @@ impl Threads {
         Ok(())
     }
 
-    /// Adds a sleeping task.
+    /// Adds a sleeping task. `work` returns the delay until its next run, or `None` to sleep until a wakeup.
     fn add(
         &self,
         maintenance: &Arc<Maintenance>,
@@ -319,7 +344,8 @@ impl Threads {
         doing: &'static str,
         mut work: impl FnMut(&Maintenance, &StopSignal) -> Option<Duration> + Send + 'static,
     ) -> Task {
-        let (served, stop) = (Arc::clone(maintenance), Arc::clone(&self.stop));
+        let served = Arc::clone(maintenance);
+        let stop = Arc::clone(&self.stop);
         let task =
             Task::new(lane, move || served.state.lifecycle.poison_on_panic(doing, || work(&served, &stop)));
         self.tasks().push(task.clone());
@@ -333,7 +359,9 @@ impl Threads {
     /// Ends the long work of all tasks, and waits for the compactor task.
     pub(super) fn stop_compactor(&self) {
         self.stop.set();
-        self.compactor.get().into_iter().for_each(Task::stop);
+        if let Some(compactor) = self.compactor.get() {
+            compactor.stop();
+        }
     }
 
     /// Ends the tasks and waits for the running ones. The state stays usable. If a task drops the last handle
@@ -341,15 +369,26 @@ impl Threads {
     pub(crate) fn join(&self) {
         self.stop.set();
         let tasks = std::mem::take(&mut *self.tasks());
-        tasks.iter().for_each(Task::stop);
+        for task in &tasks {
+            task.stop();
+        }
     }
 }
 
+/// Arms `trigger`, and returns the delay of its task: `None` to sleep, or zero if the trigger has fired meanwhile.
+fn sleep_until(trigger: &Trigger) -> Option<Duration> {
+    if trigger.arm() { None } else { Some(Duration::ZERO) }
+}
+
 /// Runs a task that changes files. The tasks of a deposed leader sleep.
-fn with_permit(of: &Maintenance, work: impl FnOnce() -> Option<Duration>) -> Option<Duration> {
-    let permit = of.state.permit();
-    of.state.background_errors.record("locking the store", permit.as_ref().map_err(Error::clone));
-    permit.map_or(Some(delay::SECOND), |permit| permit.and_then(|_permit| work()))
+fn with_permit(maintenance: &Maintenance, work: impl FnOnce() -> Option<Duration>) -> Option<Duration> {
+    let permit = maintenance.state.permit();
+    maintenance.state.background_errors.record("locking the store", permit.as_ref().map_err(Error::clone));
+    match permit {
+        Ok(Some(_permit)) => work(),
+        Ok(None) => None,
+        Err(_) => Some(delay::SECOND),
+    }
 }
 
 #[cfg(all(test, not(loom)))]
@@ -371,7 +410,9 @@ mod tests {
             let threads = Threads::start(&maintenance).unwrap();
             threads.serve_watches(&maintenance).unwrap();
             assert!(state.wakeups.has_task());
-            (0..10).for_each(|_| drop(store.put("key", "value").unwrap()));
+            for _ in 0..10 {
+                store.put("key", "value").unwrap();
+            }
             pentad_testkit::until_within(Duration::from_secs(45), "a merge", || {
                 state.index.current_records() == 1
             });

@@ -15,7 +15,7 @@ use crate::write::job::Job;
 const SURPLUS_FILES_MAX: u64 = 256;
 
 impl Maintenance {
-    /// A requested compaction puts space first.
+    /// Forgets the range deletes that could be undone, because a requested compaction puts space first.
     pub(super) fn give_up_undo(&self) -> Result<()> {
         if self.state.undo_window().is_none() {
             return Ok(());
@@ -38,11 +38,12 @@ impl Maintenance {
         // The retention reports an unreadable frame.
         let Ok(Some(retained)) = state.retained_bytes(state.published.tail()) else { return false };
         let table = state.log.segments.held();
-        let all: u64 = table.all().filter(|it| it.kind.has_frames()).map(|it| it.input_bytes()).sum();
+        let framed = table.all().filter(|segment| segment.kind.has_frames());
+        let total_bytes: u64 = framed.map(|segment| segment.input_bytes()).sum();
         let tolerated = 2 * (state.live_bytes() + retained) + state.options.segment_bytes;
         let mut unretained = table.logs().to_vec();
         unretained.retain(|log| log.last_sequence() < state.batches.oldest_or_next().0);
-        all.saturating_sub(window.deleted_bytes) > tolerated
+        total_bytes.saturating_sub(window.deleted_bytes) > tolerated
             || self.surplus_files(&unretained) > SURPLUS_FILES_MAX
     }
 

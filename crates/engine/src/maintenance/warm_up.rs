@@ -56,7 +56,9 @@ pub(super) struct WarmUp {
 
 /// How far the written bytes of each segment are mapped.
 #[derive(Debug, Default)]
-pub(super) struct MapProgress(BTreeMap<SegmentId, u64>);
+pub(super) struct MapProgress {
+    ends: BTreeMap<SegmentId, u64>,
+}
 
 impl Maintenance {
     /// Maps the new part of the log, and takes one step of a preload. Returns whether steps are left. Returns early
@@ -115,11 +117,17 @@ impl Maintenance {
         work: impl Fn(&Segment, &StoreMap, Range<u64>),
     ) {
         let segment = || {
-            self.state.log.segments.get(id).filter(|_| !self.state.lifecycle.closing.load(Ordering::Acquire))
+            let segment = self.state.log.segments.get(id)?;
+            if self.state.lifecycle.closing.load(Ordering::Acquire) { None } else { Some(segment) }
         };
         for extent in extents(segment().map_or(0, |segment| segment.end())) {
-            let Some(segment) = segment().filter(|_| continues()) else { return };
-            segment.kept_map().into_iter().for_each(|map| work(&segment, map, extent.clone()));
+            let Some(segment) = segment() else { return };
+            if !continues() {
+                return;
+            }
+            if let Some(map) = segment.kept_map() {
+                work(&segment, map, extent);
+            }
         }
     }
 
@@ -155,13 +163,13 @@ impl Maintenance {
         mut continues: impl FnMut() -> bool,
     ) -> bool {
         let table = self.state.log.segments.held();
-        if mapped.0.len() > table.all().count() {
-            mapped.0.retain(|id, _| self.state.log.segments.get(*id).is_some());
+        if mapped.ends.len() > table.all().count() {
+            mapped.ends.retain(|id, _| self.state.log.segments.get(*id).is_some());
         }
         for segment in table.all().filter(|segment| segment.end() > segment.covered_end()) {
             let Some(map) = segment.kept_map() else { continue };
             let start =
-                mapped.0.entry(segment.id).or_insert(segment.covered_end() / EXTENT_BYTES * EXTENT_BYTES);
+                mapped.ends.entry(segment.id).or_insert(segment.covered_end() / EXTENT_BYTES * EXTENT_BYTES);
             while *start < segment.end() {
                 let is_complete = pages == Pages::AsCached && *start + EXTENT_BYTES <= segment.end();
                 if !is_complete && !self.is_sealed(segment.id) {

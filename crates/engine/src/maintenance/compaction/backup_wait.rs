@@ -16,7 +16,8 @@ use crate::maintenance::rate_limiter::RateLimiter;
 use crate::maintenance::tasks::Maintenance;
 
 const PAUSE: Duration = Duration::from_millis(20);
-/// Half a minute. A remote backup needs two rounds, because each reports the progress of the one before.
+/// The pauses add up to half a minute. A remote backup needs two rounds, because each reports the progress of the round
+/// before.
 const PAUSES_MAX: u32 = 1500;
 
 impl Maintenance {
@@ -38,7 +39,8 @@ impl Maintenance {
         Ok(self.count_held(&logs))
     }
 
-    /// The log segments up to the last one whose commits have all left the batch log.
+    /// Seals the active segment if possible. Returns the sealed log segments up to the last one whose commits
+    /// have all left the batch log.
     fn seal_unretained(&self) -> Result<Vec<Arc<Segment>>> {
         let state = &self.state;
         let _compacting = state.exclude_compaction();
@@ -62,7 +64,7 @@ impl Maintenance {
         Ok(logs)
     }
 
-    /// The number of `logs` from the first held one on.
+    /// The number of `logs` from the first segment that a backup holds to the end.
     fn count_held(&self, logs: &[Arc<Segment>]) -> u64 {
         logs.iter().skip_while(|log| !self.state.is_held_for_backup(log)).count() as u64
     }

@@ -51,9 +51,13 @@ impl Maintenance {
         {
             return Ok(EntryCopy::Short(head, value));
         }
-        self.owned_copy(source, address, as_tombstone, expected)
-            .map(EntryCopy::Owned)
-            .inspect_err(|error| note_damage(error, source.segment.id, damaged))
+        match self.owned_copy(source, address, as_tombstone, expected) {
+            Ok(owned) => Ok(EntryCopy::Owned(owned)),
+            Err(error) => {
+                note_damage(&error, source.segment.id, damaged);
+                Err(error)
+            }
+        }
     }
 
     fn owned_copy(
@@ -73,22 +77,26 @@ impl Maintenance {
         if as_tombstone || head.is_tombstone() {
             return Ok(OwnedEntry::moved_tombstone(head.subject.into(), moved));
         }
-        let (moved, revision) = (Some(moved), Some(revision));
         let subject = OwnedSubject::from(head.subject);
         let mut payload = self.state.stored_in(&source.segment, address.offset(), &subject)?;
         let value = if payload.segment.kind == SegmentKind::Stream {
-            let (segment, length, checksum) = (payload.segment.id, payload.length, payload.checksum);
+            let segment = payload.segment.id;
+            let length = payload.length;
+            let checksum = payload.checksum;
             OwnedValue::External { segment, length, checksum }
         } else {
             payload.policy = VerifyReads::Always;
-            let owned = if let Encoding::Compressed = payload.form {
-                OwnedValue::Compressed
-            } else {
-                OwnedValue::Inline
-            };
-            owned(PayloadBytes::Mapped(payload.value()?))
+            let is_compressed = matches!(payload.form, Encoding::Compressed);
+            let bytes = PayloadBytes::Mapped(payload.value()?);
+            if is_compressed { OwnedValue::Compressed(bytes) } else { OwnedValue::Inline(bytes) }
         };
-        Ok(OwnedEntry { subject, value, deadline: head.deadline, moved, revision })
+        Ok(OwnedEntry {
+            subject,
+            value,
+            deadline: head.deadline,
+            moved: Some(moved),
+            revision: Some(revision),
+        })
     }
 }
 
@@ -103,9 +111,13 @@ pub(super) fn short_copy(source: &Source, address: Address) -> Option<(EntryHead
     let (Place::Inline { length, checksum } | Place::Compressed { length, checksum }) = head.place else {
         return None;
     };
-    let map = source.segment.kept_map().filter(|_| length < LONG_BYTES as u64)?;
+    let map = source.segment.kept_map()?;
+    if length >= LONG_BYTES as u64 {
+        return None;
+    }
     let value = map.slice(layout.payload, length).filter(|value| checksum::plain(value) == checksum)?;
     let Provenance { moved, revision } = source.provenance_of(address.offset(), &head)?;
-    (head.moved, head.revision) = (Some(moved), Some(revision));
+    head.moved = Some(moved);
+    head.revision = Some(revision);
     Some((head, value))
 }

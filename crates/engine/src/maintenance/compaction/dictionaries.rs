@@ -43,7 +43,7 @@ pub(super) struct Dictionaries<'a> {
     state: &'a StoreState,
     /// In key order, like the output.
     sample: Vec<Sampled>,
-    /// On a full disk, a single input passes its dictionary on. With a new one, its values might grow.
+    /// On a full disk, a single input passes its dictionary on. With a new dictionary, its values might grow.
     inherited: Option<&'a [u8]>,
     /// The dictionary of the current segment.
     pub(super) encoder: Option<Encoder>,
@@ -84,21 +84,23 @@ impl<'a> Dictionaries<'a> {
         let (space, key) = IndexKey::encode(first, &mut key_buffer);
         let first = Some(sort_key(space, key));
         let start = self.sample.partition_point(|sampled| key_at(self.state, sampled.address) < first);
-        let trial_of = |input_bytes: u64| {
+        // The end of the samples that represent the next `input_bytes` of the inputs.
+        let end_after = |input_bytes: u64| {
+            let mut end = start;
             let mut bytes = 0;
-            let fitting = self.sample[start..].iter().take_while(|sampled| {
-                let fits = bytes < input_bytes;
-                bytes += sampled.bytes;
-                fits
-            });
-            let end = start + fitting.count();
-            (Trial::run(self.state, &self.sample[start..end], self.inherited), end < self.sample.len())
+            while end < self.sample.len() && bytes < input_bytes {
+                bytes += self.sample[end].bytes;
+                end += 1;
+            }
+            end
         };
-        let (mut trial, has_more) = trial_of(segment_bytes);
+        let trial_up_to = |end: usize| Trial::run(self.state, &self.sample[start..end], self.inherited);
+        let end = end_after(segment_bytes);
+        let mut trial = trial_up_to(end);
         // The more the values shrink, the more of them the segment takes.
-        if has_more && trial.saved_bytes() > segment_bytes / 8 {
+        if end < self.sample.len() && trial.saved_bytes() > segment_bytes / 8 {
             let shrunk_bytes = segment_bytes.saturating_sub(trial.saved_bytes()).max(segment_bytes / 16);
-            trial = trial_of(segment_bytes * segment_bytes / shrunk_bytes).0;
+            trial = trial_up_to(end_after(segment_bytes * segment_bytes / shrunk_bytes));
         }
         trial.pays().then_some(trial.encoder)
     }
@@ -114,10 +116,13 @@ impl<'a> Dictionaries<'a> {
         }
         let table = self.state.log.segments.now();
         let input = table.in_slot(from.segment_slot()).expect("only this compaction removes its inputs");
-        let value = input.expand(stored, 1).map_err(|why| {
-            self.damaged = Some(input.id);
-            Error::damaged(&input.path, from.offset(), format!("a value {why}"))
-        })?;
+        let value = match input.expand(stored, 1) {
+            Ok(value) => value,
+            Err(why) => {
+                self.damaged = Some(input.id);
+                return Err(Error::damaged(&input.path, from.offset(), format!("a value {why}")));
+            }
+        };
         let (place, bytes) = compress(self.encoder.as_ref(), &value).unwrap_or_else(|| {
             (Place::Inline { length: value.len() as u64, checksum: checksum::plain(&value) }, value.to_vec())
         });

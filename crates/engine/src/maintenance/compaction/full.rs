@@ -33,7 +33,14 @@ const RANGE_VERSIONS: u64 = if cfg!(test) { 16 } else { 1024 };
 pub(super) const ROUND: usize = 16;
 
 /// The entries that hide older ones, by subject. Compaction keeps them only if it skips segments.
-type Tombstones = BTreeMap<(Space, Vec<u8>), (u64, Moved)>;
+type Tombstones = BTreeMap<(Space, Vec<u8>), Tombstone>;
+
+struct Tombstone {
+    /// The hash of the key in the index.
+    hash: u64,
+    /// The commit of the entry that the tombstone stands for.
+    moved: Moved,
+}
 
 /// The rate limiter's cost for a key that is not moved.
 const SKIP_COST_BYTES: u64 = 16;
@@ -82,7 +89,8 @@ impl Maintenance {
         damaged: &mut BTreeSet<SegmentId>,
         limiter: &RateLimiter<'_>,
     ) -> Result<Sources> {
-        let (state, mut sources) = (&*self.state, Sources::default());
+        let state = &*self.state;
+        let mut sources = Sources::default();
         for round in inputs.chunks(ROUND) {
             let mut round = Vec::from_iter(round.iter().map(|segment| (segment, None)));
             if self.uses_helpers(limiter) {
@@ -92,8 +100,13 @@ impl Maintenance {
                 });
             }
             for (segment, read) in round {
-                let read = read.unwrap_or_else(|| Source::read(state, segment, limiter, None));
-                sources.insert(read.inspect_err(|error| note_damage(error, segment.id, damaged))?);
+                match read.unwrap_or_else(|| Source::read(state, segment, limiter, None)) {
+                    Ok(source) => sources.insert(source),
+                    Err(error) => {
+                        note_damage(&error, segment.id, damaged);
+                        return Err(error);
+                    }
+                }
             }
         }
         Ok(sources)
@@ -101,12 +114,14 @@ impl Maintenance {
 
     /// Ascending ranges that hold each key of a space once.
     fn divide(&self, space: Space) -> Vec<Bounds> {
-        let (index, all) = (&self.state.index, (Bound::Unbounded, Bound::Unbounded));
+        let index = &self.state.index;
+        let all = (Bound::Unbounded, Bound::Unbounded);
         let parts = usize::try_from(index.count_about(space, all) / RANGE_VERSIONS + 1)
             .expect("it was counted in memory");
         let dividers = index.dividers(space, all, parts);
         let lowers = [Bound::Unbounded].into_iter().chain(dividers.iter().cloned().map(Bound::Included));
-        lowers.zip(dividers.iter().cloned().map(Bound::Excluded).chain([Bound::Unbounded])).collect()
+        let uppers = dividers.iter().cloned().map(Bound::Excluded).chain([Bound::Unbounded]);
+        lowers.zip(uppers).collect()
     }
 
     /// Copies every version in the inputs that the index holds, in key order. Returns their size in the inputs.
@@ -131,8 +146,12 @@ impl Maintenance {
                     state.namespaces.is_unreachable(space.keyspace(key), oldest_snapshot.sequence);
                 for (age, &Version { address, bytes, .. }) in versions.iter().enumerate() {
                     let subject = space.subject(key);
-                    let copy = match next_copy(subject) {
-                        _ if is_dropped || (age > 0 && planted(Bug::CompactionDropsPinned)) => continue,
+                    // The buffer must advance for each version, even for one that is not kept.
+                    let buffered = next_copy(subject);
+                    if is_dropped || (age > 0 && planted(Bug::CompactionDropsPinned)) {
+                        continue;
+                    }
+                    let copy = match buffered {
                         Some(copy) => copy,
                         None if inputs.of(address).is_none() => {
                             limiter.step(SKIP_COST_BYTES)?;
@@ -152,8 +171,13 @@ impl Maintenance {
             let all = if divides { self.divide(space) } else { vec![(Bound::Unbounded, Bound::Unbounded)] };
             for round in all.chunks(ROUND) {
                 let ranges = &mut ranges[..round.len()];
-                ranges.iter_mut().zip(round).for_each(|(range, bounds)| range.seek(bounds.clone()));
-                state.environment.helpers().each_mut(ranges, |range| _ = fill(range));
+                for (range, bounds) in ranges.iter_mut().zip(round) {
+                    range.seek(bounds.clone());
+                }
+                // The helpers fill the first buffer of each range, and this thread fills any further ones.
+                state.environment.helpers().each_mut(ranges, |range| {
+                    fill(range);
+                });
                 for range in ranges {
                     while fill(range) {
                         write(space, range)?;
@@ -166,6 +190,7 @@ impl Maintenance {
         Ok(copied_bytes)
     }
 
+    /// Writes the tombstones up to and including the key `limit`, or all of them without a limit.
     fn write_tombstones_before(
         &self,
         limit: Option<(Space, &[u8])>,
@@ -175,12 +200,10 @@ impl Maintenance {
     ) -> Result<()> {
         while let Some(first) = tombstones.first_entry() {
             let (space, key) = first.key();
-            if limit
-                .is_some_and(|(limit_space, limit_key)| (*space, key.as_slice()) > (limit_space, limit_key))
-            {
+            if limit.is_some_and(|limit| (*space, key.as_slice()) > limit) {
                 break;
             }
-            let ((space, key), (_, moved)) = first.remove_entry();
+            let ((space, key), Tombstone { moved, .. }) = first.remove_entry();
             let subject = space.owned_subject(&key);
             let owned = OwnedEntry::moved_tombstone(subject, moved);
             output.add(owned.into(), Origin::Untracked, limiter)?;
@@ -198,13 +221,15 @@ impl Maintenance {
         let state = &self.state;
         let mut tombstones = Tombstones::new();
         for segment in inputs {
-            self.note_newest(segment, &mut tombstones)
-                .inspect_err(|error| note_damage(error, segment.id, damaged))?;
+            if let Err(error) = self.note_newest(segment, &mut tombstones) {
+                note_damage(&error, segment.id, damaged);
+                return Err(error);
+            }
         }
         // If the oldest snapshot sees a version of the key, compaction keeps that version. It hides the older
         // entries from all views, so the key needs no tombstone.
         let view = state.index.oldest_snapshot();
-        tombstones.retain(|(space, key), (hash, _)| match space {
+        tombstones.retain(|(space, key), Tombstone { hash, .. }| match space {
             Space::System => state.index.get_system(key, *hash).is_none(),
             space if state.namespaces.is_unreachable(space.keyspace(key), view.sequence) => false,
             space => state.index.find(*space, key, *hash, view).is_none(),
@@ -229,9 +254,9 @@ impl Maintenance {
                         time: Some(header.time),
                         ordinal: 0,
                     });
-                    let slot = tombstones.entry((space, key.to_vec())).or_insert((hash, moved));
-                    if slot.1.sequence < moved.sequence {
-                        *slot = (hash, moved);
+                    let newest = tombstones.entry((space, key.to_vec())).or_insert(Tombstone { hash, moved });
+                    if newest.moved.sequence < moved.sequence {
+                        *newest = Tombstone { hash, moved };
                     }
                 })
                 .map_err(io)?;

@@ -11,7 +11,7 @@ use super::source::Sources;
 use crate::format::entry::{EntryHead, Subject};
 use crate::format::keyspace::Bounds;
 use crate::format::space::Space;
-use crate::index::{VersionsPage, View};
+use crate::index::{Version, VersionsPage, View};
 use crate::state::store_state::StoreState;
 
 /// The number of keys to fetch from the index at a time. Their entries stay in the cache until they are copied.
@@ -23,9 +23,17 @@ const BUFFER_BYTES: u64 = if cfg!(test) { 2 << 10 } else { 512 << 10 };
 #[derive(Debug, Default)]
 pub(super) struct KeyRange {
     pub(super) page: VersionsPage,
-    /// For each version of the page, its head without the subject, and the length of its value in `values`.
-    heads: Vec<Option<(EntryHead<'static>, usize)>>,
+    /// One element for each version of the page; `None` if the buffer has no copy of that version.
+    heads: Vec<Option<BufferedHead>>,
+    /// The values of the copied versions, end to end.
     values: Vec<u8>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct BufferedHead {
+    /// Its subject is empty, because the page has the key.
+    head: EntryHead<'static>,
+    value_bytes: usize,
 }
 
 impl KeyRange {
@@ -44,28 +52,26 @@ impl KeyRange {
         oldest_snapshot: View,
     ) -> bool {
         let Self { page, heads, values } = self;
-        let (is_empty, mut bytes, mut keys) = (heads.is_empty(), 0, 0);
-        while is_empty
-            && bytes < BUFFER_BYTES
-            && state.index.next_versions(space, page, PAGE_KEYS, oldest_snapshot)
-        {
+        if !heads.is_empty() {
+            return true;
+        }
+        let mut bytes = 0;
+        let mut keys_done = 0;
+        while bytes < BUFFER_BYTES && state.index.next_versions(space, page, PAGE_KEYS, oldest_snapshot) {
             inputs.load_provenance(page.versions()[heads.len()..].iter().map(|version| version.address));
-            for (key, versions) in page.keys().skip(keys) {
-                keys += 1;
-                heads.extend(versions.iter().map(|version| {
+            for (key, versions) in page.keys().skip(keys_done) {
+                keys_done += 1;
+                heads.reserve(versions.len());
+                for version in versions {
                     bytes += version.bytes + size_of::<EntryHead<'_>>() as u64;
                     // A single key may have any number of versions.
-                    let source = inputs.of(version.address).filter(|_| bytes < 2 * BUFFER_BYTES)?;
-                    let (head, value) = short_copy(source, version.address)?;
-                    let EntryHead { subject, place, deadline, moved, revision } = head;
-                    (version.is_readable() && subject == space.subject(key)).then(|| {
-                        values.extend_from_slice(value);
-                        (
-                            EntryHead { subject: Subject::Key(b""), place, deadline, moved, revision },
-                            value.len(),
-                        )
-                    })
-                }));
+                    let fits = bytes < 2 * BUFFER_BYTES;
+                    heads.push(if fits {
+                        buffer_copy(inputs, version, space.subject(key), values)
+                    } else {
+                        None
+                    });
+                }
             }
         }
         !heads.is_empty()
@@ -73,10 +79,11 @@ impl KeyRange {
 
     /// Returns a function that takes the subject of each version in turn, and gives its copy if the buffer has one.
     pub(super) fn copies<'r>(&'r self) -> impl FnMut(Subject<'r>) -> Option<EntryCopy<'r>> {
-        let (mut heads, mut values) = (self.heads.iter(), &self.values[..]);
+        let mut heads = self.heads.iter();
+        let mut values = &self.values[..];
         move |subject| {
-            let (head, length): (EntryHead<'r>, usize) = (*heads.next()?)?;
-            Some(EntryCopy::Short(EntryHead { subject, ..head }, values.split_off(..length)?))
+            let BufferedHead { head, value_bytes } = (*heads.next()?)?;
+            Some(EntryCopy::Short(EntryHead { subject, ..head }, values.split_off(..value_bytes)?))
         }
     }
 
@@ -86,4 +93,23 @@ impl KeyRange {
         self.heads.clear();
         self.values.clear();
     }
+}
+
+/// Appends the value of a version to `values`, and returns its head. Returns `None` unless the version is a short,
+/// intact entry of `subject` in the inputs.
+#[inline]
+fn buffer_copy(
+    inputs: &Sources,
+    version: &Version,
+    subject: Subject<'_>,
+    values: &mut Vec<u8>,
+) -> Option<BufferedHead> {
+    let (head, value) = short_copy(inputs.of(version.address)?, version.address)?;
+    if !version.is_readable() || head.subject != subject {
+        return None;
+    }
+    values.extend_from_slice(value);
+    let EntryHead { place, deadline, moved, revision, .. } = head;
+    let head = EntryHead { subject: Subject::Key(b""), place, deadline, moved, revision };
+    Some(BufferedHead { head, value_bytes: value.len() })
 }

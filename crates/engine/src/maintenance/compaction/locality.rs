@@ -56,14 +56,14 @@ impl Sample {
         let count = RANGES_MIN.max(RANGES_PER_SEGMENT * state.log.segments.now().all().count());
         let mut by_slot: BTreeMap<usize, Visits> = BTreeMap::new();
         let step = state.index.sample_ranges(count, RANGE_KEYS, &mut |addresses| {
-            let mut last = BTreeMap::new();
+            let mut last_offsets = BTreeMap::new();
             for address in addresses {
                 let visits = by_slot.entry(address.segment_slot()).or_default();
-                let before = last.insert(address.segment_slot(), address.offset());
+                let previous = last_offsets.insert(address.segment_slot(), address.offset());
+                let is_jump = previous.is_none_or(|previous| previous.abs_diff(address.offset()) > near);
                 visits.entries += 1;
-                visits.ranges += u64::from(before.is_none());
-                visits.jumps +=
-                    u64::from(before.is_none_or(|before| before.abs_diff(address.offset()) > near));
+                visits.ranges += u64::from(previous.is_none());
+                visits.jumps += u64::from(is_jump);
             }
         });
         Self { by_slot, step: step as u64 }
@@ -109,7 +109,9 @@ impl Maintenance {
             cold.into_iter().partition(|segment| segment.kind == SegmentKind::Log);
         chosen.retain(|segment| sample.unsorted_entries(segment) > 0);
         // The longest prefix of the log that is mostly unsorted.
-        let (mut live, mut unsorted, mut count) = (0, 0, 0);
+        let mut live = 0;
+        let mut unsorted = 0;
+        let mut count = 0;
         for (at, segment) in logs.iter().enumerate() {
             live += segment.live_bytes();
             if sample.unsorted_entries(segment) > 0 {
@@ -123,7 +125,7 @@ impl Maintenance {
         chosen.truncate(fitting(&chosen));
         let unsorted_entries: u64 = chosen.iter().map(|segment| sample.unsorted_entries(segment)).sum();
         let pays = unsorted_entries * SPARSE_DIVISOR >= 2 * sample.entries()
-            && self.sizes(&chosen).1 >= self.state.options.segment_bytes / 2;
+            && self.sizes(&chosen).live_bytes >= self.state.options.segment_bytes / 2;
         if pays { chosen } else { Vec::new() }
     }
 }

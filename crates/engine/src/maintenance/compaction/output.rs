@@ -72,15 +72,15 @@ impl MovedEntry {
         self.start & TOMBSTONE_BIT != 0
     }
 
-    /// The new segment and address. The segments of the output must be in the segment table.
-    pub(super) fn to<'a>(self, output: &'a Output<'_>) -> (&'a Arc<Segment>, Address) {
-        let (segment, offset) = self.place(output);
-        (segment, segment.address(offset))
+    /// The new address. The segments of the output must be in the segment table.
+    pub(super) fn to(self, output: &Output<'_>) -> Address {
+        let (segment, offset) = self.new_position(output);
+        segment.address(offset)
     }
 
     /// The new segment, and the offset in it.
-    pub(super) fn place<'a>(self, output: &'a Output<'_>) -> (&'a Arc<Segment>, u64) {
-        let segment = &output.segments[usize::try_from(self.segment).expect("it was counted in memory")].1;
+    pub(super) fn new_position<'a>(self, output: &'a Output<'_>) -> (&'a Arc<Segment>, u64) {
+        let (_, segment) = &output.segments[usize::try_from(self.segment).expect("it was counted in memory")];
         (segment, u64::from(self.start & !TOMBSTONE_BIT) * UNIT)
     }
 }
@@ -107,24 +107,28 @@ pub(super) struct Output<'a> {
     pub(super) packs_streams: bool,
     /// Whether plain values are compressed.
     compresses: bool,
-    /// The runs of a sort have none. They keep each value as it is stored in its input.
+    /// `None` in the runs of a sort, which keep each value as it is stored in its input.
     pub(super) dictionaries: Option<Dictionaries<'a>>,
     /// The finished segments.
     pub(super) segments: Vec<(SegmentRecord, Arc<Segment>)>,
     /// The copied entries and their new addresses.
     pub(super) moved: SpillVec<MovedEntry>,
-    /// How many of them are not settings.
+    /// The number of copied entries that the report of the compaction counts: it omits the store's own unlisted
+    /// entries.
     pub(super) reported_entries: u64,
     /// Stream segments that copied entries refer to.
     pub(super) streams: BTreeSet<SegmentId>,
     current: Option<OpenSegment>,
     /// The entries of the next frame.
     pending: Vec<Pending>,
-    /// Their encoded heads, each with its value. The padding follows from the position of the frame.
+    /// The encoded heads of the pending entries, each with its value. The padding follows from the position of
+    /// the frame.
     encoded: Vec<u8>,
+    /// The most bytes that the pending entries can take in their frame.
     pending_bytes: u64,
-    /// Their last commit, and the streams that they refer to.
+    /// The last commit of the pending entries.
     pending_sequence: Sequence,
+    /// The streams that the pending entries refer to.
     pending_streams: Vec<SegmentId>,
     buffers: Buffers,
 }
@@ -158,12 +162,18 @@ impl<'a> Output<'a> {
     pub(super) fn new(committer: &'a Committer, base: LogOffset, bytes: u64) -> Result<Self> {
         let state = &committer.state;
         let context = committer.context.as_ref().ok_or_else(|| state.lifecycle.closed_error())?;
-        let packs = state.log.feature_flags.is_enabled(Feature::PackedEntries)
-            || (bytes > 0
-                && (planted(NewerBug::PackingNotAnnounced)
-                    || enable_feature(committer, Feature::PackedEntries)?));
-        let compresses =
-            state.compression != Compression::None && enable_feature(committer, Feature::CompressedValues)?;
+        let packs = if state.log.feature_flags.is_enabled(Feature::PackedEntries) {
+            true
+        } else if bytes == 0 {
+            false
+        } else {
+            planted(NewerBug::PackingNotAnnounced) || enable_feature(committer, Feature::PackedEntries)?
+        };
+        let compresses = if state.compression == Compression::None {
+            false
+        } else {
+            enable_feature(committer, Feature::CompressedValues)?
+        };
         let mut segment_bytes = context.reserve.ordinary().segment_bytes;
         if segment_bytes < state.options.segment_bytes && bytes <= 2 * segment_bytes {
             // On a small disk, the copy of one segment must not end in a second file: each file wastes a part of a page.
@@ -260,7 +270,8 @@ impl<'a> Output<'a> {
             head.place = *place;
             value = stored;
         }
-        limiter.step(self.push(&head, value, origin)?)
+        let bytes = self.push(&head, value, origin)?;
+        limiter.step(bytes)
     }
 
     /// The dictionary that the pending entries use.
@@ -329,14 +340,18 @@ impl<'a> Output<'a> {
             self.write_frame(&[])?;
         }
         // A sort keeps many finished outputs.
-        (self.pending, self.encoded, self.buffers) = Default::default();
+        self.pending = Vec::new();
+        self.encoded = Vec::new();
+        self.buffers = Buffers::default();
         self.seal()
     }
 
     /// Brings back the pages that the system has evicted since they were written.
     pub(super) fn warm_up(&self) {
         if self.stays_in_memory {
-            self.segments.iter().for_each(|(_, segment)| segment.keep_in_memory());
+            for (_, segment) in &self.segments {
+                segment.keep_in_memory();
+            }
         }
     }
 
@@ -355,8 +370,8 @@ impl<'a> Output<'a> {
         self.committer.state.dir.join(names::segment(record.id, record.kind))
     }
 
-    /// `last_value` is the value of the last entry, if `encoded` lacks it. So a long value is never copied.
-    fn write_frame(&mut self, last_value: &[u8]) -> Result<()> {
+    /// Makes sure that the current segment has space for the pending frame, and begins a segment if necessary.
+    fn make_space_for_frame(&mut self) -> Result<()> {
         // The last copy of the dictionary must fit after any frame.
         let needed = frame::LENGTH + self.pending_bytes + self.dictionary_bytes();
         if !self.make_space(needed)? {
@@ -366,6 +381,13 @@ impl<'a> Output<'a> {
             self.current = Some(self.begin_at_full_length(self.dictionary_bytes() + needed)?);
             self.write_dictionary()?;
         }
+        Ok(())
+    }
+
+    /// Writes the pending entries as one frame, and records their new addresses. `last_value` is the value of the last
+    /// entry, if `encoded` lacks it. So a long value is never copied.
+    fn write_frame(&mut self, last_value: &[u8]) -> Result<()> {
+        self.make_space_for_frame()?;
         let mut current = self.current.take().expect("a segment has begun");
         let alignment = self.committer.state.log.identity.alignment.bytes();
         let buffers = std::mem::take(&mut self.buffers);
@@ -378,7 +400,8 @@ impl<'a> Output<'a> {
         self.pending_bytes = 0;
         current.streams.extend(self.pending_streams.drain(..));
         current.last_sequence = current.last_sequence.max(std::mem::take(&mut self.pending_sequence));
-        let (mut places, mut rest) = (Vec::with_capacity(self.pending.len()), &self.encoded[..]);
+        let mut places = Vec::with_capacity(self.pending.len());
+        let mut rest = &self.encoded[..];
         let entries = self.pending.iter().map(|entry| {
             let head = rest.split_off(..entry.head_bytes).expect("every head is encoded");
             (head, rest.split_off(..entry.value_bytes).unwrap_or(last_value))
@@ -389,12 +412,13 @@ impl<'a> Output<'a> {
             Some(aligned) => frames.pieces().try_for_each(|bytes| aligned.append(&*current.new.file, bytes)),
             None => frames.write_to(&*current.new.file),
         };
-        for (Pending { origin: from, .. }, place) in self.pending.iter().zip(places) {
-            let flag = if matches!(from, Origin::Indexed(_)) { 0 } else { TOMBSTONE_BIT };
-            if flag != 0 {
+        for (&Pending { origin, .. }, place) in self.pending.iter().zip(places) {
+            let mut flag = 0;
+            if !matches!(origin, Origin::Indexed(_)) {
+                flag = TOMBSTONE_BIT;
                 current.hiding_bytes += place.end - place.start;
             }
-            if let Origin::Indexed(from) | Origin::Tombstone(from) = *from {
+            if let Origin::Indexed(from) | Origin::Tombstone(from) = origin {
                 let start = u32::try_from(place.start / UNIT).expect("an address has 28 bits for it");
                 self.moved.push(MovedEntry { from: from.get(), segment: number, start: start | flag });
             }

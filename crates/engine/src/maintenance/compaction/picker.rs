@@ -123,9 +123,17 @@ pub(super) enum Choice {
     Nothing,
     /// The log has to begin a new segment first.
     Roll,
+    /// A partial compaction of these segments.
     Part(Vec<Arc<Segment>>),
     /// A full compaction, because most of the garbage consists of tombstones.
     Whole,
+}
+
+/// The size of some segments together.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sizes {
+    pub(super) total_bytes: u64,
+    pub(super) live_bytes: u64,
 }
 
 /// Segments that can only be compacted together.
@@ -160,9 +168,9 @@ impl Maintenance {
         let mut inputs = self.inputs(&BTreeSet::new());
         let surplus_files = self.surplus_files(&inputs);
         inputs.extend(self.compactable_active(&inputs));
-        let (bytes, live_bytes) = self.sizes(&inputs);
+        let Sizes { total_bytes, live_bytes } = self.sizes(&inputs);
         let hiding_bytes = inputs.iter().map(|segment| segment.hiding_bytes()).sum();
-        let dead_bytes = bytes.saturating_sub(live_bytes).saturating_sub(hiding_bytes);
+        let dead_bytes = total_bytes.saturating_sub(live_bytes).saturating_sub(hiding_bytes);
         Garbage {
             live_bytes,
             dead_bytes,
@@ -172,6 +180,7 @@ impl Maintenance {
         }
     }
 
+    /// The number of short log segments among `segments` if they are too many, and otherwise 0.
     pub(crate) fn surplus_files(&self, segments: &[Arc<Segment>]) -> u64 {
         let logs = || segments.iter().filter(|segment| segment.kind == SegmentKind::Log);
         let short = logs().filter(|log| self.state.is_short(log)).count();
@@ -183,12 +192,7 @@ impl Maintenance {
     fn choose_for_fewer_files(&self, mut inputs: Vec<Arc<Segment>>) -> Choice {
         inputs.retain(|segment| segment.kind == SegmentKind::Log || self.state.is_short(segment));
         inputs.sort_by_key(|segment| segment.kind != SegmentKind::Log);
-        let mut live = 0;
-        let fitting = inputs.iter().take_while(|segment| {
-            live += segment.live_bytes();
-            live <= self.state.options.segment_bytes
-        });
-        let count = fitting.count().max(1);
+        let count = count_fitting(&inputs, self.state.options.segment_bytes, Segment::live_bytes).max(1);
         inputs.truncate(count);
         Choice::Part(inputs)
     }
@@ -261,11 +265,7 @@ impl Maintenance {
         let budget = (dead / 2).min(self.state.options.segment_bytes.saturating_sub(bytes - dead));
         compacted.retain(|segment| inputs.iter().all(|input| input.id != segment.id));
         compacted.sort_by_key(|segment| segment.disk_bytes());
-        let mut copied = 0;
-        compacted.retain(|segment| {
-            copied += segment.disk_bytes();
-            copied <= budget
-        });
+        compacted.truncate(count_fitting(&compacted, budget, Segment::disk_bytes));
         if compacted.len() >= SHORT_SEGMENTS_MIN {
             inputs.extend(compacted);
         }
@@ -280,14 +280,15 @@ impl Maintenance {
 
     /// Reports to the statistics how much a compaction of `inputs` will write.
     pub(super) fn report_start(&self, inputs: &[Arc<Segment>]) {
-        let (bytes, live) = self.sizes(inputs);
-        self.state.counters.compaction_began(bytes, live);
+        let Sizes { total_bytes, live_bytes } = self.sizes(inputs);
+        self.state.counters.compaction_began(total_bytes, live_bytes);
     }
 
-    /// The total bytes and the live bytes of `segments`.
-    pub(super) fn sizes(&self, segments: &[Arc<Segment>]) -> (u64, u64) {
-        let total = segments.iter().map(|segment| segment.input_bytes()).sum();
-        (total, segments.iter().map(|segment| segment.live_bytes()).sum())
+    pub(super) fn sizes(&self, segments: &[Arc<Segment>]) -> Sizes {
+        Sizes {
+            total_bytes: segments.iter().map(|segment| segment.input_bytes()).sum(),
+            live_bytes: segments.iter().map(|segment| segment.live_bytes()).sum(),
+        }
     }
 
     /// Whether a full compaction would change anything. Even one deleted entry counts, because it may be a secret.
@@ -320,15 +321,10 @@ impl Maintenance {
             return Vec::new();
         }
         let retention_watermark = state.batches.oldest_or_next();
-        let sealed: BTreeSet<SegmentId> = state
-            .log
-            .catalog
-            .current()
-            .segments
-            .iter()
-            .filter(|s| s.sealed.is_some())
-            .map(|s| s.id)
-            .collect();
+        let sealed: BTreeSet<SegmentId> = {
+            let catalog = state.log.catalog.current();
+            catalog.segments.iter().filter(|record| record.sealed.is_some()).map(|record| record.id).collect()
+        };
         let mut is_in_prefix = true;
         let mut inputs = state.log.segments.all();
         inputs.retain(|segment| match segment.kind {
@@ -363,10 +359,28 @@ impl Maintenance {
     }
 }
 
+/// How many of the first segments have at most `bytes_max` together, if each counts as `bytes_of` says.
+pub(super) fn count_fitting<'s>(
+    segments: impl IntoIterator<Item = &'s Arc<Segment>>,
+    bytes_max: u64,
+    bytes_of: impl Fn(&Segment) -> u64,
+) -> usize {
+    let mut bytes = 0;
+    let mut count = 0;
+    for segment in segments {
+        bytes += bytes_of(segment);
+        if bytes > bytes_max {
+            break;
+        }
+        count += 1;
+    }
+    count
+}
+
 fn candidate(segments: Vec<Arc<Segment>>) -> Candidate {
     let bytes: u64 = segments.iter().map(|segment| segment.input_bytes()).sum();
-    let wanted: u64 = segments.iter().map(|segment| segment.live_bytes() + segment.hiding_bytes()).sum();
-    Candidate { segments, bytes, dead: bytes.saturating_sub(wanted) }
+    let kept: u64 = segments.iter().map(|segment| segment.live_bytes() + segment.hiding_bytes()).sum();
+    Candidate { segments, bytes, dead: bytes.saturating_sub(kept) }
 }
 
 /// Compares two candidates by their share of dead bytes.

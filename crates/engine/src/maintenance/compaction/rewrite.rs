@@ -17,10 +17,9 @@ use super::dictionaries::Dictionaries;
 use super::output::Output;
 use super::picker::{Choice, GarbageLimit};
 use super::savings::Savings;
-use super::scan::Scan;
-use super::source::note_damage;
+use super::scan::{Scan, TombstoneRule};
 use crate::error::{Error, ErrorKind, Result};
-use crate::index::{LogReader, View};
+use crate::index::LogReader;
 use crate::log::segment::Segment;
 use crate::maintenance::rate_limiter::RateLimiter;
 use crate::maintenance::tasks::Maintenance;
@@ -83,8 +82,8 @@ impl Maintenance {
         self.compact_garbage_until(limit, wait, &|| false)
     }
 
-    /// The same, but asks `must_yield` after each part. If it agrees, the finished parts stay, and the
-    /// result is [`ErrorKind::Cancelled`].
+    /// Compacts like [`Self::compact_garbage`], but asks `must_yield` after each part. If that returns `true`,
+    /// the finished parts stay, and the result is [`ErrorKind::Cancelled`].
     pub(crate) fn compact_garbage_until(
         &self,
         limit: GarbageLimit,
@@ -96,7 +95,8 @@ impl Maintenance {
         })
     }
 
-    /// Runs `work` under the compaction lock, with the steps that precede and follow every compaction.
+    /// Runs `work` under the compaction lock, with the steps that precede and follow every compaction. `limit` is
+    /// `None` for a compaction that the user has requested.
     fn run_exclusively(
         &self,
         limit: Option<GarbageLimit>,
@@ -112,8 +112,9 @@ impl Maintenance {
         self.sweep_namespaces();
         self.sweep_ranges();
         let result = work();
+        let is_requested = limit.is_none();
         // A checkpoint has the keys of the runs, and a deleted key may be a secret.
-        let erases = limit.is_none() && result.is_ok();
+        let erases = is_requested && result.is_ok();
         if erases {
             state.index.drop_invisible();
         }
@@ -131,11 +132,13 @@ impl Maintenance {
             // A remaining range tombstone costs a lookup at open, and a later compaction tries again.
             state.background_errors.record("removing range tombstones", self.retire_ranges());
         }
-        // An earlier compaction may have left only this to do. The statistics report a failure.
-        if erases && keeps_checkpoint && self.checkpoint_locked(GarbageLimit::Idle).is_err() {
-            self.remove_unusable_checkpoints();
+        if erases && keeps_checkpoint {
+            // The checkpoint may have keys that an earlier compaction removed. The statistics report a failure.
+            if self.checkpoint_locked(GarbageLimit::Idle).is_err() {
+                self.remove_unusable_checkpoints();
+            }
         }
-        if limit.is_none() {
+        if is_requested {
             self.checkpoint_after_compaction();
         }
         result
@@ -173,15 +176,17 @@ impl Maintenance {
             if !self.has_space_for_copy(&inputs) {
                 return Ok(None);
             }
-            let found = damaged.len();
+            let damaged_before = damaged.len();
             match self.compact_inputs(&inputs, damaged, limiter) {
-                Err(_) if damaged.len() > found => {}
+                // The next attempt skips the damaged segment.
+                Err(_) if damaged.len() > damaged_before => {}
                 Err(error) if error.kind() == ErrorKind::DiskFull => return Ok(None),
                 result => return result.map(Some),
             }
         }
     }
 
+    /// Runs the compactions that the picker chooses, until the garbage is within `limit` or they free nothing more.
     fn compact_parts(
         &self,
         limit: GarbageLimit,
@@ -215,7 +220,7 @@ impl Maintenance {
                 }
             };
             has_rolled = false;
-            let found = damaged.len();
+            let damaged_before = damaged.len();
             let result = if self.has_space_for_copy(&inputs) {
                 self.compact_part(&inputs, &mut damaged, limiter)
             } else {
@@ -230,7 +235,8 @@ impl Maintenance {
                         break;
                     }
                 }
-                Err(_) if damaged.len() > found => {}
+                // The next choice skips the damaged segment.
+                Err(_) if damaged.len() > damaged_before => {}
                 Err(error) if error.kind() == ErrorKind::DiskFull && self.has_pending() => {
                     self.commit_without_checkpoint()?;
                 }
@@ -242,7 +248,7 @@ impl Maintenance {
                 Err(error) => return Err(error),
             }
             // Under constant writes this loop may never end. The statistics report a failed checkpoint.
-            drop(self.checkpoint_if_due_locked(GarbageLimit::Busy)?);
+            self.checkpoint_if_due_locked(GarbageLimit::Busy)?;
             if must_yield() {
                 return Err(Error::new(ErrorKind::Cancelled, "the compaction has yielded to other stores"));
             }
@@ -258,21 +264,23 @@ impl Maintenance {
         damaged: &mut BTreeSet<SegmentId>,
         limiter: &RateLimiter<'_>,
     ) -> Result<CompactReport> {
-        let tombstones = (self.has_other_compacted(inputs), self.state.index.oldest_snapshot());
+        let tombstones = TombstoneRule {
+            keeps_tombstones: self.has_other_compacted(inputs),
+            oldest_snapshot: self.state.index.oldest_snapshot(),
+        };
         self.compact_part_with(inputs, tombstones, damaged, limiter)
     }
 
-    /// The same, with the arguments of [`Scan::read`] that decide which tombstones stay.
+    /// Compacts only these segments, with the caller's rule for the tombstones that stay.
     pub(super) fn compact_part_with(
         &self,
         inputs: &[Arc<Segment>],
-        tombstones: (bool, View),
+        tombstones: TombstoneRule,
         damaged: &mut BTreeSet<SegmentId>,
         limiter: &RateLimiter<'_>,
     ) -> Result<CompactReport> {
-        let failed = |error: &Error, segment: &Segment| note_damage(error, segment.id, damaged);
         self.report_start(inputs);
-        let scan = Scan::read(&self.state, inputs, tombstones, limiter, failed)?;
+        let scan = Scan::read(&self.state, inputs, tombstones, limiter, damaged)?;
         self.write(inputs, Some(&scan), damaged, limiter, |output, damaged| {
             self.write_kept(&scan, output, damaged, limiter)
         })
@@ -287,12 +295,16 @@ impl Maintenance {
         limiter: &RateLimiter<'_>,
     ) -> Result<()> {
         output.expect_entries(scan.len());
-        let (mut all, mut next, reader) = (scan.kept().peekable(), Vec::new(), self.state.index.reader());
-        while all.peek().is_some() {
-            next.extend(all.by_ref().take(PREFETCH_ENTRIES));
-            next.iter().for_each(|kept| reader.reach(kept.address));
-            scan.sources.load_provenance(next.iter().map(|kept| kept.address));
-            for kept in next.drain(..) {
+        let mut remaining = scan.kept().peekable();
+        let mut chunk = Vec::new();
+        let reader = self.state.index.reader();
+        while remaining.peek().is_some() {
+            chunk.extend(remaining.by_ref().take(PREFETCH_ENTRIES));
+            for kept in &chunk {
+                reader.reach(kept.address);
+            }
+            scan.sources.load_provenance(chunk.iter().map(|kept| kept.address));
+            for kept in chunk.drain(..) {
                 let copy = self.copy_entry(kept.address, kept.as_tombstone, None, &scan.sources, damaged)?;
                 output.add(copy, kept.origin(), limiter)?;
             }
@@ -314,7 +326,7 @@ impl Maintenance {
         fill: impl FnOnce(&mut Output<'_>, &mut BTreeSet<SegmentId>) -> Result<()>,
     ) -> Result<CompactReport> {
         let base = inputs.iter().map(|segment| segment.base).min().unwrap_or_default();
-        let (_, live_bytes) = self.sizes(inputs);
+        let live_bytes = self.sizes(inputs).live_bytes;
         let stream_bytes = self.packable_bytes(inputs);
         let mut output = Output::new(&self.committer, base, live_bytes + stream_bytes)?;
         output.packs_streams = stream_bytes > 0;

@@ -35,9 +35,50 @@ const ENTRY_COST_BYTES: u64 = 4096;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sampled {
     pub(super) address: Address,
-    /// The number of entries that it represents, and their bytes on the disk.
+    /// The number of entries that this one represents.
     weight: u64,
+    /// The bytes of the represented entries on the disk.
     pub(super) bytes: u64,
+}
+
+/// Draws about `count` addresses from each segment. Returns them in ascending order, each with the number of
+/// entries that it represents.
+fn draw_addresses(
+    state: &StoreState,
+    segments: &[Arc<Segment>],
+    scan: Option<&Scan>,
+    count: u64,
+) -> Vec<(Address, u64)> {
+    let each_address = |visit: &mut dyn FnMut(Address)| match scan {
+        Some(scan) => {
+            for kept in scan.kept().filter(|kept| !kept.as_tombstone) {
+                visit(kept.address);
+            }
+        }
+        None => {
+            for space in Space::ALL {
+                state.index.each_address(space, &mut *visit);
+            }
+        }
+    };
+    let mut entries_by_slot =
+        BTreeMap::from_iter(segments.iter().map(|segment| (segment.slot() as usize, 0_u64)));
+    each_address(&mut |address| {
+        if let Some(entries) = entries_by_slot.get_mut(&address.segment_slot()) {
+            *entries += 1;
+        }
+    });
+    let mut drawn = Vec::new();
+    each_address(&mut |address| {
+        let Some(entries) = entries_by_slot.get(&address.segment_slot()) else { return };
+        let weight = (entries / count).max(1);
+        // A fixed step could miss one of two kinds of rows that alternate.
+        if key_hash(&address.get().to_le_bytes()).is_multiple_of(weight) {
+            drawn.push((address, weight));
+        }
+    });
+    drawn.sort_unstable();
+    drawn
 }
 
 /// About `count` entries of each segment, by address. They come from `scan`, or without one from the index.
@@ -48,35 +89,14 @@ pub(super) fn sample(
     count: u64,
     limiter: &RateLimiter<'_>,
 ) -> Result<Vec<Sampled>> {
-    let each = |visit: &mut dyn FnMut(Address)| match scan {
-        Some(scan) => scan.kept().filter(|kept| !kept.as_tombstone).for_each(|kept| visit(kept.address)),
-        None => Space::ALL.into_iter().for_each(|space| state.index.each_address(space, &mut *visit)),
-    };
-    let mut totals = BTreeMap::from_iter(segments.iter().map(|segment| (segment.slot() as usize, 0_u64)));
-    each(&mut |address| {
-        if let Some(total) = totals.get_mut(&address.segment_slot()) {
-            *total += 1;
-        }
-    });
-    let mut drawn = Vec::new();
-    each(&mut |address| {
-        let Some(total) = totals.get(&address.segment_slot()) else { return };
-        let weight = (total / count).max(1);
-        // A fixed step could miss one of two kinds of rows that alternate.
-        if key_hash(&address.get().to_le_bytes()).is_multiple_of(weight) {
-            drawn.push((address, weight));
-        }
-    });
-    drawn.sort_unstable();
+    let drawn = draw_addresses(state, segments, scan, count);
     let oldest = state.index.oldest_snapshot();
     let mut sampled = Vec::new();
     for (address, weight) in drawn {
         let kept_bytes = |entry: &Entry<'_>| {
             let is_seen_in = |view| {
-                state
-                    .index
-                    .find(entry.space, entry.key, entry.hash(), view)
-                    .is_some_and(|it| it.address == address)
+                let found = state.index.find(entry.space, entry.key, entry.hash(), view);
+                found.is_some_and(|version| version.address == address)
             };
             let is_kept = entry.space != Space::System
                 && !state.namespaces.is_unreachable(entry.space.keyspace(entry.key), oldest.sequence)
@@ -95,9 +115,13 @@ pub(super) fn sample(
 #[derive(Debug)]
 pub(super) struct Trial {
     pub(super) encoder: Encoder,
+    /// The bytes of the values as they are stored now.
     present_bytes: u64,
+    /// The bytes of the values after LZ4 without the dictionary.
     bytes_without: u64,
+    /// The bytes of the values after LZ4 with the dictionary.
     bytes_with: u64,
+    /// The saving of the values that no dictionary has shrunk yet.
     first_saved_bytes: u64,
 }
 
@@ -112,19 +136,20 @@ impl Trial {
     /// Builds a dictionary from half of the values, unless one is given, and tries it on the other half.
     pub(super) fn run(state: &StoreState, sample: &[Sampled], given: Option<&[u8]>) -> Self {
         let step = sample.len().div_ceil(TRIAL_VALUES).max(1) as u64;
-        let mut halves = [Vec::new(), Vec::new()];
+        let mut training = Vec::new();
+        let mut testing = Vec::new();
         for sampled in sample {
-            // Here too, a fixed step could miss a kind of row.
+            // A fixed step could miss one of two kinds of rows that alternate.
             let hash = key_hash(&sampled.address.get().to_be_bytes());
             if (hash / 2).is_multiple_of(step) {
-                let half = usize::from(hash.is_multiple_of(2));
-                halves[half].extend(short_value(state, sampled.address, sampled.weight * 2 * step));
+                let half = if hash.is_multiple_of(2) { &mut testing } else { &mut training };
+                half.extend(short_value(state, sampled.address, sampled.weight * 2 * step));
             }
         }
-        let encoder = Encoder::new(given.map_or_else(|| build_dictionary(&halves[0]), <[u8]>::to_vec));
+        let encoder = Encoder::new(given.map_or_else(|| build_dictionary(&training), <[u8]>::to_vec));
         let mut trial =
             Self { encoder, present_bytes: 0, bytes_without: 0, bytes_with: 0, first_saved_bytes: 0 };
-        for ShortValue { value, stored_bytes, weight } in &halves[1] {
+        for ShortValue { value, stored_bytes, weight } in &testing {
             let without = Compression::Lz4.apply(value).map_or(value.len(), |stored| stored.len());
             let with = trial.encoder.apply(value).map_or(without, |stored| stored.len());
             trial.present_bytes += weight * stored_bytes;

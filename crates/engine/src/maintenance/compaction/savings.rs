@@ -24,7 +24,7 @@ use crate::numbers::SegmentId;
 const SAMPLES: u64 = 64;
 /// A rewrite pays if it saves this fraction of its segments.
 const SEGMENT_DIVISOR: u64 = 8;
-/// It must also save this fraction of the store, because a checkpoint follows.
+/// A rewrite must also save this fraction of the store, because a checkpoint follows.
 const STORE_DIVISOR: u64 = 32;
 /// A smaller saving might be an error of the estimate.
 const SAVED_BYTES_MIN: u64 = 3 * dictionary::LENGTH;
@@ -60,7 +60,7 @@ impl Maintenance {
         let saved_min = SAVED_BYTES_MIN.max(self.state.live_bytes() / STORE_DIVISOR);
         if self.state.compression == Compression::None
             || options.segment_bytes < SAVED_BYTES_MIN
-            || self.sizes(cold).1 < saved_min
+            || self.sizes(cold).live_bytes < saved_min
         {
             return Ok(Vec::new());
         }
@@ -70,9 +70,8 @@ impl Maintenance {
         let output_bytes = self.state.log.reserve.ordinary().segment_bytes.max(SEGMENT_BYTES_MIN);
         let gain = |segment: &Arc<Segment>| {
             let saved = saved(segment);
-            saved.saturating_sub(
-                segment.live_bytes().saturating_sub(saved) * DICTIONARY_COST_BYTES / output_bytes,
-            )
+            let shrunk_bytes = segment.live_bytes().saturating_sub(saved);
+            saved.saturating_sub(shrunk_bytes * DICTIONARY_COST_BYTES / output_bytes)
         };
         let (logs, mut chosen): (Vec<_>, Vec<_>) =
             cold.iter().cloned().partition(|segment| segment.kind == SegmentKind::Log);
@@ -105,9 +104,12 @@ impl Maintenance {
         let mut unknown = Vec::new();
         for segment in segments {
             // The active segment grows.
-            match known.get(&segment.id).filter(|saving| saving.segment_bytes == segment.end()) {
-                Some(saving) => _ = savings.insert(segment.id, *saving),
-                None => unknown.push(Arc::clone(segment)),
+            if let Some(saving) =
+                known.get(&segment.id).filter(|saving| saving.segment_bytes == segment.end())
+            {
+                savings.insert(segment.id, *saving);
+            } else {
+                unknown.push(Arc::clone(segment));
             }
         }
         if unknown.is_empty() {

@@ -10,13 +10,13 @@
 //! may hide an older entry in a compacted segment outside the inputs. The scan also finds the newest such
 //! entry of each key. Compaction keeps it as a tombstone until that segment is removed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
 
 use super::output::Origin;
-use super::source::{Source, Sources, Visitor};
-use crate::error::{Error, Result};
+use super::source::{Source, Sources, Visitor, note_damage};
+use crate::error::Result;
 use crate::format::address::Address;
 use crate::format::bytes::{put_varint, take_varint};
 use crate::format::entry::{EntryHead, Layout};
@@ -24,7 +24,7 @@ use crate::format::space::Space;
 use crate::index::{CommitPosition, IndexKey, Item, KeyBuffer, Sorter, View};
 use crate::log::segment::Segment;
 use crate::maintenance::rate_limiter::RateLimiter;
-use crate::numbers::Sequence;
+use crate::numbers::{SegmentId, Sequence};
 use crate::planted::{Bug, planted};
 use crate::state::store_state::StoreState;
 
@@ -88,6 +88,15 @@ pub(super) struct Scan {
     kept: BTreeMap<Space, Vec<Kept>>,
 }
 
+/// Decides which tombstones and expired entries a scan keeps.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct TombstoneRule {
+    /// Whether segments outside the inputs may have older entries, which the tombstones must go on hiding.
+    pub(super) keeps_tombstones: bool,
+    /// The oldest snapshot of the index at the start of the compaction. Newer tombstones stay in any case.
+    pub(super) oldest_snapshot: View,
+}
+
 /// Visits the entries of the inputs, and decides which to keep.
 struct Scanner<'a> {
     state: &'a StoreState,
@@ -143,10 +152,10 @@ impl Visitor for Scanner<'_> {
             space => index.find(space, key, hash, self.oldest_snapshot).is_none(),
         };
         // An older version may have been kept for a view that has ended since the scan began.
-        let commit_position =
-            head.moved.map_or(CommitPosition::Offset(self.segment.log_offset(layout.start)), |moved| {
-                CommitPosition::Sequence(moved.sequence)
-            });
+        let commit_position = match head.moved {
+            Some(moved) => CommitPosition::Sequence(moved.sequence),
+            None => CommitPosition::Offset(self.segment.log_offset(layout.start)),
+        };
         let is_recent = space.is_versioned() && !self.oldest_snapshot.includes(commit_position);
         let as_tombstone = is_deleted
             && (is_recent || (self.keeps_tombstones && is_absent()))
@@ -160,15 +169,13 @@ impl Visitor for Scanner<'_> {
 }
 
 impl Scan {
-    /// Scans the inputs. With `keeps_tombstones`, segments outside the inputs may have older entries. The
-    /// view is the oldest snapshot of the index at the start of the compaction. `failed` receives the input
-    /// that could not be read.
+    /// Scans the inputs. Adds an input in which it finds damage to `damaged`.
     pub(super) fn read(
         state: &StoreState,
         inputs: &[Arc<Segment>],
-        (keeps_tombstones, oldest_snapshot): (bool, View),
+        TombstoneRule { keeps_tombstones, oldest_snapshot }: TombstoneRule,
         limiter: &RateLimiter<'_>,
-        mut failed: impl FnMut(&Error, &Segment),
+        damaged: &mut BTreeSet<SegmentId>,
     ) -> Result<Self> {
         let Some(first) = inputs.first() else { return Err(state.lifecycle.closed_error()) };
         state.index.collect(oldest_snapshot, &mut |version| state.count_dead(version));
@@ -185,13 +192,19 @@ impl Scan {
         let mut sources = Sources::default();
         for segment in inputs {
             scanner.segment = Arc::clone(segment);
-            let source = Source::read(state, segment, limiter, Some(&mut scanner))
-                .inspect_err(|error| failed(error, segment))?;
-            sources.insert(source);
+            match Source::read(state, segment, limiter, Some(&mut scanner)) {
+                Ok(source) => sources.insert(source),
+                Err(error) => {
+                    note_damage(&error, segment.id, damaged);
+                    return Err(error);
+                }
+            }
         }
         scanner.resolve_pending();
         let mut kept = scanner.kept;
-        kept.values_mut().for_each(|entries| sort(state, entries));
+        for entries in kept.values_mut() {
+            sort(state, entries);
+        }
         state.scratch.check()?;
         Ok(Self { sources, kept })
     }
@@ -212,9 +225,11 @@ impl Scan {
         })
     }
 
+    /// The position of an entry in commit order: its commit, and its ordinal in that commit.
     fn rank(&self, address: Address) -> Option<(Sequence, u32)> {
         let source = self.sources.of(address)?;
-        let provenance = source.provenance_of(address.offset(), &source.head_at(address)?.0)?;
+        let (head, _) = source.head_at(address)?;
+        let provenance = source.provenance_of(address.offset(), &head)?;
         Some((provenance.moved.sequence, provenance.moved.ordinal))
     }
 }

@@ -31,7 +31,7 @@ impl Maintenance {
         if stream_bytes == 0 {
             return 0;
         }
-        let (_, live_bytes) = self.sizes(inputs);
+        let live_bytes = self.sizes(inputs).live_bytes;
         let space = self.state.log.reserve.disk_space();
         // A sort writes the other entries twice, and commits go on meanwhile.
         let needed = 2 * (live_bytes + stream_bytes) + space.kept_bytes;

@@ -26,13 +26,13 @@ use std::collections::{BTreeSet, BinaryHeap};
 use std::sync::Arc;
 
 use super::output::{Origin, Output};
+use super::picker::Sizes;
 use super::rewrite::CompactReport;
 use super::savings::Savings;
-use super::scan::Scan;
+use super::scan::{Scan, TombstoneRule};
 use super::sorted_run::SortedRun;
-use super::source::note_damage;
 use crate::compression::Compression;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::log::segment::Segment;
 use crate::maintenance::rate_limiter::RateLimiter;
 use crate::maintenance::tasks::Maintenance;
@@ -75,40 +75,43 @@ fn first_part(inputs: &[Arc<Segment>], bytes_max: u64) -> usize {
 }
 
 impl Maintenance {
-    /// Sorts the cold segments that make ranges slow or need a dictionary, if there are enough of them.
-    pub(crate) fn sort_if_due(&self, wait: Option<&Wait<'_>>) -> Option<Result<()>> {
+    /// Sorts the cold segments that make ranges slow or need a dictionary, if there are enough of them. Returns
+    /// whether it has attempted a sort.
+    pub(crate) fn sort_if_due(&self, wait: Option<&Wait<'_>>) -> Result<bool> {
         let state = &self.state;
         if !state.options.auto_compact {
-            return None;
+            return Ok(false);
         }
         let _compacting = state.exclude_compaction();
         let mut compaction_state = self.compaction_state();
-        state.lifecycle.check_writable().and_then(|()| state.verify_checkpoint()).ok()?;
+        if state.lifecycle.check_writable().is_err() || state.verify_checkpoint().is_err() {
+            return Ok(false);
+        }
         let sorts = &mut compaction_state.sorts;
         let limiter = RateLimiter::new(state, wait);
-        let inputs = match self.choose_sort(sorts, &limiter) {
-            Ok(inputs) => inputs?,
-            Err(error) => return Some(Err(error)),
-        };
-        let known = sorts.damaged.len();
-        let sorted =
-            state.copy_hash_index().and_then(|()| self.sort(&inputs, true, &mut sorts.damaged, &limiter));
+        let Some(inputs) = self.choose_sort(sorts, &limiter)? else { return Ok(false) };
+        let damaged_before = sorts.damaged.len();
+        // Segments outside the inputs may hold older entries.
+        let keeps_tombstones = true;
+        let sorted = state
+            .copy_hash_index()
+            .and_then(|()| self.sort(&inputs, keeps_tombstones, &mut sorts.damaged, &limiter));
         state.counters.compaction_ended();
         let sorted = sorted.and_then(|_| self.commit_pending());
         state.log.reserve.replenish();
-        Some(match sorted {
+        match sorted {
             Ok(()) => {
                 state.background_errors.record("removing range tombstones", self.retire_ranges());
                 self.checkpoint_after_compaction();
-                Ok(())
             }
             // The next sort skips the damaged segment.
-            Err(_) if sorts.damaged.len() > known => Ok(()),
+            Err(_) if sorts.damaged.len() > damaged_before => {}
             Err(error) => {
                 sorts.seen.clear();
-                Err(error)
+                return Err(error);
             }
-        })
+        }
+        Ok(true)
     }
 
     /// Chooses the inputs of a sort that the budget and the disk allow, and charges the budget.
@@ -119,7 +122,9 @@ impl Maintenance {
     ) -> Result<Option<Vec<Arc<Segment>>>> {
         let state = &self.state;
         let sealed = self.inputs(&sorts.damaged);
-        let active = self.compactable_active(&sealed).filter(|_| state.compression != Compression::None);
+        // Only a dictionary is a reason to take the active segment.
+        let active =
+            if state.compression == Compression::None { None } else { self.compactable_active(&sealed) };
         let cold = Vec::from_iter(sealed.iter().chain(&active).cloned());
         let part_bytes = state.options.segment_bytes / CHECKS_PER_SEGMENT;
         let mut seen = Vec::from_iter(cold.iter().map(|segment| (segment.id, segment.end() / part_bytes)));
@@ -184,19 +189,22 @@ impl Maintenance {
         if inputs.len() <= DIRECT_SEGMENTS {
             return self.compact_part(inputs, damaged, limiter);
         }
-        let (bytes, live) = self.sizes(inputs);
-        self.state.counters.compaction_began(bytes, 2 * live);
+        let Sizes { total_bytes, live_bytes } = self.sizes(inputs);
+        self.state.counters.compaction_began(total_bytes, 2 * live_bytes);
         self.write(inputs, None, damaged, limiter, |output, damaged| {
             let mut runs = Vec::new();
             let merged = self
                 .write_runs(inputs, keeps_tombstones, &mut runs, damaged, limiter)
                 .and_then(|()| self.merge_runs(&runs, output, limiter));
-            runs.iter().for_each(Output::discard);
+            for run in &runs {
+                run.discard();
+            }
             merged
         })
     }
 
-    /// Writes the runs. An unfinished one is in `runs` too.
+    /// Writes each input as a sorted run. After an error, `runs` has the unfinished run too, so that the caller can
+    /// discard it.
     fn write_runs<'c>(
         &'c self,
         inputs: &[Arc<Segment>],
@@ -211,29 +219,28 @@ impl Maintenance {
         let is_memory_short = !state.log.segments.now().fits_in_memory();
         // All runs use the same view: a tombstone must stay if an earlier run has kept an older version of
         // its key.
-        let oldest_snapshot = state.index.oldest_snapshot();
+        let tombstones = TombstoneRule { keeps_tombstones, oldest_snapshot: state.index.oldest_snapshot() };
         state.index.expect_moves(inputs.iter().map(|segment| segment.slot()));
         for input in inputs {
             let part = std::slice::from_ref(input);
-            let scan = Scan::read(
-                state,
-                part,
-                (keeps_tombstones, oldest_snapshot),
-                limiter,
-                |error: &Error, segment: &Segment| note_damage(error, segment.id, damaged),
-            )?;
-            let map = input.kept_map().filter(|_| is_memory_short);
-            // The scan may have displaced its own first pages.
-            map.inspect(|map| map.fetch(0, input.end()));
-            let mut run = Output::for_run(&self.committer, input.base, self.sizes(part).1)?;
+            let scan = Scan::read(state, part, tombstones, limiter, damaged)?;
+            let map = if is_memory_short { input.kept_map() } else { None };
+            if let Some(map) = map {
+                // The scan may have displaced its own first pages.
+                map.fetch(0, input.end());
+            }
+            let mut run = Output::for_run(&self.committer, input.base, self.sizes(part).live_bytes)?;
             let written = self.write_kept(&scan, &mut run, damaged, limiter).and_then(|()| run.finish());
-            map.inspect(|map| map.evict_first());
+            if let Some(map) = map {
+                map.evict_first();
+            }
             runs.push(run);
             written?;
         }
         Ok(())
     }
 
+    /// Merges the runs into the output, with a min-heap that has the next key of each run.
     fn merge_runs(
         &self,
         runs: &[Output<'_>],
@@ -245,7 +252,9 @@ impl Maintenance {
         let mut heads = BinaryHeap::new();
         for (number, run) in runs.iter_mut().enumerate() {
             let mut key = Vec::new();
-            heads.extend(run.advance(&mut key)?.map(|space| Reverse((space, key, number))));
+            if let Some(space) = run.advance(&mut key)? {
+                heads.push(Reverse((space, key, number)));
+            }
         }
         while let Some(mut least) = heads.peek_mut() {
             let Reverse((space, key, number)) = &mut *least;

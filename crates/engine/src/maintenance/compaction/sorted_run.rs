@@ -42,8 +42,9 @@ pub(super) struct SortedRun<'a> {
 #[derive(Debug)]
 struct Frame {
     bytes: StoreMap,
-    /// The offsets in the segment at which `bytes` begin, and at which the frame ends.
+    /// The offset in the segment at which `bytes` begin.
     base: u64,
+    /// The offset in the segment at which the frame ends.
     end: u64,
     entries: std::vec::IntoIter<MovedEntry>,
 }
@@ -65,7 +66,7 @@ impl<'a> SortedRun<'a> {
         }
         let Some(Frame { bytes, base, end, entries }) = &mut self.frame else { return Ok(None) };
         let entry = entries.next().expect("a frame of a run has entries");
-        let (segment, offset) = entry.place(self.run);
+        let (segment, offset) = entry.new_position(self.run);
         let (head, layout) = bytes
             .slice(offset - *base, HEAD_BYTES_MAX.min(*end - offset))
             .and_then(|head| EntryHead::decode(head, offset, self.state.log.identity.alignment.bytes()).ok())
@@ -92,8 +93,9 @@ impl<'a> SortedRun<'a> {
         // The list may be in a file, where a page fault would read far more than one turn needs.
         will_read_now(bytemuck::cast_slice(&self.later[..self.later.len().min(FETCH_ENTRIES)]));
         let Some(first) = self.later.first() else { return Ok(None) };
-        let (segment, offset) = first.place(self.run);
-        let (start, damaged) = (offset - frame::LENGTH, || damaged(segment, offset));
+        let (segment, offset) = first.new_position(self.run);
+        let start = offset - frame::LENGTH;
+        let damaged = || damaged(segment, offset);
         let map = segment.kept_map().ok_or_else(damaged)?;
         map.fetch(start, FETCH_BYTES);
         let status = frames_of(self.state, segment, map).verify(start, VerifyDepth::Payloads);

@@ -67,7 +67,8 @@ pub(super) trait Visitor {
 /// The inputs of a compaction.
 #[derive(Debug, Default)]
 pub(super) struct Sources {
-    /// Their slots in the segment table, ascending. A search in a tree would mispredict a branch for each entry.
+    /// The slots of the inputs in the segment table, ascending. A search in a tree would mispredict a branch for
+    /// each entry.
     slots: Vec<usize>,
     sources: Vec<Source>,
 }
@@ -120,7 +121,7 @@ pub(super) struct Source {
     alignment: u64,
     /// Starts of entries in units of [`UNIT`], ascending.
     starts: Vec<u32>,
-    /// The frames that contain these entries.
+    /// The frames that contain the entries of `starts`.
     commits: Vec<Commit>,
     /// Divides the segment into equal buckets, with one more after its end. Entries are copied in key order,
     /// so a binary search among all starts would miss the cache at most steps.
@@ -153,6 +154,19 @@ pub(super) struct Provenance {
     pub(super) revision: KeyRevision,
 }
 
+/// Builds `count` buckets, each with a length of 2 to the power of `bucket_log2` units.
+fn count_before_buckets(starts: &[u32], commits: &[Commit], count: u64, bucket_log2: u32) -> Vec<Bucket> {
+    let mut before = Bucket { starts: 0, commits: 0 };
+    let bucket = |number: u64| {
+        let is_before = |start: &u32| u64::from(*start) < number << bucket_log2;
+        before.starts += starts[before.starts..].iter().take_while(|start| is_before(start)).count();
+        let has_begun = |commit: &&Commit| (commit.first as usize) < before.starts;
+        before.commits += commits[before.commits..].iter().take_while(has_begun).count();
+        before
+    };
+    (0..count).map(bucket).collect()
+}
+
 impl Source {
     /// Reads a segment, and passes each entry to `visitor`.
     pub(super) fn read(
@@ -165,8 +179,10 @@ impl Source {
         let mut frames = frames_of(state, segment, &map);
         let io = |e| Error::io("read", &segment.path, &e);
         let too_many = |_| Error::damaged(&segment.path, 0, "it is longer than a segment can be");
-        let (mut starts, mut commits): (Vec<u32>, Vec<Commit>) = (Vec::new(), Vec::new());
-        let (mut offset, mut fetched) = (segment_header::LENGTH, 0);
+        let mut starts: Vec<u32> = Vec::new();
+        let mut commits: Vec<Commit> = Vec::new();
+        let mut offset = segment_header::LENGTH;
+        let mut fetched = 0;
         while offset < segment.end() {
             if offset >= fetched {
                 map.fetch(offset, FETCH_BYTES);
@@ -196,21 +212,14 @@ impl Source {
         let alignment = state.log.identity.alignment.bytes();
         let units = segment.end() / UNIT;
         let bucket_log2 = (BUCKET_ENTRIES * units / (starts.len() as u64 + 1)).max(1).ilog2();
-        let mut before = Bucket { starts: 0, commits: 0 };
-        let bucket = |number: u64| {
-            let is_before = |start: &u32| u64::from(*start) < number << bucket_log2;
-            before.starts += starts[before.starts..].iter().take_while(|start| is_before(start)).count();
-            let has_begun = |commit: &&Commit| (commit.first as usize) < before.starts;
-            before.commits += commits[before.commits..].iter().take_while(has_begun).count();
-            before
-        };
-        let buckets = (0..(units >> bucket_log2) + 2).map(bucket).collect();
+        let buckets = count_before_buckets(&starts, &commits, (units >> bucket_log2) + 2, bucket_log2);
         Ok(Self { segment: Arc::clone(segment), alignment, starts, commits, buckets, bucket_log2 })
     }
 
     /// The bucket that contains `offset`, and the next one.
     fn bucket_at(&self, offset: u64) -> Option<&[Bucket; 2]> {
-        self.buckets.get(usize::try_from((offset / UNIT) >> self.bucket_log2).ok()?..)?.first_chunk()
+        let number = usize::try_from((offset / UNIT) >> self.bucket_log2).ok()?;
+        self.buckets.get(number..)?.first_chunk()
     }
 
     /// The head of the entry at `address`; `None` if it is damaged.
@@ -219,12 +228,12 @@ impl Source {
             .filter(|(_, layout)| layout.end <= self.segment.end())
     }
 
-    /// The commit of the entry at `offset`.
+    /// The commit and the key revision of the entry at `offset`.
     pub(super) fn provenance_of(&self, offset: u64, head: &EntryHead<'_>) -> Option<Provenance> {
-        let recorded_or = |or: KeyRevision| head.revision.unwrap_or(or);
         if let Some(moved) = head.moved {
-            return Some(Provenance { moved, revision: recorded_or(KeyRevision::UNKNOWN) });
+            return Some(Provenance { moved, revision: head.revision.unwrap_or(KeyRevision::UNKNOWN) });
         }
+        // Finds the position of the entry in `starts`, and then the last commit that begins at or before it.
         let start = u32::try_from(offset / UNIT).ok()?;
         let [from, to] = self.bucket_at(offset)?;
         let at = from.starts + self.starts[from.starts..to.starts].binary_search(&start).ok()?;
@@ -237,6 +246,6 @@ impl Source {
         let is_value = !head.is_tombstone() && !matches!(head.subject, Subject::System(_));
         let is_first = commit.records_revisions && is_value;
         let implied = if is_first { KeyRevision::first(commit.sequence) } else { KeyRevision::UNKNOWN };
-        Some(Provenance { moved, revision: recorded_or(implied) })
+        Some(Provenance { moved, revision: head.revision.unwrap_or(implied) })
     }
 }

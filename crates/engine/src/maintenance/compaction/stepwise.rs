@@ -10,7 +10,7 @@
 //! | 1 | compacted segments with garbage, and the log up to its last garbage | The garbage is 1/64 of the input, or one page while puts are refused. |
 //! | 2 | the segments that a dictionary shrinks | The store compresses. |
 //! | 3 | all other compacted segments | Tombstones take 1/32 of the compacted segments. |
-//! | 4 | the segments with tombstones | The same. No segment has a version that these tombstones hide any more, so they go. |
+//! | 4 | the segments with tombstones | As in round 3. No segment has a version that these tombstones hide any more, so they go. |
 //!
 //! The copy of a log segment can be a little longer than its input. The reserve includes that growth for the
 //! whole log, so a compaction reaches the garbage behind any number of live segments.
@@ -28,8 +28,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use super::picker::count_fitting;
 use super::rewrite::CompactReport;
 use super::savings::Savings;
+use super::scan::TombstoneRule;
 use crate::compression::Compression;
 use crate::error::{ErrorKind, Result};
 use crate::format::frame;
@@ -72,8 +74,8 @@ struct Pass<'a, 'l> {
 impl Maintenance {
     /// Whether the disk has space for a copy of `inputs`, and for the writes that arrive meanwhile.
     pub(super) fn has_space_for_copy(&self, inputs: &[Arc<Segment>]) -> bool {
-        let (reserve, live_bytes) = (&self.state.log.reserve, self.sizes(inputs).1);
-        reserve.free_bytes().is_none_or(|free| live_bytes <= free - free / 4)
+        let live_bytes = self.sizes(inputs).live_bytes;
+        self.state.log.reserve.free_bytes().is_none_or(|free| live_bytes <= free - free / 4)
     }
 
     /// Frees the garbage in steps.
@@ -111,6 +113,7 @@ impl Pass<'_, '_> {
         inputs
     }
 
+    /// Rewrites the compacted segments with enough garbage, and the log up to its last such garbage.
     fn free_garbage(&mut self, is_full: bool) -> Result<()> {
         let pays = |garbage: u64, bytes: u64| {
             let share = bytes / GAIN_DIVISOR;
@@ -124,7 +127,9 @@ impl Pass<'_, '_> {
             garbage += garbage_bytes(segment);
             bytes += segment.disk_bytes();
             if pays(garbage, bytes) {
-                (garbage, bytes, count) = (0, 0, at + 1);
+                garbage = 0;
+                bytes = 0;
+                count = at + 1;
             }
         }
         logs.truncate(count);
@@ -149,6 +154,7 @@ impl Pass<'_, '_> {
         self.rewrite(compacted, logs)
     }
 
+    /// If tombstones take much space, rewrites the older compacted segments, and then the segments with tombstones.
     fn drop_tombstones(&mut self) -> Result<()> {
         let mut compacted = self.inputs(SegmentKind::Compacted);
         let bytes: u64 = compacted.iter().map(|segment| segment.disk_bytes()).sum();
@@ -167,7 +173,8 @@ impl Pass<'_, '_> {
     /// kind does not fit, the other kind may free the space for it.
     fn rewrite(&mut self, mut compacted: Vec<Arc<Segment>>, logs: Vec<Arc<Segment>>) -> Result<()> {
         compacted.sort_by_key(|segment| copy_bytes(segment));
-        let (mut compacted, mut logs) = (Queue::from(compacted), Queue::from(logs));
+        let mut compacted = Queue::from(compacted);
+        let mut logs = Queue::from(logs);
         loop {
             if self.step(&mut compacted)? || self.step(&mut logs)? {
                 continue;
@@ -186,8 +193,10 @@ impl Pass<'_, '_> {
         }
     }
 
+    /// Waits for `needed` bytes of space, and returns whether they have come back.
+    ///
     /// The other processes of a shared store keep the replaced files until they notice the compaction. A requested
-    /// compaction waits for them; the background task tries again later. Returns whether space has come back.
+    /// compaction waits for them; the background task tries again later.
     fn wait_for_release(&self, needed: u64) -> Result<bool> {
         let state = &self.maintenance.state;
         let has_space = || state.log.reserve.compaction_budget_bytes() >= needed;
@@ -222,20 +231,17 @@ impl Pass<'_, '_> {
         if !queue.front().is_some_and(may_fit) {
             return Ok(false);
         }
-        let mut bytes = 0;
-        let fitting = queue.iter().take_while(|segment| {
-            bytes += copy_bytes(segment);
-            bytes <= self.step_bytes.min(budget / 2)
-        });
-        let inputs = Vec::from_iter(queue.iter().take(fitting.count().max(1)).cloned());
-        let known_damaged = self.damaged.len();
-        match maintenance.compact_part_with(&inputs, self.tombstones(&inputs), self.damaged, self.limiter) {
+        let count = count_fitting(&*queue, self.step_bytes.min(budget / 2), copy_bytes).max(1);
+        let inputs = Vec::from_iter(queue.iter().take(count).cloned());
+        let damaged_before = self.damaged.len();
+        match maintenance.compact_part_with(&inputs, self.tombstone_rule(&inputs), self.damaged, self.limiter)
+        {
             Ok(part) => {
                 self.report.add(&part);
                 queue.drain(..inputs.len());
                 maintenance.commit_without_checkpoint()?;
             }
-            Err(_) if self.damaged.len() > known_damaged => {
+            Err(_) if self.damaged.len() > damaged_before => {
                 let sound = BTreeSet::from_iter(maintenance.inputs(self.damaged).iter().map(|it| it.id));
                 queue.retain(|segment| sound.contains(&segment.id));
             }
@@ -250,15 +256,16 @@ impl Pass<'_, '_> {
         Ok(true)
     }
 
-    /// Whether a step keeps all tombstones, and the view after which it keeps them in any case.
-    fn tombstones(&self, inputs: &[Arc<Segment>]) -> (bool, View) {
+    /// The rule for a step. It keeps the tombstones while a compacted segment from before the pass lies outside
+    /// `inputs`.
+    fn tombstone_rule(&self, inputs: &[Arc<Segment>]) -> TombstoneRule {
         let state = &self.maintenance.state;
         let table = state.log.segments.held();
         let mut older = table.all().filter(|it| it.kind == SegmentKind::Compacted && it.id < self.first_new);
         if older.any(|segment| inputs.iter().all(|input| input.id != segment.id)) {
-            (true, state.index.oldest_snapshot())
+            TombstoneRule { keeps_tombstones: true, oldest_snapshot: state.index.oldest_snapshot() }
         } else {
-            (false, self.view)
+            TombstoneRule { keeps_tombstones: false, oldest_snapshot: self.view }
         }
     }
 }

@@ -47,6 +47,12 @@ struct StreamEntry {
     replaced_ns: Option<u64>,
 }
 
+/// The segments with frames, divided by whether this module lists the entries of their streams.
+pub(in crate::maintenance) struct StreamSplit {
+    pub(in crate::maintenance) listed: Vec<Arc<Segment>>,
+    others: Vec<Arc<Segment>>,
+}
+
 /// A stream that the present state does not need. A rename gives it several entries.
 struct OldStream<'a> {
     bytes: u64,
@@ -65,7 +71,8 @@ impl OldStream<'_> {
 
 /// Whether this view or a later one may see the entry.
 fn is_needed_from(state: &StoreState, segment: &Segment, entry: &StreamEntry, view: View) -> bool {
-    let (address, mut buffer) = (segment.address(entry.offset), KeyBuffer::default());
+    let address = segment.address(entry.offset);
+    let mut buffer = KeyBuffer::default();
     let Some((head, _)) = any_head(segment, address, state.log.identity.alignment.bytes()) else {
         return true;
     };
@@ -73,21 +80,26 @@ fn is_needed_from(state: &StoreState, segment: &Segment, entry: &StreamEntry, vi
     if !space.is_versioned() {
         return state.index.is_newest(space, key, hash, address);
     }
-    !view.includes(CommitPosition::Sequence(head.moved.map_or(entry.commit, |moved| moved.sequence)))
-        || (state.namespaces.is_visible(space.keyspace(key), view)
-            && state.index.find(space, key, hash, view).is_some_and(|found| found.address == address))
+    let commit = head.moved.map_or(entry.commit, |moved| moved.sequence);
+    if !view.includes(CommitPosition::Sequence(commit)) {
+        return true;
+    }
+    state.namespaces.is_visible(space.keyspace(key), view)
+        && state.index.find(space, key, hash, view).is_some_and(|found| found.address == address)
 }
 
 impl Listing {
     /// Reads the new frames of the segment.
     fn extend(&mut self, state: &StoreState, segment: &Segment) -> Result<()> {
-        let (map, end, io) = (segment.map()?, segment.end(), |e| Error::io("read", &segment.path, &e));
+        let map = segment.map()?;
+        let end = segment.end();
+        let io = |e| Error::io("read", &segment.path, &e);
         let mut frames = FrameReader::up_to(segment, &map, state.log.identity.alignment.bytes(), end);
         self.end = self.end.max(segment_header::LENGTH);
         while self.end < end && !state.lifecycle.closing.load(Ordering::Acquire) {
             let damaged = || Error::damaged(&segment.path, self.end, "the header of a frame is unreadable");
-            let ((header, _), mut found) =
-                (frames.header(self.end).map_err(io)?.ok_or_else(damaged)?, Vec::new());
+            let (header, _) = frames.header(self.end).map_err(io)?.ok_or_else(damaged)?;
+            let mut found = Vec::new();
             if header.kind.has_entries() {
                 frames
                     .entries(self.end, &header, &mut |head, layout| {
@@ -110,22 +122,25 @@ impl Listing {
 }
 
 impl Maintenance {
-    /// The segments that are shorter than their streams, and the others. A store that waits for space must know all its
-    /// garbage, so there the first list has every segment with a stream.
-    pub(crate) fn split_by_streams(&self) -> (Vec<Arc<Segment>>, Vec<Arc<Segment>>) {
+    /// Lists the segments that are shorter than their streams. A store that waits for space must know all its
+    /// garbage, so it lists every segment with a stream.
+    pub(in crate::maintenance) fn split_by_streams(&self) -> StreamSplit {
         let table = self.state.log.segments.held();
         let framed = table.all().filter(|segment| segment.kind.has_frames()).cloned();
         let lists_all = self.state.waits_for_space();
-        framed.partition(|segment| {
+        let (listed, others) = framed.partition(|segment| {
             let listed_from = if lists_all { 1 } else { segment.end().max(STREAM_BYTES_MIN) };
             table.stream_bytes(segment) >= listed_from
-        })
+        });
+        StreamSplit { listed, others }
     }
 
     /// Applies the limits to old streams, and records the dead ones in their segments. The caller must hold the
     /// compaction lock.
     pub(super) fn release_old_streams(&self) -> Result<()> {
-        let (state, (listed, others)) = (&*self.state, self.split_by_streams());
+        let state = &*self.state;
+        let split = self.split_by_streams();
+        let listed = &split.listed;
         let StreamEntries(listings) =
             &mut *self.stream_entries.lock().unwrap_or_else(PoisonError::into_inner);
         listings.retain(|id, _| listed.binary_search_by_key(id, |segment| segment.id).is_ok());
@@ -133,44 +148,68 @@ impl Maintenance {
             return Ok(());
         }
         let now_ns = state.environment.clock.monotonic_ns();
-        for segment in &listed {
+        for segment in listed {
             let listing = listings.entry(segment.id).or_default();
             listing.extend(state, segment)?;
             for entry in &mut listing.entries {
                 let is_live = is_needed_from(state, segment, entry, state.view());
-                entry.replaced_ns = entry.replaced_ns.or(Some(now_ns)).filter(|_| !is_live);
+                entry.replaced_ns = if is_live { None } else { entry.replaced_ns.or(Some(now_ns)) };
             }
         }
-        let mut streams = BTreeMap::<_, Vec<_>>::new();
-        for (segment, listing) in listed.iter().zip(listings.values()) {
-            listing
-                .entries
-                .iter()
-                .for_each(|entry| streams.entry(entry.stream).or_default().push((&**segment, entry)));
-        }
-        others.iter().flat_map(|segment| segment.streams()).for_each(|id| drop(streams.remove(&id)));
-        let delay_ns = if state.wakeups.has_watches() { WATCHED_NS } else { 0 };
-        let mut old = Vec::from_iter(streams.into_iter().filter_map(|(id, entries)| {
-            let is_old =
-                entries.iter().all(|(_, entry)| entry.replaced_ns.is_some_and(|at| at + delay_ns <= now_ns));
-            let stream = state.log.segments.get(id).filter(|stream| is_old && !stream.is_leased())?;
-            Some(OldStream { bytes: stream.end(), entries })
-        }));
-        old.sort_by_key(OldStream::last_commit);
+        let mut old = old_streams(state, &split, listings, now_ns);
         limit_batch_log(state, &old);
         old.retain(|stream| stream.last_commit() < state.batches.oldest_or_next());
         limit_history(state, &old)?;
-
-        let (oldest, mut dead) = (state.oldest_snapshot(), BTreeMap::new());
-        for stream in old.iter().filter(|stream| !stream.is_needed_from(state, oldest)) {
-            for (segment, _) in &stream.entries {
-                *dead.entry(segment.id).or_default() += stream.bytes / stream.entries.len() as u64;
-            }
-        }
-        for segment in &listed {
-            segment.dead_stream_bytes.store(dead.remove(&segment.id).unwrap_or(0), Ordering::Relaxed);
-        }
+        record_dead_bytes(state, &old, listed);
         Ok(())
+    }
+}
+
+/// The streams whose entries have all been replaced, in the order of their last commits. `listings` has one
+/// element for each listed segment.
+fn old_streams<'a>(
+    state: &StoreState,
+    split: &'a StreamSplit,
+    listings: &'a BTreeMap<SegmentId, Listing>,
+    now_ns: u64,
+) -> Vec<OldStream<'a>> {
+    let mut entries_by_stream = BTreeMap::<_, Vec<_>>::new();
+    for (segment, listing) in split.listed.iter().zip(listings.values()) {
+        for entry in &listing.entries {
+            entries_by_stream.entry(entry.stream).or_default().push((&**segment, entry));
+        }
+    }
+    // An entry in a segment without a listing may be live.
+    for id in split.others.iter().flat_map(|segment| segment.streams()) {
+        entries_by_stream.remove(&id);
+    }
+    let delay_ns = if state.wakeups.has_watches() { WATCHED_NS } else { 0 };
+    let mut old = Vec::new();
+    for (id, entries) in entries_by_stream {
+        let is_old =
+            entries.iter().all(|(_, entry)| entry.replaced_ns.is_some_and(|at| at + delay_ns <= now_ns));
+        if let Some(stream) = state.log.segments.get(id)
+            && is_old
+            && !stream.is_leased()
+        {
+            old.push(OldStream { bytes: stream.end(), entries });
+        }
+    }
+    old.sort_by_key(OldStream::last_commit);
+    old
+}
+
+/// Tells each listed segment its share of the old streams that no view in use needs.
+fn record_dead_bytes(state: &StoreState, old: &[OldStream<'_>], listed: &[Arc<Segment>]) {
+    let oldest = state.oldest_snapshot();
+    let mut dead = BTreeMap::new();
+    for stream in old.iter().filter(|stream| !stream.is_needed_from(state, oldest)) {
+        for (segment, _) in &stream.entries {
+            *dead.entry(segment.id).or_default() += stream.bytes / stream.entries.len() as u64;
+        }
+    }
+    for segment in listed {
+        segment.dead_stream_bytes.store(dead.remove(&segment.id).unwrap_or(0), Ordering::Relaxed);
     }
 }
 
@@ -187,7 +226,8 @@ fn limit_batch_log(state: &StoreState, old: &[OldStream<'_>]) {
     }
 }
 
-/// Begins the history with the first commit from which its old streams fit into its limit.
+/// Begins the history with the first commit from which its old streams fit into its limit. A binary search finds
+/// that commit.
 fn limit_history(state: &StoreState, old: &[OldStream<'_>]) -> Result<()> {
     let limit = state.history_bytes_max();
     let fits = |view| {

@@ -67,45 +67,36 @@ impl Maintenance {
         let swapped = |catalog: &mut Catalog| {
             catalog.time = catalog.time.max(time);
             catalog.segments.retain(|record| removed_ids.binary_search(&record.id).is_err());
-            output.segments.iter().for_each(|(record, _)| catalog.add(record.clone()));
+            for (record, _) in &output.segments {
+                catalog.add(record.clone());
+            }
             catalog.retention_watermark = catalog.retention_watermark.max(retention_watermark);
             catalog.history = catalog.history.max(history);
         };
         let bytes_before = removed.iter().map(|segment| segment.end()).sum();
         if self.may_defer(bytes_before) {
             state.log.catalog.defer(swapped);
-        } else if let Err(failure) = self.commit_catalog(swapped) {
-            if matches!(failure, WriteFailure::Refused(_)) {
-                output.discard();
-            }
-            return Err(self.committer.note_failure(failure));
         } else {
+            if let Err(failure) = self.commit_catalog(swapped) {
+                if matches!(failure, WriteFailure::Refused(_)) {
+                    output.discard();
+                }
+                return Err(self.committer.note_failure(failure));
+            }
             self.remove_unusable_checkpoints();
         }
-        let mut report = CompactReport {
+        let report = CompactReport {
             segments_before: inputs.len() as u64,
             segments_after: output.segments.len() as u64,
             bytes_before,
             bytes_after: output.segments.iter().map(|(_, segment)| segment.end()).sum(),
+            entries: output.reported_entries,
             ..CompactReport::default()
         };
         // The relocations read all of the output, and readers follow them.
         output.warm_up();
         state.log.segments.change(output.segments.iter().map(|(_, segment)| Arc::clone(segment)), &[]);
-        for entries in output.moved.chunks(RELOCATED_TOGETHER) {
-            let moves = Vec::from_iter(entries.iter().map(|entry| Move {
-                from: entry.from(),
-                to: entry.to(&output).1,
-                only_hides: entry.as_tombstone(),
-            }));
-            state.index.relocate(&moves, |at, bytes| {
-                // The size of the store must not count an entry twice.
-                state.count_dead(&Extent { address: moves[at].from, bytes });
-                entries[at].place(&output).0.count_live(bytes.cast_signed());
-            });
-            limiter.step_uncancellable(RELOCATION_COST_BYTES * entries.len() as u64);
-        }
-        report.entries += output.reported_entries;
+        self.relocate_entries(&output, limiter);
         state.index.moves_are_done();
         // The index must drop the omitted versions before their segment is removed. Afterwards it cannot read
         // their keys.
@@ -115,16 +106,41 @@ impl Maintenance {
             state.index.drop_invisible();
         }
         state.log.segments.change([], &removed_ids);
-        let obsolete: BTreeSet<_> = state.log.catalog.obsolete().iter().map(|record| record.id).collect();
-        for segment in removed {
+        self.discard_replaced(removed);
+        state.counters.compaction_swapped(report.bytes_before.saturating_sub(report.bytes_after));
+        Ok(report)
+    }
+
+    /// Gives the index the new address of each copied entry, and moves its live bytes to the new segment.
+    fn relocate_entries(&self, output: &Output<'_>, limiter: &RateLimiter<'_>) {
+        let state = &self.state;
+        for entries in output.moved.chunks(RELOCATED_TOGETHER) {
+            let moves = Vec::from_iter(entries.iter().map(|entry| Move {
+                from: entry.from(),
+                to: entry.to(output),
+                only_hides: entry.as_tombstone(),
+            }));
+            state.index.relocate(&moves, |at, bytes| {
+                // The size of the store must not count an entry twice.
+                state.count_dead(&Extent { address: moves[at].from, bytes });
+                let (segment, _) = entries[at].new_position(output);
+                segment.count_live(bytes.cast_signed());
+            });
+            limiter.step_uncancellable(RELOCATION_COST_BYTES * entries.len() as u64);
+        }
+    }
+
+    /// Discards the files of replaced segments. A segment that the catalog on disk still lists only counts as obsolete.
+    fn discard_replaced(&self, replaced: Vec<Arc<Segment>>) {
+        let catalog = &self.state.log.catalog;
+        let obsolete: BTreeSet<_> = catalog.obsolete().iter().map(|record| record.id).collect();
+        for segment in replaced {
             if obsolete.contains(&segment.id) && !planted(NewerBug::ObsoleteRemovedEarly) {
                 self.obsolete_bytes.fetch_add(segment.end(), Ordering::Relaxed);
             } else {
-                state.log.catalog.discard(segment.id, &segment.path);
+                catalog.discard(segment.id, &segment.path);
             }
         }
-        state.counters.compaction_swapped(report.bytes_before.saturating_sub(report.bytes_after));
-        Ok(report)
     }
 
     /// Stream and linked segments that no entry refers to once the inputs are gone.

@@ -44,8 +44,10 @@ impl Maintenance {
                 }
             }
             for segment in round {
-                verify_frames(state, segment, limiter)
-                    .inspect_err(|error| note_damage(error, segment.id, damaged))?;
+                if let Err(error) = verify_frames(state, segment, limiter) {
+                    note_damage(&error, segment.id, damaged);
+                    return Err(error);
+                }
             }
         }
         Ok(())
@@ -61,7 +63,9 @@ impl Maintenance {
     ) -> Result<()> {
         let state = &*self.state;
         let mut copied = SpillVec::with_capacity(output.moved.len(), &state.scratch);
-        output.moved.iter().for_each(|entry| copied.push(entry.from().get()));
+        for entry in output.moved.iter() {
+            copied.push(entry.from().get());
+        }
         copied.sort();
         let view = state.view();
         let live_version = |space: Space, key: &[u8]| match space {

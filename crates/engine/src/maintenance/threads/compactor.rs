@@ -53,7 +53,8 @@ impl Compactor {
 
     pub(super) fn run(&mut self, maintenance: &Maintenance, stop: &StopSignal) -> Option<Duration> {
         let state = &maintenance.state;
-        let (may_be_due, released) = (&maintenance.compaction_may_be_due, &state.pins.oldest_released);
+        let may_be_due = &maintenance.compaction_may_be_due;
+        let released = &state.pins.oldest_released;
         let has_changed = may_be_due.take();
         released.take();
         // A later view can hold only later garbage, and that wakes the task. So ranges alone never wake it.
@@ -66,7 +67,9 @@ impl Compactor {
             _still_open => {
                 state.lifecycle.check_writable().ok()?;
                 // Other processes may be filling the disk, and a reserve cannot be taken once it is full.
-                maintenance.committer.context.iter().for_each(|context| context.reserve.replenish());
+                if let Some(context) = &maintenance.committer.context {
+                    context.reserve.replenish();
+                }
             }
         }
         let mut next = NextRun::idle();
@@ -85,7 +88,8 @@ impl Compactor {
         self.idle_checks = if tail == self.seen { self.idle_checks.saturating_add(1) } else { 0 };
         let is_quiet = maintenance.is_quiet_since(self.seen);
         self.quiet_checks = if is_quiet { self.quiet_checks.saturating_add(1) } else { 0 };
-        if std::mem::replace(&mut self.seen, tail) != tail {
+        if tail != self.seen {
+            self.seen = tail;
             self.idle_since = Uptime::now().awake;
         }
     }
@@ -128,14 +132,17 @@ impl Compactor {
         // segment.
         let is_late = || state.published.tail().0.saturating_sub(self.seen.0) > state.options.segment_bytes;
         let is_quiet = self.quiet_checks >= QUIET_CHECKS;
-        if is_quiet && let Some(sorted) = maintenance.sort_if_due(Some(&|time| is_late() || wait(time))) {
-            record(state, "sorting", sorted, next);
-            self.quiet_checks = 0;
+        if is_quiet {
+            let sorted = maintenance.sort_if_due(Some(&|time| is_late() || wait(time)));
+            if !matches!(sorted, Ok(false)) {
+                record(state, "sorting", sorted, next);
+                self.quiet_checks = 0;
+            }
         }
-        if let Some(written) = maintenance.checkpoint_if_due(limit) {
-            record(state, "writing a checkpoint", written, next);
-        } else if limit == GarbageLimit::Idle {
-            self.renew_checkpoint(maintenance, next);
+        match maintenance.checkpoint_if_due(limit) {
+            Ok(false) if limit == GarbageLimit::Idle => self.renew_checkpoint(maintenance, next),
+            Ok(false) => {}
+            written => record(state, "writing a checkpoint", written, next),
         }
         // The end of another process's pin, or of a backup's hold, causes no event.
         if state.log.catalog.remove_unpinned() || state.waits_for_backup() {
@@ -192,9 +199,12 @@ mod tests {
         let environment = Environment { background: false, ..Environment::real() };
         let store = options.environment(environment).open_in_memory().unwrap();
         for key in 0..100_u8 {
-            (0..3).for_each(|_| drop(store.put([key], vec![7; 4_000]).unwrap()));
+            for _ in 0..3 {
+                store.put([key], vec![7; 4_000]).unwrap();
+            }
         }
-        let (maintenance, limit) = (&store.locked().maintenance, GarbageLimit::Busy);
+        let maintenance = &store.locked().maintenance;
+        let limit = GarbageLimit::Busy;
         let yielded = maintenance.compact_garbage_until(limit, None, &|| true);
         assert_eq!(yielded.unwrap_err().kind(), ErrorKind::Cancelled);
         assert!(store.stats().compaction_reclaimed_bytes > 0 && maintenance.compaction_is_due(limit));

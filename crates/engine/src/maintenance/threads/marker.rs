@@ -59,7 +59,8 @@ impl Marker {
         if self.ticks_left > 0 {
             return Some(TICK);
         }
-        let is_done = self.record_and_check(maintenance) && is_marked && !has_changed;
+        let is_recorded = self.record_and_check(maintenance);
+        let is_done = is_recorded && is_marked && !has_changed;
         if is_done && Self::triggers(state).into_iter().all(Trigger::arm) {
             maintenance.committer.cancel_next_file();
             return Some(sleep_time(state));
@@ -74,7 +75,9 @@ impl Marker {
         let is_recorded =
             state.background_errors.succeeded(RECORDING, maintenance.committer.record_settings());
         // Commits without a sync do not notice that the directory was removed.
-        if std::mem::replace(&mut self.checked, state.published.tail()) != self.checked {
+        let tail = state.published.tail();
+        if tail != self.checked {
+            self.checked = tail;
             state.background_errors.record("checking that the log exists", maintenance.check_not_removed());
         }
         is_recorded
@@ -82,7 +85,8 @@ impl Marker {
 }
 
 fn sleep_time(state: &StoreState) -> Duration {
-    let (mut next, now) = (NextRun::idle(), state.time.now());
+    let mut next = NextRun::idle();
+    let now = state.time.now();
     // Otherwise the index would reap these keys without a report.
     state.note_expiries_at(now);
     if let Some(delay) = state.index.next_deadline(now).and_then(|deadline| delay::until(state, deadline)) {

@@ -28,8 +28,9 @@ const DISK_FACTOR: u32 = 32;
 /// The state of the merger task.
 #[derive(Debug)]
 pub(super) struct Merger {
-    /// The end of the log, and the uptime at which the task first saw it.
+    /// The end of the log at the last run.
     seen: LogOffset,
+    /// The uptime at which the task first saw that end.
     seen_at: Duration,
 }
 
@@ -43,7 +44,9 @@ impl Merger {
         let index = &state.index;
         let has_changed = index.merge_may_be_due.take() | index.merge_requested.take();
         let now = Uptime::now().awake;
-        if std::mem::replace(&mut self.seen, state.published.tail()) != self.seen {
+        let tail = state.published.tail();
+        if tail != self.seen {
+            self.seen = tail;
             self.seen_at = now;
         }
         let idle = now.saturating_sub(self.seen_at);
@@ -52,14 +55,14 @@ impl Merger {
         let records = index.current_records();
         // So that the merge does not treat expired entries as live.
         state.note_expiries();
-        let is_more = index.maintain_until_close(state.view(), counted);
+        let has_more = index.maintain_until_close(state.view(), counted);
         if index.current_records() < records {
             // A much smaller index is worth a new checkpoint.
             maintenance.compaction_may_be_due.fire();
         }
         if !index.merge_requested.arm() {
             Some(Duration::ZERO)
-        } else if is_more || idle.is_zero() {
+        } else if has_more || idle.is_zero() {
             Some(BUSY)
         } else if has_changed || !index.merge_may_be_due.arm() {
             Some(TICK)

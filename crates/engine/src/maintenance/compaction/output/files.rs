@@ -39,7 +39,8 @@ impl Output<'_> {
     /// Extends the current segment by `bytes` if necessary. Returns `false` if they need a new segment.
     pub(super) fn make_space(&mut self, bytes: u64) -> Result<bool> {
         let Some(current) = &mut self.current else { return Ok(true) };
-        let (new, end) = (&mut current.new, current.end + bytes);
+        let new = &mut current.new;
+        let end = current.end + bytes;
         if end <= new.capacity || end > new.map.length() {
             return Ok(end <= new.capacity);
         }
@@ -52,6 +53,8 @@ impl Output<'_> {
         Ok(true)
     }
 
+    /// Begins a segment with space for at least `bytes`.
+    ///
     /// On Windows a mapped file cannot grow, and on a tight disk it starts short. Each further file would need another
     /// dictionary. So a segment with a dictionary asks for all its space at once.
     pub(super) fn begin_at_full_length(&self, bytes: u64) -> Result<OpenSegment> {
@@ -67,17 +70,18 @@ impl Output<'_> {
 
     fn begin(&self, bytes: u64) -> Result<OpenSegment> {
         let id = self.context.take_segment_id();
-        let (kind, base, first_frame) = (SegmentKind::Compacted, self.base, FrameNumber(1));
         let lengths = Lengths::growing(bytes, self.segment_bytes);
-        let plan = SegmentPlan { kind, id, base, first_frame, lengths };
+        let plan = SegmentPlan {
+            kind: SegmentKind::Compacted,
+            id,
+            base: self.base,
+            first_frame: FrameNumber(1),
+            lengths,
+        };
+        let state = &self.committer.state;
         let make = || {
-            create_segment(
-                &self.committer.state.environment,
-                &self.committer.state.dir,
-                self.committer.state.log.identity.store_id,
-                &plan,
-            )
-            .map_err(WriteFailure::Refused)
+            create_segment(&state.environment, &state.dir, state.log.identity.store_id, &plan)
+                .map_err(WriteFailure::Refused)
         };
         let new = allocate(self.context, self.may_use_reserve, make)?;
         Ok(OpenSegment {
@@ -112,8 +116,12 @@ impl Output<'_> {
             Sealed { length: current.end, last_frame: current.frame, last_sequence: current.last_sequence };
         let record = SegmentRecord { sealed: Some(sealed), ..current.new.record };
         let segment = Segment::mapped(&self.committer.state.dir, &record, current.new.map);
-        current.streams.iter().for_each(|&stream| segment.refer(stream));
-        current.frame_starts.iter().for_each(|&start| segment.frame_starts().note(start));
+        for &stream in &current.streams {
+            segment.refer(stream);
+        }
+        for &start in &current.frame_starts {
+            segment.frame_starts().note(start);
+        }
         *segment.page_sums() = current.page_sums;
         segment.count_hiding(current.hiding_bytes);
         segment.advise_random();

@@ -100,7 +100,8 @@ fn cold_segments_are_not_rewritten() {
     store.compact().unwrap();
     let cold = compacted_ids(&store);
     assert!(cold.len() > 4, "{} segments", cold.len());
-    let (mut moved, mut written) = (0, 0);
+    let mut moved = 0;
+    let mut written = 0;
     for round in 0..40 {
         fill(&store, 3000..3300, round);
         seal(&store);
@@ -112,7 +113,8 @@ fn cold_segments_are_not_rewritten() {
     let now = compacted_ids(&store);
     assert!(cold.iter().all(|id| now.contains(id)), "of {cold:?} only {now:?} is left");
     assert!(moved < written / 4, "{moved} bytes were moved for {written} bytes of writes");
-    let (live, disk) = (store.stats().live_bytes, written_bytes(&store));
+    let live = store.stats().live_bytes;
+    let disk = written_bytes(&store);
     assert!(disk < live * 5 / 4, "{disk} bytes for {live}");
     check(&store, &|number| Some(if number < 3000 { 1 } else { 39 }), 3300);
 }
@@ -127,7 +129,9 @@ fn f11_deleted_keys_stay_deleted_when_only_the_segments_of_their_tombstones_are_
     store.compact().unwrap();
     let cold = compacted_ids(&store);
     // A few in each cold segment, so that none of those is worth a compaction.
-    (0..3000).step_by(50).for_each(|number| delete(&store, number..number + 1));
+    for number in (0..3000).step_by(50) {
+        delete(&store, number..number + 1);
+    }
     for value in 0..20 {
         fill(&store, 3000..3200, value);
     }
@@ -230,7 +234,8 @@ fn f12_what_a_snapshot_sees_is_kept_by_compactions_of_parts() {
     check(&store, &expected, 1000);
     compact_parts(&store);
     check(&store, &expected, 1000);
-    let (live, disk) = (store.stats().live_bytes, written_bytes(&store));
+    let live = store.stats().live_bytes;
+    let disk = written_bytes(&store);
     assert!(disk < live * 5 / 4, "{disk} bytes for {live}");
 }
 
@@ -332,5 +337,7 @@ fn f11_f12_a_full_compaction_with_helpers_moves_each_needed_version_once() {
         _ => Some(1),
     };
     check(&store, &expected, 600);
-    (50..600).for_each(|number| assert_eq!(snapshot.get(key(number)).unwrap().unwrap(), [1; 400]));
+    for number in 50..600 {
+        assert_eq!(snapshot.get(key(number)).unwrap().unwrap(), [1; 400]);
+    }
 }

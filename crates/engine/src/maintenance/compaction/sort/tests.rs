@@ -31,7 +31,8 @@ fn load(store: &Store, numbers: Range<u64>, order: fn(u64) -> u64, value_bytes: 
 
 /// The mean number of pages that a range of 256 keys reads.
 fn pages(store: &Store) -> usize {
-    let (mut ranges, mut pages) = (0, 0);
+    let mut ranges = 0;
+    let mut pages = 0;
     store.locked().state.index.sample_ranges(64, 256, &mut |addresses| {
         ranges += 1;
         pages +=
@@ -47,7 +48,8 @@ fn a_load_in_random_order_is_sorted_once() {
     load(&store, 0..5000, mixed, 64);
     load(&named, 0..5000, mixed, 64);
     let rows = || store.iter().chain(named.iter()).collect::<Result<Vec<_>, _>>().unwrap();
-    let (before, unsorted) = (rows(), pages(&store));
+    let before = rows();
+    let unsorted = pages(&store);
     for _ in 0..3 {
         store.maintain().unwrap();
     }
@@ -73,13 +75,15 @@ fn a_requested_compaction_sorts_if_memory_is_short_and_leaves_the_same_bytes() {
         for number in 4000..5000 {
             store.delete(format!("a/long/path/{:020}", mixed(number))).unwrap();
         }
-        let (report, stats) = (store.compact().unwrap(), store.stats());
+        let report = store.compact().unwrap();
+        let stats = store.stats();
         assert_eq!((report.entries, stats.hiding_bytes), (4000, 0));
         store.close().unwrap();
         let rows = options.open(dir.path()).unwrap().iter().collect::<Result<Vec<_>, _>>().unwrap();
         (stats.compaction_written_bytes / report.bytes_after.min(stats.live_bytes), rows)
     };
-    let ((once, expected), (twice, rows)) = (compact(u64::MAX), compact(0));
+    let (once, expected) = compact(u64::MAX);
+    let (twice, rows) = compact(0);
     assert_eq!((once, twice, rows.len()), (1, 2, 4000));
     assert!(rows == expected);
 }
@@ -90,7 +94,8 @@ fn a_requested_compaction_sorts_if_memory_is_short_and_leaves_the_same_bytes() {
 fn a_sort_keeps_values_and_commits_of_very_different_lengths() {
     for alignment in [Alignment::default(), Alignment::CacheLine] {
         let store = options().segment_bytes(256 << 10).alignment(alignment).open_in_memory().unwrap();
-        let (mut keys, mut batch) = (Vec::new(), Batch::new());
+        let mut keys = Vec::new();
+        let mut batch = Batch::new();
         for number in 0..12_000_u64 {
             let length = if number % 4000 == 1234 { 140_000 } else { mixed(!number) % 120 };
             keys.push(mixed(number).to_be_bytes());
@@ -153,21 +158,21 @@ fn f09_a_sort_takes_half_of_the_free_disk_at_most_and_works_in_parts_for_that() 
         // With few differing digits, the checkpoint fits on the smallest disk too.
         load(&store, 0..20_000, |number| mixed(number) % 1_000_000_000, 64);
         let rows = || store.iter().collect::<Result<Vec<_>, _>>().unwrap().into_iter().map(|(key, _)| key);
-        let (before, unsorted) = (Vec::from_iter(rows()), pages(&store));
+        let before = Vec::from_iter(rows());
+        let unsorted = pages(&store);
         // A store without threads has no sealer task.
         store.locked().maintenance.committer.seal_full_segments().unwrap();
         store.locked().state.log.reserve.replenish();
         disk.set_capacity(Some(store.disk_bytes() * tenths / 10));
         for _ in 0..10 {
-            let (free, written) = (
-                store.locked().state.log.reserve.free_bytes().unwrap(),
-                store.stats().compaction_written_bytes,
-            );
+            let free = store.locked().state.log.reserve.free_bytes().unwrap();
+            let written = store.stats().compaction_written_bytes;
             store.maintain().unwrap();
             // Frame headers come on top of the entries.
             assert!(store.stats().compaction_written_bytes - written <= free * 52 / 100, "{tenths}");
         }
-        let (sorts, pages) = (store.stats().compactions, pages(&store));
+        let sorts = store.stats().compactions;
+        let pages = pages(&store);
         assert!(parts.contains(&sorts), "{sorts} sorts in {tenths} tenths");
         let logs = store.locked().state.log.segments.now().logs().len();
         assert!(
