@@ -24,7 +24,7 @@ impl BackgroundErrors {
         };
     }
 
-    /// Like [`Self::record`], and returns whether the work succeeded.
+    /// Records the result of `work` with [`Self::record`], and returns whether the work succeeded.
     pub(crate) fn succeeded<T>(&self, work: &'static str, result: Result<T>) -> bool {
         let is_ok = result.is_ok();
         self.record(work, result);

@@ -17,7 +17,7 @@ pub(crate) struct BatchLog {
     retention_watermark: AtomicU64,
     /// The sequence of the next commit.
     next: AtomicU64,
-    /// The last known position of the oldest retained commit. Held while the retention watermark is moved.
+    /// The last known position of the oldest retained commit. The lock is held while the retention watermark is moved.
     oldest: Mutex<Option<CommitLocation>>,
 }
 
@@ -70,7 +70,7 @@ impl BatchLog {
 
     /// The last known position of the oldest retained commit, for a caller that moves the retention
     /// watermark.
-    pub(crate) fn oldest_place(&self) -> MutexGuard<'_, Option<CommitLocation>> {
+    pub(crate) fn oldest_location(&self) -> MutexGuard<'_, Option<CommitLocation>> {
         self.oldest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -16,10 +16,16 @@ pub(crate) struct Counters {
     /// The end of the log when the store was opened.
     opened_at: AtomicU64,
     compactions: AtomicU64,
-    /// For the running compaction: bytes written, and bytes expected; both 0 if none is running.
-    compacting: [AtomicU64; 2],
-    /// Bytes that all compactions have read, written and freed.
-    compacted: [AtomicU64; 3],
+    /// The bytes that the running compaction has written; 0 if none is running.
+    running_written_bytes: AtomicU64,
+    /// The bytes that the running compaction is expected to write; 0 if none is running.
+    running_expected_bytes: AtomicU64,
+    /// The bytes that all compactions have read.
+    compaction_read_bytes: AtomicU64,
+    /// The bytes that all compactions have written.
+    compaction_written_bytes: AtomicU64,
+    /// The bytes that all compactions have freed.
+    compaction_reclaimed_bytes: AtomicU64,
     /// Bytes that recovery has dropped from the end of the log.
     pub(crate) torn_bytes: AtomicU64,
     /// Bytes of the frames that the open has replayed.
@@ -47,39 +53,40 @@ impl Counters {
 
     /// Records the start of a compaction that reads `bytes` and will write about `live`.
     pub(crate) fn compaction_began(&self, bytes: u64, live: u64) {
-        let [written, expected] = &self.compacting;
-        written.store(0, Ordering::Relaxed);
-        expected.store(live.max(1), Ordering::Relaxed);
-        self.compacted[0].fetch_add(bytes, Ordering::Relaxed);
+        self.running_written_bytes.store(0, Ordering::Relaxed);
+        self.running_expected_bytes.store(live.max(1), Ordering::Relaxed);
+        self.compaction_read_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
     /// Records that the compaction has written `bytes` more.
     pub(crate) fn compaction_wrote(&self, bytes: u64) {
-        self.compacting[0].fetch_add(bytes, Ordering::Relaxed);
-        self.compacted[1].fetch_add(bytes, Ordering::Relaxed);
+        self.running_written_bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.compaction_written_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
     /// Records a finished compaction that has freed `reclaimed` bytes.
     pub(crate) fn compaction_swapped(&self, reclaimed: u64) {
         self.compactions.fetch_add(1, Ordering::Relaxed);
-        self.compacted[2].fetch_add(reclaimed, Ordering::Relaxed);
+        self.compaction_reclaimed_bytes.fetch_add(reclaimed, Ordering::Relaxed);
     }
 
     /// Records that no compaction is running any more.
     pub(crate) fn compaction_ended(&self) {
-        self.compacting.iter().for_each(|bytes| bytes.store(0, Ordering::Relaxed));
+        self.running_written_bytes.store(0, Ordering::Relaxed);
+        self.running_expected_bytes.store(0, Ordering::Relaxed);
     }
 
     /// The progress of the running compaction; 0 of 0 if none is running.
     pub(crate) fn compaction_progress(&self) -> Progress {
-        let [done_bytes, total_bytes] =
-            [&self.compacting[0], &self.compacting[1]].map(|n| n.load(Ordering::Relaxed));
+        let done_bytes = self.running_written_bytes.load(Ordering::Relaxed);
+        let total_bytes = self.running_expected_bytes.load(Ordering::Relaxed);
         Progress { done_bytes: done_bytes.min(total_bytes), total_bytes }
     }
 
     /// Bytes that compactions have read, written and freed.
     pub(crate) fn compacted(&self) -> [u64; 3] {
-        [0, 1, 2].map(|at: usize| self.compacted[at].load(Ordering::Relaxed))
+        [&self.compaction_read_bytes, &self.compaction_written_bytes, &self.compaction_reclaimed_bytes]
+            .map(|counter| counter.load(Ordering::Relaxed))
     }
 
     /// The numbers of commits, groups, syncs and compactions.

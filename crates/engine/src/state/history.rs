@@ -47,6 +47,7 @@ impl CommitTime {
         HeldTime(&self.0)
     }
 
+    /// The present view, with its time set back to the held time, if there is one.
     pub(super) fn hold_back(&self, present: View) -> View {
         match self.0.load(Ordering::SeqCst) {
             0 => present,
@@ -65,20 +66,18 @@ impl Drop for HeldTime<'_> {
 impl StoreState {
     /// The view after a visible commit; `None` if the commit is not retained.
     pub(crate) fn view_at(&self, sequence: Sequence) -> Result<Option<View>> {
-        let place = self.find_commit(sequence, None)?;
-        Ok(place.map(|place| {
-            let tail = LogOffset(place.log_offset.0 + place.header.frame_length());
-            View { sequence, tail, time: place.header.time }
-        }))
+        let Some(commit) = self.find_commit(sequence, None)? else { return Ok(None) };
+        let tail = LogOffset(commit.log_offset.0 + commit.header.frame_length());
+        Ok(Some(View { sequence, tail, time: commit.header.time }))
     }
 
     /// The view right before a retained commit, at the time of that commit.
     pub(crate) fn view_before(&self, sequence: Sequence) -> Result<Option<View>> {
-        let place = self.find_commit(sequence, None)?;
-        Ok(place.map(|place| View {
+        let Some(commit) = self.find_commit(sequence, None)? else { return Ok(None) };
+        Ok(Some(View {
             sequence: Sequence(sequence.0 - 1),
-            tail: place.log_offset,
-            time: place.header.time,
+            tail: commit.log_offset,
+            time: commit.header.time,
         }))
     }
 
@@ -112,8 +111,8 @@ impl StoreState {
     pub(crate) fn oldest_on_disk(&self) -> Option<Sequence> {
         let newest = self.published.sequence();
         // A catalog from before the history records none.
-        let recorded = Some(self.log.catalog.summary().history).filter(|history| history.0 > 0);
-        let oldest = recorded.map_or(newest, |history| history.max(self.batches.oldest_or_next()));
+        let recorded = self.log.catalog.summary().history;
+        let oldest = if recorded.0 == 0 { newest } else { recorded.max(self.batches.oldest_or_next()) };
         (newest.0 > 0).then_some(oldest.min(newest))
     }
 
@@ -124,8 +123,7 @@ impl StoreState {
         self.changed.fire();
     }
 
-    /// The same, unless a commit after `newest` is visible by now. The leader of that commit then decides
-    /// anew.
+    /// Ends the history, unless a commit after `newest` is visible by now. The leader of that commit then decides anew.
     fn end_history_at(&self, newest: Sequence) {
         let now = || Some(self.view()).filter(|view| view.sequence == newest);
         self.pins.end_history(self.batches.oldest_or_next(), now);
@@ -135,8 +133,8 @@ impl StoreState {
     /// `first`. Only the retention moves it past the [commits of an undo](super::undo).
     pub(crate) fn trim_history(&self, first: Sequence) -> Result<()> {
         let newest = self.published.sequence();
-        let before = self.pins.history_begin();
-        let retained = self.batches.oldest_or_next().max(before);
+        let old_begin = self.pins.history_begin();
+        let retained = self.batches.oldest_or_next().max(old_begin);
         let mut surplus = self.history_surplus();
         let window = if first > retained || surplus > 0 { self.undo_window() } else { None };
         let begin_max = window.map_or(Sequence(u64::MAX), |window| window.first);
@@ -145,7 +143,7 @@ impl StoreState {
         if begin >= begin_max || self.tolerates_surplus(surplus) {
             surplus = 0;
         }
-        if first > before {
+        if first > old_begin {
             self.replayed.forget_before(first);
         }
         if begin > newest || self.history_limit() == Some(0) {
@@ -158,25 +156,30 @@ impl StoreState {
                 self.replayed.forget_before(begin);
             }
         }
-        if (begin.0 - before.0) <= (newest.0 - before.0) / LAG_DIVISOR
-            && surplus == 0
-            && first <= before
-            && self.pins.history().is_some()
-        {
+        let is_short_move = begin.0 - old_begin.0 <= (newest.0 - old_begin.0) / LAG_DIVISOR;
+        let is_only_for_retention = surplus == 0 && first <= old_begin;
+        if is_short_move && is_only_for_retention && self.pins.history().is_some() {
             return Ok(());
         }
+        self.begin_history_at(begin, newest)
+    }
+
+    /// Begins the history with the commit `begin`. If the view before that commit cannot be served, ends the history at
+    /// `newest` instead.
+    fn begin_history_at(&self, begin: Sequence, newest: Sequence) -> Result<()> {
         // Before the history began, only present views were in use, and entries that expired for them may be
         // gone.
-        let expired = self.index.oldest_snapshot().time;
-        let view = self.view_before(begin).inspect_err(|_| {
-            // Otherwise the base would hold every replaced version for as long as the frame is unreadable.
-            if self.pins.history().is_none() {
-                self.end_history_at(newest);
+        let expired_until = self.index.oldest_snapshot().time;
+        match self.view_before(begin) {
+            Ok(Some(view)) if view.time >= expired_until => self.pins.begin_history(view),
+            Ok(_) => self.end_history_at(newest),
+            Err(error) => {
+                // Otherwise the base would hold every replaced version for as long as the frame is unreadable.
+                if self.pins.history().is_none() {
+                    self.end_history_at(newest);
+                }
+                return Err(error);
             }
-        })?;
-        match view.filter(|view| view.time >= expired) {
-            Some(view) => self.pins.begin_history(view),
-            None => self.end_history_at(newest),
         }
         Ok(())
     }

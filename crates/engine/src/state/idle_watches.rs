@@ -24,11 +24,23 @@ pub(crate) struct Position {
     pub(crate) expiry: u64,
 }
 
-/// The hash of a key or a prefix, and the length of a prefix.
-type Interest = (u64, Option<usize>);
+/// The key or the prefix that a watch waits for, in a form that each changed key can look up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Interest {
+    hash: u64,
+    /// `None` for a whole key.
+    prefix_length: Option<usize>,
+}
 
 fn interest_of(keys: &WatchedKeys) -> Interest {
-    (keys.keyspace.hash(&keys.prefix), (!keys.is_single).then_some(keys.prefix.len()))
+    let prefix_length = if keys.is_single { None } else { Some(keys.prefix.len()) };
+    Interest { hash: keys.keyspace.hash(&keys.prefix), prefix_length }
+}
+
+#[derive(Debug)]
+struct IdleWatch {
+    keys: Arc<WatchedKeys>,
+    waker: Waker,
 }
 
 #[derive(Debug, Default)]
@@ -42,12 +54,15 @@ struct Registry {
     position: Position,
     /// The position after the commit or the expiry that the dispatcher is reading.
     target: Option<Position>,
-    idle: BTreeMap<u64, (Arc<WatchedKeys>, Waker)>,
+    /// The idle watches by their numbers.
+    idle: BTreeMap<u64, IdleWatch>,
+    /// The numbers of the idle watches, in the order of their interests.
     by_interest: BTreeSet<(Interest, u64)>,
+    /// Includes the length of every prefix that an idle watch waits for.
     prefix_lengths: BTreeSet<usize>,
     /// The position of the dispatcher when it last woke each watch.
     woken: BTreeMap<u64, Position>,
-    /// Whether it has woken any since the last [`IdleWatches::have_stayed_idle`].
+    /// Whether the dispatcher has woken a watch since the last [`IdleWatches::have_stayed_idle`].
     has_woken: bool,
 }
 
@@ -63,7 +78,8 @@ impl IdleWatches {
     /// Whether all `watches` of the store are idle, and none was woken since the last call.
     pub(crate) fn have_stayed_idle(&self, watches: u64) -> bool {
         let mut registry = self.registry();
-        !std::mem::take(&mut registry.has_woken) && registry.idle.len() as u64 == watches
+        let has_woken = std::mem::take(&mut registry.has_woken);
+        !has_woken && registry.idle.len() as u64 == watches
     }
 
     /// Stores the waker of a watch, unless the watch has more to read. The caller must then check for that.
@@ -78,8 +94,8 @@ impl IdleWatches {
         }
         let interest = interest_of(keys);
         registry.by_interest.insert((interest, watch));
-        registry.prefix_lengths.extend(interest.1);
-        let _replaced = registry.idle.insert(watch, (Arc::clone(keys), waker));
+        registry.prefix_lengths.extend(interest.prefix_length);
+        let _replaced = registry.idle.insert(watch, IdleWatch { keys: Arc::clone(keys), waker });
         // The drop of a waker must not run under the lock.
         drop(registry);
     }
@@ -94,7 +110,7 @@ impl IdleWatches {
         }
     }
 
-    /// Returns the waker, because its drop must not run under the lock.
+    /// Forgets a watch. Returns its waker, because the drop of a waker must not run under the lock.
     pub(crate) fn remove(&self, watch: u64) -> Option<Waker> {
         let mut registry = self.registry();
         let waker = registry.take(watch);
@@ -114,9 +130,10 @@ impl IdleWatches {
         let _dispatching = self.dispatching.lock().unwrap_or_else(PoisonError::into_inner);
         let mut registry = self.registry();
         let from = registry.position;
-        let target = if registry.idle.is_empty() {
+        if registry.idle.is_empty() {
             return None;
-        } else if from.expiry < end.expiry {
+        }
+        let target = if from.expiry < end.expiry {
             Position { expiry: from.expiry + 1, ..from }
         } else if from.commit < end.commit {
             Position { commit: from.commit.next(), ..from }
@@ -140,11 +157,16 @@ impl IdleWatches {
     pub(crate) fn take_affected(&self, keyspace: Keyspace, key: &[u8], wakers: &mut Vec<Waker>) {
         let mut registry = self.registry();
         let mut affected = Vec::new();
-        for length in registry.prefix_lengths.range(..=key.len()).copied().map(Some).chain([None]) {
-            let interest = (keyspace.hash(&key[..length.unwrap_or(key.len())]), length);
-            let found =
-                registry.by_interest.range((interest, 0)..=(interest, u64::MAX)).map(|(_, watch)| *watch);
-            affected.extend(found.filter(|watch| registry.idle[watch].0.contains(key)));
+        // Looks up each prefix of the key that has a watched length, and then the whole key.
+        let prefix_lengths = registry.prefix_lengths.range(..=key.len()).copied();
+        for prefix_length in prefix_lengths.map(Some).chain([None]) {
+            let hash = keyspace.hash(&key[..prefix_length.unwrap_or(key.len())]);
+            let interest = Interest { hash, prefix_length };
+            for (_, watch) in registry.by_interest.range((interest, 0)..=(interest, u64::MAX)) {
+                if registry.idle[watch].keys.contains(key) {
+                    affected.push(*watch);
+                }
+            }
         }
         wakers.extend(affected.into_iter().filter_map(|watch| registry.take(watch)));
     }
@@ -158,7 +180,7 @@ impl IdleWatches {
 
 impl Registry {
     fn take(&mut self, watch: u64) -> Option<Waker> {
-        let (keys, waker) = self.idle.remove(&watch)?;
+        let IdleWatch { keys, waker } = self.idle.remove(&watch)?;
         self.by_interest.remove(&(interest_of(&keys), watch));
         self.woken.insert(watch, self.position);
         self.has_woken = true;

@@ -53,7 +53,7 @@ pub(crate) struct KeySummaries(Mutex<Cache>);
 struct Cache {
     by_first_commit: BTreeMap<Sequence, Arc<KeySummary>>,
     bytes: usize,
-    /// On the monotonic clock.
+    /// The monotonic time at which the cache is emptied.
     deadline_ns: Option<u64>,
 }
 

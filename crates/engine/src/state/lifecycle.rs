@@ -48,7 +48,6 @@ impl Lifecycle {
         lock: Box<dyn Lock>,
         process: Process,
     ) -> Self {
-        let [closing, closed, release_is_due] = [false; 3].map(AtomicBool::new);
         Self {
             dir,
             read_only: read_only.into(),
@@ -57,9 +56,9 @@ impl Lifecycle {
             suspension: Mutex::new(None),
             poisoned: Arc::clone(&fence.poisoned),
             fence,
-            closing,
-            closed,
-            release_is_due,
+            closing: AtomicBool::new(false),
+            closed: AtomicBool::new(false),
+            release_is_due: AtomicBool::new(false),
             lock: Mutex::new(Some(lock)),
             process,
         }

@@ -64,18 +64,16 @@ impl LogEntries {
             let visited = frames.entries(offset, &header, &mut |head, layout| {
                 let mut key_buffer = KeyBuffer::default();
                 let (space, key) = IndexKey::encode(head.subject, &mut key_buffer);
-                let (sequence, ordinal) =
-                    head.moved.map_or((header.rank_of(head.subject), position), |moved| {
-                        (moved.sequence, moved.ordinal)
-                    });
+                let (sequence, ordinal) = match head.moved {
+                    Some(moved) => (moved.sequence, moved.ordinal),
+                    None => (header.rank_of(head.subject), position),
+                };
                 position += 1;
-                let (address, bytes) = (segment.address(layout.start), head.disk_bytes(layout));
+                let address = segment.address(layout.start);
+                let bytes = head.disk_bytes(layout);
                 let size = entry_of(segment, (space, key), head, layout).size();
-                visit(
-                    space,
-                    key,
-                    ScannedEntry { address, sequence, ordinal, bytes, size, kind: VersionKind::of(head) },
-                );
+                let kind = VersionKind::of(head);
+                visit(space, key, ScannedEntry { address, sequence, ordinal, bytes, size, kind });
             });
             visited.map_err(io)?;
             offset += header.frame_length();
@@ -87,17 +85,18 @@ impl LogEntries {
     pub(crate) fn ranker(&self) -> impl FnMut(Address) -> Option<Rank> {
         let mut last: Option<(Arc<Segment>, EnclosingFrame)> = None;
         move |address| {
-            let (segment, offset) =
-                (Arc::clone(self.segments.now().in_slot(address.segment_slot())?), address.offset());
+            let segment = Arc::clone(self.segments.now().in_slot(address.segment_slot())?);
+            let offset = address.offset();
             let (head, _) = any_head(&segment, address, self.alignment)?;
             if let Some(moved) = head.moved {
                 return Some((moved.sequence, moved.ordinal));
             }
-            if !last
-                .as_ref()
-                .is_some_and(|(of, frame)| Arc::ptr_eq(of, &segment) && frame.ordinal(offset).is_some())
-            {
-                last = Some((Arc::clone(&segment), frame_of(&segment, self.alignment, offset).ok()??));
+            let is_in_last_frame = last.as_ref().is_some_and(|(last_segment, frame)| {
+                Arc::ptr_eq(last_segment, &segment) && frame.ordinal(offset).is_some()
+            });
+            if !is_in_last_frame {
+                let Ok(Some(frame)) = frame_of(&segment, self.alignment, offset) else { return None };
+                last = Some((Arc::clone(&segment), frame));
             }
             let (_, frame) = last.as_ref()?;
             Some((frame.header.rank_of(head.subject), frame.ordinal(offset)?))
@@ -124,7 +123,7 @@ impl Entries for LogEntries {
 
     #[inline]
     fn one_shot_reader(&self) -> impl LogReader {
-        OneShotReader { of: &self.segments, table: OnceCell::new(), alignment: self.alignment }
+        OneShotReader { segments: &self.segments, table: OnceCell::new(), alignment: self.alignment }
     }
 
     fn rank(&self, address: Address) -> Option<Rank> {
@@ -190,7 +189,7 @@ impl LogReader for PinnedReader<'_> {
 /// A short-lived reader that fetches the segment table only when it needs an entry.
 #[derive(Debug)]
 struct OneShotReader<'t> {
-    of: &'t SegmentTable,
+    segments: &'t SegmentTable,
     table: OnceCell<Guard<Arc<Table>>>,
     alignment: u64,
 }
@@ -200,7 +199,7 @@ impl OneShotReader<'_> {
     fn table(&self) -> &Table {
         // `get_or_init` takes the first call for a rare one, and does not inline it.
         if self.table.get().is_none() {
-            self.table.set(self.of.now()).ok();
+            self.table.set(self.segments.now()).ok();
         }
         self.table.get().expect("it was just set")
     }
@@ -231,7 +230,7 @@ impl LogReader for OneShotReader<'_> {
     }
 
     fn is_current(&self) -> bool {
-        self.table.get().is_none_or(|table| Arc::ptr_eq(table, &self.of.now()))
+        self.table.get().is_none_or(|table| Arc::ptr_eq(table, &self.segments.now()))
     }
 
     fn renew(&mut self) {
@@ -262,7 +261,8 @@ const SHORT_HEAD_BYTES: u64 = 48;
 
 /// Cache lines to prefetch per entry: enough for all of a short entry, wherever it begins in its first line.
 const LINES_AHEAD: usize = 3;
-/// The same for a row of a range, with a key of several parts. Its first read verifies the whole value.
+/// Cache lines to prefetch per row of a range, whose key may have several parts. Its first read verifies the
+/// whole value.
 const ROW_LINES_AHEAD: usize = 4;
 
 #[cfg_attr(optimized, inline(always))]
@@ -281,7 +281,7 @@ pub(crate) fn reach_entry(segment: &Segment, offset: u64) {
     }
 }
 
-/// The same for a caller that reads only a short key and no value.
+/// Prefetches the entry at `offset` for a caller that reads only a short key and no value.
 #[cfg_attr(optimized, inline(always))]
 pub(crate) fn reach_key(segment: &Segment, offset: u64) {
     if let Some(map) = segment.kept_map() {
@@ -312,7 +312,9 @@ fn with_entry_in<R>(
     if let Some(entry) = plain_entry(segment, address.offset(), alignment) {
         return read(&entry);
     }
-    let (mut read, mut answer) = (Some(read), None);
+    // The slow path takes a `dyn FnMut`, so the `FnOnce` and its result pass through options.
+    let mut read = Some(read);
+    let mut answer = None;
     with_any_entry(segment, address, alignment, &mut |entry| answer = read.take().map(|read| read(entry)));
     answer.expect("even a damaged entry is passed to the reader")
 }
@@ -372,24 +374,24 @@ pub(crate) fn any_head(
     alignment: u64,
 ) -> Option<(EntryHead<'_>, Layout)> {
     let offset = address.offset();
-    let map = segment.kept_map().filter(|_| segment.verify_key(offset, alignment))?;
+    let map = segment.kept_map()?;
+    if !segment.verify_key(offset, alignment) {
+        return None;
+    }
     segment.head_at(map, offset, alignment)
 }
 
 #[cold]
 fn with_any_entry(segment: &Segment, address: Address, alignment: u64, read: &mut dyn FnMut(&Entry<'_>)) {
-    let plain = VersionKind::Value { deadline: None };
     let Some((head, layout)) = any_head(segment, address, alignment) else {
-        let (space, key, commit_position) = (Space::Keys, &b""[..], CommitPosition::Sequence(Sequence(0)));
-        let revision = None;
         return read(&Entry {
-            space,
-            key,
-            kind: plain,
+            space: Space::Keys,
+            key: b"",
+            kind: VersionKind::Value { deadline: None },
             bytes: 0,
             stored_length: 0,
-            commit_position,
-            revision,
+            commit_position: CommitPosition::Sequence(Sequence(0)),
+            revision: None,
             value: None,
             is_damaged: true,
         });
@@ -421,10 +423,10 @@ pub(crate) fn entry_of<'a>(
     head: &EntryHead<'_>,
     layout: &Layout,
 ) -> Entry<'a> {
-    let commit_position =
-        head.moved.map_or(CommitPosition::Offset(segment.log_offset(layout.start)), |moved| {
-            CommitPosition::Sequence(moved.sequence)
-        });
+    let commit_position = match head.moved {
+        Some(moved) => CommitPosition::Sequence(moved.sequence),
+        None => CommitPosition::Offset(segment.log_offset(layout.start)),
+    };
     let value = match (head.place, segment.kept_map()) {
         (Place::Inline { length, checksum } | Place::Compressed { length, checksum }, Some(map))
             if layout.table.is_none() =>
@@ -441,7 +443,9 @@ pub(crate) fn entry_of<'a>(
         }
         _ => None,
     };
-    let (kind, bytes, revision) = (VersionKind::of(head), head.disk_bytes(layout), head.revision);
+    let kind = VersionKind::of(head);
+    let bytes = head.disk_bytes(layout);
+    let revision = head.revision;
     let stored_length = match head.place {
         Place::None => 0,
         Place::Linked(place) => place.length.into(),

@@ -64,17 +64,14 @@ impl StoreState {
         let table = self.log.segments.held();
         let held = table.logs().iter().filter(|log| log.id >= segment.id);
         let held_bytes: u64 = held.map(|log| log.disk_bytes() + table.stream_bytes(log)).sum();
-        held_bytes
-            <= self.log.reserve.free_bytes().map_or(HELD_BYTES_MAX, |free| HELD_BYTES_MAX.min(free / 2))
+        let free_bytes = self.log.reserve.free_bytes();
+        held_bytes <= free_bytes.map_or(HELD_BYTES_MAX, |free| HELD_BYTES_MAX.min(free / 2))
     }
 
-    /// If the test fails, the backup reports a gap at worst.
+    /// Whether a flag is raised. A failed test counts as no, because the backup then reports a gap at worst.
     fn has_flag(&self, flag: Flag) -> bool {
-        self.log
-            .catalog
-            .publisher
-            .get()
-            .is_some_and(|publisher| publisher.flags.is_raised(flag).unwrap_or(false))
+        let Some(publisher) = self.log.catalog.publisher.get() else { return false };
+        publisher.flags.is_raised(flag).unwrap_or(false)
     }
 
     /// Whether a backup is likely to move its hold within seconds.

@@ -49,7 +49,7 @@ struct State {
     dropped: BTreeMap<Keyspace, Sequence>,
     /// The drops whose entries may still be in the index.
     unswept: BTreeSet<(Sequence, Keyspace)>,
-    /// Those of them that still count towards the size of the store.
+    /// The unswept drops that still count towards the size of the store.
     undeducted: BTreeSet<(Sequence, Keyspace)>,
     /// The drops in their order. A name is missing after the sweep, and if the drop came before the open.
     drops: BTreeMap<(Sequence, Keyspace), Option<String>>,
@@ -67,7 +67,7 @@ impl State {
             return registered.unwrap_or(Keyspace::OWN);
         }
         let dropped = self.dropped.keys().next_back().copied();
-        let highest = self.highest.filter(|_| !planted(Bug::RegistrationPassedOver));
+        let highest = if planted(Bug::RegistrationPassedOver) { None } else { self.highest };
         registered.max(dropped).max(highest).unwrap_or(Keyspace::OWN)
     }
 
@@ -173,7 +173,10 @@ impl Namespaces {
 
     /// Records the highest number that the index has an entry of, and why registrations may be missing.
     pub(crate) fn set_recovered(&self, highest: Option<Keyspace>, fault: Option<Error>) {
-        self.change(|state| (state.highest, state.fault) = (highest, fault));
+        self.change(|state| {
+            state.highest = highest;
+            state.fault = fault;
+        });
     }
 
     /// Why some namespaces may be missing.
@@ -214,7 +217,7 @@ impl Namespaces {
     /// namespaces nor the records of their drops.
     pub(crate) fn copy_needs(&self, space: Space, key: &[u8], view: View) -> bool {
         match space {
-            // Nor the records of deleted ranges, which refer to commits of this store.
+            // The records of deleted ranges are left out too, because they refer to commits of this store.
             Space::System => {
                 !key.starts_with(DROPPED) && !key.starts_with(RANGES) && !key.starts_with(DELETED_KEYS)
             }

@@ -16,7 +16,15 @@ use crate::numbers::{LogOffset, Sequence, Timestamp};
 use crate::planted::{Bug, planted};
 
 /// A view in the order of commits. The end of the log grows with the sequence.
-type Pinned = (Sequence, LogOffset, Timestamp);
+type ViewKey = (Sequence, LogOffset, Timestamp);
+
+/// The pins of one view.
+#[derive(Debug)]
+struct PinCount {
+    count: usize,
+    /// The time of the first pin.
+    since: Timestamp,
+}
 
 /// The pinned views of a store, and its history.
 #[derive(Debug)]
@@ -29,15 +37,15 @@ pub(crate) struct Pins {
 #[derive(Debug)]
 struct PinState {
     /// How often each view is pinned, and since when.
-    views: BTreeMap<Pinned, (usize, Timestamp)>,
-    /// The same views in the order of their times. That order differs, because views of older commits can be
-    /// pinned late. It may be empty while there is only one view.
+    views: BTreeMap<ViewKey, PinCount>,
+    /// The pinned views in the order of their times. That order differs from the order of commits, because views of
+    /// older commits can be pinned late. The set may be empty while there is only one view.
     by_time: BTreeSet<(Timestamp, Sequence, LogOffset)>,
     /// The total number of pins.
     count: u64,
     /// The first commit of the history, or of the next one. It never moves back.
     begin: Sequence,
-    /// The view before that commit; `None` while there is no history.
+    /// The view before the commit `begin`; `None` while there is no history.
     before: Option<View>,
     /// The commit that was the newest one when the last history ended; `None` once the next history has moved
     /// its beginning.
@@ -70,23 +78,26 @@ impl PinState {
         if has_others && self.by_time.is_empty() {
             self.by_time.extend(self.views.keys().map(|&(sequence, tail, time)| (time, sequence, tail)));
         }
-        let (pins, _) = self.views.entry((view.sequence, view.tail, view.time)).or_insert_with(|| {
-            if has_others {
-                self.by_time.insert((view.time, view.sequence, view.tail));
+        let pins = match self.views.entry((view.sequence, view.tail, view.time)) {
+            Entry::Occupied(pinned) => pinned.into_mut(),
+            Entry::Vacant(unpinned) => {
+                if has_others {
+                    self.by_time.insert((view.time, view.sequence, view.tail));
+                }
+                unpinned.insert(PinCount { count: 0, since: now })
             }
-            (0, now)
-        });
-        *pins += 1;
+        };
+        pins.count += 1;
     }
 
-    /// Returns whether the view has lost its last pin.
+    /// Removes one pin of a view, and returns whether that was its last pin.
     fn unpin(&mut self, view: View) -> bool {
         let Entry::Occupied(mut pinned) = self.views.entry((view.sequence, view.tail, view.time)) else {
             return false;
         };
-        pinned.get_mut().0 -= 1;
+        pinned.get_mut().count -= 1;
         self.count -= 1;
-        let was_last = pinned.get().0 == 0;
+        let was_last = pinned.get().count == 0;
         if was_last {
             pinned.remove();
             self.by_time.remove(&(view.time, view.sequence, view.tail));
@@ -121,7 +132,7 @@ impl Pins {
         view
     }
 
-    /// The same, unless there are `max` pins already. The error is their number.
+    /// Pins the view that `now` returns, unless there are `max` pins already. The error is their number.
     pub(crate) fn pin_below(&self, max: u64, now: impl FnOnce() -> View) -> Result<View, u64> {
         let mut held = self.held();
         if held.count >= max {
@@ -206,10 +217,12 @@ impl Pins {
     /// Releases a pinned view.
     pub(crate) fn unpin(&self, view: View) {
         let mut held = self.held();
-        if held.unpin(view)
-            && (held.by_time.first().is_none_or(|(time, ..)| *time > view.time)
-                || held.views.keys().next().is_none_or(|(_, tail, _)| *tail > view.tail))
-        {
+        if !held.unpin(view) {
+            return;
+        }
+        let was_oldest = held.by_time.first().is_none_or(|(time, ..)| *time > view.time)
+            || held.views.keys().next().is_none_or(|(_, tail, _)| *tail > view.tail);
+        if was_oldest {
             self.oldest_released.fire();
         }
     }
@@ -219,13 +232,13 @@ impl Pins {
     pub(crate) fn oldest_snapshot(&self, now: impl FnOnce() -> View) -> View {
         let held = self.held();
         let now = now();
-        let view = |(sequence, tail, time): &Pinned| View { sequence: *sequence, tail: *tail, time: *time };
-        let oldest = held.views.keys().next().map(view);
-        let time = held.by_time.first().map(|&(time, ..)| View { time, ..now });
+        let oldest_commit =
+            held.views.keys().next().map(|&(sequence, tail, time)| View { sequence, tail, time });
+        let oldest_time = held.by_time.first().map(|&(time, ..)| View { time, ..now });
         // The base keeps replaced versions until the history begins, but no expired ones.
         let before = held.before.or(held.base.map(|base| base.view(now.time)));
-        let before = before.filter(|_| !planted(Bug::HistoryNotHeld));
-        [oldest, time, before].into_iter().flatten().fold(now, |least, view| View {
+        let before = if planted(Bug::HistoryNotHeld) { None } else { before };
+        [oldest_commit, oldest_time, before].into_iter().flatten().fold(now, |least, view| View {
             sequence: least.sequence.min(view.sequence),
             tail: least.tail.min(view.tail),
             time: least.time.min(view.time),
@@ -247,7 +260,7 @@ impl Pins {
     /// The oldest pinned commit, and since when it has been pinned.
     pub(crate) fn oldest(&self) -> Option<(Sequence, Timestamp)> {
         let held = self.held();
-        held.views.first_key_value().map(|((sequence, ..), (_, since))| (*sequence, *since))
+        held.views.first_key_value().map(|((sequence, ..), pins)| (*sequence, pins.since))
     }
 
     /// The commit before the history, if there is one.
@@ -271,9 +284,9 @@ mod order_tests {
             time: Timestamp(time),
         };
         let pins = Pins::new(Sequence(1));
-        [view(1, 50), view(2, 20), view(2, 20), view(3, 30)]
-            .into_iter()
-            .for_each(|view| pins.pin_again(view));
+        for view in [view(1, 50), view(2, 20), view(2, 20), view(3, 30)] {
+            pins.pin_again(view);
+        }
         for (released, oldest) in
             [(view(2, 20), view(1, 20)), (view(2, 20), view(1, 30)), (view(3, 30), view(1, 50))]
         {

@@ -72,7 +72,7 @@ impl ReplayedHistory {
         Some(cached)
     }
 
-    /// Whether a replayed state exists. It opens streams by their names, so their files must stay.
+    /// Whether a replayed state exists. Such a state opens streams by their names, so their files must stay.
     pub(crate) fn is_open(&self) -> bool {
         self.states().all.iter().any(|state| state.strong_count() > 0)
     }

@@ -80,10 +80,13 @@ impl StoreState {
         let retention = *self.retention.lock().unwrap_or_else(PoisonError::into_inner);
         let Retention::Age(age) = retention else { return None };
         // `apply_retention` reports an unreadable frame.
-        let mut oldest = self.oldest_place(&mut self.batches.oldest_place()).ok()??;
+        let Ok(Some(mut oldest)) = self.locate_oldest(&mut self.batches.oldest_location()) else {
+            return None;
+        };
         if self.first_to_retain(oldest.header.sequence.next()) == oldest.header.sequence {
-            // It stays as long as the next commit.
-            oldest = self.find_commit(oldest.header.sequence.next(), None).ok()??;
+            // The oldest commit stays as long as the next commit, whose undo needs it.
+            let Ok(Some(next)) = self.find_commit(oldest.header.sequence.next(), None) else { return None };
+            oldest = next;
         }
         let is_watched = self.wakeups.has_watches()
             && oldest.log_end() > self.window_start(self.published.tail(), self.watched_bytes());
@@ -135,6 +138,7 @@ impl StoreState {
     fn drop_outside_window(&self, retention: Retention, tail: LogOffset) -> Result<()> {
         let watched_bytes = self.watched_bytes();
         let is_watched = watched_bytes > 0;
+        // The commits that end after this offset stay for the watches.
         let watched = if is_watched { self.window_start(tail, watched_bytes) } else { tail };
         match retention {
             Retention::All => Ok(()),
@@ -163,15 +167,16 @@ impl StoreState {
 
     /// The bytes of the retained commits before `tail`; `None` if there is none.
     pub(crate) fn retained_bytes(&self, tail: LogOffset) -> Result<Option<u64>> {
-        let Some(oldest) = self.oldest_place(&mut self.batches.oldest_place())? else { return Ok(None) };
+        let Some(oldest) = self.locate_oldest(&mut self.batches.oldest_location())? else { return Ok(None) };
         Ok(Some(tail.0.saturating_sub(oldest.log_offset.0) + self.linked_bytes_from(oldest.segment)))
     }
 
-    /// Drops commits until only the window before `tail` is left. `window` gets the number of retained bytes.
-    fn drop_outside_bytes(&self, tail: LogOffset, window: impl Fn(u64) -> u64) -> Result<()> {
+    /// Drops commits until only the window before `tail` is left. `window_for` gets the number of retained bytes, and
+    /// returns the length of the window.
+    fn drop_outside_bytes(&self, tail: LogOffset, window_for: impl Fn(u64) -> u64) -> Result<()> {
         let Some(kept) = self.retained_bytes(tail)? else { return Ok(()) };
         let fits = |window: u64| kept <= window.saturating_add(window / LAG_DIVISOR);
-        let mut window = window(kept);
+        let mut window = window_for(kept);
         if !fits(window) {
             window = window.saturating_add(self.bytes_for_undo());
         }
@@ -217,34 +222,34 @@ impl StoreState {
 
     /// Drops the oldest commits, for which `is_before` is true.
     fn drop_while(&self, is_before: impl Fn(&CommitLocation) -> bool) -> Result<()> {
-        let mut held = self.batches.oldest_place();
-        let mut found = self.oldest_place(&mut held)?;
+        let mut cached = self.batches.oldest_location();
+        let mut found = self.locate_oldest(&mut cached)?;
         let search = CommitSearch::new(self.log.segments.held());
         let mut steps = 0;
-        while let Some(place) = found.filter(|place| is_before(place)) {
+        while let Some(commit) = found.filter(|commit| is_before(commit)) {
             found = if steps < LINEAR_STEPS {
-                search.next_from(place.segment, place.end())?
+                search.next_from(commit.segment, commit.end())?
             } else {
                 search.first_not(&is_before)?
             };
             steps += 1;
         }
-        let retention_watermark = found.map_or_else(|| self.batches.next(), |place| place.header.sequence);
+        let retention_watermark = found.map_or_else(|| self.batches.next(), |commit| commit.header.sequence);
         self.batches.prune(self.first_to_retain(retention_watermark));
-        *held = found;
+        *cached = found;
         Ok(())
     }
 
-    /// The position of the oldest retained commit; `None` if there is none.
-    fn oldest_place(&self, held: &mut Option<CommitLocation>) -> Result<Option<CommitLocation>> {
+    /// The position of the oldest retained commit; `None` if there is none. Renews `cached` if that is out of date.
+    fn locate_oldest(&self, cached: &mut Option<CommitLocation>) -> Result<Option<CommitLocation>> {
         let retention_watermark = self.batches.oldest_or_next();
         if !self.batches.retains(retention_watermark) {
             return Ok(None);
         }
-        if held.is_none_or(|place| place.header.sequence != retention_watermark) {
-            *held = self.find_commit(retention_watermark, None)?;
+        if cached.is_none_or(|commit| commit.header.sequence != retention_watermark) {
+            *cached = self.find_commit(retention_watermark, None)?;
         }
-        Ok(*held)
+        Ok(*cached)
     }
 
     /// The position of a commit; `None` if it is not retained, or no longer. `hint` is the end of the
@@ -258,16 +263,16 @@ impl StoreState {
             return Ok(None);
         }
         let search = CommitSearch::new(self.log.segments.held());
-        let is_it = |place: &CommitLocation| place.header.sequence == sequence;
+        let is_wanted = |commit: &CommitLocation| commit.header.sequence == sequence;
         let mut found = match hint {
             Some((segment, offset)) => search.next_from(segment, offset),
             None => Ok(None),
         };
-        if !matches!(&found, Ok(Some(place)) if is_it(place)) {
-            found = search.first_not(|place| place.header.sequence < sequence);
+        if !matches!(&found, Ok(Some(commit)) if is_wanted(commit)) {
+            found = search.first_not(|commit| commit.header.sequence < sequence);
         }
         match found {
-            Ok(Some(place)) if is_it(&place) => Ok(Some(place)),
+            Ok(Some(commit)) if is_wanted(&commit) => Ok(Some(commit)),
             // The commit was dropped and compacted meanwhile.
             _ if !self.batches.retains(sequence) => Ok(None),
             Ok(_) => {

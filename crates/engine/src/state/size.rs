@@ -33,7 +33,7 @@ pub(crate) struct Size {
     pub(crate) evicted_entries: AtomicU64,
     /// The last measurement.
     measured_bytes: AtomicU64,
-    /// Its part in the protected namespaces, if the store evicts.
+    /// The part of the last measurement that is in the protected namespaces, if the store evicts.
     measured_protected_bytes: AtomicU64,
     /// The growth of the last refused write, until a measurement finds room for it.
     refused_bytes: AtomicU64,
@@ -49,7 +49,7 @@ pub(crate) struct Budget {
     pub(crate) free_bytes: u64,
     /// The most bytes that the earlier commits of the current group add. No measurement sees them yet.
     pub(crate) pending_bytes: u64,
-    /// Their part in the protected namespaces.
+    /// The part of `pending_bytes` that is in the protected namespaces.
     pub(crate) pending_protected_bytes: u64,
     /// The counted overhead of one entry, at the last measurement.
     pub(crate) entry_overhead: u64,

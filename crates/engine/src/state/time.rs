@@ -79,7 +79,8 @@ impl StoreTime {
             return Timestamp(self.offset.load(Ordering::Relaxed));
         }
         // The wall clock is read first, so a pause of this thread cannot look like a jump forwards.
-        let (wall, monotonic) = (self.clock.wall_ns(), self.clock.monotonic_ns());
+        let wall = self.clock.wall_ns();
+        let monotonic = self.clock.monotonic_ns();
         let wall_offset = wall.saturating_sub(monotonic);
         let offset = self.offset.load(Ordering::Relaxed);
         let offset = if wall_offset > offset {

@@ -30,13 +30,13 @@ const OVERHEAD_BYTES: u64 = 32;
 pub(crate) struct Span {
     first: Sequence,
     last: Sequence,
-    /// The wall clock at the last one, because the store time of an idle replica stands still.
+    /// The wall clock at the last delete, because the store time of an idle replica stands still.
     wall_ns: u64,
     /// The most data that the store had before any delete since the first.
     peak_bytes: u64,
-    /// The sum of all deletes since the first, up to that peak. It would otherwise grow forever in a trimmed log.
+    /// The sum of all deletes since the first, up to `peak_bytes`. It would otherwise grow forever in a trimmed log.
     deleted_bytes: u64,
-    /// Whether the batch log was empty before the first one.
+    /// Whether the batch log was empty before the first delete.
     begins_log: bool,
 }
 
@@ -47,7 +47,7 @@ pub(crate) struct UndoWindow {
     last: Sequence,
     /// Whether the state before `first` is readable although the batch log lacks that commit.
     has_base: bool,
-    /// About the bytes that their undo would write.
+    /// About the bytes that the undo of these commits would write.
     pub(crate) deleted_bytes: u64,
     /// The time after which the window shrinks or ends.
     pub(crate) time_left: Duration,
@@ -58,9 +58,10 @@ pub(crate) fn log_bytes(entries: u64, size: u64) -> u64 {
     size + OVERHEAD_BYTES * entries
 }
 
+/// The value of the record at [`KEY`]: six little-endian words for each span, in the order of its fields.
 pub(crate) fn encode(spans: &[Span]) -> Vec<u8> {
-    let words = spans.iter().flat_map(|it| {
-        [it.first.0, it.last.0, it.wall_ns, it.peak_bytes, it.deleted_bytes, it.begins_log.into()]
+    let words = spans.iter().flat_map(|span| {
+        [span.first.0, span.last.0, span.wall_ns, span.peak_bytes, span.deleted_bytes, span.begins_log.into()]
     });
     words.flat_map(u64::to_le_bytes).collect()
 }
@@ -77,7 +78,9 @@ fn decode(bytes: &[u8]) -> Vec<Span> {
             begins_log: flag != 0,
         }
     };
-    bytes.as_chunks().0.as_chunks().0.iter().map(span).collect()
+    let (words, _) = bytes.as_chunks::<8>();
+    let (spans, _) = words.as_chunks::<6>();
+    spans.iter().map(span).collect()
 }
 
 impl StoreState {
@@ -153,23 +156,24 @@ impl StoreState {
         }
     }
 
-    /// A stated limit on the history and a nearly full disk put space first.
+    /// Whether the store may keep data for an undo. A stated limit on the history and a nearly full disk put
+    /// space first.
     pub(crate) fn can_afford_undo(&self) -> bool {
         let retention = *self.retention.lock().unwrap_or_else(PoisonError::into_inner);
-        !matches!(retention, Retention::Commits(0) | Retention::Bytes(0))
-            && self.history_bytes.is_none_or(|bytes| bytes == u64::MAX)
-            && self
-                .log
-                .reserve
-                .free_bytes()
-                .is_some_and(|free| free >= SEGMENTS_LEFT * self.options.segment_bytes)
+        let retains_nothing = matches!(retention, Retention::Commits(0) | Retention::Bytes(0));
+        let limits_history = self.history_bytes.is_some_and(|bytes| bytes != u64::MAX);
+        if retains_nothing || limits_history {
+            return false;
+        }
+        self.log.reserve.free_bytes().is_some_and(|free| free >= SEGMENTS_LEFT * self.options.segment_bytes)
     }
 
     fn oldest_undoable(&self) -> Sequence {
         self.batches.oldest_or_next().max(self.replayed.first())
     }
 
-    /// A clock that was set back must not keep the entries for years.
+    /// The time since the last delete of a span. It is the distance in either direction, because a clock that was
+    /// set back must not keep the entries for years.
     fn age_ns(&self, span: &Span) -> u64 {
         self.environment.clock.wall_ns().abs_diff(span.wall_ns)
     }

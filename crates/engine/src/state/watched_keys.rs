@@ -19,13 +19,15 @@ pub(crate) struct WatchedKeys {
 impl WatchedKeys {
     pub(crate) fn contains(&self, key: &[u8]) -> bool {
         let has_prefix = if self.is_single { key == self.prefix } else { key.starts_with(&self.prefix) };
-        let bounds = (self.bounds.0.as_ref().map(Vec::as_slice), self.bounds.1.as_ref().map(Vec::as_slice));
+        let (lower, upper) = &self.bounds;
+        let bounds = (lower.as_ref().map(Vec::as_slice), upper.as_ref().map(Vec::as_slice));
         has_prefix && RangeBounds::<[u8]>::contains(&bounds, key)
     }
 
     /// Whether `key` is below all watched keys.
     pub(crate) fn begin_after(&self, key: &[u8]) -> bool {
-        let lower = self.bounds.0.as_ref().map(Vec::as_slice);
+        let (lower, _) = &self.bounds;
+        let lower = lower.as_ref().map(Vec::as_slice);
         key < &self.prefix[..] || !RangeBounds::<[u8]>::contains(&(lower, Bound::Unbounded), key)
     }
 }

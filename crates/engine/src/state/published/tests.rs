@@ -13,7 +13,8 @@ fn loom_a_published_sequence_implies_its_commit_and_its_end_of_the_log() {
         let published = Arc::new(Published::new(Sequence(0), LogOffset(100)));
         // Represents the indexes and the batch log, whose accesses have no ordering of their own here.
         let indexed = Arc::new(AtomicU64::new(0));
-        let (publisher, index) = (Arc::clone(&published), Arc::clone(&indexed));
+        let publisher = Arc::clone(&published);
+        let index = Arc::clone(&indexed);
         let writer = thread::spawn(move || {
             for sequence in 1..=2 {
                 index.store(sequence, Ordering::Relaxed);

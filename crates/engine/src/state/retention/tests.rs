@@ -74,7 +74,9 @@ fn a_window_of_bytes_is_kept_whole_and_little_more() {
 fn a_window_of_commits_is_exact() {
     let world = world(Retention::Commits(30));
     let store = world.options.open(STORE).unwrap();
-    (1..=500).for_each(|number| put(&store, number));
+    for number in 1..=500 {
+        put(&store, number);
+    }
     store.compact().unwrap();
     check(&store, Sequence(471));
     store.close().unwrap();
@@ -101,7 +103,9 @@ fn a_window_of_time_is_exact() {
 fn retention_all_keeps_every_commit_and_an_empty_window_keeps_none() {
     let all = world(Retention::All);
     let store = all.options.open(STORE).unwrap();
-    (1..=300).for_each(|number| put(&store, number));
+    for number in 1..=300 {
+        put(&store, number);
+    }
     store.compact().unwrap();
     assert_eq!(store.oldest_batch(), Some(Sequence(1)));
     store.close().unwrap();
@@ -124,9 +128,13 @@ fn a_retained_commit_takes_no_memory() {
         while store.locked().maintenance.maintain_index(Duration::MAX) {}
         store.stats().index_bytes
     };
-    (1..=100).for_each(|number| put(&store, number));
+    for number in 1..=100 {
+        put(&store, number);
+    }
     let before = memory(&store);
-    (1..=4000).for_each(|number| put(&store, number));
+    for number in 1..=4000 {
+        put(&store, number);
+    }
     let after = memory(&store);
     assert!(after < before + 4000 * 8, "4,000 commits took {} bytes", after - before);
 }

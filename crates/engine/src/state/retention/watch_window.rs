@@ -12,7 +12,7 @@ pub(crate) const WATCHED_BYTES: u64 = 16 << 20;
 #[derive(Debug, Default)]
 pub(crate) struct WatchWindow {
     longest_write_bytes: AtomicU64,
-    /// The bytes of the writes after that one.
+    /// The bytes of the writes after the longest write.
     later_bytes: AtomicU64,
     /// The surplus of the history when its first commit last had to stay for the watches, or 0.
     pub(crate) tolerated_surplus: AtomicU64,

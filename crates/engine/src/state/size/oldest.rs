@@ -63,13 +63,13 @@ struct Candidate {
 
 /// The result of a search so far.
 #[derive(Default)]
-struct Found {
+struct Selection {
     entries: Vec<OldEntry>,
     bytes: u64,
     key_bytes: usize,
 }
 
-impl Found {
+impl Selection {
     fn is_enough(&self, wanted_bytes: u64) -> bool {
         self.bytes >= wanted_bytes || self.entries.len() >= ENTRIES_MAX || self.key_bytes >= KEY_BYTES_MAX
     }
@@ -85,14 +85,14 @@ impl StoreState {
     /// The oldest entries outside the protected namespaces, up to `wanted_bytes` or as many as suit one commit. Skips
     /// the hashes of the index that `is_spared` accepts. No commit may run meanwhile.
     pub(crate) fn oldest_entries(&self, wanted_bytes: u64, is_spared: impl Fn(u64) -> bool) -> Vec<OldEntry> {
-        let mut found = Found::default();
+        let mut selection = Selection::default();
         if wanted_bytes > 0 {
             self.visit_oldest(is_spared, |entry| {
-                found.push(entry);
-                found.is_enough(wanted_bytes)
+                selection.push(entry);
+                selection.is_enough(wanted_bytes)
             });
         }
-        found.entries
+        selection.entries
     }
 
     /// Whether the keys with a lease leave `bytes` to evict. No commit may run meanwhile.
@@ -130,13 +130,17 @@ impl StoreState {
                     }
                 }
             }
-            live.into_iter().rev().for_each(|candidate| listing.candidates.push_front(candidate));
+            // The live entries stay listed, in their order, because their eviction may fail.
+            for candidate in live.into_iter().rev() {
+                listing.candidates.push_front(candidate);
+            }
             if has_enough {
                 break;
             }
         }
     }
 
+    /// Takes the oldest candidate of a segment from its listing, and lists further frames if there is none.
     fn next_candidate(&self, segment: &Segment, listing: &mut Listing) -> Option<Candidate> {
         while listing.candidates.is_empty() && listing.end < segment.end() {
             let bytes_max = if segment.kind == SegmentKind::Log { STEP_BYTES } else { u64::MAX };

@@ -46,7 +46,7 @@ impl StoreState {
     pub(crate) fn protected_bytes(&self) -> u64 {
         // A namespace whose registration is damaged has no name, and so no protection.
         let keyspaces = PROTECTED.map(|name| self.namespaces.find(name).ok().flatten());
-        self.index
-            .with_sizes(|sizes| keyspaces.into_iter().flatten().map(|keyspace| sizes.of(keyspace)).sum())
+        let keyspaces = keyspaces.into_iter().flatten();
+        self.index.with_sizes(|sizes| keyspaces.map(|keyspace| sizes.of(keyspace)).sum())
     }
 }

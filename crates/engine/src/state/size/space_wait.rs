@@ -23,19 +23,20 @@ const PAUSE: Duration = Duration::from_millis(2);
 /// The requests of the waiting writes, which the task that frees space serves.
 #[derive(Debug, Default)]
 pub(crate) struct SpaceRequests {
-    /// Wakes that task.
+    /// Wakes the task that frees space.
     pub(crate) is_due: Trigger,
     progress: Mutex<Progress>,
 }
 
 #[derive(Debug, Default)]
 struct Progress {
-    /// The number of the last request, and of the last one that a whole compaction has followed.
+    /// The number of the last request.
     requested: u64,
+    /// The number of the last request that a whole compaction has followed.
     served: u64,
     /// The bytes that all compactions have freed, as a write last saw them.
     reclaimed_bytes: u64,
-    /// The monotonic time until which those bytes may still be on their way.
+    /// The monotonic time until which the freed bytes may still be on their way back to the disk.
     released_at_ns: u64,
 }
 
@@ -57,7 +58,7 @@ impl SpaceRequests {
         self.progress().served = requested;
     }
 
-    /// Returns the number of the new request.
+    /// Adds a request, and returns its number.
     fn add(&self) -> u64 {
         let mut progress = self.progress();
         progress.requested += 1;
@@ -118,7 +119,11 @@ impl StreamWait {
     /// could take the blocks that the reserve releases for the compaction.
     pub(crate) fn until_fits(&mut self, bytes: u64) {
         let Some(state) = self.store.upgrade() else { return };
-        while !state.log.reserve.has_space_for(bytes) && self.wait.wait(&state) {}
+        while !state.log.reserve.has_space_for(bytes) {
+            if !self.wait.wait(&state) {
+                break;
+            }
+        }
     }
 
     /// Runs `step`, and runs it again whenever a compaction has freed space after it found the disk full.
@@ -126,7 +131,11 @@ impl StreamWait {
         loop {
             let result = step();
             let is_full = result.as_ref().is_err_and(|error| error.kind() == ErrorKind::DiskFull);
-            if !is_full || !self.store.upgrade().is_some_and(|state| self.wait.wait(&state)) {
+            if !is_full {
+                return result;
+            }
+            let Some(state) = self.store.upgrade() else { return result };
+            if !self.wait.wait(&state) {
                 return result;
             }
         }

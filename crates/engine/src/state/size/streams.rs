@@ -10,6 +10,8 @@ use crate::format::keyspace::Keyspace;
 use crate::format::segment_header::SegmentKind;
 use crate::format::space::Space;
 use crate::index::{IndexKey, KeyBuffer};
+use crate::log::segment::Segment;
+use crate::log::segment_table::Table;
 use crate::numbers::SegmentId;
 use crate::state::store_state::StoreState;
 
@@ -30,26 +32,13 @@ impl StoreState {
             *listed = StreamKeys::default();
             return 0;
         }
-        let StreamKeys { keys, ends } = &mut *listed;
-        let former_ends = std::mem::take(ends);
-        for segment in
-            table.all().filter(|segment| segment.kind.has_frames() && !segment.streams().is_empty())
-        {
-            let from = former_ends.get(&segment.id).copied().unwrap_or(0);
-            let end = self.each_head("measuring the streams", segment, from, u64::MAX, &mut |_, head, _| {
-                if let Place::External { .. } = head.place {
-                    let mut buffer = KeyBuffer::default();
-                    let (space, key) = IndexKey::encode(head.subject, &mut buffer);
-                    keys.insert((space, key.to_vec()));
-                }
-            });
-            ends.insert(segment.id, end);
-        }
+        self.list_stream_keys(&table, &mut listed);
         let view = self.view();
         // A commit that is not published yet may have put one of the keys.
         let is_published = table.logs().iter().all(|log| log.last_sequence() <= view.sequence.0);
+        // Adds up the live streams, and forgets the keys that certainly have none.
         let mut bytes = 0;
-        keys.retain(|(space, key)| {
+        listed.keys.retain(|(space, key)| {
             let keyspace = space.keyspace(key);
             if !space.is_versioned() || !self.namespaces.is_visible(keyspace, view) {
                 return false;
@@ -65,5 +54,22 @@ impl StoreState {
             true
         });
         bytes
+    }
+
+    /// Adds the keys of the streams in the frames that have not been read yet.
+    fn list_stream_keys(&self, table: &Table, StreamKeys { keys, ends }: &mut StreamKeys) {
+        let former_ends = std::mem::take(ends);
+        let has_streams = |segment: &Segment| segment.kind.has_frames() && !segment.streams().is_empty();
+        for segment in table.all().filter(|segment| has_streams(segment)) {
+            let from = former_ends.get(&segment.id).copied().unwrap_or(0);
+            let end = self.each_head("measuring the streams", segment, from, u64::MAX, &mut |_, head, _| {
+                if let Place::External { .. } = head.place {
+                    let mut buffer = KeyBuffer::default();
+                    let (space, key) = IndexKey::encode(head.subject, &mut buffer);
+                    keys.insert((space, key.to_vec()));
+                }
+            });
+            ends.insert(segment.id, end);
+        }
     }
 }

@@ -31,7 +31,9 @@ fn loom_f17_store_time_never_runs_backwards_from_thread_to_thread() {
         let time = Arc::new(StoreTime::new(PlainArc::<Wall>::clone(&wall), Timestamp(0)));
         let observed = Arc::new(AtomicU64::new(0));
         let threads = [20, 30].map(|set| {
-            let (wall, time, observed) = (PlainArc::clone(&wall), Arc::clone(&time), Arc::clone(&observed));
+            let wall = PlainArc::clone(&wall);
+            let time = Arc::clone(&time);
+            let observed = Arc::clone(&observed);
             thread::spawn(move || {
                 wall.0.store(set, Ordering::Relaxed);
                 let before = observed.load(Ordering::Acquire);
