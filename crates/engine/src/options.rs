@@ -119,7 +119,7 @@ pub struct Options {
     pub(crate) create: bool,
     pub(crate) shared: bool,
     pub(crate) join_shared: bool,
-    /// In an open store: whether it is shared only for this reason.
+    /// In an open store: whether it is shared only because of [`Options::admit_shared()`].
     pub(crate) admit_shared: bool,
     pub(crate) is_interrupted: fn() -> bool,
     pub(crate) on_warning: Option<fn(&str)>,
@@ -148,6 +148,7 @@ pub(crate) enum Warning {
     SharedFolder,
     Alignment,
     ConvertedBound,
+    /// A backup has held back a compaction.
     HeldLog,
 }
 
@@ -315,7 +316,8 @@ impl Options {
     /// do not count this run as a writer with `shared`.
     #[doc(hidden)]
     pub fn admit_shared(mut self) -> Self {
-        (self.join_shared, self.admit_shared) = (true, true);
+        self.join_shared = true;
+        self.admit_shared = true;
         self
     }
 
@@ -517,9 +519,10 @@ impl Options {
                 result => return result,
             };
             let waited = Duration::from_nanos(clock.monotonic_ns().saturating_sub(begun));
-            let Some(left) = self.lock_timeout.checked_sub(waited).filter(|left| !left.is_zero()) else {
+            let left = self.lock_timeout.saturating_sub(waited);
+            if left.is_zero() {
                 return Err(self.with_wait_time(refused));
-            };
+            }
             clock.sleep(pause.min(left));
             pause = (pause * 2).min(LOCK_PAUSE_MAX);
         }

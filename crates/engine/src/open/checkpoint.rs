@@ -55,7 +55,7 @@ pub(super) struct Replayed {
     /// The checkpoint that was used, and its index.
     pub(super) checkpoint: Option<Arc<IndexSource>>,
     pub(super) checkpoint_index: Option<Index<LogEntries>>,
-    /// The range tombstones that hide entries in that index.
+    /// The range tombstones that hide entries in `checkpoint_index`.
     pub(super) live_ranges: Vec<RangeId>,
 }
 
@@ -142,14 +142,13 @@ pub(super) fn recover_from(
         let segments = Arc::new(SegmentTable::default());
         let Some(file) = checkpoint else {
             segments.change(recovered.segments.iter().cloned(), &[]);
-            let live_ranges = Vec::new();
             return Ok(Replayed {
                 recovered,
                 segments,
                 builder,
                 checkpoint: None,
                 checkpoint_index: None,
-                live_ranges,
+                live_ranges: Vec::new(),
             });
         };
         segments.set_next_slot(file.head.next_slot);
@@ -171,7 +170,9 @@ pub(super) fn recover_from(
                 live_ranges,
             });
         }
-        (checkpointed.covered, checkpoint) = (None, None);
+        // No index can be built from the checkpoint, so the second round reads the whole log.
+        checkpointed.covered = None;
+        checkpoint = None;
     }
 }
 
@@ -207,29 +208,25 @@ fn live_ranges_of(file: &CheckpointFile) -> Option<Vec<RangeId>> {
 /// The index in a checkpoint; `None` if it cannot be built.
 fn index_of(source: &Arc<IndexSource>) -> Option<Index<LogEntries>> {
     let file = &source.file;
-    let mapped = [SectionKind::SystemRun, SectionKind::Deadlines];
-    if !mapped
-        .into_iter()
-        .flat_map(|kind| file.of_kind(kind))
-        .all(|section| file.verify(section, source.helpers))
-    {
-        return None;
+    // The index uses these sections straight from the map of the file.
+    for kind in [SectionKind::SystemRun, SectionKind::Deadlines] {
+        if !file.of_kind(kind).all(|section| file.verify(section, source.helpers)) {
+            return None;
+        }
     }
     let buckets = file.tuples(SectionKind::Collisions)?;
     let (buckets, []) = buckets.as_chunks::<2>() else { return None };
-    let bucket_entry = |[[hash, address], [sequence, ordinal]]: &[[u64; 2]; 2]| {
-        let rank = (Sequence(*sequence), u32::try_from(*ordinal).ok()?);
-        Some(BucketEntry { hash: *hash, address: Address::checked(*address)?, rank })
-    };
-    let tombstone = |[hash, address]: [u64; 2]| Some((hash, Address::checked(address)?));
     let deadlines = match file.of_kind(SectionKind::Deadlines).next() {
         Some(section) => {
-            file.words(section, 0, usize::try_from(file.table.sections[section].length / 8).ok()?)?
+            let words = usize::try_from(file.table.sections[section].length / 8).ok()?;
+            file.words(section, 0, words)?
         }
         None => Slab::default(),
     };
     let counts: Vec<[u64; 3]> = file.tuples(SectionKind::KeyCounts)?;
-    if counts.iter().try_fold(file.head.live, |rest, [_, live, _]| rest.checked_sub(*live)) != Some(0) {
+    // The live keys of all keyspaces must add up to the number in the head.
+    let uncounted = counts.iter().try_fold(file.head.live, |rest, [_, live, _]| rest.checked_sub(*live));
+    if uncounted != Some(0) {
         return None;
     }
     let parts = IndexParts {
@@ -241,11 +238,19 @@ fn index_of(source: &Arc<IndexSource>) -> Option<Index<LogEntries>> {
         counts,
         deadlines,
         buckets: buckets.iter().map(bucket_entry).collect::<Option<_>>()?,
-        tombstones: file
-            .tuples(SectionKind::Tombstones)?
-            .into_iter()
-            .map(tombstone)
-            .collect::<Option<_>>()?,
+        tombstones: tombstones_of(file)?,
     };
     Index::of_parts(source.secret, source.entries.clone(), parts, source.helpers)
+}
+
+/// The hashes and the addresses of the tombstones in the index of a checkpoint; `None` if they are unreadable.
+fn tombstones_of(file: &CheckpointFile) -> Option<Vec<(u64, Address)>> {
+    let tombstone = |[hash, address]: [u64; 2]| Some((hash, Address::checked(address)?));
+    file.tuples(SectionKind::Tombstones)?.into_iter().map(tombstone).collect()
+}
+
+/// Decodes an entry of a collision bucket, which takes two pairs of words.
+fn bucket_entry([[hash, address], [sequence, ordinal]]: &[[u64; 2]; 2]) -> Option<BucketEntry> {
+    let rank = (Sequence(*sequence), u32::try_from(*ordinal).ok()?);
+    Some(BucketEntry { hash: *hash, address: Address::checked(*address)?, rank })
 }

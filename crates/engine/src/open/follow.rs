@@ -5,7 +5,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use super::load::{Role, begin_writes, check_end, identity_of, load, resume_and_publish};
+use super::load::{Intent, Role, begin_writes, check_end, identity_of, load, resume_and_publish};
 use super::observe::{Observation, ReaderLock, map_bytes, observe};
 use super::open_store::OpenStore;
 use super::ranges::live_tombstones;
@@ -32,7 +32,7 @@ use crate::write::range_tombstones::read_range_tombstones;
 pub(crate) struct PinnedStore {
     pub(crate) store: OpenStore,
     pub(crate) head: Option<Head>,
-    /// The version of the head from before that moment.
+    /// The version of the head from before the moment of this state.
     pub(crate) version: u64,
     /// See [`Observation::may_become_stale`].
     pub(crate) may_become_stale: bool,
@@ -56,16 +56,10 @@ impl PinnedStore {
             let flags = Arc::new(required_flags(dir, options)?);
             let Observation { log, head, version, may_become_stale } = observe(&flags, options)?;
             let scanned_epoch = log.as_ref().filter(|log| log.frame.is_none()).map(|log| log.catalog.epoch);
-            let (identity, lock) =
-                (identity_of(dir, options, true)?, Box::new(ReaderLock(Arc::clone(&flags))));
-            match load(
-                dir.to_owned(),
-                identity,
-                options,
-                Role::Reader(log.map(Box::new)),
-                RecoveryPolicy::Refuse,
-                lock,
-            ) {
+            let identity = identity_of(dir, options, Intent::Read)?;
+            let lock = Box::new(ReaderLock(Arc::clone(&flags)));
+            let role = Role::Reader(log.map(Box::new));
+            match load(dir.to_owned(), identity, options, role, RecoveryPolicy::Refuse, lock) {
                 Ok((maintenance, log)) => {
                     // With this flag, the next writer begins a new segment, which gets a new map.
                     if !may_become_stale {
@@ -103,7 +97,10 @@ impl OpenStore {
     /// Lets a deposed leader follow its successor, so that its watches miss nothing. `None` if it cannot.
     pub(crate) fn demote(&self, head: &Head) -> Option<Replayer> {
         let state = &self.state;
-        let writer = self.committer.writer().take().filter(|_| state.lifecycle.poisoned.get().is_none())?;
+        let writer = self.committer.writer().take()?;
+        if state.lifecycle.poisoned.get().is_some() {
+            return None;
+        }
         writer.active.segment.set_end(writer.active.tail);
         let flags = Arc::clone(&state.log.catalog.publisher.get()?.flags);
         // The open of the next generation reports any lasting error.
@@ -116,8 +113,8 @@ impl OpenStore {
         let state = &self.state;
         // A member that has lost a part of its index would refuse the commits of all others.
         state.verify_checkpoint()?;
-        let identity = identity_of(&state.dir, &state.options, false)?;
-        check_end(&state.dir, &identity, &recovered, false)?;
+        let identity = identity_of(&state.dir, &state.options, Intent::Write)?;
+        check_end(&state.dir, &identity, &recovered, Intent::Write)?;
         let checkpoint = super::checkpoint::newest_fitting(state, &recovered.catalog)?;
         state.log.feature_flags.reload(&identity, &state.log.catalog);
         state.log.reserve.reload();
@@ -131,17 +128,16 @@ impl OpenStore {
             reserve: Arc::clone(&state.log.reserve),
             sealer: Arc::new(Sealer::new(Sealing::AtOnce, state.options.segment_bytes)),
         };
-        let (publisher, errors) = (lock.publisher.clone(), &state.background_errors);
         let writer = resume_and_publish(
             &context,
             recovered,
             &mut Ignore,
-            publisher,
+            lock.publisher.clone(),
             &state.lifecycle.fence,
             &state.options,
-            errors,
+            &state.background_errors,
         )?;
-        let ranges = read_range_tombstones(&state.index).0;
+        let (ranges, _) = read_range_tombstones(&state.index);
         let committer = Committer {
             buffers: Default::default(),
             state: Arc::clone(state),
@@ -156,8 +152,11 @@ impl OpenStore {
         let maintenance = Maintenance::new(Arc::new(committer), checkpoints);
         self.retire();
         state.lifecycle.begin_writing(Box::new(lock));
-        begin_writes(&maintenance, checkpoint.as_deref())
-            .and_then(|()| Self::start(maintenance))
-            .inspect_err(|_| state.lifecycle.unlock())
+        let promoted =
+            begin_writes(&maintenance, checkpoint.as_deref()).and_then(|()| Self::start(maintenance));
+        if promoted.is_err() {
+            state.lifecycle.unlock();
+        }
+        promoted
     }
 }

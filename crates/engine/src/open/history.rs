@@ -10,7 +10,7 @@ use std::sync::{Arc, TryLockError};
 use std::time::Duration;
 
 use super::follow::PinnedStore;
-use super::load::{Role, identity_of, load};
+use super::load::{Intent, Role, identity_of, load};
 use super::open_store::OpenStore;
 use crate::env::Lock;
 use crate::error::Result;
@@ -23,7 +23,7 @@ use crate::state::store_state::StoreState;
 /// The pause between two attempts to take the compaction lock.
 const LOCK_PAUSE: Duration = Duration::from_millis(5);
 
-/// The second state relies on the lock of the first.
+/// The lock of a replayed state, which relies on the lock of the store that it belongs to.
 #[derive(Debug)]
 struct BorrowedLock;
 
@@ -72,7 +72,7 @@ impl OpenStore {
             Some(Box::new(observed))
         };
         let options = self.replay_options();
-        let identity = identity_of(&state.dir, &options, true)?;
+        let identity = identity_of(&state.dir, &options, Intent::Read)?;
         let role = Role::Reader(observed);
         let lock = Box::new(BorrowedLock);
         let (maintenance, _) =
@@ -86,7 +86,8 @@ impl OpenStore {
         Ok(Arc::clone(&pinned.store.state))
     }
 
-    /// The first state applies the retention.
+    /// The options of a replayed state. It keeps everything, because the store that it belongs to applies the
+    /// retention.
     fn replay_options(&self) -> Options {
         let state = &self.state;
         let mut options = state.options.clone().shared(false).retention(Retention::All);

@@ -5,7 +5,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use super::checkpoint;
 use super::checkpoint::{FoundCheckpoint, Replayed};
@@ -14,7 +14,7 @@ use super::open_store::OpenStore;
 use super::ranges::RangeLoader;
 use crate::check::locked_store::LockedStore;
 use crate::env::lock::{Mutex, OnceLock};
-use crate::env::{Fence, Lock, LockMode, PoisoningDisk, Process, Scratch};
+use crate::env::{Environment, Fence, Lock, LockMode, PoisoningDisk, Process, Scratch};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::identity::{Identity, LogKind};
 use crate::format::{align_up, names};
@@ -39,7 +39,7 @@ use crate::log::segment_table::SegmentTable;
 use crate::log::writer::{LogContext, LogWriter, PAGE_BYTES};
 use crate::maintenance::checkpoint::Checkpoints;
 use crate::maintenance::tasks::Maintenance;
-use crate::numbers::{SegmentId, Sequence};
+use crate::numbers::{LogOffset, SegmentId, Sequence};
 use crate::options::{Options, Retention, Warning};
 use crate::state::background_errors::BackgroundErrors;
 use crate::state::batch_log::BatchLog;
@@ -59,10 +59,17 @@ use crate::write::settings::RECORDING;
 /// How a store is opened.
 #[derive(Debug)]
 pub(super) enum Role {
-    /// With a publisher, if other processes can read beside it.
+    /// For writing. The writer has a publisher if other processes can read beside it.
     Writer(Option<Arc<Publisher>>),
-    /// With an observed state, unless a lock excludes writers.
+    /// For reading. The reader has an observed state unless a lock excludes writers.
     Reader(Option<Box<Observed>>),
+}
+
+/// What an open is going to do with the store. A writer needs stricter checks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Intent {
+    Read,
+    Write,
 }
 
 /// Finds or creates the store at `path`. Returns its directory, and options whose disk stays with it.
@@ -72,9 +79,9 @@ pub(crate) fn find_and_hold(path: &Path, options: &Options, may_create: bool) ->
 }
 
 /// Reads the identity again, because a writer may have enabled a feature since the store was found.
-pub(super) fn identity_of(dir: &Path, options: &Options, read_only: bool) -> Result<Identity> {
+pub(super) fn identity_of(dir: &Path, options: &Options, intent: Intent) -> Result<Identity> {
     let identity = find(dir, options, false).map_err(with_advice)?;
-    if !read_only && identity.features.read_only_compatible != 0 {
+    if intent == Intent::Write && identity.features.read_only_compatible != 0 {
         let text = format!(
             "{} uses features that this program can read and not write (bits {:#x}); open it for reading only",
             dir.display(),
@@ -88,32 +95,38 @@ pub(super) fn identity_of(dir: &Path, options: &Options, read_only: bool) -> Res
 impl OpenStore {
     /// Opens the store in a held directory for writing.
     pub(crate) fn open_writer(dir: &Path, options: &Options, lock: WriterLock) -> Result<Self> {
-        let (identity, role) = (identity_of(dir, options, false)?, Role::Writer(lock.publisher.clone()));
+        let identity = identity_of(dir, options, Intent::Write)?;
+        let role = Role::Writer(lock.publisher.clone());
         sync_name(&*options.environment.disk, dir)?;
         trim_sealed(&*options.environment.disk, dir)?;
-        Self::start(load(dir.to_owned(), identity, options, role, RecoveryPolicy::Refuse, Box::new(lock))?.0)
+        let (maintenance, _) =
+            load(dir.to_owned(), identity, options, role, RecoveryPolicy::Refuse, Box::new(lock))?;
+        Self::start(maintenance)
     }
 
     /// Opens the store in a held directory for reading, under a lock that excludes writers.
     pub(crate) fn open_locked_reader(dir: &Path, options: &Options) -> Result<Self> {
         let lock = directory::take_lock(&*options.environment.disk, dir, LockMode::Shared)?;
-        let identity = identity_of(dir, options, true)?;
-        Self::start(
-            load(dir.to_owned(), identity, options, Role::Reader(None), RecoveryPolicy::Refuse, lock)?.0,
-        )
+        let identity = identity_of(dir, options, Intent::Read)?;
+        let (maintenance, _) =
+            load(dir.to_owned(), identity, options, Role::Reader(None), RecoveryPolicy::Refuse, lock)?;
+        Self::start(maintenance)
     }
 
     /// Opens a locked store for reading, from its checkpoint.
     pub(crate) fn open_for_verify(store: LockedStore) -> Result<Self> {
         let LockedStore { dir, mut options, identity, lock, .. } = store;
         options.environment.background = false;
-        Self::start(load(dir, identity, &options, Role::Reader(None), RecoveryPolicy::Refuse, lock)?.0)
+        let (maintenance, _) =
+            load(dir, identity, &options, Role::Reader(None), RecoveryPolicy::Refuse, lock)?;
+        Self::start(maintenance)
     }
 
     /// Opens the store at `path` for reading, and skips its damaged parts.
     pub(crate) fn open_damaged(path: &Path, options: &Options) -> Result<Self> {
         let LockedStore { dir, options, identity, policy, lock } = LockedStore::new(path, options)?;
-        Self::start(load(dir, identity, &options, Role::Reader(None), policy, lock)?.0)
+        let (maintenance, _) = load(dir, identity, &options, Role::Reader(None), policy, lock)?;
+        Self::start(maintenance)
     }
 }
 
@@ -131,7 +144,7 @@ fn find(path: &Path, options: &Options, may_create: bool) -> Result<Box<Identity
     find_or_create(&options.environment, path, plan, may_create)
 }
 
-/// Reads the store. Also returns the state of its log.
+/// Reads the store, and builds its state, its write path and its maintenance. Also returns the state of its log.
 pub(super) fn load(
     dir: PathBuf,
     identity: Identity,
@@ -140,23 +153,21 @@ pub(super) fn load(
     mut policy: RecoveryPolicy,
     lock: Box<dyn Lock>,
 ) -> Result<(Maintenance, LogState)> {
-    let (read_only, publisher, observed) = match role {
-        Role::Writer(publisher) => (false, publisher, None),
-        Role::Reader(observed) => (true, None, observed.map(|observed| *observed)),
+    let (intent, publisher, observed) = match role {
+        Role::Writer(publisher) => (Intent::Write, publisher, None),
+        Role::Reader(observed) => (Intent::Read, None, observed.map(|observed| *observed)),
     };
+    let read_only = intent == Intent::Read;
     let background_errors = BackgroundErrors::default();
     let process = Process::current().map_err(|e| Error::io("open", &dir, &e))?;
     let mut environment = options.environment.clone();
     let fence = Fence::new(&dir);
     if !read_only {
-        ownership::take(&environment, &dir, &fence)?;
-        if fence.is_armed() {
-            options.warn(Warning::SharedFolder, &ownership::warning(&dir));
-        }
-        // Only now, because an earlier writer on another mount would go on in the replaced files.
-        unlisted::renew_names(&*environment.disk, &dir)?;
+        take_ownership(&environment, &dir, &fence, options)?;
     }
     environment.disk = Arc::new(PoisoningDisk::new(environment.disk, Arc::clone(&fence)));
+
+    // 1. Find the checkpoint, and replay the log after it.
     let secret = u64::from_le_bytes(identity.secret[..8].try_into().expect("eight of sixteen bytes"));
     let mut found = match policy {
         RecoveryPolicy::Refuse => {
@@ -168,19 +179,20 @@ pub(super) fn load(
     };
     let scratch = scratch_of(options, &dir, read_only && !options.shared);
     let read_error = found.read_error.take();
-    let read =
+    let replayed =
         checkpoint::recover_from(found, &environment.disk, &dir, &identity, &mut policy, secret, &scratch)
             .map_err(with_advice)?;
-    let Replayed { recovered, segments, mut builder, checkpoint, checkpoint_index, live_ranges } = read;
+    let Replayed { recovered, segments, mut builder, checkpoint, checkpoint_index, live_ranges } = replayed;
     let mut ranges =
         RangeLoader::of_checkpoint(&dir, &identity, checkpoint_index.as_ref(), &live_ranges, policy.skips())
             .map_err(with_advice)?;
     if !policy.skips() {
-        check_end(&dir, &identity, &recovered, read_only).map_err(with_advice)?;
+        check_end(&dir, &identity, &recovered, intent).map_err(with_advice)?;
     }
+
+    // 2. Settle the end of the log. A writer also makes the log writable.
     let catalog =
         Arc::new(CatalogFile::new(Arc::clone(&environment.disk), dir.clone(), recovered.catalog.clone()));
-
     let segment_bytes = align_up(options.segment_bytes, PAGE_BYTES);
     let reserve = Reserve::open(&environment.disk, &dir, identity.log_kind(), segment_bytes, &segments);
     let reserve = Arc::new(reserve.kept_small(options.count_overhead));
@@ -193,10 +205,7 @@ pub(super) fn load(
                 replay_undecided(active, &identity, &mut log_state, &mut policy, &mut builder)?;
                 active.segment.log_offset(active.end)
             }
-            None => {
-                let framed = segments.all().into_iter().filter(|segment| segment.kind.has_frames());
-                framed.map(|segment| segment.log_offset(segment.end())).max().unwrap_or_default()
-            }
+            None => end_of_frames(&segments),
         };
         (None, None, tail)
     } else {
@@ -228,13 +237,11 @@ pub(super) fn load(
         (Some(context), Some(writer), tail)
     };
     if policy.skips() {
-        // Moved entries can be newer than everything that is left of the log, and every view must include
-        // them.
-        let newest = segments.all().iter().map(|segment| segment.last_sequence()).max().unwrap_or(0);
-        log_state.last_sequence = log_state.last_sequence.max(Sequence(newest));
-        log_state.retention_watermark = log_state.last_sequence.next();
+        include_moved_entries(&mut log_state, &segments);
     }
     segments.now().assign_linked();
+
+    // 3. Decide which commits the batch log and the history have.
     let time = StoreTime::new(Arc::clone(&environment.clock), log_state.time);
     let batches =
         batches_of(&segments, log_state.retention_watermark.max(Sequence(1)), log_state.last_sequence.next());
@@ -250,20 +257,24 @@ pub(super) fn load(
     let oldest = Sequence(begin.0 - 1);
     // At the recorded time. Entries that have expired since are handled below.
     let now = View { sequence: log_state.last_sequence, tail, time: log_state.time };
+
+    // 4. Build the indexes.
     // The index reads single entries. The pages around them are worth reading only if they stay in memory.
     let fits_in_memory = segments.now().fits_in_memory();
     if !fits_in_memory {
-        segments.now().all().for_each(|segment| segment.advise_random());
+        for segment in segments.now().all() {
+            segment.advise_random();
+        }
     }
     if let Some(index) = &checkpoint_index {
         ranges.restore(index, &segments)?;
     }
     let counters = Counters::default();
-    counters.replayed_bytes.store(builder.replayed_bytes, std::sync::atomic::Ordering::Relaxed);
+    counters.replayed_bytes.store(builder.replayed_bytes, Ordering::Relaxed);
     let index = builder.finish(checkpoint_index, (oldest, now), &segments, identity.alignment.bytes());
     index.resume_after(log_state.last_sequence);
     let range_tombstones = ranges.finish(&dir, &index, &segments, log_state.last_sequence)?;
-    counters.torn_bytes.store(torn_bytes, std::sync::atomic::Ordering::Relaxed);
+    counters.torn_bytes.store(torn_bytes, Ordering::Relaxed);
     counters.opened(tail);
     if fits_in_memory {
         for segment in segments.now().all() {
@@ -271,6 +282,8 @@ pub(super) fn load(
             segment.allow_preload();
         }
     }
+
+    // 5. Assemble the state, and load the namespaces and the settings from its system entries.
     let file = checkpoint.as_ref().map(|source| &*source.file);
     let checkpoints = Checkpoints::new(file, read_error, &segments);
     let feature_flags = FeatureFlags::load(&identity, &catalog);
@@ -293,13 +306,13 @@ pub(super) fn load(
         watch_window: Default::default(),
         time,
         replayed: ReplayedHistory::new(history, begin),
+        commit_time: Default::default(),
         // `load_settings` decides these five.
         compression: Default::default(),
         size: Default::default(),
         retention: Mutex::new(Retention::All),
         history_bytes: None,
         clock_offset: Mutex::default(),
-        commit_time: Default::default(),
         expiry_seen: AtomicBool::new(false),
         changed: Default::default(),
         wakeups: Wakeups::default(),
@@ -314,6 +327,8 @@ pub(super) fn load(
     state.index.publish_counts(log_state.last_sequence, |_| false);
     load_namespaces(&state)?;
     let settings = Mutex::new(state.load_settings());
+
+    // 6. Add the write path and the maintenance.
     let committer = Committer {
         buffers: Default::default(),
         state: Arc::new(state),
@@ -337,6 +352,35 @@ pub(super) fn load(
         begin_writes(&maintenance, file)?;
     }
     Ok((maintenance, log_state))
+}
+
+/// Makes this process the owner of the directory, for writing.
+fn take_ownership(
+    environment: &Environment,
+    dir: &Path,
+    fence: &Arc<Fence>,
+    options: &Options,
+) -> Result<()> {
+    ownership::take(environment, dir, fence)?;
+    if fence.is_armed() {
+        options.warn(Warning::SharedFolder, &ownership::warning(dir));
+    }
+    // Only now, because an earlier writer on another mount would go on in the replaced files.
+    unlisted::renew_names(&*environment.disk, dir)
+}
+
+/// The end of a log that has no active segment.
+fn end_of_frames(segments: &SegmentTable) -> LogOffset {
+    let framed = segments.all().into_iter().filter(|segment| segment.kind.has_frames());
+    framed.map(|segment| segment.log_offset(segment.end())).max().unwrap_or_default()
+}
+
+/// For a damaged store: raises the last sequence to the newest commit of any segment, and retains no commit.
+/// Moved entries can be newer than everything that is left of the log, and every view must include them.
+fn include_moved_entries(log_state: &mut LogState, segments: &SegmentTable) {
+    let newest = segments.all().iter().map(|segment| segment.last_sequence()).max().unwrap_or(0);
+    log_state.last_sequence = log_state.last_sequence.max(Sequence(newest));
+    log_state.retention_watermark = log_state.last_sequence.next();
 }
 
 /// Makes the log writable, and admits readers.
@@ -369,7 +413,7 @@ pub(super) fn check_end(
     dir: &Path,
     identity: &Identity,
     recovered: &Recovered,
-    read_only: bool,
+    intent: Intent,
 ) -> Result<()> {
     let state = match &recovered.active {
         Some(active) => state_with_undecided(active, identity, recovered.state)?,
@@ -384,13 +428,17 @@ pub(super) fn check_end(
         );
         return Err(Error::new(ErrorKind::Damaged, text));
     }
-    if read_only { Ok(()) } else { check_numbers(dir, recovered, &state) }
+    match intent {
+        Intent::Read => Ok(()),
+        Intent::Write => check_numbers(dir, recovered, &state),
+    }
 }
 
 /// Drops the entries that expired or left the retention while the store was closed, and records its settings.
-/// Removes all checkpoints but `kept`, and that one too if the open has found damage in it.
+/// Removes all checkpoints but `kept`, and `kept` too if the open has found damage in it.
 pub(super) fn begin_writes(maintenance: &Maintenance, kept: Option<&CheckpointFile>) -> Result<()> {
-    maintenance.remove_checkpoints(kept.filter(|file| file.damage.get().is_none()).map(|file| &file.path))?;
+    let intact = kept.filter(|file| file.damage.get().is_none());
+    maintenance.remove_checkpoints(intact.map(|file| &file.path))?;
     let committer = &maintenance.committer;
     let state = &committer.state;
     state.note_expiries();
@@ -432,10 +480,13 @@ fn batches_of(segments: &SegmentTable, retention_watermark: Sequence, next: Sequ
     if retention_watermark >= next {
         return BatchLog::new(retention_watermark, next);
     }
-    // If that header is unreadable, the retention watermark applies, and reading the commit reports the
-    // damage.
-    let first = CommitSearch::new(segments.held()).next_from(SegmentId(0), 0);
-    let first = first.map_or(retention_watermark, |place| place.map_or(next, |place| place.header.sequence));
+    let first = match CommitSearch::new(segments.held()).next_from(SegmentId(0), 0) {
+        Ok(Some(commit)) => commit.header.sequence,
+        Ok(None) => next,
+        // If the first header is unreadable, the retention watermark applies, and reading the commit reports the
+        // damage.
+        Err(_) => retention_watermark,
+    };
     BatchLog::new(retention_watermark.max(first), next)
 }
 

@@ -33,7 +33,7 @@ pub(crate) fn load_namespaces(state: &StoreState) -> Result<()> {
     if fault.is_none() && !state.log.skipped.is_empty() {
         fault = find_unregistered(state);
     }
-    let fault = fault.filter(|_| !planted(Bug::RegistrationPassedOver));
+    let fault = if planted(Bug::RegistrationPassedOver) { None } else { fault };
     let fault = fault.map(|cause| {
         let text = format!(
             "not all namespaces of {} are known any more, so none can be created, and an unknown name may belong to a lost \
@@ -43,10 +43,12 @@ pub(crate) fn load_namespaces(state: &StoreState) -> Result<()> {
         Error::new(ErrorKind::Damaged, text)
     });
     // Intact registrations have every number, and the search would load the runs.
-    state.namespaces.set_recovered(fault.as_ref().and_then(|_| state.index.last_named()), fault);
+    let highest = if fault.is_some() { state.index.last_named() } else { None };
+    state.namespaces.set_recovered(highest, fault);
     Ok(())
 }
 
+/// Applies the system entry at `key`, which registers a namespace or records its drop.
 pub(super) fn load_namespace(state: &StoreState, key: &[u8]) -> Result<()> {
     let malformed = || {
         let text = format!("the system entry {} is not what was written", escape_key(key));

@@ -3,6 +3,7 @@
 //! Invariants: every segment of an observed catalog is pinned, so its file exists. A reader raises its flags
 //! before it tests those of the writer, and the writer does the same. So at least one sees the other.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -66,9 +67,13 @@ pub(crate) fn observe(flags: &Flags, options: &Options) -> Result<Observation> {
     }
 }
 
+/// Makes one attempt to observe the store. Returns `None` if a writer is changing it, so that the caller must try
+/// again.
 fn try_observe(flags: &Flags, options: &Options) -> Result<Option<Observation>> {
     let disk = &*options.environment.disk;
-    [Flag::Reader, Flag::Scanning, Flag::Polling].into_iter().try_for_each(|flag| flags.raise(flag))?;
+    for flag in [Flag::Reader, Flag::Scanning, Flag::Polling] {
+        flags.raise(flag)?;
+    }
     let is_published = flags.is_raised(Flag::Publishing)?;
     let head = flags.map_head(false)?;
     let word = |word| head.as_ref().map_or(0, |head| head.load(word));
@@ -119,12 +124,8 @@ fn try_observe(flags: &Flags, options: &Options) -> Result<Option<Observation>> 
         flags.lower(Flag::Polling)?;
     }
     let map_bytes = map_bytes(head.as_ref(), options);
-    Ok(Some(Observation {
-        log: Some(Observed { catalog, frame, map_bytes }),
-        head,
-        version,
-        may_become_stale,
-    }))
+    let log = Some(Observed { catalog, frame, map_bytes });
+    Ok(Some(Observation { log, head, version, may_become_stale }))
 }
 
 /// The least length of the map of a file that may grow.
@@ -137,13 +138,14 @@ fn check_no_older_writer(disk: &dyn Disk, flags: &Flags) -> Result<()> {
     if flags.is_raised(Flag::Exclusive)? || flags.is_raised(Flag::Leader)? {
         return Ok(());
     }
-    take_lock(disk, &flags.path, LockMode::Shared).map(drop).map_err(|error| match error.kind() {
-        ErrorKind::Locked => {
+    match take_lock(disk, &flags.path, LockMode::Shared) {
+        Ok(_lock) => Ok(()),
+        Err(error) if error.kind() == ErrorKind::Locked => {
             let cause = "that writer admits no readers, as with an older Pentad or another machine";
-            Error::new(ErrorKind::Locked, format!("{error} ({cause})"))
+            Err(Error::new(ErrorKind::Locked, format!("{error} ({cause})")))
         }
-        _ => error,
-    })
+        Err(error) => Err(error),
+    }
 }
 
 /// The newest catalog with the unlisted segments up to `newest`, and with a pin on each segment that `is_wanted` accepts.
@@ -156,19 +158,21 @@ pub(super) fn pinned_catalog(
     newest: impl Fn() -> SegmentId,
     is_wanted: impl Fn(&SegmentRecord) -> bool,
 ) -> Result<Option<Catalog>> {
-    let wanted = |catalog: &Option<Catalog>| -> std::collections::BTreeSet<_> {
-        let records = catalog.iter().flat_map(|catalog| &catalog.segments);
-        records.filter(|record| is_wanted(record)).map(|record| record.id).collect()
-    };
-    let mut pinned = std::collections::BTreeSet::new();
+    let mut pinned = BTreeSet::new();
     loop {
         let catalog = unlisted::load_catalog(disk, &flags.path, newest())?;
-        let listed = wanted(&catalog);
-        pinned.difference(&listed).try_for_each(|id| flags.lower(Flag::Pin(*id)))?;
+        let records = catalog.iter().flat_map(|catalog| &catalog.segments);
+        let listed: BTreeSet<_> =
+            records.filter(|record| is_wanted(record)).map(|record| record.id).collect();
+        for id in pinned.difference(&listed) {
+            flags.lower(Flag::Pin(*id))?;
+        }
         if listed.is_subset(&pinned) {
             return Ok(catalog);
         }
-        listed.difference(&pinned).try_for_each(|id| flags.raise(Flag::Pin(*id)))?;
+        for id in listed.difference(&pinned) {
+            flags.raise(Flag::Pin(*id))?;
+        }
         pinned = listed;
     }
 }

@@ -57,7 +57,8 @@ impl OpenStore {
         maintenance.compact_at_open();
         let maintenance = Arc::new(maintenance);
         let threads = Threads::start(&maintenance)?;
-        let (state, committer) = (Arc::clone(&maintenance.state), Arc::clone(&maintenance.committer));
+        let state = Arc::clone(&maintenance.state);
+        let committer = Arc::clone(&maintenance.committer);
         Ok(Self {
             state,
             committer,
@@ -138,14 +139,17 @@ impl OpenStore {
         writer.state.retention_watermark =
             writer.state.retention_watermark.max(self.state.batches.oldest_or_next());
         writer.finish(|| self.state.time.now())?;
-        // The other members of a shared store would wait for the checkpoint, and they have their own indexes.
-        let publisher = self.state.log.catalog.publisher.get().filter(|_| self.state.options.shared);
-        if wants_checkpoint
-            && !publisher.is_some_and(|publisher| matches!(publisher.flags.is_raised(Flag::Member), Ok(true)))
-        {
+        if wants_checkpoint && !self.has_other_members() {
             self.maintenance.checkpoint_at_close(writer);
         }
         self.state.log.catalog.remove_unpinned();
         Ok(())
+    }
+
+    /// Whether the store is shared, and has other members. They would wait for a checkpoint at the close, and
+    /// they have their own indexes.
+    fn has_other_members(&self) -> bool {
+        let Some(publisher) = self.state.log.catalog.publisher.get() else { return false };
+        self.state.options.shared && matches!(publisher.flags.is_raised(Flag::Member), Ok(true))
     }
 }

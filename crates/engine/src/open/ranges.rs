@@ -24,7 +24,7 @@ use crate::write::range_tombstones::{
 pub(super) struct RangeLoader {
     /// Whether the store can have range tombstones.
     is_supported: bool,
-    /// Whether to ignore lost ones.
+    /// Whether to ignore lost range tombstones, as the open of a damaged store does.
     skips: bool,
     /// The range tombstones that the checkpoint covers.
     covered: BTreeSet<RangeId>,
@@ -87,15 +87,15 @@ impl RangeLoader {
 
     /// Determines the view right before the commit of a tombstone.
     fn locate(&self, range: RangeKey, segments: &SegmentTable) -> Result<RangeTombstone> {
-        let sequence = range.id.0;
+        let (sequence, _) = range.id;
         let search = CommitSearch::new(segments.held());
-        let first = match search.first_not(|place| place.header.sequence < sequence) {
+        let first = match search.first_not(|commit| commit.header.sequence < sequence) {
             Err(_) if self.skips => None,
             first => first?,
         };
         // If there is no such commit, the log has nothing older, and all older entries were moved by
         // compaction.
-        let tail = first.map_or(LogOffset(0), |place| place.log_offset);
+        let tail = first.map_or(LogOffset(0), |commit| commit.log_offset);
         let before = View { sequence: Sequence(sequence.0.saturating_sub(1)), tail, time: Timestamp(0) };
         Ok(RangeTombstone { id: range.id, span: range.span, before, bytes: 0, is_swept: false })
     }

@@ -21,12 +21,12 @@ pub(super) struct IndexBuilder {
     secret: u64,
     scratch: Scratch,
     /// The entries. The slots in their addresses are positions in `segments`.
-    met: ScannedEntries,
+    scanned: ScannedEntries,
     segments: Vec<SegmentId>,
     /// The number and the sequence of the current frame.
     number: FrameNumber,
     sequence: Sequence,
-    /// How many of its entries have been replayed.
+    /// How many entries of the current frame have been replayed.
     entries: u32,
     /// The entries after the checkpoint on which the index will be based.
     tail: Option<Tail>,
@@ -39,7 +39,7 @@ impl IndexBuilder {
         Self {
             secret,
             scratch: scratch.clone(),
-            met: ScannedEntries::new(scratch),
+            scanned: ScannedEntries::new(scratch),
             segments: Vec::new(),
             number: FrameNumber(0),
             sequence: Sequence(0),
@@ -72,10 +72,11 @@ impl IndexBuilder {
         // Entries of a segment that recovery has replaced were replayed again from the new one.
         let slots: Vec<Option<u32>> =
             self.segments.iter().map(|id| segments.get(*id).map(|segment| segment.slot())).collect();
-        let readdress = |met: Address| Some(Address::at(slots[met.segment_slot()]?, met.offset()));
+        let readdress =
+            |scanned: Address| Some(Address::at(slots[scanned.segment_slot()]?, scanned.offset()));
         let table = segments.now();
         let entries = LogEntries::new(Arc::clone(segments), alignment, self.scratch);
-        Index::rebuild(self.secret, entries, (self.met, readdress), (oldest, now.time), &mut |version| {
+        Index::rebuild(self.secret, entries, (self.scanned, readdress), (oldest, now.time), &mut |version| {
             if let Some(segment) = table.in_slot(version.address.segment_slot()) {
                 segment.count_live(version.bytes.cast_signed());
             }
@@ -98,7 +99,8 @@ impl IndexBuilder {
 
 impl Replay for IndexBuilder {
     fn frame(&mut self, segment: &Arc<Segment>, offset: u64, header: &FrameHeader) {
-        (self.number, self.sequence) = (header.number, header.sequence);
+        self.number = header.number;
+        self.sequence = header.sequence;
         self.entries = 0;
         self.replayed_bytes += header.frame_length();
         // A close leaves an empty frame after the checkpoint. Noting it would load the segment's sections.
@@ -126,9 +128,10 @@ impl Replay for IndexBuilder {
             Place::None | Place::Inline { .. } | Place::Compressed { .. } => {}
         }
         let rank = rank_in(self.number, self.sequence, head.subject);
-        let (sequence, ordinal) =
-            head.moved.map_or((rank, self.entries), |moved| (moved.sequence, moved.ordinal));
+        let position = self.entries;
         self.entries += 1;
+        let (sequence, ordinal) =
+            head.moved.map_or((rank, position), |moved| (moved.sequence, moved.ordinal));
         if head.moved.is_some() && head.is_tombstone() {
             segment.count_hiding(layout.end - layout.start);
         }
@@ -136,13 +139,19 @@ impl Replay for IndexBuilder {
             segment.raise_last_sequence(sequence.0);
         }
         if let Some(tail) = &mut self.tail {
-            let ordinal = self.entries - 1;
-            tail.push(segment, (head, layout), (space, key, space.hash(key)), (sequence, ordinal));
+            tail.push(
+                segment,
+                head,
+                layout,
+                IndexKey { space, key, hash: space.hash(key) },
+                (sequence, position),
+            );
             return;
         }
         let address = Address::at(self.position_of(segment.id), layout.start);
-        let (bytes, kind) = (head.disk_bytes(layout), VersionKind::of(head));
+        let bytes = head.disk_bytes(layout);
+        let kind = VersionKind::of(head);
         let size = entry_of(segment, (space, key), head, layout).size();
-        self.met.push(space, key, ScannedEntry { address, sequence, ordinal, bytes, size, kind });
+        self.scanned.push(space, key, ScannedEntry { address, sequence, ordinal, bytes, size, kind });
     }
 }

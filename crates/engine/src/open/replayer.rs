@@ -40,8 +40,9 @@ pub(crate) struct Replayer {
     state: Arc<StoreState>,
     flags: Arc<Flags>,
     log: LogState,
-    /// The log segments from the one with the next frame on, and the offset of that frame.
-    unread: VecDeque<Unread>,
+    /// The log segments, beginning with the segment that has the next frame.
+    unread: VecDeque<UnreadSegment>,
+    /// The offset of the next frame in its segment.
     offset: u64,
     group: Group,
     catalog_generation: u64,
@@ -53,7 +54,7 @@ pub(crate) struct Replayer {
 }
 
 #[derive(Debug)]
-struct Unread {
+struct UnreadSegment {
     segment: Arc<Segment>,
     first_frame: FrameNumber,
     end: End,
@@ -71,21 +72,34 @@ enum End {
 struct Group {
     builder: IndexBuilder,
     entries: u32,
-    /// The time of the first frame with entries, and the start and the end of the last one.
-    extent: Option<(Timestamp, LogOffset, LogOffset)>,
+    /// `None` until the group has a frame with entries.
+    extent: Option<GroupExtent>,
     /// The keys of the entries that change a namespace, a setting or a range. Their frame ends the group.
     system_keys: Vec<Vec<u8>>,
     /// The other segments in which the entries have values, with the end of each value in a linked one.
     references: Vec<(SegmentId, u64)>,
 }
 
+/// When and where the frames with entries of a group were written.
+#[derive(Clone, Copy, Debug)]
+struct GroupExtent {
+    /// The time of the first frame.
+    time: Timestamp,
+    /// The start of the last frame.
+    start: LogOffset,
+    /// The end of the last frame.
+    end: LogOffset,
+}
+
 impl Replay for Group {
     fn frame(&mut self, segment: &Arc<Segment>, offset: u64, header: &FrameHeader) {
         self.builder.frame(segment, offset, header);
         if header.kind.has_entries() {
-            let time = self.extent.map_or(header.time, |(time, ..)| time);
-            self.extent =
-                Some((time, segment.log_offset(offset), segment.log_offset(offset + header.frame_length())));
+            self.extent = Some(GroupExtent {
+                time: self.extent.map_or(header.time, |extent| extent.time),
+                start: segment.log_offset(offset),
+                end: segment.log_offset(offset + header.frame_length()),
+            });
             self.entries += header.entries;
         }
     }
@@ -135,8 +149,8 @@ impl Replayer {
             is_outdated: false,
         };
         for record in catalog.segments.iter().filter(|record| record.kind != SegmentKind::Stream) {
-            if let Some(segment) =
-                replayer.state.log.segments.get(record.id).filter(|_| record.sealed.is_none())
+            if record.sealed.is_none()
+                && let Some(segment) = replayer.state.log.segments.get(record.id)
             {
                 replayer.offset = segment.end();
                 replayer.push_unread(segment, record)?;
@@ -171,7 +185,8 @@ impl Replayer {
     /// Adds the segments that the writer has added.
     pub(crate) fn read_catalog(&mut self) -> Result<()> {
         let state = Arc::clone(&self.state);
-        let (disk, segments) = (&state.environment.disk, &state.log.segments);
+        let disk = &state.environment.disk;
+        let segments = &state.log.segments;
         // The successor of a deposed leader undoes its pending compactions.
         let obsolete = state.log.catalog.obsolete();
         let is_new = |record: &SegmentRecord| {
@@ -217,7 +232,7 @@ impl Replayer {
             Some(sealed) => End::Sealed(sealed.length),
             None => End::Active(open().map_err(|e| Error::io("open", &segment.path, &e))?),
         };
-        self.unread.push_back(Unread { segment, first_frame: record.first_frame, end });
+        self.unread.push_back(UnreadSegment { segment, first_frame: record.first_frame, end });
         Ok(())
     }
 
@@ -225,7 +240,8 @@ impl Replayer {
     fn note_sealed(&mut self, catalog: &Catalog) -> Result<()> {
         let Some(last) = self.unread.back_mut() else { return Ok(()) };
         let End::Active(file) = &last.end else { return Ok(()) };
-        let (id, replayed) = (last.segment.id, last.segment.end());
+        let id = last.segment.id;
+        let replayed = last.segment.end();
         let length = match catalog.segments.iter().find(|record| record.id == id) {
             Some(SegmentRecord { sealed: None, .. }) => return Ok(()),
             Some(SegmentRecord { sealed: Some(sealed), .. }) => sealed.length,
@@ -242,6 +258,7 @@ impl Replayer {
         if length < replayed { Err(self.lost("an older Pentad has recovered the log")) } else { Ok(()) }
     }
 
+    /// Reads and applies the frames up to and including `last`.
     fn replay_to(&mut self, last: FrameNumber) -> Result<()> {
         loop {
             while self.unread.get(1).is_some_and(|next| next.first_frame <= self.log.last_frame.next()) {
@@ -271,7 +288,7 @@ impl Replayer {
         let state = &*self.state;
         state.time.raise(self.log.time);
         let tail_before = state.published.tail();
-        if let Some((time, start, end)) = self.group.extent.take() {
+        if let Some(GroupExtent { time, start, end }) = self.group.extent.take() {
             if state.wakeups.has_watches() {
                 state.index.reap(time);
                 state.watch_window.note_write(end.0 - start.0);
@@ -282,19 +299,15 @@ impl Replayer {
             for key in self.group.system_keys.drain(..) {
                 if key.starts_with(SETTINGS) {
                     self.is_outdated = true;
-                } else if let Some(RangeKey { id, span }) = RangeKey::decode(&key) {
-                    let before = View {
-                        sequence: Sequence(id.0.0.saturating_sub(1)),
-                        tail: start,
-                        time: Timestamp(0),
-                    };
-                    state.index.recall_range(RangeTombstone { id, span, before, bytes: 0, is_swept: false });
+                } else if let Some(range) = RangeKey::decode(&key) {
+                    state.index.recall_range(tombstone_of(range, start));
                 } else {
                     load_namespace(state, &key)?;
                 }
             }
-            (state.batches.next().0..=self.log.last_sequence.0)
-                .for_each(|commit| state.batches.push(Sequence(commit)));
+            for commit in state.batches.next().0..=self.log.last_sequence.0 {
+                state.batches.push(Sequence(commit));
+            }
             state.publish(self.log.last_sequence, end);
         }
         let is_pruned = self.log.retention_watermark > state.batches.oldest_or_next();
@@ -326,9 +339,10 @@ impl Replayer {
         }
         self.read_catalog()?;
         let state = Arc::clone(&self.state);
-        let (mut catalog, identity) = (state.log.catalog.current().clone(), &state.log.identity);
+        let mut catalog = state.log.catalog.current().clone();
+        let identity = &state.log.identity;
         self.replay_to(catalog.last_frame)?;
-        let Some(Unread { segment, end: End::Active(file), .. }) = self.unread.front() else {
+        let Some(UnreadSegment { segment, end: End::Active(file), .. }) = self.unread.front() else {
             return Ok(None);
         };
         let length = file.length().map_err(|e| Error::io("read the length of", &segment.path, &e))?;
@@ -339,21 +353,24 @@ impl Replayer {
         self.log.time = self.log.time.max(catalog.time);
         self.log.durable_watermark = self.log.durable_watermark.max(catalog.durable_watermark);
         self.log.retention_watermark = self.log.retention_watermark.max(catalog.retention_watermark);
-        self.replay_to(find_last_frame(&segment, (self.offset, length), identity, self.log)?)?;
+        let last_frame = find_last_frame(&segment, (self.offset, length), identity, self.log)?;
+        self.replay_to(last_frame)?;
         // The writer begins a new segment, because reads are using the map of this one.
         catalog.closed = false;
         let durable_end = durable_prefix(&segment, identity, &self.log)?;
-        let (end, undecided) = (self.offset, Vec::new());
-        let active =
-            Some(ActiveTail { segment, durable_end, durable: self.log, undecided, end, torn_bytes: 0 });
+        let active = Some(ActiveTail {
+            segment,
+            durable_end,
+            durable: self.log,
+            undecided: Vec::new(),
+            end: self.offset,
+            torn_bytes: 0,
+        });
+        if self.is_outdated {
+            return Ok(None);
+        }
         let segments = state.log.segments.all();
-        Ok((!self.is_outdated).then_some(Recovered {
-            catalog,
-            segments,
-            active,
-            state: self.log,
-            unsynced: Vec::new(),
-        }))
+        Ok(Some(Recovered { catalog, segments, active, state: self.log, unsynced: Vec::new() }))
     }
 
     /// Whether a writer that was not shared has crashed before it sealed its segments.
@@ -369,4 +386,12 @@ impl Replayer {
     fn lost(&self, cause: &str) -> Error {
         Error::damaged(&self.state.dir, 0, format!("a reader cannot follow the log: {cause}"))
     }
+}
+
+/// The tombstone of a range whose commit's frame begins at `frame_start`.
+fn tombstone_of(RangeKey { id, span }: RangeKey, frame_start: LogOffset) -> RangeTombstone {
+    let (commit, _) = id;
+    let before =
+        View { sequence: Sequence(commit.0.saturating_sub(1)), tail: frame_start, time: Timestamp(0) };
+    RangeTombstone { id, span, before, bytes: 0, is_swept: false }
 }

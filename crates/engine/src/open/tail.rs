@@ -9,7 +9,7 @@ use crate::env::{Scratch, SpillVec};
 use crate::format::address::Address;
 use crate::format::entry::{EntryHead, Layout};
 use crate::format::space::Space;
-use crate::index::{Change, CommitPosition, Extent, Index, IndexKey, Version, VersionKind, View};
+use crate::index::{Change, CommitPosition, Extent, Index, IndexKey, Rank, Version, VersionKind, View};
 use crate::log::segment::Segment;
 use crate::log::segment_table::SegmentTable;
 use crate::numbers::{LogOffset, SegmentId, Sequence, Timestamp};
@@ -65,9 +65,10 @@ impl Tail {
     pub(super) fn push(
         &mut self,
         segment: &Segment,
-        (head, layout): (&EntryHead<'_>, &Layout),
-        (space, key, hash): (Space, &[u8], u64),
-        (sequence, ordinal): (Sequence, u32),
+        head: &EntryHead<'_>,
+        layout: &Layout,
+        IndexKey { space, key, hash }: IndexKey<'_>,
+        (sequence, ordinal): Rank,
     ) {
         self.keys.extend_from_slice(key);
         self.entries.push(TailEntry {
@@ -95,7 +96,8 @@ impl Tail {
         while slice > SLICE_MIN && !self.scratch.has_memory_for(slice as u64 * CHANGE_BYTES) {
             slice = slice.div_ceil(2);
         }
-        let (mut entries, mut keys) = (&self.entries[..], &self.keys[..]);
+        let mut entries = &self.entries[..];
+        let mut keys = &self.keys[..];
         loop {
             let (next, rest) = entries.split_at(slice.min(entries.len()));
             Self::apply_slice(next, &mut keys, index, segments, now);

@@ -148,9 +148,10 @@ impl SizeBound {
     /// The message for a write that adds `added` bytes to a store of `size` bytes.
     #[doc(hidden)]
     pub fn refusal(self, size: u64, added: u64) -> String {
-        let advice = match self.evicts {
-            true => "Eviction cannot make that much room; raise the bound",
-            false => "Reads and deletes continue; delete entries, or raise the bound",
+        let advice = if self.evicts {
+            "Eviction cannot make that much room; raise the bound"
+        } else {
+            "Reads and deletes continue; delete entries, or raise the bound"
         };
         format!(
             "the store has reached its size bound of {} bytes: its entries take {size}, and the write adds \
@@ -172,7 +173,8 @@ impl SizeBound {
         [self.bytes, self.evicts.into()]
     }
 
-    /// A policy of a later version refuses, because that loses nothing.
+    /// Reads the form in the settings of a store. The unknown policy of a later version refuses, because that
+    /// loses nothing.
     pub(crate) fn decode([bytes, policy]: [u64; 2]) -> Self {
         Self { bytes, evicts: policy == 1 }
     }
@@ -186,7 +188,7 @@ pub(crate) struct BoundConversion {
 }
 
 impl BoundConversion {
-    /// Any other bound than the former one stays as it is.
+    /// Converts the former bound. Any other bound stays as it is.
     pub(crate) fn apply(self, bound: SizeBound) -> SizeBound {
         if bound.bytes == self.former_bytes { SizeBound { bytes: self.bytes, ..bound } } else { bound }
     }

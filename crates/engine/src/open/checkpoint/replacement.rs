@@ -44,8 +44,10 @@ impl Replacement {
     ) -> Result<Self> {
         let mismatch = || Error::damaged(&file.path, 0, "this checkpoint does not match the log; remove it");
         let live_ranges = live_ranges_of(file).ok_or_else(mismatch)?;
-        let (mut scanned, mut swept, mut dropped) =
-            (ScannedEntries::new(entries.scratch()), Vec::new(), BTreeSet::new());
+        let mut scanned = ScannedEntries::new(entries.scratch());
+        // The deleted ranges whose entries had left the index, and the numbers of the dropped namespaces.
+        let mut swept = Vec::new();
+        let mut dropped = BTreeSet::new();
         for covered in file.table.segments.iter().filter(|covered| covered.end > segment_header::LENGTH) {
             let gone = || Error::damaged(&file.path, 0, "the file has changed; open the store again");
             let segment = entries.segments.get(covered.id).ok_or_else(gone)?;
@@ -61,11 +63,16 @@ impl Replacement {
         let collisions = file.tuples::<4>(SectionKind::Collisions).ok_or_else(mismatch)?;
         let in_buckets: BTreeSet<_> = collisions.into_iter().map(|[hash, ..]| hash).collect();
         let deadlines = file.tuples::<3>(SectionKind::Deadlines).ok_or_else(mismatch)?;
+        // The expired entries that the index still had, each as its deadline, its hash and its keyspace.
         let uncollected: BTreeSet<_> =
-            deadlines.into_iter().filter(|[at, ..]| *at <= file.head.time.0).collect();
+            deadlines.into_iter().filter(|[deadline, ..]| *deadline <= file.head.time.0).collect();
         let mut all_fit = true;
         let runs = scanned.into_runs(entries, |space, key, entry| {
-            if swept.iter().any(|range| entry.sequence < range.id.0 && range.span.holds(space, key)) {
+            let is_swept_by = |range: &RangeKey| {
+                let (commit, _) = range.id;
+                entry.sequence < commit && range.span.holds(space, key)
+            };
+            if swept.iter().any(is_swept_by) {
                 return false;
             }
             let hash = space.hash(key);
@@ -78,7 +85,10 @@ impl Replacement {
             }
             true
         });
-        Ok(Self { runs: runs.filter(|_| all_fit).ok_or_else(mismatch)?, groups: groups.finish() })
+        match runs {
+            Some(runs) if all_fit => Ok(Self { runs, groups: groups.finish() }),
+            _ => Err(mismatch()),
+        }
     }
 
     pub(super) fn group(&self, number: u64) -> Option<Bytes> {

@@ -43,8 +43,10 @@ impl IndexSource {
         entries: LogEntries,
         helpers: Helpers,
     ) -> Option<Self> {
-        let header = TableHeader { state: file.head.slots.0, len: file.head.slots.1 };
-        let (slots, sections) = (file.of_kind(SectionKind::Slots).next()?, &file.table.sections);
+        let (state, len) = file.head.slots;
+        let header = TableHeader { state, len };
+        let slots = file.of_kind(SectionKind::Slots).next()?;
+        let sections = &file.table.sections;
         let is_consistent = header.groups()? == sections[slots].chunks.len() as u64
             && sections.iter().all(|section| section.shape[0] <= section.length);
         is_consistent.then_some(Self {
@@ -64,14 +66,13 @@ impl IndexSource {
     }
 
     fn intact_group(&self, number: u64) -> Option<Bytes> {
-        self.file
-            .chunk(self.slots, usize::try_from(number).ok()?)
-            .filter(|bytes| self.header.is_group(number, bytes))
+        let bytes = self.file.chunk(self.slots, usize::try_from(number).ok()?)?;
+        self.header.is_group(number, &bytes).then_some(bytes)
     }
 
     fn damaged_groups(&self) -> impl Iterator<Item = u64> {
-        (0..self.file.table.sections[self.slots].chunks.len() as u64)
-            .filter(|group| self.intact_group(*group).is_none())
+        let groups = self.file.table.sections[self.slots].chunks.len() as u64;
+        (0..groups).filter(|group| self.intact_group(*group).is_none())
     }
 
     /// Takes a part of the replacement. Builds a new one if it lacks the part, because damage can spread. If that
@@ -94,7 +95,13 @@ impl IndexSource {
             let changed = || Error::damaged(&self.file.path, 0, "the file has changed; open the store again");
             part(replacement.insert(built)).ok_or_else(changed)
         });
-        taken.map_err(|error| scratch.report(error)).ok()
+        match taken {
+            Ok(part) => Some(part),
+            Err(error) => {
+                scratch.report(error);
+                None
+            }
+        }
     }
 
     /// Whether all groups are valid. Reads them in long requests.
@@ -109,7 +116,7 @@ impl IndexSource {
     fn intact_runs(&self, space: Space) -> Option<Vec<Run>> {
         let kind = kind_of(space);
         let is_intact = self.file.of_kind(kind).all(|section| self.file.verify(section, self.helpers));
-        is_intact.then(|| runs_of_checkpoint(&self.file, kind))?
+        if is_intact { runs_of_checkpoint(&self.file, kind) } else { None }
     }
 }
 
@@ -123,7 +130,9 @@ impl Groups for IndexSource {
     }
 
     fn will_read(&self, number: u64) {
-        usize::try_from(number).into_iter().for_each(|chunk| self.file.will_read(self.slots, chunk));
+        if let Ok(chunk) = usize::try_from(number) {
+            self.file.will_read(self.slots, chunk);
+        }
     }
 
     fn before_cold_read(&self, address: usize) {
@@ -136,7 +145,9 @@ impl Groups for IndexSource {
         }
         let mut replacement = self.replacement();
         self.are_runs_loaded.store(true, Ordering::Relaxed);
-        replacement.iter_mut().for_each(Replacement::free_runs);
+        if let Some(replacement) = &mut *replacement {
+            replacement.free_runs();
+        }
     }
 }
 
