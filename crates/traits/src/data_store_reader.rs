@@ -84,7 +84,7 @@ pub trait AsyncDataStoreReader {
     /// Whether any live entry, with a key or without, has the hash `prehashed_key`.
     async fn exists_with_key_hash(&self, prehashed_key: u64) -> Result<bool, Error>;
 
-    /// The payload of `key`: its own entry, or else the entry without a key under its hash.
+    /// The payload of `key`: the newer of its own entry and the entry without a key under its hash.
     ///
     /// `None` if there is neither. The entry of another key with the same hash is never returned.
     async fn read(&self, key: &[u8]) -> Result<Option<Self::EntryHandleType>, Error>;

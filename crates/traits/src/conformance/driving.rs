@@ -34,8 +34,10 @@ impl Wake for Unpark {
 
 /// Runs both futures to completion, polling them in turn.
 pub(crate) async fn both<A, B>(first: impl Future<Output = A>, second: impl Future<Output = B>) -> (A, B) {
-    let (mut first, mut second) = (pin!(first), pin!(second));
-    let (mut first_output, mut second_output) = (None, None);
+    let mut first = pin!(first);
+    let mut second = pin!(second);
+    let mut first_output = None;
+    let mut second_output = None;
     std::future::poll_fn(|context| {
         poll_into(&mut first_output, first.as_mut(), context);
         poll_into(&mut second_output, second.as_mut(), context);

@@ -53,7 +53,8 @@ pub(super) async fn one_of_several_racers_wins<F: ClientApiFactory>(factory: &F)
     for round in 0..10_u8 {
         let old = works("get", store.get("k").await)?;
         let results = all((0..RACERS).map(|racer| {
-            let (store, old) = (&store, old.clone());
+            let store = &store;
+            let old = old.clone();
             async move { (racer, store.compare_and_swap("k", old, [round, racer]).await) }
         }))
         .await;

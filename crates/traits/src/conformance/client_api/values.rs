@@ -74,7 +74,8 @@ pub(super) async fn acknowledged_writes_survive_reopening<F: ClientApiFactory>(f
 
 pub(super) async fn a_dropped_write_is_whole_or_absent<F: ClientApiFactory>(factory: &F) -> Check {
     let store = factory.create().await;
-    let (old, new) = (vec![b'o'; 70_000], vec![b'n'; 70_000]);
+    let old = vec![b'o'; 70_000];
+    let new = vec![b'n'; 70_000];
     for round in 0..8_u8 {
         let key = [b'k', round];
         works("put", store.put(key, &old).await)?;

@@ -176,7 +176,8 @@ pub(super) async fn with_keys_it_verifies_them<F: DataStoreFactory>(factory: &F)
     let ([one, other], hash) = colliding(factory)?;
     let store = factory.create().await;
     works("write", store.write(&one, b"of one").await)?;
-    let (keys, hashes): ([&[u8]; 2], _) = ([&other, &one], [hash, hash]);
+    let keys: [&[u8]; 2] = [&other, &one];
+    let hashes = [hash, hash];
     let result = store.batch_read_hashed_keys(&hashes, Some(&keys)).await;
     let found = works("batch_read_hashed_keys", result)?;
     equal("the payloads with one of the keys written", payloads(&found), [None, Some(&b"of one"[..])])?;
@@ -208,7 +209,7 @@ pub(super) async fn different_lengths_are_invalid<F: DataStoreFactory>(factory: 
         )?;
         let text = error.to_string();
         ensure(
-            [lengths.0, lengths.1].iter().all(|length| text.contains(&length.to_string())),
+            [hashes.len(), keys.len()].iter().all(|length| text.contains(&length.to_string())),
             format_args!("the message {text:?} does not give the lengths {lengths:?}"),
         )?;
     }

@@ -53,8 +53,8 @@ pub(super) async fn it_counts_dead_bytes_too<F: DataStoreFactory>(factory: &F) -
             })
             .collect();
         works("write", store.write(b"k", &payload).await)?;
-        let (size, written) =
-            (works("file_size", store.file_size().await)?, u64::from(number * PAYLOAD_BYTES));
+        let size = works("file_size", store.file_size().await)?;
+        let written = u64::from(number * PAYLOAD_BYTES);
         ensure(
             size >= written,
             format_args!("file_size is {size} after payloads of {written} bytes were written"),

@@ -20,7 +20,8 @@ async fn answered_the_targets_tail<S: AsyncDataStoreWriter>(target: &S, before: 
 pub(super) async fn the_target_gets_the_entry_and_its_tail_is_answered<F: DataStoreFactory>(
     factory: &F,
 ) -> Check {
-    let (store, target) = (factory.create().await, factory.create().await);
+    let store = factory.create().await;
+    let target = factory.create().await;
     let payload = [b'x'; 5_000];
     works("write", store.write(b"k", &payload).await)?;
     works("write", target.write(b"k", b"overwritten").await)?;
@@ -49,7 +50,8 @@ pub(super) async fn copying_into_the_same_store_is_invalid<F: DataStoreFactory>(
 }
 
 pub(super) async fn copying_a_missing_key_is_not_found<F: DataStoreFactory>(factory: &F) -> Check {
-    let (store, target) = (factory.create().await, factory.create().await);
+    let store = factory.create().await;
+    let target = factory.create().await;
     works("write", target.write(b"k", b"v").await)?;
     factory.put_expiring(&store, b"expired", b"v", SHORT).await;
     wait_past_short(factory).await;
@@ -62,7 +64,8 @@ pub(super) async fn copying_a_missing_key_is_not_found<F: DataStoreFactory>(fact
 }
 
 pub(super) async fn a_copy_carries_the_deadline<F: DataStoreFactory>(factory: &F) -> Check {
-    let (store, target) = (factory.create().await, factory.create().await);
+    let store = factory.create().await;
+    let target = factory.create().await;
     factory.put_expiring(&store, b"k", b"v", MEDIUM).await;
     works("write", store.write(b"staying", b"v").await)?;
     works("copy", store.copy(b"k", &target).await)?;
@@ -73,7 +76,8 @@ pub(super) async fn a_copy_carries_the_deadline<F: DataStoreFactory>(factory: &F
 }
 
 pub(super) async fn the_entry_moves_to_the_target<F: DataStoreFactory>(factory: &F) -> Check {
-    let (store, target) = (factory.create().await, factory.create().await);
+    let store = factory.create().await;
+    let target = factory.create().await;
     let payload = [b'x'; 5_000];
     works("write", store.write(b"k", &payload).await)?;
     works("write", store.write(b"bystander", b"v").await)?;
@@ -84,7 +88,8 @@ pub(super) async fn the_entry_moves_to_the_target<F: DataStoreFactory>(factory: 
     reads(&store, b"bystander", Some(b"v")).await?;
     reads(&target, b"k", Some(&payload)).await?;
     reads(&target, b"bystander", None).await?;
-    let (store, target) = (factory.reopen(store).await, factory.reopen(target).await);
+    let store = factory.reopen(store).await;
+    let target = factory.reopen(target).await;
     reads(&store, b"k", None).await?;
     reads(&target, b"k", Some(&payload)).await
 }
@@ -98,14 +103,16 @@ pub(super) async fn transferring_into_the_same_store_is_invalid<F: DataStoreFact
 }
 
 pub(super) async fn transferring_a_missing_key_is_not_found<F: DataStoreFactory>(factory: &F) -> Check {
-    let (store, target) = (factory.create().await, factory.create().await);
+    let store = factory.create().await;
+    let target = factory.create().await;
     let error = refused("transfer of a missing key", store.transfer(b"k", &target).await)?;
     equal("the kind of error", error.kind(), ErrorKind::NotFound)?;
     counts(&target, 0).await
 }
 
 pub(super) async fn a_transfer_carries_the_deadline<F: DataStoreFactory>(factory: &F) -> Check {
-    let (store, target) = (factory.create().await, factory.create().await);
+    let store = factory.create().await;
+    let target = factory.create().await;
     factory.put_expiring(&store, b"k", b"v", MEDIUM).await;
     works("transfer", store.transfer(b"k", &target).await)?;
     wait_past_medium(factory).await;
@@ -116,7 +123,8 @@ pub(super) async fn a_transfer_carries_the_deadline<F: DataStoreFactory>(factory
 /// source or in the target.
 pub(super) async fn an_overwrite_during_a_transfer_is_not_lost<F: DataStoreFactory>(factory: &F) -> Check {
     for moment in 0..16 {
-        let (store, target) = (factory.create().await, factory.create().await);
+        let store = factory.create().await;
+        let target = factory.create().await;
         works("write", store.write(b"k", b"old").await)?;
         let overwrite = async {
             for _ in 0..moment {
@@ -139,7 +147,8 @@ pub(super) async fn an_overwrite_during_a_transfer_is_not_lost<F: DataStoreFacto
 pub(super) async fn an_entry_is_copied_and_transferred_by_either_name<F: DataStoreFactory>(
     factory: &F,
 ) -> Check {
-    let (store, target) = (factory.create().await, factory.create().await);
+    let store = factory.create().await;
+    let target = factory.create().await;
     for key in [b"a", b"b"] {
         works("write_with_key_hash", store.write_with_key_hash(factory.key_hash(key), key).await)?;
         works("write_with_key_hash", target.write_with_key_hash(factory.key_hash(key), b"old").await)?;

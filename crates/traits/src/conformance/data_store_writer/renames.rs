@@ -89,7 +89,8 @@ pub(super) async fn no_reader_sees_both_keys_or_neither<F: DataStoreFactory>(fac
     let done = Cell::new(false);
     let writer = async {
         let mut result = Ok(());
-        let (mut from, mut to) = (b"a", b"b");
+        let mut from = b"a";
+        let mut to = b"b";
         for _ in 0..ROUNDS {
             result = works("rename", store.rename(from, to).await).map(|_| ());
             if result.is_err() {

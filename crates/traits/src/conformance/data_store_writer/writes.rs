@@ -30,7 +30,8 @@ pub(super) async fn nul_bytes_are_ordinary_data<F: DataStoreFactory>(factory: &F
 }
 
 pub(super) async fn the_tail_grows_with_every_write<F: DataStoreFactory>(factory: &F) -> Check {
-    let (store, target) = (factory.create().await, factory.create().await);
+    let store = factory.create().await;
+    let target = factory.create().await;
     let mut tail = tail_of(&store).await?;
     let mut grows = |what: &str, result: std::io::Result<u64>| {
         let answered = works(what, result)?;
@@ -74,8 +75,10 @@ pub(super) async fn a_plain_write_clears_the_deadline<F: DataStoreFactory>(facto
 pub(super) async fn a_dropped_write_is_whole_or_absent<F: DataStoreFactory>(factory: &F) -> Check {
     let store = factory.create().await;
     for round in 0..8_u8 {
-        let (one, two) = ([b'1', round], [b'2', round]);
-        let (old, new) = (vec![b'o'; 70_000], vec![b'n'; 70_000]);
+        let one = [b'1', round];
+        let two = [b'2', round];
+        let old = vec![b'o'; 70_000];
+        let new = vec![b'n'; 70_000];
         works("batch_write", store.batch_write(&[(&one, &old), (&two, &old)]).await)?;
         poll_once_and_drop(store.batch_write(&[(&one, &new), (&two, &new)])).await;
         for _ in 0..20 {

@@ -38,84 +38,129 @@ fn depends_on_change(next: &Operation, before: Option<Value>) -> bool {
     }
 }
 
+/// Whether the operation never returned, so that it may take effect at any time after its call, or never.
+fn is_open(operation: &Operation) -> bool {
+    operation.returned_ns.is_none()
+}
+
 /// Whether the operation has returned and changes nothing. If it fits now, no later position is better.
 fn is_read(operation: &Operation) -> bool {
     operation.returned_ns.is_some()
         && matches!(operation.action, Action::Get(_) | Action::Swap { swapped: Some(false), .. })
 }
 
-/// The call or the return of an operation, in order of time.
+/// The call or the return of an operation, as a node of the list in [`Events`].
 #[derive(Clone, Copy, Debug)]
 struct Event {
+    /// The position of the operation in the history.
     operation: usize,
     is_call: bool,
-    before: usize,
-    after: usize,
+    previous: usize,
+    next: usize,
 }
 
-/// The remaining events, in a linked list from which an event can be removed, and put back, in one step.
-/// Event 0 is the head.
+/// The position of the head of the list, which belongs to no operation.
+const HEAD: usize = 0;
+
+/// The positions of an operation's two events.
+#[derive(Clone, Copy, Debug)]
+struct Span {
+    call_at: usize,
+    return_at: usize,
+}
+
+/// The events of the operations that the search has not ordered yet, in order of time.
+///
+/// They form a circular linked list, from which an event can be removed, and put back, in one step.
 #[derive(Debug)]
 struct Events {
     events: Vec<Event>,
-    /// The positions of call and return of each operation.
-    places: Vec<(usize, usize)>,
+    /// One span for each operation of the history.
+    spans: Vec<Span>,
 }
 
 impl Events {
     fn of(operations: &[Operation]) -> Self {
-        // At equal times, calls come before returns, so operations that touch each other overlap.
-        let mut times: Vec<(u64, bool, usize)> = Vec::new();
-        for (number, operation) in operations.iter().enumerate() {
-            times.push((operation.invoked_ns, false, number));
-            times.push((operation.returned_ns.unwrap_or(u64::MAX), true, number));
+        /// The order of the fields is the sort order. At equal times, calls come before returns, so
+        /// operations that touch each other overlap.
+        #[derive(PartialEq, Eq, PartialOrd, Ord)]
+        struct Moment {
+            time_ns: u64,
+            is_return: bool,
+            operation: usize,
         }
-        times.sort_unstable();
-        let mut events = vec![Event { operation: usize::MAX, is_call: true, before: 0, after: 0 }];
-        let mut places = vec![(0, 0); operations.len()];
-        for (_, is_return, operation) in times {
+
+        let mut moments = Vec::new();
+        for (number, operation) in operations.iter().enumerate() {
+            let returned_ns = operation.returned_ns.unwrap_or(u64::MAX);
+            moments.push(Moment { time_ns: operation.invoked_ns, is_return: false, operation: number });
+            moments.push(Moment { time_ns: returned_ns, is_return: true, operation: number });
+        }
+        moments.sort_unstable();
+
+        let mut events = vec![Event { operation: usize::MAX, is_call: true, previous: HEAD, next: HEAD }];
+        let mut spans = vec![Span { call_at: HEAD, return_at: HEAD }; operations.len()];
+        for Moment { is_return, operation, .. } in moments {
             let at = events.len();
-            events.push(Event { operation, is_call: !is_return, before: at - 1, after: at + 1 });
-            if is_return { places[operation].1 = at } else { places[operation].0 = at }
+            events.push(Event { operation, is_call: !is_return, previous: at - 1, next: at + 1 });
+            if is_return {
+                spans[operation].return_at = at;
+            } else {
+                spans[operation].call_at = at;
+            }
         }
         let last = events.len() - 1;
-        events[0].after = if last == 0 { 0 } else { 1 };
-        events[last].after = 0;
-        events[0].before = last;
-        Self { events, places }
+        events[HEAD].next = if last == HEAD { HEAD } else { 1 };
+        events[last].next = HEAD;
+        events[HEAD].previous = last;
+        Self { events, spans }
     }
 
-    /// The first call that can come next and is wanted. Without one, the first return; 0 if none is left.
+    /// The position of the first event; [`HEAD`] if the list is empty.
+    fn first(&self) -> usize {
+        self.events[HEAD].next
+    }
+
+    /// The position of the first call whose operation is wanted, among the calls before the first return.
+    ///
+    /// Without such a call, the position of the first return; [`HEAD`] if the list is empty.
     fn first_call(&self, is_wanted: impl Fn(usize) -> bool) -> usize {
-        let mut at = self.events[0].after;
-        while at != 0 && self.events[at].is_call && !is_wanted(self.events[at].operation) {
-            at = self.events[at].after;
+        let mut at = self.first();
+        while at != HEAD && self.events[at].is_call && !is_wanted(self.events[at].operation) {
+            at = self.events[at].next;
         }
         at
     }
 
+    /// The position of the first return; [`HEAD`] if the list is empty.
+    fn first_return(&self) -> usize {
+        self.first_call(|_| false)
+    }
+
+    /// Unlinks both events of `operation`. They keep their own links, which `put_back` relies on.
     fn take(&mut self, operation: usize) {
-        let (call, end) = self.places[operation];
-        for at in [call, end] {
-            let Event { before, after, .. } = self.events[at];
-            self.events[before].after = after;
-            self.events[after].before = before;
+        let Span { call_at, return_at } = self.spans[operation];
+        for at in [call_at, return_at] {
+            let Event { previous, next, .. } = self.events[at];
+            self.events[previous].next = next;
+            self.events[next].previous = previous;
         }
     }
 
+    /// Undoes the most recent `take`, which must have been of `operation`.
     fn put_back(&mut self, operation: usize) {
-        let (call, end) = self.places[operation];
-        for at in [end, call] {
-            let Event { before, after, .. } = self.events[at];
-            self.events[before].after = at;
-            self.events[after].before = at;
+        let Span { call_at, return_at } = self.spans[operation];
+        for at in [return_at, call_at] {
+            let Event { previous, next, .. } = self.events[at];
+            self.events[previous].next = at;
+            self.events[next].previous = at;
         }
     }
 }
 
 /// A pseudorandom number for an operation. The exclusive or of several such numbers identifies the set of
 /// operations.
-fn name_of(operation: usize) -> u128 {
+fn zobrist_key(operation: usize) -> u128 {
     // The output function of SplitMix64 (G. Steele, D. Lea, C. Flood, 2014).
     let mix = |seed: u64| {
         let mut bits = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -127,55 +172,118 @@ fn name_of(operation: usize) -> u128 {
     u128::from(mix(number)) << 64 | u128::from(mix(number + 1))
 }
 
+/// An operation that the search has ordered, with what is needed to undo it.
+#[derive(Clone, Copy, Debug)]
+struct Choice {
+    operation: usize,
+    state_before: Option<Value>,
+}
+
+/// A point of the search, as the cache remembers it.
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct Configuration {
+    /// The Zobrist hash of the set of operations that are ordered.
+    ordered: u128,
+    state: Option<Value>,
+    /// Whether the last operation is open.
+    ends_open: bool,
+    /// The value that the last operation has replaced, if that operation is open; otherwise `None`. This
+    /// value limits what may follow: see [`depends_on_change`].
+    replaced: Option<Value>,
+}
+
+/// The state of the backtracking search: the order that is chosen so far, and the points already visited.
+#[derive(Debug)]
+struct Search<'a> {
+    operations: &'a [Operation],
+    order: Vec<Choice>,
+    /// The Zobrist hash of the set of operations in `order`.
+    ordered: u128,
+    /// The value of the key after the operations in `order`.
+    state: Option<Value>,
+    visited: HashSet<Configuration>,
+}
+
+impl Search<'_> {
+    /// Whether `operation` is a read whose answer is right in the current state.
+    fn fits_as_read(&self, operation: usize) -> bool {
+        let operation = &self.operations[operation];
+        is_read(operation) && step(self.state, operation.action).is_some()
+    }
+
+    /// Appends `operation` to the order, unless its answer would be wrong, the order is not worth trying, or
+    /// the search has been at that point before. Returns whether it was appended.
+    fn try_push(&mut self, operation: usize) -> bool {
+        let candidate = &self.operations[operation];
+        let Some(next_state) = step(self.state, candidate.action) else { return false };
+        if is_open(candidate) && next_state == self.state {
+            // An open operation that changes nothing could as well never happen.
+            return false;
+        }
+        if !is_read(candidate)
+            && let Some(last) = self.order.last()
+            && is_open(&self.operations[last.operation])
+            && !depends_on_change(candidate, last.state_before)
+        {
+            return false;
+        }
+
+        let ordered = self.ordered ^ zobrist_key(operation);
+        let ends_open = is_open(candidate);
+        let replaced = if ends_open { self.state } else { None };
+        let is_new = self.visited.insert(Configuration { ordered, state: next_state, ends_open, replaced });
+        if is_new {
+            self.order.push(Choice { operation, state_before: self.state });
+            self.ordered = ordered;
+            self.state = next_state;
+        }
+        is_new
+    }
+
+    /// Takes the last operation off the order, and returns it.
+    fn pop(&mut self) -> Option<usize> {
+        let Choice { operation, state_before } = self.order.pop()?;
+        self.state = state_before;
+        self.ordered ^= zobrist_key(operation);
+        Some(operation)
+    }
+}
+
 /// Whether the history is linearizable, for a key that is absent at first.
 pub fn is_linearizable(operations: &[Operation]) -> bool {
     let mut list = Events::of(operations);
-    let mut taken = 0_u128;
-    let mut tried: HashSet<_> = HashSet::new();
-    let mut state = None;
-    let mut steps: Vec<(usize, Option<Value>)> = Vec::new();
-    // Without this rule, the search would try every subset of the reads that wait for a paused node.
-    let fits_as_read =
-        |at: usize, state| is_read(&operations[at]) && step(state, operations[at].action).is_some();
-    let mut at = list.events[0].after;
-    while at != 0 {
+    let mut search =
+        Search { operations, order: Vec::new(), ordered: 0, state: None, visited: HashSet::new() };
+    // Each call before the first return is a candidate for the next place in the order. The loop tries them
+    // from left to right, and backtracks when it reaches that return.
+    let mut at = list.first();
+    while at != HEAD {
         let event = list.events[at];
         let operation = event.operation;
         if event.is_call {
-            let this = &operations[operation];
-            let after_open = steps.last().filter(|(last, _)| operations[*last].returned_ns.is_none());
-            let is_open = this.returned_ns.is_none();
-            let next = step(state, this.action)
-                .filter(|next| !(is_open && *next == state))
-                .filter(|_| {
-                    is_read(this) || after_open.is_none_or(|(_, before)| depends_on_change(this, *before))
-                })
-                .filter(|next| tried.insert((taken ^ name_of(operation), *next, is_open.then_some(state))));
-            if let Some(next) = next {
-                taken ^= name_of(operation);
-                steps.push((operation, state));
-                state = next;
+            if search.try_push(operation) {
                 list.take(operation);
-                let read = list.first_call(|next| fits_as_read(next, state));
-                at = if list.events[read].is_call { read } else { list.events[0].after };
-            } else if fits_as_read(operation, state) {
+                // A read that fits goes first. Without this rule, the search would try every subset of the
+                // reads that wait for a paused node.
+                let read = list.first_call(|next| search.fits_as_read(next));
+                at = if list.events[read].is_call { read } else { list.first() };
+            } else if search.fits_as_read(operation) {
                 // The search has failed after this read before.
-                at = list.first_call(|_| false);
+                at = list.first_return();
             } else {
-                at = event.after;
+                at = event.next;
             }
-        } else if operations[operation].returned_ns.is_none() {
+        } else if is_open(&operations[operation]) {
             // Only open operations are left, and they need not happen.
             return true;
         } else {
             // An operation has returned, and no operation that could precede it explains its answer. Try
             // another order.
-            let Some((last, before)) = steps.pop() else { return false };
-            state = before;
-            taken ^= name_of(last);
+            let Some(last) = search.pop() else { return false };
             list.put_back(last);
-            let behind = list.events[list.places[last].0].after;
-            at = if is_read(&operations[last]) { list.first_call(|_| false) } else { behind };
+            let after_its_call = list.events[list.spans[last].call_at].next;
+            // No other candidate does better than a read that fitted, so after a read backtrack further.
+            at = if is_read(&operations[last]) { list.first_return() } else { after_its_call };
         }
     }
     true
@@ -234,11 +342,14 @@ mod tests {
 
     #[test]
     fn random_histories_are_judged_as_by_trying_every_order() {
-        let (mut numbers, mut verdicts) = ((0..).map(name_of), [0; 2]);
+        let mut numbers = (0..).map(zobrist_key);
+        let mut verdicts = [0; 2];
         let mut below = |bound| u64::try_from(numbers.next().unwrap() % bound).unwrap();
         for _ in 0..10_000 {
             let history: [Operation; 6] = std::array::from_fn(|_| {
-                let (invoked, is_open, value) = (below(12), below(2) == 0, below(4).checked_sub(1));
+                let invoked = below(12);
+                let is_open = below(2) == 0;
+                let value = below(4).checked_sub(1);
                 let action = match below(3) {
                     0 => value.map_or(Action::Delete, Action::Put),
                     1 if !is_open => Action::Get(value),

@@ -63,26 +63,34 @@ pub fn check_list_append(history: &[Transaction]) -> Result<(), Anomaly> {
         transaction.returned_ns.is_some()
             || transaction.appends.iter().any(|append| orders.contains_key(append))
     };
+    // The edges of the graph: whether `first` must come before `second` in every serial order.
     let precedes = |first: &Transaction, second: &Transaction| {
-        let is_seen = |&(list, value): &(u64, Value)| {
+        // For an append of `first`: `second` has read the value, or has appended after it.
+        let second_follows = |&(list, value): &(u64, Value)| {
             let at = position(list, value);
             second.reads.iter().any(|(read, values)| *read == list && at < values.len())
                 || second.appends.iter().any(|&(other, later)| other == list && at < position(list, later))
         };
-        let misses = |(read, values): &(u64, Vec<Value>)| {
+        // For a read of `first`: it lacks a value that `second` has appended to the list.
+        let misses_second = |(read, values): &(u64, Vec<Value>)| {
             second.appends.iter().any(|&(list, value)| list == *read && position(list, value) >= values.len())
         };
+        let returned_earlier = first.returned_ns.is_some_and(|returned| returned < second.invoked_ns);
+        // A transaction's reads always lack its own appends.
         let is_other = !std::ptr::eq(first, second);
-        first.returned_ns.is_some_and(|returned| returned < second.invoked_ns)
-            || first.appends.iter().any(is_seen)
-            || (is_other && first.reads.iter().any(misses))
+        returned_earlier
+            || first.appends.iter().any(second_follows)
+            || (is_other && first.reads.iter().any(misses_second))
     };
     let committed: Vec<usize> = (0..history.len()).filter(|&at| is_committed(&history[at])).collect();
-    let before = |second: usize| {
+    let predecessors = |second: usize| {
         committed.iter().copied().filter(|&first| precedes(&history[first], &history[second])).collect()
     };
-    cycle(committed.iter().map(|&at| (at, before(at))).collect())
-        .map_or(Ok(()), |cycle| Err(Anomaly::Cycle(cycle)))
+    let edges = committed.iter().map(|&at| (at, predecessors(at))).collect();
+    match cycle(edges) {
+        Some(cycle) => Err(Anomaly::Cycle(cycle)),
+        None => Ok(()),
+    }
 }
 
 /// The position of each append that was read.

@@ -72,7 +72,8 @@ pub(super) async fn one_of_several_racers_wins<F: KvBackendFactory>(factory: &F)
     for round in 0..10_u8 {
         let old = works("get", store.get("k").await)?;
         let results = all((0..RACERS).map(|racer| {
-            let (store, old) = (&store, old.as_deref());
+            let store = &store;
+            let old = old.as_deref();
             async move { (racer, store.compare_and_swap("k", old, &[round, racer]).await) }
         }))
         .await;

@@ -80,7 +80,8 @@ pub(super) async fn acknowledged_writes_survive_reopening<F: KvBackendFactory>(f
 
 pub(super) async fn a_dropped_write_is_whole_or_absent<F: KvBackendFactory>(factory: &F) -> Check {
     let store = factory.create().await;
-    let (old, new) = (vec![b'o'; 70_000], vec![b'n'; 70_000]);
+    let old = vec![b'o'; 70_000];
+    let new = vec![b'n'; 70_000];
     for round in 0..8 {
         let key = format!("k{round}");
         works("set", store.set(&key, &old).await)?;

@@ -72,7 +72,8 @@ fn keep_reading(
     progress: &Progress,
     writer_ended: impl Fn() -> bool,
 ) -> Check {
-    let (mut reads, mut newest) = (0, 0);
+    let mut reads = 0;
+    let mut newest = 0;
     let start = Instant::now();
     while (reads < READS_MIN && start.elapsed() < READING_TIME)
         || progress.commits_seen.load(Ordering::SeqCst) < COMMITS_SEEN_MIN
