@@ -56,8 +56,8 @@ impl Address {
     pub fn parse(address: impl AsRef<OsStr>) -> Result<Self> {
         let address = address.as_ref();
         let is_scheme = |name: &str| name.len() > 1 && name.bytes().all(|byte| byte.is_ascii_alphanumeric());
-        match address.to_str().and_then(|text| text.split_once("://")).filter(|(scheme, _)| is_scheme(scheme))
-        {
+        let url = address.to_str().and_then(|text| text.split_once("://"));
+        match url.filter(|(scheme, _)| is_scheme(scheme)) {
             None => Ok(Self::Directory(address.into())),
             Some((scheme, nodes)) if scheme.eq_ignore_ascii_case("pentad") => {
                 let nodes = nodes.strip_suffix('/').unwrap_or(nodes).split(',');
@@ -75,8 +75,9 @@ fn is_mistyped_url(path: &str) -> bool {
         ["pentad", "s3", "gs", "az", "file", "http", "https"].contains(&&*scheme.to_ascii_lowercase());
     let lacks_a_part = [":/", ":\\", "//"].iter().any(|start| rest.starts_with(start))
         || rest.strip_prefix(':').is_some_and(names_nodes);
-    is_known && lacks_a_part
-        || path.split_once("://").is_some_and(|(start, _)| start.len() > 1 && !start.contains('/'))
+    let has_text_before_scheme =
+        || path.split_once("://").is_some_and(|(start, _)| start.len() > 1 && !start.contains('/'));
+    (is_known && lacks_a_part) || has_text_before_scheme()
 }
 
 /// Whether a path begins with one node or a list of nodes.
@@ -89,9 +90,10 @@ fn names_nodes(path: &str) -> bool {
         let is_host = is_ip(host) || host == "localhost" || nodes.contains(',');
         port.parse::<u16>().is_ok_and(|port| is_host || port >= LIKELY_PORT_MIN)
     };
-    nodes.split([',', ';', ' ']).any(|node| is_node(node) || rest.is_empty() && is_ip(node))
+    nodes.split([',', ';', ' ']).any(|node| is_node(node) || (rest.is_empty() && is_ip(node)))
 }
 
+/// Checks one node of a cluster's address, and returns it as `HOST:PORT`.
 fn endpoint(node: &str) -> Result<String> {
     let refused = |cause: &str| {
         let text = format!("the address of a cluster is pentad://HOST:PORT,HOST:PORT, and {cause}");

@@ -344,7 +344,8 @@ impl Batch {
     /// Moves an entry with its deadline, and replaces the entry of `to`. The commit fails with
     /// [`ErrorKind::KeyNotFound`] if `from` is absent.
     pub fn rename(&mut self, from: impl AsRef<[u8]>, to: impl AsRef<[u8]>) -> &mut Self {
-        let (from, to) = (self.copy(from), self.copy(to));
+        let from = self.copy(from);
+        let to = self.copy(to);
         self.push(Step::Rename { from, to })
     }
 
@@ -365,7 +366,7 @@ impl Batch {
         written_keys(&|visitor: Visitor<'_>| self.visit_steps(namespace, visitor))
     }
 
-    /// The number of operations. This counts the steps.
+    /// The number of operations. The call passes all steps to count them.
     pub fn len(&self) -> usize {
         self.steps.iter().filter(|step| step.is_operation()).count()
     }

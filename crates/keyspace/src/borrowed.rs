@@ -50,7 +50,8 @@ impl<'a> BorrowedBatch<'a> {
         Self { writes, tail: false, always: false, merges_hashes: false, keys_max: None }
     }
 
-    /// Copies even `Bytes`, because a backend may keep them, and with them the caller's whole buffer.
+    /// The batch as an owned [`Batch`]. It copies even `Bytes`, because a backend may keep them, and with them the
+    /// caller's whole buffer.
     pub(crate) fn to_batch(self) -> Batch {
         let mut batch = Batch::new();
         batch.tail = self.tail;
@@ -59,18 +60,40 @@ impl<'a> BorrowedBatch<'a> {
         batch.keys_max = self.keys_max;
         batch.steps.reserve_exact(self.writes.count());
         match self.writes {
-            Writes::Put { key, value, expiry } => _ = batch.put_expiring(key, value, expiry),
-            Writes::PutSlices(rows) => rows.iter().for_each(|(key, value)| _ = batch.put(key, value)),
-            Writes::PutBytes(rows) => rows.iter().for_each(|(key, value)| _ = batch.put(key, value)),
+            Writes::Put { key, value, expiry } => {
+                batch.put_expiring(key, value, expiry);
+            }
+            Writes::PutSlices(rows) => {
+                for (key, value) in rows {
+                    batch.put(key, value);
+                }
+            }
+            Writes::PutBytes(rows) => {
+                for (key, value) in rows {
+                    batch.put(key, value);
+                }
+            }
             Writes::PutHashed(rows) => {
                 for (hash, value) in rows {
                     let value = batch.copy(value);
                     batch.put_hashed(*hash, value);
                 }
             }
-            Writes::Delete(keys) => keys.iter().for_each(|key| _ = batch.delete(key)),
-            Writes::DeleteWithHashed(keys) => keys.iter().for_each(|key| _ = batch.delete_with_hashed(key)),
-            Writes::DeleteHashed(hashes) => hashes.iter().for_each(|hash| _ = batch.delete_hashed(*hash)),
+            Writes::Delete(keys) => {
+                for key in keys {
+                    batch.delete(key);
+                }
+            }
+            Writes::DeleteWithHashed(keys) => {
+                for key in keys {
+                    batch.delete_with_hashed(key);
+                }
+            }
+            Writes::DeleteHashed(hashes) => {
+                for hash in hashes {
+                    batch.delete_hashed(*hash);
+                }
+            }
             Writes::Mixed(operations) => {
                 for operation in operations {
                     match operation {

@@ -16,10 +16,12 @@ const POLL_BYTES: usize = 2 << 10;
 /// A single read costs as much as this many polls of a stream.
 const READ_POLLS: usize = 4;
 
+/// The work since the last yield, counted in polls.
 #[derive(Debug, Default)]
 pub struct Budget(usize);
 
 impl Budget {
+    /// Counts one poll. If the budget is used up, it wakes the task and returns `Pending`.
     #[inline]
     pub fn spend(&mut self, context: &Context<'_>) -> Poll<()> {
         self.0 += 1;
@@ -51,7 +53,7 @@ pub async fn yield_periodically() {
     poll_fn(|context| BUDGET.with_borrow_mut(|budget| budget.spend(context))).await;
 }
 
-/// The same items, with a yield now and then. `rows_in` counts the rows within an item, such as the changes of a commit.
+/// Makes `items` yield now and then. `rows_in` counts the rows within an item, such as the changes of a commit.
 pub fn yielding<T: 'static>(mut items: Items<T>, rows_in: fn(&T) -> usize) -> Items<T> {
     let mut budget = Budget::default();
     Box::pin(stream::poll_fn(move |context| {

@@ -22,9 +22,8 @@ const COPIES_MAX: usize = 100;
 /// [`ErrorKind::InvalidInput`] if the target is the source.
 pub async fn copy(source: &dyn Keyspace, key: &[u8], target: &dyn Keyspace) -> Result<u64> {
     let copy = async {
-        let (outcome, _) =
-            put(source, key, target, Durability::Default).await?.ok_or_else(|| missing(source))?;
-        Ok(outcome.tail)
+        let copied = put(source, key, target, Durability::Default).await?.ok_or_else(|| missing(source))?;
+        Ok(copied.outcome.tail)
     };
     copy.await.map_err(attempted("copy", key, target))
 }
@@ -36,13 +35,13 @@ pub async fn copy(source: &dyn Keyspace, key: &[u8], target: &dyn Keyspace) -> R
 /// As [`copy`].
 pub async fn transfer(source: &dyn Keyspace, key: &[u8], target: &dyn Keyspace) -> Result<u64> {
     let transfer = async {
-        let mut last: Option<(Outcome, Info)> = None;
+        let mut last: Option<Copied> = None;
         // A directory and its server have different ids. But there each copy is the next version of the source.
         let mut own_copies = 0;
         while own_copies < COPIES_MAX {
-            let Some((outcome, info)) = put(source, key, target, Durability::Durable).await? else {
+            let Some(Copied { outcome, info }) = put(source, key, target, Durability::Durable).await? else {
                 // If the entry is gone after a copy, another caller has deleted it. The transfer has succeeded then.
-                return last.map(|(copy, _)| copy.tail).ok_or_else(|| missing(source));
+                return last.map(|last| last.outcome.tail).ok_or_else(|| missing(source));
             };
             let mut delete = Batch::new();
             delete.merges_hashes = true;
@@ -50,16 +49,17 @@ pub async fn transfer(source: &dyn Keyspace, key: &[u8], target: &dyn Keyspace) 
             if source.commit(delete).await?.applied {
                 return Ok(outcome.tail);
             }
-            if let Some((copy, copied)) = &last {
-                if copied.sequence == info.sequence {
+            if let Some(last) = &last {
+                if last.info.sequence == info.sequence {
                     let text = "the entry is stored under its hash alone, and the source needs version 0.1.2 to give \
                                 it up; both stores have it";
                     return Err(Error::new(ErrorKind::Unsupported, text));
                 }
-                let is_own_copy = copy.sequence == Some(info.sequence) && copied.checksum == info.checksum;
+                let is_own_copy =
+                    last.outcome.sequence == Some(info.sequence) && last.info.checksum == info.checksum;
                 own_copies = if is_own_copy { own_copies + 1 } else { 0 };
             }
-            last = Some((outcome, info));
+            last = Some(Copied { outcome, info });
         }
         Err(Error::new(ErrorKind::InvalidInput, "the source and the target are the same store"))
     };
@@ -94,13 +94,21 @@ pub async fn carry(
     Ok(Some((staged?.await??.into(), info)))
 }
 
-/// Writes the current entry into `target`. Returns the outcome, and the version that was copied.
+/// One copy of an entry.
+struct Copied {
+    /// The outcome of the commit in the target.
+    outcome: Outcome,
+    /// The version of the entry in the source.
+    info: Info,
+}
+
+/// Writes the current entry into `target`. Returns `None` if `source` has no such entry.
 async fn put(
     source: &dyn Keyspace,
     key: &[u8],
     target: &dyn Keyspace,
     durability: Durability,
-) -> Result<Option<(Outcome, Info)>> {
+) -> Result<Option<Copied>> {
     if source.store_id() == target.store_id() && source.name() == target.name() {
         return Err(Error::new(
             ErrorKind::InvalidInput,
@@ -114,13 +122,14 @@ async fn put(
     batch.durability = durability;
     batch.tail = true;
     batch.merges_hashes = true;
-    Ok(Some((target.commit(batch).await?, info)))
+    Ok(Some(Copied { outcome: target.commit(batch).await?, info }))
 }
 
 fn missing(source: &dyn Keyspace) -> Error {
     Error::new(ErrorKind::KeyNotFound, format!("there is no such key in {}", source.place()))
 }
 
+/// Puts the attempted action in front of the message of an error.
 fn attempted(verb: &str, key: &[u8], target: &dyn Keyspace) -> impl FnOnce(Error) -> Error {
     move |error| error.context(format_args!("cannot {verb} {} to {}", escape_key(key), target.place()))
 }

@@ -34,7 +34,7 @@ pub trait DirectRows: Send {
 
     fn seek_past(&mut self, gap: &Span, end: End);
 
-    /// `span` is a part of the first span, so it needs no further rights.
+    /// Begins again with the rows of `span`. That span is a part of the first span, so it needs no further rights.
     fn restart(&mut self, span: &Span);
 }
 
@@ -74,6 +74,6 @@ pub struct NamespaceDraft<'t> {
     /// A view that the keyspace can validate.
     pub view: &'t dyn View,
     pub reads: &'t Reads,
-    /// They have no uploads.
+    /// The writes, which contain no uploads.
     pub writes: Writes<Content, Expiry>,
 }

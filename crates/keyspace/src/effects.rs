@@ -128,7 +128,7 @@ impl<'a> Effect<'a> {
         Self { stores: true, ..self }
     }
 
-    /// The same effect in a batch that [merges hashes](Batch::merges_hashes).
+    /// The form that this effect has in a batch that [merges hashes](Batch::merges_hashes).
     #[must_use]
     pub fn merging_hashes(self) -> Self {
         let target = match self.target {

@@ -112,7 +112,7 @@ impl Error {
         self
     }
 
-    /// The same error, with the attempted action in front of its message.
+    /// Puts the attempted action in front of the message.
     #[must_use]
     pub fn context(mut self, attempted: impl fmt::Display) -> Self {
         self.0.text = format!("{attempted}: {}", self.0.text).into();
@@ -247,13 +247,13 @@ impl From<Error> for ClientApiError {
 /// A key for a message: in quotes, escaped, and cut after 64 bytes.
 pub fn escape_key(key: &[u8]) -> String {
     const SHOWN: usize = 64;
-    let shown = key[..key.len().min(SHOWN)].iter().fold(String::new(), |mut text, &byte| {
+    let mut shown = String::new();
+    for &byte in &key[..key.len().min(SHOWN)] {
         match byte {
-            b'\\' | b'"' => text.extend(['\\', char::from(byte)]),
-            0x20..=0x7e => text.push(char::from(byte)),
-            _ => write!(text, "\\x{byte:02x}").expect("a string takes any text"),
+            b'\\' | b'"' => shown.extend(['\\', char::from(byte)]),
+            0x20..=0x7e => shown.push(char::from(byte)),
+            _ => write!(shown, "\\x{byte:02x}").expect("a string takes any text"),
         }
-        text
-    });
+    }
     if key.len() > SHOWN { format!("\"{shown}\" … ({} bytes)", key.len()) } else { format!("\"{shown}\"") }
 }

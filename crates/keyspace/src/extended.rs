@@ -24,7 +24,8 @@ pub enum ExtendedStep {
     WhenEmpty(KeyRange),
 }
 
-/// The basic step with the same effect. A step that has none is [unsupported](crate::ErrorKind::Unsupported).
+/// Converts to the basic step with the same effect. A step that has none is
+/// [unsupported](crate::ErrorKind::Unsupported).
 impl TryFrom<ExtendedStep> for Step {
     type Error = Error;
 

@@ -14,7 +14,8 @@ use crate::watch::{Watch, WatchRequest};
 /// Takes the bytes that are done and their total, and says whether to continue.
 pub type Observer<'o> = &'o mut dyn FnMut(u64, u64) -> ControlFlow<()>;
 
-/// Reads of such a store are ready at once, and always see the newest commit. These methods block.
+/// A store whose files this process has. Its reads are ready at once, and always see the newest commit. The methods of
+/// this trait block.
 pub trait Files: Send + Sync {
     /// Identifies the history of the store. It outlasts a restart, but not a restore.
     fn incarnation(&self) -> [u8; 16];

@@ -42,7 +42,7 @@ pub enum Consistency {
     /// The read sees every commit that was acknowledged before it began.
     #[default]
     Linearizable,
-    /// The same, as long as the leader holds its lease.
+    /// The read sees every commit that was acknowledged before it began, as long as the leader holds its lease.
     Lease,
     /// The read may lag behind.
     Eventual,
@@ -132,7 +132,8 @@ pub struct Members {
 
 impl Default for Members {
     fn default() -> Self {
-        let (role, status) = (NodeRole::Leader.into(), NodeStatus::Active.into());
+        let role = NodeRole::Leader.into();
+        let status = NodeStatus::Active.into();
         Self { nodes: vec![NodeMeta { id: 1, address: String::new(), role, status }], leader: Some(1) }
     }
 }
@@ -141,9 +142,9 @@ impl Default for Members {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Backup {
-    /// Its number. A later backup has a higher one.
+    /// The number of the backup. A later backup has a higher number.
     pub number: u64,
-    /// Its last commit.
+    /// The last commit in the backup.
     pub sequence: u64,
     /// The bytes of its files, including those that it shares with other backups.
     pub bytes: u64,
@@ -239,7 +240,7 @@ pub trait Keyspace: Debug + Send + Sync + 'static {
     /// Commits a batch.
     async fn commit(&self, batch: Batch) -> Result<Outcome>;
 
-    /// The same on the calling thread, which blocks. A directory saves two wakeups this way.
+    /// Commits a batch on the calling thread, which blocks. A directory saves two wakeups this way.
     ///
     /// # Errors
     ///
@@ -254,7 +255,7 @@ pub trait Keyspace: Debug + Send + Sync + 'static {
         self.commit(batch.to_batch())
     }
 
-    /// The same for [`Keyspace::commit_blocking`].
+    /// For the five traits: [`Keyspace::commit_blocking`] of writes that are still in the caller's memory.
     #[doc(hidden)]
     fn commit_borrowed_blocking(&self, batch: BorrowedBatch<'_>) -> Result<Outcome> {
         self.commit_blocking(batch.to_batch())
@@ -272,7 +273,9 @@ pub trait Keyspace: Debug + Send + Sync + 'static {
     /// [`Keyspace::claim`] for `ranges` of this keyspace, and for one second. `None` if there is no turn to be had.
     async fn turn(&self, ranges: &[KeyRange]) -> Result<Option<Turn>> {
         let mut keys = KeySet::default();
-        ranges.iter().for_each(|range| keys.add(self.name(), Cut::span(range)));
+        for range in ranges {
+            keys.add(self.name(), Cut::span(range));
+        }
         match self.claim(&Claim::new(keys, Duration::ZERO, false)).await {
             Err(error) if error.kind() == ErrorKind::Unsupported => Ok(None),
             granted => Ok(granted?.map(|(turn, _)| turn)),

@@ -5,6 +5,12 @@
 //!
 //! Tokens pass between nodes of different versions, so their layout is fixed. Each field has a tag byte. Empty
 //! fields are left out, and numbers other than the checksum are varints.
+//!
+//! | tag | field |
+//! | --- | --- |
+//! | `0x0a` | the length of the last key, and that key |
+//! | `0x10`, `0x18` | the sequence and the time of the view, if the pages share a view |
+//! | `0x21` | the checksum: a hash of the length of the other fields, these fields, and the listing |
 
 use std::ops::Bound;
 
@@ -20,6 +26,11 @@ const KEY: u8 = 0x0a;
 const SEQUENCE: u8 = 0x10;
 const TIME: u8 = 0x18;
 const CHECKSUM: u8 = 0x21;
+/// The tags in the encoding of a listing.
+const RANGE_START: u8 = 0x0a;
+const RANGE_END: u8 = 0x12;
+const END_IS_INCLUDED: u8 = 0x18;
+const START_IS_EXCLUDED: u8 = 0x20;
 
 /// One page of a listing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -37,7 +48,8 @@ pub struct Page {
 ///
 /// The errors of the view. [`ErrorKind::InvalidInput`] if the token is for another range or direction.
 pub async fn page(view: &dyn View, mut scan: Scan, token: Option<&[u8]>) -> Result<Page> {
-    let (listing, limit) = (listing_of(&scan), scan.limit);
+    let listing = listing_of(&scan);
+    let limit = scan.limit;
     if let Some(token) = token {
         let key = PageToken::decode(token, &listing, &scan.range)?.key;
         scan.range.pass(key, scan.reverse);
@@ -49,7 +61,7 @@ pub async fn page(view: &dyn View, mut scan: Scan, token: Option<&[u8]>) -> Resu
     let mut rows: Vec<Row> = view.scan(Scan { limit: limit.saturating_add(1), ..scan }).try_collect().await?;
     let has_more = rows.len() > limit;
     rows.truncate(limit);
-    let last = rows.last().filter(|_| has_more);
+    let last = if has_more { rows.last() } else { None };
     let next = last.map(|last| PageToken { key: last.key.clone(), view: None }.encode(&listing));
     Ok(Page { rows, next })
 }
@@ -112,16 +124,16 @@ impl PageToken {
 fn listing_of(scan: &Scan) -> Vec<u8> {
     let mut listing = vec![u8::from(scan.reverse)];
     let (start, end) = scan.range.as_slices();
-    for (tag, bound) in [(0x0a, start), (0x12, end)] {
+    for (tag, bound) in [(RANGE_START, start), (RANGE_END, end)] {
         if let Bound::Included(key) | Bound::Excluded(key) = bound {
             put_bytes(&mut listing, tag, key);
         }
     }
     if matches!(end, Bound::Included(_)) {
-        put_number(&mut listing, 0x18, 1);
+        put_number(&mut listing, END_IS_INCLUDED, 1);
     }
     if matches!(start, Bound::Excluded(_)) {
-        put_number(&mut listing, 0x20, 1);
+        put_number(&mut listing, START_IS_EXCLUDED, 1);
     }
     listing
 }

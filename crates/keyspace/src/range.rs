@@ -58,6 +58,7 @@ impl KeyRange {
     /// The keys that start with `prefix`.
     pub fn prefix(prefix: impl AsRef<[u8]>) -> Self {
         let prefix = prefix.as_ref();
+        // The end is the prefix up to its last byte below 0xff, with that byte increased by one.
         let end = prefix.iter().rposition(|byte| *byte < u8::MAX).map_or(Bound::Unbounded, |last| {
             Bound::Excluded([&prefix[..last], &[prefix[last] + 1]].concat().into())
         });
@@ -87,7 +88,8 @@ impl KeyRange {
 
     /// Drops `key` and all keys that a listing in this direction has before it.
     pub fn pass(&mut self, key: Bytes, reverse: bool) {
-        *(if reverse { &mut self.end } else { &mut self.start }) = Bound::Excluded(key);
+        let passed_bound = if reverse { &mut self.end } else { &mut self.start };
+        *passed_bound = Bound::Excluded(key);
     }
 }
 

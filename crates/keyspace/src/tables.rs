@@ -25,7 +25,7 @@ pub fn catalog_key(namespace: &str, start: &[u8]) -> Vec<u8> {
     key
 }
 
-/// The reverse of [`catalog_key`].
+/// Splits the result of [`catalog_key`] into the namespace and the start of the table's keys.
 pub fn split_catalog_key(key: &[u8]) -> Option<(&str, &[u8])> {
     let at = key.iter().position(|byte| *byte == SEPARATOR)?;
     Some((str::from_utf8(&key[..at]).ok()?, &key[at + 1..]))
@@ -77,7 +77,7 @@ impl DroppedRecords {
         Ok(Self { keys })
     }
 
-    /// The outcome of the batch without those deletes.
+    /// Takes the deletes of the records out of the `outcome` of the batch.
     pub fn hide_in(&self, mut outcome: Outcome) -> Outcome {
         let first_record = outcome.previous.len().saturating_sub(self.keys.len());
         let records = outcome.previous.split_off(first_record);
@@ -87,8 +87,10 @@ impl DroppedRecords {
     }
 }
 
-/// The previous values of other writes may be too long for an outcome, so only the caller may ask for them. The repeat
-/// of a request would get the first outcome, but find no records.
+/// Whether the outcome can tell how many records the batch has deleted.
+///
+/// That needs previous values. Those of other writes may be too long for an outcome, so only the caller may ask for
+/// them. The repeat of a request would get the first outcome, but find no records.
 fn can_count_records(batch: &Batch) -> bool {
     let drops = batch.steps.iter().filter(|step| matches!(step, Step::DropNamespace(_))).count();
     batch.request.is_none() && (batch.previous || drops == batch.len())
@@ -149,7 +151,8 @@ impl Batch {
         let noted = self.tables.get_or_insert_default();
         if noted.steps_seen > self.steps.len() {
             // The caller has removed steps.
-            (noted.namespace, noted.steps_seen) = (None, 0);
+            noted.namespace = None;
+            noted.steps_seen = 0;
         }
         for step in &self.steps[noted.steps_seen..] {
             if let Step::InNamespace(name) = step {

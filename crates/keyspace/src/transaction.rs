@@ -20,11 +20,11 @@ use pentad_turns::{KeySet, Retries, Span};
 
 use self::part::{Part, own_value};
 pub use self::rows::Rows;
-use self::turn::Holder;
 pub use self::turn::LockedView;
+use self::turn::{GrantedTurn, Holder};
 use crate::batch::{Durability, Expiry, Step};
 use crate::error::{Error, ErrorKind, Result, escape_key};
-use crate::keyspace::{At, Consistency, Keyspace, Turn};
+use crate::keyspace::{At, Consistency, Keyspace};
 use crate::range::KeyRange;
 use crate::view::{Info, Items, Lookup, Row, Scan, View};
 
@@ -49,22 +49,22 @@ use crate::view::{Info, Items, Lookup, Row, Scan, View};
 #[derive(Debug)]
 pub struct Transaction {
     keyspace: Arc<dyn Keyspace>,
-    /// The first belongs to `keyspace`.
+    /// One part for each namespace in use. The first part belongs to `keyspace`.
     parts: Vec<Part>,
+    /// The index of the part to which calls apply.
     selected: usize,
     /// Keys of the commit that the parts do not have. The next turn covers them.
     targets: KeySet,
     /// The error of the first failed read.
     failure: Arc<OnceLock<Error>>,
     stage: Stage,
-    /// It applies to [`Transaction::rows`].
+    /// How much of a range of [`Transaction::rows`] the commit depends on.
     dependency: Dependency,
     durability: Durability,
     retries: Retries,
     /// Set in an exclusive transaction, until its commit.
     holder: Option<Holder>,
-    /// The turn, and whether it is a lock.
-    turn: Option<(Turn, bool)>,
+    turn: Option<GrantedTurn>,
     /// Whether a write changes only the deadline of a key.
     has_renewals: bool,
     /// Puts into the catalog of tables. No turn covers them.
@@ -141,7 +141,7 @@ impl Transaction {
         Self { dependency: Dependency::PartRead, ..self }
     }
 
-    /// For `pentad-any`: the same in place.
+    /// For `pentad-any`: [`Transaction::with_partial_ranges`] through a mutable reference.
     #[doc(hidden)]
     #[inline]
     pub fn depend_on_rows_read(&mut self) {
@@ -177,8 +177,8 @@ impl Transaction {
                 );
                 Error::new(ErrorKind::KeyNotFound, text)
             };
-            let view =
-                self.checked(self.view().namespace(name).await.and_then(|view| view.ok_or_else(absent)))?;
+            let view = self.view().namespace(name).await.and_then(|view| view.ok_or_else(absent));
+            let view = self.checked(view)?;
             self.parts.push(Part::new(name, view));
         }
         self.selected = found.unwrap_or(self.parts.len() - 1);
@@ -250,9 +250,12 @@ impl Transaction {
         }
     }
 
-    /// Records the failure of a read.
+    /// Returns `read`. If it is the first failed read, this records its error, so that no commit succeeds.
     fn checked<T>(&self, read: Result<T>) -> Result<T> {
-        read.inspect_err(|error| _ = self.failure.get_or_init(|| error.clone()))
+        if let Err(error) = &read {
+            self.failure.get_or_init(|| error.clone());
+        }
+        read
     }
 
     /// The value of `key`: the transaction's own write, or else the value in its view. The commit depends on the
@@ -310,6 +313,7 @@ impl Transaction {
     ) -> Result<Vec<Option<Bytes>>> {
         let _call = self.begin_call().await?;
         let keys = Vec::from_iter(keys.into_iter().map(|key| Bytes::copy_from_slice(key.as_ref())));
+        // The transaction's own writes decide some of the keys, and one read of the view gets the others.
         let written = Vec::from_iter(keys.iter().map(|key| own_value(&mut self.part().lock(), key)));
         let others = keys.into_iter().zip(&written).filter_map(|(key, own)| own.is_none().then_some(key));
         let others = Vec::from_iter(others);
@@ -481,7 +485,11 @@ impl Transaction {
     ///
     /// As [`View::scan`].
     pub async fn pop(&mut self, scan: Scan) -> Result<Option<Row>> {
-        Ok(self.first(scan).await?.inspect(|row| _ = self.delete(&row.key)))
+        let first = self.first(scan).await?;
+        if let Some(row) = &first {
+            self.delete(&row.key);
+        }
+        Ok(first)
     }
 
     /// For the front ends: [`Transaction::first`] for a prefix.

@@ -25,7 +25,7 @@ pub struct ValueReader {
     /// The last piece, and its position in the value.
     piece: Bytes,
     piece_start: u64,
-    /// The pieces after it.
+    /// The pieces after `piece`, or the error of a failed read.
     rest: Result<Items<Bytes>>,
     /// `None` if the reader cannot seek.
     source: Option<Arc<dyn ValueSource>>,
@@ -47,7 +47,7 @@ struct EntryInView {
     key: Bytes,
 }
 
-/// Only a seek from the end needs the length, which may cost a request.
+/// The length of the value. Only a seek from the end needs it, and it may cost a request.
 enum Length {
     Unknown,
     Requested(BoxFuture<'static, Result<u64>>),
@@ -58,16 +58,16 @@ enum Length {
 impl ValueSource for EntryInView {
     async fn length(self: Arc<Self>) -> Result<u64> {
         let info = self.view.info(Lookup::Key(&self.key)).await?;
-        Ok(info.ok_or_else(|| self.is_gone())?.length)
+        Ok(info.ok_or_else(|| self.not_retained())?.length)
     }
 
     async fn pieces_from(self: Arc<Self>, start: u64) -> Result<Items<Bytes>> {
-        self.view.pieces_from(Lookup::Key(&self.key), start).await?.ok_or_else(|| self.is_gone())
+        self.view.pieces_from(Lookup::Key(&self.key), start).await?.ok_or_else(|| self.not_retained())
     }
 }
 
 impl EntryInView {
-    fn is_gone(&self) -> Error {
+    fn not_retained(&self) -> Error {
         Error::new(
             ErrorKind::NotRetained,
             format!("the value of {} is no longer retained", escape_key(&self.key)),
@@ -110,7 +110,10 @@ impl ValueReader {
 
     /// The next bytes, at most `length` of them, without blocking. They are empty at the end of the value.
     pub fn poll_bytes(&mut self, context: &mut Context<'_>, length: usize) -> Poll<io::Result<Bytes>> {
-        self.rest.as_ref().map_err(Error::clone)?;
+        if let Err(error) = &self.rest {
+            return Poll::Ready(Err(error.clone().into()));
+        }
+        // After a seek out of the last piece, the pieces begin again at the new position.
         if !(self.piece_start..=self.piece_end()).contains(&self.position) {
             let pieces = stream::once(self.source()?.pieces_from(self.position)).try_flatten();
             self.rest = Ok(pieces.fuse().boxed());
@@ -145,6 +148,7 @@ impl ValueReader {
         let length = if let SeekFrom::End(_) = target { ready!(self.poll_length(context))? } else { 0 };
         let position = seek_position(target, self.position, length)?;
         if position != self.position {
+            // This fails if the reader cannot seek.
             self.source()?;
         }
         self.position = position;

@@ -69,7 +69,7 @@ pub enum Values {
     /// All.
     #[default]
     All,
-    /// At least those of up to [`SHORT_BYTES_MAX`]. [`View::pieces`] reads the others in bounded memory.
+    /// At least the values of up to [`SHORT_BYTES_MAX`]. [`View::pieces`] reads longer values in bounded memory.
     Short,
     /// None.
     None,
@@ -221,7 +221,7 @@ pub trait View: Debug + Send + Sync + 'static {
         true
     }
 
-    /// The same commit at a later time; `None` if the backend cannot do that.
+    /// A view of this commit at a later time; `None` if the backend cannot do that.
     #[doc(hidden)]
     fn later(&self, _time: u64) -> Option<Arc<dyn View>> {
         None
@@ -251,7 +251,7 @@ pub trait View: Debug + Send + Sync + 'static {
         None
     }
 
-    /// The same view of the namespace `name`, or of the main keyspace if the name is empty. `None` if there
+    /// This view of the namespace `name`, or of the main keyspace if the name is empty. `None` if there
     /// is no such namespace. A later drop does not change the result.
     async fn namespace(&self, name: &str) -> Result<Option<Arc<dyn View>>>;
 }

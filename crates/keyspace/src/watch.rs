@@ -72,7 +72,7 @@ pub enum Event {
     Expired {
         /// The key.
         key: Bytes,
-        /// Its deadline.
+        /// The deadline of the key.
         deadline: u64,
         /// The commit that this event follows.
         sequence: u64,
@@ -86,9 +86,9 @@ pub enum Event {
 /// A commit with its changes to the watched keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Commit {
-    /// Its sequence.
+    /// The sequence of the commit.
     pub sequence: u64,
-    /// Its time.
+    /// The time of the commit.
     pub time: u64,
     /// The changes, in the order of the batch.
     pub changes: Vec<Change>,

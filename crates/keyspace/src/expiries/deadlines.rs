@@ -21,7 +21,7 @@ impl Deadlines {
         }
     }
 
-    /// Returns whether the key had a deadline.
+    /// Forgets the deadline of `key`, and returns whether the key had a deadline.
     pub(super) fn remove(&mut self, key: &[u8]) -> bool {
         let Some((key, deadline)) = self.by_key.remove_entry(key) else { return false };
         self.by_time.remove(&(deadline, key))

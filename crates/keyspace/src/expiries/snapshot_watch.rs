@@ -77,6 +77,7 @@ impl SnapshotWatch {
         })
     }
 
+    /// The next expiry that the store's watch has missed, once that watch has reported the commit of `CatchingUp`.
     fn pop_missed_expiry(&mut self) -> Option<Event> {
         let State::CatchingUp { sequence, time } = self.state else { return None };
         let next = self.events.resume_at();
@@ -99,7 +100,10 @@ impl SnapshotWatch {
                     self.deadlines.set(&change.key, change.deadline);
                 }
             }
-            Event::Expired { key, .. } => return self.deadlines.remove(key) || self.has_lost_commits,
+            Event::Expired { key, .. } => {
+                let had_deadline = self.deadlines.remove(key);
+                return had_deadline || self.has_lost_commits;
+            }
             Event::Lost(_) => {
                 self.deadlines = Deadlines::default();
                 self.has_lost_commits = true;

@@ -33,7 +33,7 @@ impl Snapshots {
         }
     }
 
-    /// The oldest snapshot of a commit has the keys of all later ones.
+    /// The oldest open snapshot of the commit `sequence`. It has the keys of all later snapshots of that commit.
     fn oldest_at(&self, sequence: u64) -> Option<Arc<dyn View>> {
         // A copy, because the drop of a view must not run under the lock.
         let views = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();

@@ -76,7 +76,9 @@ impl AsyncDataStoreReader for Interfaces {
             return self.values(prehashed_keys.iter().copied().map(Lookup::Hash).collect()).await;
         };
         if prehashed_keys.len() != keys.len() {
-            let (place, hashes, keys) = (self.0.place(), prehashed_keys.len(), keys.len());
+            let place = self.0.place();
+            let hashes = prehashed_keys.len();
+            let keys = keys.len();
             let text = format!("cannot read from {place}: {hashes} key hashes were given with {keys} keys");
             return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
         }

@@ -17,8 +17,9 @@ use crate::error::escape_key;
 use crate::handoff::on_thread;
 use crate::keyspace::Upload;
 
-/// The bytes that a stream reads at a time. Its buffer grows, because clearing a long one costs half a short write.
+/// The bytes that a stream reads first. Its buffer then grows, because clearing a long buffer costs half a short write.
 const FIRST_PIECE_BYTES: usize = 4 << 10;
+/// The most bytes that a stream reads at a time.
 const PIECE_BYTES: usize = 64 << 10;
 pub(super) const BATCH_OPERATIONS_MAX: usize = 1 << 20;
 const BATCH_BYTES_MAX: usize = 1 << 30;
@@ -59,6 +60,7 @@ pub fn read_stream(
 }
 
 impl Interfaces {
+    /// Commits the batch that `fill` fills, and returns the end of the log after it.
     async fn tail_after(&self, attempted: impl Display, fill: impl FnOnce(&mut Batch)) -> io::Result<u64> {
         let mut batch = Batch::new();
         batch.tail = true;
@@ -67,6 +69,7 @@ impl Interfaces {
         Ok(self.0.commit(batch).await.map_err(|error| error.context(attempted))?.tail)
     }
 
+    /// Commits `writes`, and returns the end of the log after them.
     async fn tail_after_writes(&self, attempted: impl Display, writes: Writes<'_>) -> io::Result<u64> {
         let batch = BorrowedBatch { tail: true, merges_hashes: true, ..BorrowedBatch::new(writes) };
         Ok(self.0.commit_borrowed(batch).await.map_err(|error| error.context(attempted))?.tail)
@@ -78,12 +81,14 @@ impl Interfaces {
 
     /// Refuses a batch beyond the limits before it is copied.
     fn check_size(&self, lengths: impl ExactSizeIterator<Item = usize>) -> io::Result<()> {
-        let (measure, actual, limit) = match (lengths.len(), lengths.sum()) {
-            (entries, _) if entries > BATCH_OPERATIONS_MAX => {
-                ("number of entries", entries, BATCH_OPERATIONS_MAX)
-            }
-            (2.., bytes) if bytes > BATCH_BYTES_MAX => ("length in bytes", bytes, BATCH_BYTES_MAX),
-            _ => return Ok(()),
+        let entries = lengths.len();
+        let bytes: usize = lengths.sum();
+        let (measure, actual, limit) = if entries > BATCH_OPERATIONS_MAX {
+            ("number of entries", entries, BATCH_OPERATIONS_MAX)
+        } else if entries > 1 && bytes > BATCH_BYTES_MAX {
+            ("length in bytes", bytes, BATCH_BYTES_MAX)
+        } else {
+            return Ok(());
         };
         let cause = format_args!("its {measure} is {actual}, and the limit is {limit}");
         Err(refused(self.cannot("write a batch to"), cause))
@@ -95,6 +100,7 @@ impl Interfaces {
         Ok(upload)
     }
 
+    /// Reads `reader` into an upload now. The future finishes the upload, and commits it with `put`.
     fn stream<'k>(
         &'k self,
         reader: &mut dyn Read,
@@ -135,7 +141,9 @@ impl AsyncDataStoreWriter for Interfaces {
         self.stream(
             reader,
             move || escape_key(key),
-            move |batch, staged| _ = batch.put_content(key, staged, Expiry::Never),
+            move |batch, staged| {
+                batch.put_content(key, staged, Expiry::Never);
+            },
         )
     }
 
@@ -153,7 +161,9 @@ impl AsyncDataStoreWriter for Interfaces {
         self.stream(
             reader,
             move || hash_text(key_hash),
-            move |batch, staged| _ = batch.put_hashed(key_hash, staged),
+            move |batch, staged| {
+                batch.put_hashed(key_hash, staged);
+            },
         )
     }
 
@@ -202,7 +212,10 @@ impl AsyncDataStoreWriter for Interfaces {
     async fn rename(&self, old_key: &[u8], new_key: &[u8]) -> io::Result<u64> {
         let attempted =
             fmt::from_fn(|f| write!(f, "cannot move {} to {}", escape_key(old_key), escape_key(new_key)));
-        self.tail_after(attempted, |batch| _ = batch.rename(old_key, new_key)).await
+        let rename = |batch: &mut Batch| {
+            batch.rename(old_key, new_key);
+        };
+        self.tail_after(attempted, rename).await
     }
 
     async fn copy(&self, key: &[u8], target: &Self) -> io::Result<u64> {

@@ -41,7 +41,9 @@ impl<P: Primitives> Adapter<P> {
     ) -> Result<Outcome, KvError> {
         self.check_kv(key, value)?;
         let mut batch = Batch::new();
-        fill(&mut batch).keys_max = self.0.capabilities().kv_keys_max;
+        let keys_max = self.0.capabilities().kv_keys_max;
+        fill(&mut batch);
+        batch.keys_max = keys_max;
         Ok(self.0.commit(batch).await?)
     }
 }

@@ -45,7 +45,8 @@ impl StoreEngine for Interfaces {
     ) -> Result<Vec<(Bytes, Bytes)>, String> {
         let Some(bounds) = scan_bounds(start, end, limit) else { return Ok(Vec::new()) };
         let scan = Scan { reverse: !forward, limit, ..Scan::new(KeyRange::new::<&[u8]>(bounds)) };
-        Ok(wait(wait(self.0.scan(scan, Linearizable))?.1.map_ok(Row::into_pair).try_collect())?)
+        let (_, rows) = wait(self.0.scan(scan, Linearizable))?;
+        Ok(wait(rows.map_ok(Row::into_pair).try_collect())?)
     }
 
     fn delete_batch(&self, keys: &[&[u8]]) -> Result<u64, String> {

@@ -8,14 +8,14 @@
 use pentad_turns::Claim;
 
 use super::part::Part;
-use super::turn::lock_lost;
+use super::turn::{GrantedTurn, lock_lost};
 use super::{Stage, Transaction};
 use crate::batch::{Batch, Durability, Outcome, Step};
 use crate::direct::{DirectKeyspace, Drafts};
 use crate::effects::{Target, visit_steps};
 use crate::error::{Error, ErrorKind, Result};
-use crate::keyspace::Turn;
 
+/// A transaction with more bytes of values cannot [resume](Transaction::resume) its commit.
 const RESUMABLE_BYTES_MAX: u64 = 1 << 20;
 
 impl Transaction {
@@ -42,6 +42,7 @@ impl Transaction {
         self.commit_and(Some(more)).await
     }
 
+    /// Commits the transaction, with the steps of `more` if there are any.
     async fn commit_and(&mut self, more: Option<Batch>) -> Result<Outcome> {
         let _call = self.begin_call().await?;
         let turn = self.turn.take();
@@ -115,7 +116,7 @@ impl Transaction {
     pub async fn append_to(mut self, batch: &mut Batch) -> Result<()> {
         self.check_committable()?;
         let mut own = Batch::new();
-        self.add_steps(&mut own, false).await?;
+        self.add_steps(&mut own, None).await?;
         batch.in_namespace(self.keyspace.name()).steps.extend(own.steps);
         Ok(())
     }
@@ -138,8 +139,11 @@ impl Transaction {
         can_resume
     }
 
-    async fn add_steps(&mut self, batch: &mut Batch, has_lock: bool) -> Result<()> {
-        let (lock, count) = (self.retries.claim().filter(|_| has_lock), self.parts.len());
+    /// Adds the conditions and writes of all parts for a commit under `turn`. Afterwards the batch has the namespace of
+    /// the first part selected again.
+    async fn add_steps(&mut self, batch: &mut Batch, turn: Option<&GrantedTurn>) -> Result<()> {
+        let lock = if is_lock(turn) { self.retries.claim() } else { None };
+        let count = self.parts.len();
         for at in 0..count {
             self.parts[at].add_steps(batch, lock).await?;
             if count > 1 {
@@ -156,7 +160,7 @@ impl Transaction {
         Err(error.context("nothing was written, because a read of the transaction failed"))
     }
 
-    /// Returns `false` if there is nothing to commit.
+    /// Enters the stage `Committing`. Returns `false` instead if there is nothing to commit.
     fn begin_commit(&mut self, more: Option<&Batch>) -> Result<bool> {
         self.check_committable()?;
         if !self.has_writes() && more.is_none_or(Batch::is_empty) {
@@ -166,7 +170,7 @@ impl Transaction {
         Ok(true)
     }
 
-    /// The empty commit that makes the earlier ones durable. A transaction that neither asks for durability nor
+    /// The empty commit that makes the earlier commits durable. A transaction that neither asks for durability nor
     /// has locked the store is a read, and must not wait for the disk.
     fn flush_batch(&self) -> Option<Batch> {
         let is_needed = match self.durability {
@@ -174,16 +178,17 @@ impl Transaction {
             Durability::Default => self.exclusive_claim().is_some(),
             Durability::Deferred => false,
         };
-        is_needed.then(|| {
-            let mut batch = Batch::new();
-            batch.durability = self.durability;
-            batch
-        })
+        if !is_needed {
+            return None;
+        }
+        let mut batch = Batch::new();
+        batch.durability = self.durability;
+        Some(batch)
     }
 
     /// The commit for the direct path, if there is one. Only a batch has fences for some of its keys, and can renew
     /// a key that has expired.
-    fn take_drafts(&mut self, turn: Option<&(Turn, bool)>) -> Option<(&dyn DirectKeyspace, Drafts<'_>)> {
+    fn take_drafts(&mut self, turn: Option<&GrantedTurn>) -> Option<(&dyn DirectKeyspace, Drafts<'_>)> {
         let keyspace = self.keyspace.direct()?;
         let is_exclusive = turn.is_some() && self.exclusive_claim().is_some_and(Claim::is_honoured);
         let needs_batch = if is_exclusive {
@@ -199,44 +204,41 @@ impl Transaction {
         }
         // The commit takes the writes, and a first run should not pay for a list of their keys.
         if turn.is_some() && !is_exclusive {
-            self.parts.iter().for_each(|part| part.add_keys(&mut self.targets, false));
+            for part in &self.parts {
+                part.add_keys(&mut self.targets, false);
+            }
         }
         self.retries.begin_commit();
         let namespaces = self.parts.iter_mut().map(Part::take_draft).collect();
-        let turn = turn.map(|(turn, _)| turn.id);
+        let turn = turn.map(|granted| granted.turn.id);
         let steps = std::mem::take(&mut self.catalog_steps);
-        Some((
-            keyspace,
-            Drafts {
-                namespaces,
-                steps,
-                durability: self.durability,
-                turn,
-                is_exclusive,
-                is_impatient: false,
-            },
-        ))
+        let durability = self.durability;
+        Some((keyspace, Drafts { namespaces, steps, durability, turn, is_exclusive, is_impatient: false }))
     }
 
     /// Puts the conditions and the writes before the steps of `batch`.
-    async fn batch(&mut self, mut batch: Batch, turn: Option<&(Turn, bool)>) -> Result<Batch> {
+    async fn batch(&mut self, mut batch: Batch, turn: Option<&GrantedTurn>) -> Result<Batch> {
         batch.durability = self.durability;
-        batch.turn = turn.map(|(turn, _)| turn.id);
+        batch.turn = turn.map(|granted| granted.turn.id);
         let more = std::mem::take(&mut batch.steps);
         let own_steps = more.iter().take_while(|step| !matches!(step, Step::InNamespace(_))).count();
         visit_steps(self.keyspace.name(), &more[..own_steps], &mut |effect| {
             // A turn on a whole namespace would hold up all of its writers.
-            if let Some(span) = effect.written_span().filter(|_| !matches!(effect.target, Target::All)) {
+            if !matches!(effect.target, Target::All)
+                && let Some(span) = effect.written_span()
+            {
                 self.targets.add(effect.namespace, span);
             }
         });
-        self.add_steps(&mut batch, is_lock(turn)).await?;
+        self.add_steps(&mut batch, turn).await?;
         batch.steps.extend(more);
         batch.steps.append(&mut self.catalog_steps);
         self.retries.begin_commit();
         Ok(batch)
     }
 
+    /// Ends a commit. A success discards the writes. A failed condition becomes a conflict, and any error stays for
+    /// later calls.
     fn settle(&mut self, outcome: Result<Outcome>) -> Result<Outcome> {
         let text = "another commit changed data that the transaction read; nothing was written, run it again";
         let error = match outcome {
@@ -276,6 +278,6 @@ fn outcome_of_flush(outcome: Result<Outcome>) -> Result<Outcome> {
     }
 }
 
-fn is_lock(turn: Option<&(Turn, bool)>) -> bool {
-    turn.is_some_and(|(_, is_lock)| *is_lock)
+fn is_lock(turn: Option<&GrantedTurn>) -> bool {
+    turn.is_some_and(|granted| granted.is_lock)
 }

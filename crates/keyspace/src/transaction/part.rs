@@ -17,7 +17,8 @@ use crate::keyspace::Capabilities;
 use crate::range::KeyRange;
 use crate::view::{Info, Lookup, READS_AT_ONCE, Row, SHORT_BYTES_MAX, Scan, Values, View};
 
-/// A server counts only the last write of each key against its limits, so the others must go soon.
+/// The policy for the buffer of writes outside the direct path. A server counts only the last write of each key against
+/// its limits, so overwritten values must go soon.
 const MEMORY: Memory = Memory { unhashed_bytes_max: 1 << 20, advise: |_| {}, alignment: 1 };
 
 pub(super) type Draft = pentad_draft::Draft<Content, Expiry, StoredRows>;
@@ -26,7 +27,7 @@ pub(super) type Draft = pentad_draft::Draft<Content, Expiry, StoredRows>;
 pub(super) struct Part {
     pub(super) name: String,
     pub(super) view: Arc<dyn View>,
-    /// A read indexes the newest writes, and some reads have only a shared reference.
+    /// The draft has a mutex, because a read indexes the newest writes, and some reads have only a shared reference.
     draft: Mutex<Draft>,
     /// Metadata that the view has returned. A condition on such a key needs no further read.
     infos: Mutex<HashMap<Bytes, Option<Info>>>,
@@ -81,7 +82,9 @@ impl Part {
     pub(super) async fn read_infos(&self, keys: Vec<Bytes>) -> Result<()> {
         let lookups = Vec::from_iter(keys.iter().map(|key| Lookup::Key(key)));
         let infos = self.view.info_many(&lookups).await?;
-        keys.into_iter().zip(infos).for_each(|(key, info)| self.add_read(key, info));
+        for (key, info) in keys.into_iter().zip(infos) {
+            self.add_read(key, info);
+        }
         Ok(())
     }
 
@@ -89,7 +92,9 @@ impl Part {
     pub(super) async fn read_values(&self, keys: Vec<Bytes>) -> Result<Vec<Option<Bytes>>> {
         let lookups = Vec::from_iter(keys.iter().map(|key| Lookup::Key(key)));
         if self.view.direct().is_some() {
-            keys.iter().for_each(|key| self.lock().reads.add_key(key));
+            for key in &keys {
+                self.lock().reads.add_key(key);
+            }
             return self.view.get_many(&lookups).await;
         }
         let entries = self.view.entry_many(&lookups).await?;
@@ -109,7 +114,8 @@ impl Part {
             count -= self.view.count(KeyRange::of(span)).await?;
         }
         let lookups = Vec::from_iter(change.replaced_keys.iter().map(|key| Lookup::Key(key)));
-        Ok(count - self.view.info_many(&lookups).await?.iter().flatten().count() as u64)
+        let replaced_rows = self.view.info_many(&lookups).await?.iter().flatten().count() as u64;
+        Ok(count - replaced_rows)
     }
 
     /// The rows of `span`, with the options of `scan`.
@@ -148,11 +154,9 @@ impl Part {
     /// Adds the keys that the next turn needs.
     pub(super) fn add_keys(&self, set: &mut KeySet, has_whole_ranges: bool) {
         let draft = self.lock();
-        draft
-            .reads
-            .spans(has_whole_ranges)
-            .chain(draft.writes.spans())
-            .for_each(|span| set.add(&self.name, span));
+        for span in draft.reads.spans(has_whole_ranges).chain(draft.writes.spans()) {
+            set.add(&self.name, span);
+        }
     }
 
     /// Gives the writes away, for a direct commit.
@@ -162,7 +166,7 @@ impl Part {
     }
 
     /// Adds the conditions and the writes. An expiry would fail a condition. So a fence replaces the conditions on
-    /// keys with deadlines, as far as `lock` covers them.
+    /// keys with deadlines, as far as `lock` covers them. A fence is a condition that holds while the lock is intact.
     pub(super) async fn add_steps(&mut self, batch: &mut Batch, lock: Option<&Claim>) -> Result<()> {
         if lock.is_some_and(Claim::is_exclusive) {
             self.replace_renewals().await?;
@@ -170,9 +174,9 @@ impl Part {
         if lock.is_some_and(Claim::is_honoured) {
             batch.push(fence(Bytes::from_static(b"lock")));
             // These long values must not be gone when they get their new deadlines.
-            batch.steps.extend(
-                self.renewed_keys().into_iter().map(|key| Step::When { key, expect: Expect::Present }),
-            );
+            for key in self.renewed_keys() {
+                batch.push(Step::When { key, expect: Expect::Present });
+            }
         } else {
             let fenced = self.add_key_conditions(batch, lock).await?;
             self.add_range_conditions(batch, lock).await?;
@@ -193,7 +197,8 @@ impl Part {
         Ok(())
     }
 
-    /// Returns a key that needs a fence.
+    /// Adds a condition for each key that was read, except for the expiring keys under `lock`. Returns one of those
+    /// keys, if there are any, because they need a fence.
     async fn add_key_conditions(&mut self, batch: &mut Batch, lock: Option<&Claim>) -> Result<Option<Bytes>> {
         // A key beyond the limit can never exist, and a server would refuse its condition.
         let key_bytes_max = Capabilities::default().key_bytes_max;
@@ -253,6 +258,7 @@ impl Part {
         Ok(())
     }
 
+    /// Adds a condition or a fence for each range that was read.
     async fn add_range_conditions(&mut self, batch: &mut Batch, lock: Option<&Claim>) -> Result<()> {
         let spans = self.draft().reads.ranges();
         if spans.is_empty() {
@@ -268,6 +274,7 @@ impl Part {
         Ok(())
     }
 
+    /// The keys whose last write changes only their deadline.
     fn renewed_keys(&mut self) -> BTreeSet<Bytes> {
         let writes = self.draft().writes.last_writes().iter();
         let renewals = writes.filter(|(_, write)| matches!(write, Write::SetExpiry(_)));
@@ -279,9 +286,10 @@ fn fence(key: Bytes) -> Step {
     Step::When { key, expect: Expect::Unmodified(FENCE) }
 }
 
-/// The condition that no commit has changed `span` since `view`.
+/// The condition that no commit has changed `span` since `view`. A locked span with an expiring key gets a fence.
 async fn condition(view: &dyn View, is_locked: bool, span: Span) -> Result<Step> {
-    let (range, mut keys) = (KeyRange::of(span), 0);
+    let range = KeyRange::of(span);
+    let mut keys = 0;
     if is_locked {
         let mut rows = view.scan(Scan { deadlines: true, ..Scan::keys(range.clone()) });
         while let Some(row) = rows.try_next().await? {

@@ -16,7 +16,8 @@ use crate::error::{ErrorKind, Result};
 use crate::range::KeyRange;
 use crate::view::{Items, Row, Scan, Values, View};
 
-/// A range that is often left early asks for this many rows, and then for this many times more.
+/// A range that is often left early asks for this many rows first. Each further scan multiplies the limit by
+/// this number.
 const FIRST_ROWS: usize = 16;
 /// A seek passes this many rows of an open scan before it begins another.
 const SKIPPED_ROWS_MAX: usize = 8;
@@ -28,12 +29,13 @@ pub(super) struct Scans {
     deadlines: bool,
     /// The keys that neither end has passed.
     pub(super) rest: Span,
+    /// The open scans, indexed by [`End`].
     open: [Option<OpenScan>; 2],
     first_limit: usize,
 }
 
 struct OpenScan {
-    /// `None` after their end.
+    /// `None` once the rows have ended.
     rows: Option<Items<Row>>,
     limit: usize,
     rows_read: usize,
@@ -64,6 +66,8 @@ impl Scans {
         self.first_limit = self.first_limit.min(FIRST_ROWS);
     }
 
+    /// The next row of `rest` from one end. Each pass of the loop does one step: it opens a scan, passes a row that a
+    /// seek has left behind, returns a row, or reads the next row.
     pub(super) fn poll_row(&mut self, end: End, context: &mut Context<'_>) -> Poll<Option<Result<Row>>> {
         while !self.rest.is_empty() {
             let scan = match &mut self.open[end as usize] {

@@ -31,9 +31,10 @@ pub(super) enum StoredRows {
 impl StoredRows {
     /// The rows of `span`, with the options of `scan`. A short range begins with few rows.
     pub(super) fn open(view: &Arc<dyn View>, span: &Span, scan: &Scan, is_short: bool) -> Self {
-        match view.direct().filter(|_| scan.values != Values::None && !scan.deadlines) {
-            Some(view) => Self::Direct { rows: view.range(span), restart: None },
-            None => Self::Scans(Box::new(Scans::new(view, span, scan, is_short))),
+        let wants_plain_rows = scan.values != Values::None && !scan.deadlines;
+        match view.direct() {
+            Some(view) if wants_plain_rows => Self::Direct { rows: view.range(span), restart: None },
+            _ => Self::Scans(Box::new(Scans::new(view, span, scan, is_short))),
         }
     }
 }
@@ -102,7 +103,7 @@ impl fmt::Debug for StoredRows {
 #[derive(Debug, Default)]
 pub(super) struct SpareRows(Mutex<Option<(StoredRows, Box<Span>)>>);
 
-/// The way of stored rows back into their [`SpareRows`].
+/// Lets a range return its stored rows to the [`SpareRows`].
 #[derive(Debug)]
 pub(super) struct Loan {
     spare: Arc<SpareRows>,
@@ -111,7 +112,7 @@ pub(super) struct Loan {
 }
 
 impl SpareRows {
-    /// The rows of `span`: the spare ones if they have these keys, or else those of `open`.
+    /// The rows of `span`. It restarts the spare rows if they have these keys, and otherwise calls `open`.
     pub(super) fn lend(
         self: &Arc<Self>,
         span: &Span,

@@ -17,6 +17,14 @@ use crate::view::View;
 const REQUESTS_MAX: u32 = 1_000;
 const REFUSED_TIME_MAX: Duration = Duration::from_secs(10);
 
+/// The turn of one attempt.
+#[derive(Debug)]
+pub(super) struct GrantedTurn {
+    pub(super) turn: Turn,
+    /// Whether the turn is a lock, so that its commit may have a fence.
+    pub(super) is_lock: bool,
+}
+
 /// Ends the lease with its transaction, whose ranges may outlive it.
 #[derive(Debug)]
 pub(super) struct Holder(Arc<Lease>);
@@ -59,7 +67,7 @@ impl Transaction {
         Ok(LockedView { turn, claim, view })
     }
 
-    /// For `pentad-any`: the other part.
+    /// For `pentad-any`: the part of [`Self::begin_exclusive`] that follows [`Self::lock`], and does not wait.
     #[doc(hidden)]
     #[inline]
     pub fn under_lock(keyspace: Arc<dyn Keyspace>, LockedView { turn, claim, view }: LockedView) -> Self {
@@ -67,7 +75,7 @@ impl Transaction {
         begun.dependency = Dependency::PartRead;
         begun.holder = claim.lease().cloned().map(Holder);
         begun.retries.set_claim(claim);
-        begun.turn = Some((turn, true));
+        begun.turn = Some(GrantedTurn { turn, is_lock: true });
         begun
     }
 
@@ -118,7 +126,9 @@ impl Transaction {
         let Self { keyspace, parts, targets, dependency, mut retries, turn, .. } = self;
         drop(turn);
         let lost = retries.lose(|keys, has_whole_ranges| {
-            parts.into_iter().for_each(|part| part.add_keys(keys, has_whole_ranges));
+            for part in parts {
+                part.add_keys(keys, has_whole_ranges);
+            }
             keys.extend(targets);
         });
         lost.map_err(|text| Error::new(ErrorKind::Conflict, text))?;
@@ -135,10 +145,11 @@ impl Transaction {
 
     /// The id of this attempt's turn, for [`holding`](pentad_turns::holding).
     pub fn turn_id(&self) -> Option<u64> {
-        self.turn.as_ref().map(|(turn, _)| turn.id)
+        self.turn.as_ref().map(|granted| granted.turn.id)
     }
 }
 
+/// Asks for a lock on `keyspace` and the namespaces `others`, and repeats the request after a refusal.
 async fn lock(keyspace: &dyn Keyspace, others: &[&str]) -> Result<(Turn, Claim)> {
     let mut first_refusal = None;
     for _ in 0..REQUESTS_MAX {
@@ -165,25 +176,27 @@ fn explain_denial(error: Error) -> Error {
 }
 
 /// Waits for a turn. A keyspace outside of Pentad may implement only [`Keyspace::turn`].
-async fn turn_for(keyspace: &dyn Keyspace, claim: &Claim) -> Result<Option<(Turn, bool)>> {
+async fn turn_for(keyspace: &dyn Keyspace, claim: &Claim) -> Result<Option<GrantedTurn>> {
     match keyspace.claim(claim).await {
         Err(error) if error.kind() == ErrorKind::Unsupported => {
             let spans =
                 claim.namespaces().filter(|(name, _)| *name == keyspace.name()).flat_map(|(_, spans)| spans);
             let ranges = Vec::from_iter(spans.cloned().map(KeyRange::of));
-            Ok(keyspace.turn(&ranges).await?.map(|turn| (turn, false)))
+            Ok(keyspace.turn(&ranges).await?.map(|turn| GrantedTurn { turn, is_lock: false }))
         }
-        granted => granted,
+        granted => Ok(granted?.map(|(turn, is_lock)| GrantedTurn { turn, is_lock })),
     }
 }
 
+/// Waits for a turn that `watchdog` may end.
 async fn guarded_turn(
     keyspace: Arc<dyn Keyspace>,
     claim: Claim,
     watchdog: &Watchdog,
-) -> Result<Option<(Turn, bool)>> {
+) -> Result<Option<GrantedTurn>> {
     let request = async move { turn_for(&*keyspace, &claim).await };
     let granted = watchdog.wait_for(request).await.unwrap_or(Ok(None))?;
-    let Some((Turn { id, guard }, is_lock)) = granted else { return Ok(None) };
-    Ok(Some((Turn { id, guard: Box::new(watchdog.guard(guard)) }, is_lock)))
+    let Some(GrantedTurn { turn: Turn { id, guard }, is_lock }) = granted else { return Ok(None) };
+    let turn = Turn { id, guard: Box::new(watchdog.guard(guard)) };
+    Ok(Some(GrantedTurn { turn, is_lock }))
 }
