@@ -1,7 +1,7 @@
 //! `AsyncDataStoreReader` over the engine: values in place, by key or by hash.
 //!
-//! Invariant: a lookup by key finds the entry of that key, or else the hash-only entry under its hash, but
-//! never the entry of another key. No method waits for a commit or a sync.
+//! Invariant: a lookup by key finds the entry of that key or the hash-only entry under its hash, whichever is newer,
+//! but never the entry of another key. No method waits for a commit or a sync.
 
 use std::fmt;
 use std::io::{self, ErrorKind};
@@ -73,7 +73,9 @@ impl AsyncDataStoreReader for LocalBackend {
         let mut values = read.map_err(self.reading(format_args!("{} keys", keys.len())))?;
         for ((hash, key), value) in prehashed_keys.iter().zip(keys).zip(&mut values) {
             // A value under a hash that is not the hash of the key does not belong to the key.
-            value.take_if(|_| key_hash(key) != *hash);
+            if value.is_some() && key_hash(key) != *hash {
+                *value = None;
+            }
         }
         Ok(values)
     }

@@ -183,7 +183,8 @@ impl AsyncDataStoreWriter for LocalBackend {
                 Err(error.into())
             }
             Err(error) => {
-                let (old, new) = (escape_key(old_key), escape_key(new_key));
+                let old = escape_key(old_key);
+                let new = escape_key(new_key);
                 Err(io_error(format_args!("cannot rename {old} to {new}"), error))
             }
         }

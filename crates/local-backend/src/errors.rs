@@ -37,7 +37,8 @@ pub fn keyspace_error(error: Error) -> keyspace::Error {
 
 /// The error of a commit. After a failed sync, the next open may still find the commit.
 pub(crate) fn of_commit(error: Error) -> keyspace::Error {
-    let (is_poisoned, error) = (error.kind() == ErrorKind::Poisoned, keyspace_error(error));
+    let is_poisoned = error.kind() == ErrorKind::Poisoned;
+    let error = keyspace_error(error);
     if is_poisoned {
         error.clone().with_client_api_error(error.into()).with_unknown_outcome(true)
     } else {

@@ -92,15 +92,20 @@ impl Directory {
         expiry: Expiry,
     ) -> impl Future<Output = Result<Outcome>> + use<> {
         let expiry = batch::expiry_of(&self.store, expiry);
-        self.store.submit_with(|batch| _ = batch.put_expiring(key, value, expiry)).map(batch::outcome)
+        let commit = self.store.submit_with(|batch| {
+            batch.put_expiring(key, value, expiry);
+        });
+        commit.map(batch::outcome)
     }
 
-    /// The same for [`Keyspace::commit_blocking`].
+    /// [`Keyspace::commit_blocking`] of one put, without a [`Batch`] in between.
     #[doc(hidden)]
     #[inline]
     pub fn put_blocking(&self, key: &[u8], value: &[u8], expiry: Expiry) -> Result<Outcome> {
         let expiry = batch::expiry_of(&self.store, expiry);
-        batch::outcome(self.store.commit_with(|batch| _ = batch.put_expiring(key, value, expiry)))
+        batch::outcome(self.store.commit_with(|batch| {
+            batch.put_expiring(key, value, expiry);
+        }))
     }
 
     fn dropped(&self) -> Error {
@@ -136,11 +141,10 @@ impl Keyspace for Directory {
         if let At::Commit(sequence) = at
             && self.store.needs_replay(Sequence(sequence))
         {
-            // The calls below find the result of this one.
+            // Another thread replays the log. The calls of `at` below then find its result.
             let store = self.store.own_keyspace();
-            on_thread("pentad-replay", move |_| store.at(Sequence(sequence)))?
-                .await?
-                .map_err(keyspace_error)?;
+            let replay = on_thread("pentad-replay", move |_| store.at(Sequence(sequence)))?;
+            replay.await?.map_err(keyspace_error)?;
         }
         let snapshot = match at {
             At::Now(_) => self.present()?.snapshot(),
@@ -169,7 +173,8 @@ impl Keyspace for Directory {
     }
 
     async fn commit(&self, batch: Batch) -> Result<Outcome> {
-        let (is_ensured, request) = (batch.is_ensured, batch.request.clone());
+        let is_ensured = batch.is_ensured;
+        let request = batch.request.clone();
         let outcome = match batch::of_engine(&self.store, batch).map(|batch| self.store.submit(batch)) {
             Ok(commit) => batch::outcome(commit.await),
             Err(error) => Err(error),
@@ -189,7 +194,8 @@ impl Keyspace for Directory {
     }
 
     fn commit_blocking(&self, batch: Batch) -> Result<Outcome> {
-        let (is_ensured, request) = (batch.is_ensured, batch.request.clone());
+        let is_ensured = batch.is_ensured;
+        let request = batch.request.clone();
         let outcome =
             batch::of_engine(&self.store, batch).and_then(|batch| batch::outcome(self.store.commit(batch)));
         outcome.or_else(|error| batch::first_outcome_or(error, &self.store, request))?.ensured(is_ensured)
@@ -256,7 +262,8 @@ impl Keyspace for Directory {
     async fn namespace(&self, name: &str, create: bool) -> Result<Option<Arc<dyn Keyspace>>> {
         let mut found = batch::find(&self.store, name)?;
         if found.is_none() && create {
-            let (store, name) = (self.store.clone(), name.to_owned());
+            let store = self.store.clone();
+            let name = name.to_owned();
             let created = on_thread("pentad-create", move |_| store.namespace(&name))?.await?;
             found = Some(created.map_err(keyspace_error)?);
         }

@@ -48,32 +48,28 @@ impl KvBackend for LocalBackend {
 
     async fn set(&self, key: &str, value: &[u8]) -> Result<(), KvError> {
         self.check_kv_pair(key, value)?;
-        self.commit_within_quota(|batch| {
+        let commit = self.commit_within_quota(|batch| {
             batch.put(key, value);
-        })
-        .await
-        .map_err(kv_error)?;
+        });
+        commit.await.map_err(kv_error)?;
         Ok(())
     }
 
     async fn set_with_ttl(&self, key: &str, value: &[u8], ttl_ns: u64) -> Result<(), KvError> {
         self.check_kv_pair(key, value)?;
-        self.commit_within_quota(|batch| {
+        let commit = self.commit_within_quota(|batch| {
             batch.put_expiring(key, value, Expiry::After(Duration::from_nanos(ttl_ns)));
-        })
-        .await
-        .map_err(kv_error)?;
+        });
+        commit.await.map_err(kv_error)?;
         Ok(())
     }
 
     async fn delete(&self, key: &str) -> Result<bool, KvError> {
         self.check_kv_key(key)?;
-        let outcome = self
-            .commit(|batch| {
-                batch.delete(key);
-            })
-            .await
-            .map_err(kv_error)?;
+        let commit = self.commit(|batch| {
+            batch.delete(key);
+        });
+        let outcome = commit.await.map_err(kv_error)?;
         Ok(outcome.deleted > 0)
     }
 
@@ -96,12 +92,10 @@ impl KvBackend for LocalBackend {
 
     async fn increment(&self, key: &str, delta: i64) -> Result<i64, KvError> {
         self.check_kv_key(key)?;
-        let outcome = self
-            .commit_within_quota(|batch| {
-                batch.increment(key, delta);
-            })
-            .await
-            .map_err(kv_error)?;
+        let commit = self.commit_within_quota(|batch| {
+            batch.increment(key, delta);
+        });
+        let outcome = commit.await.map_err(kv_error)?;
         outcome.counter.ok_or_else(|| {
             KvError::Storage(format!("the increment of {key:?} was acknowledged without a result"))
         })
@@ -115,12 +109,10 @@ impl KvBackend for LocalBackend {
     ) -> Result<bool, KvError> {
         self.check_kv_pair(key, new)?;
         let expect = expected.map_or(Expect::Absent, |value| Expect::Value(Bytes::copy_from_slice(value)));
-        let outcome = self
-            .commit_within_quota(|batch| {
-                batch.when(key, expect).put(key, new);
-            })
-            .await
-            .map_err(kv_error)?;
+        let commit = self.commit_within_quota(|batch| {
+            batch.when(key, expect).put(key, new);
+        });
+        let outcome = commit.await.map_err(kv_error)?;
         Ok(outcome.applied)
     }
 }

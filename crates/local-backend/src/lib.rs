@@ -35,7 +35,7 @@
 //!
 //! # Errors
 //!
-//! Each trait has its own error type, with the engine's message in it. `errors.rs` has a table of the kinds.
+//! Each trait has its own error type, with the engine's message in it. `errors.rs` chooses the kinds.
 
 #![forbid(unsafe_code)]
 

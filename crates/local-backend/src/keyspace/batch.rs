@@ -19,6 +19,7 @@ pub(super) fn find(store: &Store, name: &str) -> Result<Option<Store>> {
     }
 }
 
+/// Converts `batch` to a batch of the engine.
 pub(super) fn of_engine(store: &Store, batch: Batch) -> Result<engine::Batch> {
     let key_bytes = |step: &Step| if let Step::Put { key, .. } = step { key.len() } else { 0 };
     let mut made = engine::Batch::with_capacity(batch.steps.len(), batch.steps.iter().map(key_bytes).sum());
@@ -78,13 +79,31 @@ pub(super) fn add_borrowed(made: &mut engine::Batch, store: &Store, batch: Borro
     // The engine always reports the tail.
     let BorrowedBatch { writes, tail: _, always, keys_max, merges_hashes } = batch;
     match writes {
-        Writes::Put { key, value, expiry } => _ = made.put_expiring(key, value, expiry_of(store, expiry)),
-        Writes::PutSlices(rows) => _ = made.put_all(rows),
+        Writes::Put { key, value, expiry } => {
+            made.put_expiring(key, value, expiry_of(store, expiry));
+        }
+        Writes::PutSlices(rows) => {
+            made.put_all(rows);
+        }
         Writes::PutBytes(rows) => put_pairs(made, rows),
-        Writes::PutHashed(rows) => _ = made.put_all_hashed(rows),
-        Writes::Delete(keys) => keys.iter().for_each(|key| _ = made.delete(key)),
-        Writes::DeleteWithHashed(keys) => keys.iter().for_each(|key| _ = made.delete_with_hashed(key)),
-        Writes::DeleteHashed(hashes) => hashes.iter().for_each(|hash| _ = made.delete_hashed(*hash)),
+        Writes::PutHashed(rows) => {
+            made.put_all_hashed(rows);
+        }
+        Writes::Delete(keys) => {
+            for key in keys {
+                made.delete(key);
+            }
+        }
+        Writes::DeleteWithHashed(keys) => {
+            for key in keys {
+                made.delete_with_hashed(key);
+            }
+        }
+        Writes::DeleteHashed(hashes) => {
+            for hash in hashes {
+                made.delete_hashed(*hash);
+            }
+        }
         Writes::Mixed(operations) => {
             for operation in operations {
                 match operation {
@@ -126,7 +145,8 @@ pub(super) fn expiry_of(store: &Store, expiry: Expiry) -> engine::Expiry {
 }
 
 fn absent(store: &Store, name: &str) -> Error {
-    let (name, path) = (escape_key(name.as_bytes()), store.path().display());
+    let name = escape_key(name.as_bytes());
+    let path = store.path().display();
     Error::new(ErrorKind::KeyNotFound, format!("there is no namespace {name} in {path}; nothing was written"))
 }
 
@@ -160,8 +180,12 @@ pub(super) fn outcome(outcome: engine::Result<engine::Outcome>) -> Result<Outcom
     })
 }
 
-/// The answer to a failed commit. A repeat can fail before the engine has seen its id, or with its group: the
-/// first attempt may have dropped its namespace, or filled the disk.
+/// The answer to a failed commit: the first outcome of its request if there is one, and otherwise `error`. A repeat can
+/// fail before the engine has seen its id, or with its group, because the first attempt may have dropped its namespace
+/// or filled the disk.
 pub(super) fn first_outcome_or(error: Error, store: &Store, request: Option<Bytes>) -> Result<Outcome> {
-    request.and_then(|id| store.result_of_request(id)).map_or(Err(error), outcome)
+    match request.and_then(|id| store.result_of_request(id)) {
+        Some(first) => outcome(first),
+        None => Err(error),
+    }
 }

@@ -203,17 +203,22 @@ impl Files for Directory {
     }
 
     fn lend_backup(&self) -> Result<Arc<dyn BackupFiles>> {
-        let (store, (lend, lent), (_release, released)) =
-            (self.store.clone(), mpsc::channel(), mpsc::channel());
-        // This thread keeps the files until the backup is dropped.
+        let store = self.store.clone();
+        let (lend, lent) = mpsc::channel();
+        let (release, released) = mpsc::channel();
+        // This thread keeps the files until `release` is dropped with the backup.
         let keeper = on_thread("pentad-backup", move |_| {
-            store.lend_backup(|backup| drop((lend.send(backup), released.recv())))
+            store.lend_backup(|backup| {
+                let sent = lend.send(backup);
+                let _disconnected = released.recv();
+                drop(sent);
+            })
         })?;
         let Ok(backup) = lent.recv() else {
             wait(keeper)?.map_err(keyspace_error)?;
             return Err(Error::new(ErrorKind::Other, "the store has lent no backup"));
         };
-        Ok(Arc::new(Lent { backup, _release }))
+        Ok(Arc::new(Lent { backup, _release: release }))
     }
 
     fn hold_log(&self, backup: &str, copied: u64) -> bool {
@@ -223,6 +228,7 @@ impl Files for Directory {
 
 struct Lent {
     backup: LentBackup,
+    /// Dropping this sender ends the thread that keeps the files.
     _release: mpsc::Sender<()>,
 }
 

@@ -15,6 +15,7 @@ const PIECE_BYTES: u64 = 1 << 20;
 /// A caller who seeks often wants only a few bytes.
 const PIECE_BYTES_AFTER_SEEK: u64 = 64 << 10;
 
+/// The pieces of a value from the byte `start` on. After a seek they begin short, and grow fourfold each time.
 pub(super) fn read_from(mut reader: engine::ValueReader, start: u64) -> Result<Items<Bytes>> {
     reader.seek(SeekFrom::Start(start))?;
     let first_bytes = if start == 0 { PIECE_BYTES } else { PIECE_BYTES_AFTER_SEEK };

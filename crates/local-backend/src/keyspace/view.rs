@@ -16,6 +16,7 @@ use crate::errors::keyspace_error;
 pub struct DirectoryView(pub Snapshot);
 
 impl DirectoryView {
+    /// Applies the direction and the limit of `scan` to `rows`, and adds their deadlines if it asks for them.
     fn rows(
         &self,
         scan: &Scan,
@@ -66,10 +67,10 @@ impl View for DirectoryView {
     }
 
     async fn get_many(&self, lookups: &[Lookup<'_>]) -> Result<Vec<Option<Bytes>>> {
-        // A batched lookup of keys is much faster than single ones.
+        // A batched lookup of keys is much faster than single lookups. It serves one kind of lookup: `KeyOrHash` if
+        // there is any, and otherwise `Key`.
         let has_hashed = lookups.iter().any(|lookup| matches!(lookup, Lookup::KeyOrHash(_)));
-        let batched =
-            |lookup| key_of(lookup).filter(|_| has_hashed == matches!(lookup, Lookup::KeyOrHash(_)));
+        let batched = |lookup| batched_key(lookup, has_hashed);
         let keys: Vec<&[u8]> = lookups.iter().filter_map(batched).collect();
         let found = if has_hashed { self.0.get_many_with_hashed(&keys) } else { self.0.get_many(&keys) };
         let mut found = found.map_err(keyspace_error)?.into_iter();
@@ -145,13 +146,12 @@ impl View for DirectoryView {
         let sorted = async move {
             let entries =
                 pentad_keyspace::on_thread("pentad-list", move |_| snapshot.newest_first())?.await?;
-            Ok::<_, pentad_keyspace::Error>(stream::iter(entries.map_err(keyspace_error)?.take(limit).map(
-                move |entry| {
-                    let Entry { key, key_hash, value, sequence, .. } = entry.map_err(keyspace_error)?;
-                    let value = (values != Values::None).then(|| value.into());
-                    Ok(Aged { key, hash: key_hash, value, sequence: sequence.0 })
-                },
-            )))
+            let aged = entries.map_err(keyspace_error)?.take(limit).map(move |entry| {
+                let Entry { key, key_hash, value, sequence, .. } = entry.map_err(keyspace_error)?;
+                let value = (values != Values::None).then(|| value.into());
+                Ok(Aged { key, hash: key_hash, value, sequence: sequence.0 })
+            });
+            Ok::<_, pentad_keyspace::Error>(stream::iter(aged))
         };
         stream::once(sorted).try_flatten().boxed()
     }
@@ -174,10 +174,12 @@ impl View for DirectoryView {
     }
 }
 
-fn key_of<'k>(lookup: &Lookup<'k>) -> Option<&'k [u8]> {
+/// The key of `lookup`, if it has the kind of the batch: `KeyOrHash` in a batch `with_hashed`, and otherwise `Key`.
+fn batched_key<'k>(lookup: &Lookup<'k>, with_hashed: bool) -> Option<&'k [u8]> {
     match lookup {
-        Lookup::Key(key) | Lookup::KeyOrHash(key) => Some(key),
-        Lookup::Hash(_) => None,
+        Lookup::Key(key) if !with_hashed => Some(key),
+        Lookup::KeyOrHash(key) if with_hashed => Some(key),
+        Lookup::Key(_) | Lookup::KeyOrHash(_) | Lookup::Hash(_) => None,
     }
 }
 

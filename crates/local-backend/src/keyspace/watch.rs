@@ -60,7 +60,8 @@ impl DirectoryWatch {
                     deadline: change.deadline.map(on_the_wall_clock),
                     previous: change.previous.map(Bytes::from),
                 });
-                let (sequence, time) = (commit.sequence.0, commit.time.0);
+                let sequence = commit.sequence.0;
+                let time = commit.time.0;
                 Some(Event::Commit(Commit { sequence, time, changes: changes.collect() }))
             }
             WatchEvent::Expired { key, deadline, sequence } => {
