@@ -52,12 +52,12 @@ impl ObjectBackend {
         ObjectOptions::new()
     }
 
-    /// The same store without the traits: conditional batches, snapshots, streams.
+    /// The store without the traits: conditional batches, snapshots, streams.
     pub fn store(&self) -> &Store {
         &self.store
     }
 
-    /// The same store behind the trait that all backends implement. It keeps the store open, like a clone.
+    /// The store behind the trait that all backends implement. It keeps the store open, like a clone.
     ///
     /// A bucket keeps no older states and has no estimates; its capabilities say so.
     pub fn keyspace(&self) -> Arc<dyn Keyspace> {

@@ -66,7 +66,7 @@ impl Error {
         self.is_outcome_unknown
     }
 
-    /// The same error for a write that may have taken place.
+    /// Marks the error as that of a write that may have taken place.
     pub(crate) fn with_unknown_outcome(self) -> Self {
         Self { is_outcome_unknown: true, ..self }
     }
@@ -210,7 +210,8 @@ impl From<Error> for pentad_keyspace::Error {
             ErrorKind::WrongType => Kind::WrongType,
             ErrorKind::Internal => Kind::Other,
         };
-        let (is_unknown, for_client_api) = (error.is_outcome_unknown, error.for_client_api());
+        let is_unknown = error.is_outcome_unknown;
+        let for_client_api = error.for_client_api();
         let wrapped = Self::wrap(kind, error).with_unknown_outcome(is_unknown);
         match for_client_api {
             Some(error) => wrapped.with_client_api_error(error),

@@ -19,7 +19,7 @@ use pentad_keyspace::{
 use pentad_traits::{NodeMeta, NodeRole, NodeStatus};
 
 use self::view::BucketView;
-use crate::store::{LogReader, Space, Store, View};
+use crate::store::{LogReader, ReplacedTables, Space, Store, View};
 
 /// The state that the reads of a keyspace see.
 #[derive(Clone, Debug)]
@@ -51,7 +51,7 @@ impl Bucket {
         self.root_for(None, consistency).await
     }
 
-    /// The same. With `only`, the consistency holds just for the namespaces and for these entries.
+    /// A view of the main keyspace. With `only`, the consistency holds just for the namespaces and for these entries.
     async fn root_for(&self, only: Option<&[Lookup<'_>]>, consistency: Consistency) -> crate::Result<View> {
         match (&self.reads, consistency) {
             (Reads::Fixed(view), _) => return self.store.check_open().map(|()| view.clone()),
@@ -68,7 +68,7 @@ impl Bucket {
         self.enter(self.root(consistency).await?).await
     }
 
-    /// The same view of this keyspace. Fails after its drop, because a new namespace may have taken its name.
+    /// Moves `view` to this keyspace. Fails after the drop of the namespace, because a new namespace may have its name.
     async fn enter(&self, view: View) -> Result<View> {
         let view = self.store.around(view.enter(self.space)).await?;
         if view.is_dropped() {
@@ -192,11 +192,10 @@ impl Keyspace for Bucket {
         if claim.is_exclusive() {
             self.writer()?;
         }
-        Ok(if self.is_fixed() {
-            None
-        } else {
-            self.store.turn(claim).await.map(|turn| (turn, claim.is_lock()))
-        })
+        if self.is_fixed() {
+            return Ok(None);
+        }
+        Ok(self.store.turn(claim).await.map(|turn| (turn, claim.is_lock())))
     }
 
     fn applies_requests_once(&self) -> bool {
@@ -206,7 +205,8 @@ impl Keyspace for Bucket {
     fn compact_online(&self, _: Observer<'_>) -> Result<Compacted> {
         let store =
             self.writer().map_err(|error| error.context("only the writer of a bucket compacts it"))?;
-        let (done, entries) = (store.compact_tables(false)?, wait(all_entries(self))?);
+        let done = store.compact_tables(ReplacedTables::Keep)?;
+        let entries = wait(all_entries(self))?;
         Ok(Compacted {
             segments_before: done.tables_before,
             segments_after: done.tables_after,
@@ -231,12 +231,15 @@ impl Keyspace for Bucket {
     }
 
     async fn commits(&self, from: u64) -> Result<Items<Commit>> {
-        let (view, space) = (self.now(Consistency::Linearizable).await?, self.space);
+        let view = self.now(Consistency::Linearizable).await?;
+        let space = self.space;
         let start = (from.max(view.state.oldest), view, LogReader::default());
         let commits = stream::unfold(start, move |(next, view, mut log)| async move {
             let commit = commit_in(&view, &mut log, space, next).await.transpose()?;
+            // After an error the stream tries the same commit again, unless that commit is damaged.
             let is_repeated = commit.as_ref().is_err_and(|error| error.kind() != crate::ErrorKind::Damaged);
-            Some((commit, (next + u64::from(!is_repeated), view, log)))
+            let next = if is_repeated { next } else { next + 1 };
+            Some((commit, (next, view, log)))
         });
         Ok(view::listing(&self.store, usize::MAX, commits))
     }
@@ -257,7 +260,8 @@ impl Keyspace for Bucket {
 
     async fn status(&self, consistency: Consistency) -> Result<Status> {
         let view = self.now(consistency).await?;
-        let (sequence, entries) = (view.state.sequence, self.store.around(view.len()).await?);
+        let sequence = view.state.sequence;
+        let entries = self.store.around(view.len()).await?;
         Ok(Status { sequence, oldest_commit: view.oldest_commit(), oldest_view: Some(sequence), entries })
     }
 
@@ -301,7 +305,8 @@ impl Keyspace for Bucket {
             return Ok(Members::default());
         }
         // A reader does not know whether a writer runs.
-        let (role, status) = (NodeRole::Learner.into(), NodeStatus::ReadOnly.into());
+        let role = NodeRole::Learner.into();
+        let status = NodeStatus::ReadOnly.into();
         Ok(Members { nodes: vec![NodeMeta { id: 1, address: String::new(), role, status }], leader: None })
     }
 

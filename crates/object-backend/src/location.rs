@@ -126,7 +126,7 @@ impl Location {
         path.prefix_match(&self.prefix).map_or_else(|| path.clone(), Path::from_iter).into()
     }
 
-    /// Its objects, without the empty one that stands for the folder in the console of a service.
+    /// All objects, without the empty object that stands for the folder in the console of a service.
     pub(crate) fn list(&self) -> BoxStream<'_, object_store::Result<ObjectMeta>> {
         let listed = self.objects.list(Some(&self.prefix));
         listed

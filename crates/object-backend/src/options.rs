@@ -325,7 +325,7 @@ impl ObjectOptions {
         Ok(ObjectBackend::new(Store::open_reader(url.as_ref(), None, self)?))
     }
 
-    /// The same as [`open_reader`](Self::open_reader), on the caller's object store.
+    /// Opens the store below `prefix` of the caller's object store for reading; see [`open_reader`](Self::open_reader).
     ///
     /// # Errors
     ///

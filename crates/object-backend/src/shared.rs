@@ -66,20 +66,22 @@ impl SharedBucket for Shared {
 
     fn newest_claim(&self, after: u64) -> Result<Option<(u64, Bytes)>> {
         self.wait(async {
-            let (objects, mut next, mut newest) = (&self.location.objects, after + 1, None);
+            let objects = &self.location.objects;
+            let mut next = after + 1;
             // A listing costs as much as a dozen gets, so only a new server makes one.
             if after == 0 {
                 let all: Vec<_> = objects.list(Some(&self.directory())).try_collect().await?;
-                next = all
-                    .iter()
-                    .filter_map(|object| object.location.filename()?.parse().ok())
-                    .max()
-                    .unwrap_or(1);
+                let numbers = all.iter().filter_map(|object| object.location.filename()?.parse().ok());
+                next = numbers.max().unwrap_or(1);
             }
+            let mut newest = None;
             loop {
                 match objects.get(&self.path(next)).await {
                     Err(object_store::Error::NotFound { .. }) => return Ok(newest),
-                    found => (newest, next) = (Some((next, found?.bytes().await?)), next + 1),
+                    found => {
+                        newest = Some((next, found?.bytes().await?));
+                        next += 1;
+                    }
                 }
             }
         })
@@ -87,12 +89,8 @@ impl SharedBucket for Shared {
 
     fn claim(&self, number: u64, contents: Bytes) -> Result<()> {
         self.wait(async {
-            match self
-                .location
-                .objects
-                .put_opts(&self.path(number), contents.into(), PutMode::Create.into())
-                .await
-            {
+            let path = self.path(number);
+            match self.location.objects.put_opts(&path, contents.into(), PutMode::Create.into()).await {
                 Err(object_store::Error::AlreadyExists { .. }) => Ok(()),
                 put => put.map(drop),
             }

@@ -46,20 +46,28 @@ impl State {
         Ok(bytes)
     }
 
-    /// Uploads the next bytes of a file. A continuous archive adds the last chunks to the same object while they are
-    /// not much longer than it. So the number of chunks follows the length of the file, and not the number of flushes.
+    /// Uploads the next bytes of a file.
+    ///
+    /// A continuous archive merges the last chunks of the file into the new object, from the back. It stops at a chunk
+    /// that is more than twice as long as the bytes gathered so far. So the number of chunks follows the length of the
+    /// file, and not the number of flushes. For example, a tail of 1 byte turns chunks of 100, 4 and 2 bytes into
+    /// chunks of 100 and 7 bytes.
     fn append(&mut self, file: usize, tail: &[u8]) -> Result<()> {
         let chunks = &self.index.files[file];
-        let (mut kept, mut length) = (chunks.len(), tail.len() as u64);
-        for chunk in chunks.iter().rev().take_while(|_| self.cache.is_some()) {
-            let more = chunk.end - chunk.start;
-            if more > 2 * length || length + more > CHUNK_BYTES as u64 {
-                break;
+        let mut kept = chunks.len();
+        let mut length = tail.len() as u64;
+        if self.cache.is_some() {
+            for chunk in chunks.iter().rev() {
+                let more = chunk.length();
+                if more > 2 * length || length + more > CHUNK_BYTES as u64 {
+                    break;
+                }
+                kept -= 1;
+                length += more;
             }
-            kept -= 1;
-            length += more;
         }
-        let (start, merged) = (length_of(&chunks[..kept]), chunks[kept..].to_vec());
+        let start = length_of(&chunks[..kept]);
+        let merged = chunks[kept..].to_vec();
         // With room for its tags, an encrypted chunk does not have to move.
         let mut bytes = Vec::with_capacity(usize::try_from(stored_length(length)).unwrap_or_default());
         for chunk in &merged {
@@ -70,10 +78,11 @@ impl State {
         let chunk = match &mut self.cache {
             // Bytes without another owner are encrypted in place.
             None => self.objects.put_chunk(start, bytes)?,
-            Some(cache) => self
-                .objects
-                .put_chunk(start, bytes.clone())
-                .inspect(|chunk| cache.insert(&chunk.name, bytes))?,
+            Some(cache) => {
+                let chunk = self.objects.put_chunk(start, bytes.clone())?;
+                cache.insert(&chunk.name, bytes);
+                chunk
+            }
         };
         self.index.files[file].truncate(kept);
         self.index.files[file].push(chunk);
@@ -205,7 +214,7 @@ impl Archive {
         objects.reload(index)
     }
 
-    /// The same check for the present state.
+    /// Checks the present state with one listing, and returns the newly found losses.
     pub(crate) fn check(&self) -> Result<Vec<Error>> {
         let State { objects, index, .. } = &mut *self.state();
         objects.check(index)
@@ -216,7 +225,7 @@ impl Archive {
         self.state().objects.check_writable()
     }
 
-    /// Whether failed attempts have left more useless bytes than useful ones.
+    /// Whether failed attempts have left more useless bytes than useful bytes.
     pub fn are_leftovers_piling_up(&self) -> bool {
         self.state().objects.are_leftovers_piling_up()
     }
@@ -298,17 +307,21 @@ impl ArchiveFile {
     pub fn read_at(&mut self, buffer: &mut [u8], offset: u64) -> Result<usize> {
         let mut state = self.archive.state();
         let chunks = &state.index.files[self.number];
-        let (start, bytes) = match chunks.get(chunks.partition_point(|chunk| chunk.end <= offset)).cloned() {
+        let found = chunks.get(chunks.partition_point(|chunk| chunk.end <= offset)).cloned();
+        // The bytes around `offset`, and their position in the file.
+        let (start, bytes) = match found {
             None => (length_of(chunks), &self.tail[..]),
             Some(chunk) => {
                 let cached = match self.cached.take().filter(|(cached, _)| *cached == chunk) {
                     Some(cached) => cached,
                     None => match state.chunk(&chunk) {
+                        // A file seems to end before a lost chunk.
                         Err(_) if state.objects.is_lost(&chunk) => return Ok(0),
                         bytes => (chunk.clone(), bytes?),
                     },
                 };
-                (chunk.start, &self.cached.insert(cached).1[..])
+                let (_, bytes) = self.cached.insert(cached);
+                (chunk.start, &bytes[..])
             }
         };
         let rest = usize::try_from(offset - start).ok().and_then(|at| bytes.get(at..)).unwrap_or_default();

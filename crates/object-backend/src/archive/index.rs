@@ -21,7 +21,7 @@ const HASH_TAG: &str = "5eed0c0de5";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Chunk {
     pub(super) name: String,
-    /// Its range in the file.
+    /// The range of the chunk in the file.
     pub(super) start: u64,
     pub(super) end: u64,
 }
@@ -76,7 +76,7 @@ impl Index {
         names.into_iter().map(|(file, names)| (names, &self.files[file][..]))
     }
 
-    /// The chunks of these files.
+    /// The chunks of the files that have names.
     pub(super) fn chunks(&self) -> impl Iterator<Item = &Chunk> {
         self.named().flat_map(|(_, chunks)| chunks)
     }

@@ -33,14 +33,15 @@ pub(super) struct Objects {
     threads: Threads,
     /// The generation that was read or published last; 0 in a new archive.
     generation: u64,
-    /// The length of its index.
+    /// The length of the index of that generation.
     index_bytes: u64,
     attempt: Attempt,
     /// `None` before the first check.
     losses: Option<Losses>,
     /// See [`Archive::salvage`](super::Archive::salvage).
     pub(super) salvages: bool,
-    /// In an encrypted archive: the objects that are known to belong to its data key. A cleanup reads any other one first.
+    /// In an encrypted archive: the objects that are known to belong to its data key. A cleanup reads any other object
+    /// before it deletes it.
     own_objects: BTreeSet<Path>,
 }
 
@@ -61,6 +62,12 @@ struct Losses {
     unchecked: Option<Error>,
 }
 
+/// An index that [`Objects::create_index`] has stored.
+struct CreatedIndex {
+    generation: u64,
+    bytes: u64,
+}
+
 struct ListedChunk {
     generation: u64,
     length: u64,
@@ -78,6 +85,7 @@ struct Listing {
 }
 
 impl Listing {
+    /// The newest generation; 0 if there is no index.
     fn newest(&self) -> u64 {
         self.indexes.last_key_value().map_or(0, |(generation, _)| *generation)
     }
@@ -89,13 +97,11 @@ impl Listing {
     /// Whether somebody has written the chunk after an index that names it.
     fn is_overwritten(&self, chunk: &Chunk) -> bool {
         let Some(listed) = self.chunks.get(&chunk.name) else { return false };
-        self.indexes
-            .range(listed.generation..)
-            .next()
-            .is_some_and(|(_, published)| listed.modified > *published)
+        let first_index = self.indexes.range(listed.generation..).next();
+        first_index.is_some_and(|(_, published)| listed.modified > *published)
     }
 
-    /// The generation that was the newest one `age` before the generation `own` appeared.
+    /// The generation that was the newest at the time `age` before the generation `own` appeared.
     fn newest_before(&self, own: u64, age: Duration) -> Option<u64> {
         let limit = self.indexes.get(&own)?.checked_sub(age)?;
         self.indexes.range(..=own).rev().find(|(_, time)| **time <= limit).map(|(generation, _)| *generation)
@@ -133,6 +139,7 @@ impl Objects {
         Ok(losses)
     }
 
+    /// Reads the newest index of `listing`, and notes the leftovers of failed attempts at the next generation.
     fn load(&mut self, listing: &Listing) -> Result<Index> {
         let mut index_bytes = 0;
         let index = match (listing.newest(), &listing.foreign) {
@@ -204,7 +211,9 @@ impl Objects {
             }
             // A listing is no snapshot, so only a read proves the loss.
             match self.get_chunk(chunk) {
-                Ok(_) => _ = self.losses.get_or_insert_default().names.remove(&chunk.name),
+                Ok(_) => {
+                    self.losses.get_or_insert_default().names.remove(&chunk.name);
+                }
                 Err(error) if error.kind() != ErrorKind::Damaged => return Err(error),
                 Err(_) if was_lost => {}
                 Err(error) => found.push(error),
@@ -247,13 +256,13 @@ impl Objects {
         Err(Error::new(ErrorKind::InvalidInput, text))
     }
 
-    /// Whether this attempt has added chunks, although most of the earlier ones were of no use to it.
+    /// Whether this attempt has uploaded chunks, although most leftovers of earlier attempts were of no use to it.
     pub(super) fn are_leftovers_piling_up(&self) -> bool {
         let Attempt { leftovers, reused_bytes, uploaded_bytes } = &self.attempt;
         *uploaded_bytes > 0 && leftovers.values().sum::<u64>() > reused_bytes + uploaded_bytes
     }
 
-    /// Uploads all later chunks, because a leftover may be damaged.
+    /// Makes this attempt upload all further chunks, because a leftover may be damaged.
     pub(super) fn forget_leftovers(&mut self) {
         self.attempt.leftovers.clear();
     }
@@ -279,8 +288,8 @@ impl Objects {
         Ok(chunk)
     }
 
-    /// After a check, this also compares the hash and records a loss. Without one, a salvage gets the changed bytes.
-    /// An encrypted chunk needs no hash, because each read authenticates it.
+    /// Reads a chunk. Once the archive has been checked, this also compares the hash and records a loss. Before that,
+    /// a salvage gets the changed bytes. An encrypted chunk needs no hash, because each read authenticates it.
     pub(super) fn get_chunk(&mut self, chunk: &Chunk) -> Result<Bytes> {
         let path = self.chunk_path(&chunk.name);
         let error = match self.get(&path) {
@@ -323,19 +332,20 @@ impl Objects {
         if listing.newest() != self.generation {
             return Err(self.fenced());
         }
-        let (generation, bytes) = self.create_index(index)?;
+        let created = self.create_index(index)?;
         // Others may have created this generation and removed it again since the listing.
-        self.check_newest(generation)?;
-        self.advance_to(generation, bytes);
+        self.check_newest(created.generation)?;
+        self.advance_to(created.generation, created.bytes);
         Ok(())
     }
 
-    /// The same with two requests, however many objects the archive has.
+    /// Makes `index` the next generation with two requests, however many objects the archive has. The first
+    /// generation, and a generation that reuses leftovers, still need the listings of [`Self::publish`].
     pub(super) fn publish_unlisted(&mut self, index: &Index) -> Result<()> {
         if self.generation == 0 || self.attempt.reused_bytes > 0 {
             return self.publish(index);
         }
-        let (generation, bytes) = self.create_index(index)?;
+        let CreatedIndex { generation, bytes } = self.create_index(index)?;
         // Others may have created this generation and removed it again. They would have removed its predecessor too.
         match self.threads.background.wait(self.location.objects.head(&self.index_path(self.generation))) {
             Ok(found) if found.size == self.index_bytes => self.advance_to(generation, bytes),
@@ -362,8 +372,8 @@ impl Objects {
         self.delete(paths.chain([self.index_path(generation)]))
     }
 
-    /// Creates the next generation, and returns its number and the length of its index.
-    fn create_index(&self, index: &Index) -> Result<(u64, u64)> {
+    /// Stores `index` as the next generation, unless another writer has created that generation.
+    fn create_index(&self, index: &Index) -> Result<CreatedIndex> {
         if let Some(loss) = self.losses.as_ref().and_then(|losses| losses.unchecked.clone()) {
             return Err(loss);
         }
@@ -372,7 +382,8 @@ impl Objects {
             self.threads.background.wait(encrypted.check_key())?;
         }
         let generation = self.generation + 1;
-        let (path, text) = (self.index_path(generation), Bytes::from(index.encode()));
+        let path = self.index_path(generation);
+        let text = Bytes::from(index.encode());
         let put = self.location.objects.put_opts(&path, text.clone().into(), PutMode::Create.into());
         match self.threads.background.wait(put) {
             Ok(_) => {}
@@ -381,7 +392,7 @@ impl Objects {
             Err(object_store::Error::AlreadyExists { .. }) => return Err(self.fenced()),
             Err(error) => return Err(self.failed("write to", &error)),
         }
-        Ok((generation, text.len() as u64))
+        Ok(CreatedIndex { generation, bytes: text.len() as u64 })
     }
 
     fn delete(&self, paths: impl Iterator<Item = Path>) -> Result<()> {

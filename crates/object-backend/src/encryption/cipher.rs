@@ -13,7 +13,7 @@ use ring::hkdf;
 use crate::error::{Error, ErrorKind, Result};
 
 pub(super) const SEGMENT_BYTES: usize = 4096;
-/// Its own length in one byte, the salt, and the prefix of the nonces.
+/// The header has its own length in one byte, the salt, and the prefix of the nonces.
 pub(super) const HEADER_BYTES: usize = 1 + SALT_BYTES + PREFIX_BYTES;
 /// The first byte of every encrypted object.
 pub(super) const FIRST_BYTE: u8 = 40;
@@ -29,7 +29,7 @@ pub(crate) fn stored_length(plain: u64) -> u64 {
     bodies + bodies.div_ceil(BODY_BYTES as u64) * TAG_BYTES as u64
 }
 
-/// The reverse; `None` if no object has this length.
+/// The number of plain bytes in an object of `stored` bytes; `None` if no object has this length.
 pub(super) fn plain_length(stored: u64) -> Option<u64> {
     let tags = stored.div_ceil(SEGMENT_BYTES as u64) * TAG_BYTES as u64;
     let plain = stored.checked_sub(tags + HEADER_BYTES as u64)?;
@@ -71,7 +71,8 @@ impl Cipher {
         Some(Self { key, header })
     }
 
-    /// `None` beyond 16 TiB.
+    /// The nonce of a segment: the prefix from the header, the number, and a flag for the last segment. `None` beyond
+    /// 16 TiB.
     fn nonce(&self, segment: u64, is_last: bool) -> Option<Nonce> {
         let mut nonce = [0; NONCE_LEN];
         nonce[..PREFIX_BYTES].copy_from_slice(&self.header[1 + SALT_BYTES..]);
@@ -85,22 +86,26 @@ impl Cipher {
         if bytes.is_empty() || (rest.start == 0 && !bytes.starts_with(&self.header)) {
             return None;
         }
-        let mut length = 0;
+        // Each segment moves towards the front, to the end of the plain bytes so far.
+        let mut plain_end = 0;
         for start in (0..bytes.len()).step_by(SEGMENT_BYTES) {
             let end = bytes.len().min(start + SEGMENT_BYTES);
             let segment = (rest.start + start as u64) / SEGMENT_BYTES as u64;
-            let body = if segment == 0 { HEADER_BYTES } else { start };
-            let body_length = end.checked_sub(body + TAG_BYTES)?;
-            let nonce = self.nonce(segment, rest.start + end as u64 == rest.end)?;
-            if self.key.open_within(nonce, Aad::empty(), &mut bytes[length..end], body - length..).is_err() {
+            let body_start = if segment == 0 { HEADER_BYTES } else { start };
+            let body_length = end.checked_sub(body_start + TAG_BYTES)?;
+            let is_last = rest.start + end as u64 == rest.end;
+            let nonce = self.nonce(segment, is_last)?;
+            let window = &mut bytes[plain_end..end];
+            let opened = self.key.open_within(nonce, Aad::empty(), window, body_start - plain_end..);
+            if opened.is_err() {
                 match on_damage {
                     OnDamage::Fail => return None,
-                    OnDamage::FillWithZeros => bytes[length..length + body_length].fill(0),
+                    OnDamage::FillWithZeros => bytes[plain_end..plain_end + body_length].fill(0),
                 }
             }
-            length += body_length;
+            plain_end += body_length;
         }
-        bytes.truncate(length);
+        bytes.truncate(plain_end);
         Some(bytes)
     }
 }
@@ -141,12 +146,13 @@ impl Sealer {
         self.seal(bytes, true)
     }
 
-    /// Empty after the first part.
+    /// The header that the next part begins with. It is empty after the first part.
     fn header(&self) -> &[u8] {
         if self.next_segment == 0 { &self.cipher.header } else { &[] }
     }
 
-    /// Works in place and from the back, because each segment moves towards the end.
+    /// Encrypts `bytes` as the next segments. It works in place and from the back, because each segment moves towards
+    /// the end.
     fn seal(&mut self, mut bytes: Vec<u8>, ends_object: bool) -> Vec<u8> {
         let header = self.header();
         let mut unsealed = bytes.len();
@@ -159,8 +165,8 @@ impl Sealer {
             let to = from + header.len() + number * TAG_BYTES;
             bytes.copy_within(from..unsealed, to);
             let (body, behind) = bytes[to..].split_at_mut(unsealed - from);
-            let nonce =
-                self.cipher.nonce(self.next_segment + number as u64, ends_object && number == segments - 1);
+            let is_last = ends_object && number == segments - 1;
+            let nonce = self.cipher.nonce(self.next_segment + number as u64, is_last);
             let nonce = nonce.expect("no table or chunk has 16 TiB");
             let tag = self.cipher.key.seal_in_place_separate_tag(nonce, Aad::empty(), body);
             behind[..TAG_BYTES].copy_from_slice(tag.expect("a segment is short").as_ref());

@@ -17,7 +17,7 @@ pub(super) const FOLDER: &str = "keys";
 const HEAD: &[u8] = b"Pentad key, format 1\n";
 const MAC_BYTES: usize = 32;
 
-/// Its first half encrypts, and its second half is the key of HMACs.
+/// The random key of a location. Its first half encrypts, and its second half is the key of HMACs.
 #[derive(Clone)]
 pub(super) struct DataKey(Arc<Zeroizing<Vec<u8>>>);
 
@@ -91,13 +91,15 @@ impl KeyObject {
         self.bytes.starts_with(HEAD)
     }
 
-    /// `None` for a wrong key.
+    /// Decrypts the data key. Returns `None` for a wrong `key`.
     pub(super) fn unwrap_with(&self, key: &EncryptionKey) -> Option<DataKey> {
-        let wrapped = self.parts()?.0.strip_prefix(HEAD)?;
+        let (signed, _) = self.parts()?;
+        let wrapped = signed.strip_prefix(HEAD)?;
         let bytes = Zeroizing::new(cipher::open_whole(key.bytes(), &name_of(self.number), wrapped.to_vec())?);
         (bytes.len() == 2 * KEY_BYTES).then(|| DataKey(Arc::new(bytes)))
     }
 
+    /// Whether the object is intact, and its HMAC was made with `data_key`.
     pub(super) fn holds(&self, data_key: &DataKey) -> bool {
         let Some((signed, mac)) = self.parts() else { return false };
         hmac::verify(&data_key.for_macs(), &[name_of(self.number).as_bytes(), signed].concat(), mac).is_ok()

@@ -41,7 +41,7 @@ pub struct EncryptionKey(Arc<Secrets>);
 
 struct Secrets {
     bytes: Zeroizing<[u8; KEY_BYTES]>,
-    /// By the ids of their locations.
+    /// The data keys that this key has unlocked, by the ids of their locations.
     opened: Mutex<HashMap<String, Unlocked>>,
 }
 

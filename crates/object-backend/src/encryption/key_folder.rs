@@ -122,7 +122,7 @@ pub(super) struct KeyFolder {
 /// The key objects at one moment.
 struct Found {
     numbers: Vec<u64>,
-    /// The newest intact one.
+    /// The newest intact key object.
     object: Option<KeyObject>,
 }
 
@@ -171,8 +171,8 @@ impl KeyFolder {
                 Err(error) => return Err(self.failed("read the key object of", &error)),
             }
         }
-        let object =
-            self.read().await?.object.filter(|object| object.holds(data_key)).ok_or_else(|| self.lost())?;
+        let newest = self.read().await?.object;
+        let object = newest.filter(|object| object.holds(data_key)).ok_or_else(|| self.lost())?;
         self.remember(data_key, object);
         Ok(())
     }
@@ -214,7 +214,7 @@ impl KeyFolder {
         self.put(&KeyObject::new(1, &DataKey::draw()?, &self.key)?, PutMode::Create).await
     }
 
-    /// Returns the warning for the user.
+    /// Stores the remembered key object again, if it fits the samples. Returns the warning for the user.
     async fn put_back(&self, found: &Found, samples: &[Sample]) -> Result<Error> {
         let Some(known) = self.remembered().filter(|known| self.fits(&known.data_key, samples)) else {
             return Err(self.explain_absence(found, samples));
@@ -226,6 +226,7 @@ impl KeyFolder {
         Ok(self.error(ErrorKind::Damaged, text))
     }
 
+    /// Wraps the data key with `new` in a further key object, reads that object back, and deletes the older objects.
     async fn change(&self, new: &EncryptionKey) -> Result<()> {
         if self.key.bytes() == new.bytes() {
             return Err(Error::new(
@@ -276,6 +277,7 @@ impl KeyFolder {
         self.key.opened().insert(self.id.clone(), Unlocked { data_key: data_key.clone(), object });
     }
 
+    /// The data key in the newest intact key object of `found`.
     async fn open(&self, found: Found) -> Result<DataKey> {
         let object = found.object.ok_or_else(|| self.lost())?;
         let data_key = match self.remembered() {
@@ -324,7 +326,7 @@ impl KeyFolder {
         Ok(KeyObject { number, bytes })
     }
 
-    /// The caller reads the object back, because another program may have been first.
+    /// Stores a key object. The caller must read it back, because another program may have been first.
     async fn put(&self, object: &KeyObject, mode: PutMode) -> Result<()> {
         let path = path_of(&self.stored, object.number);
         match self.stored.objects.put_opts(&path, object.bytes.clone().into(), mode.into()).await {
@@ -333,6 +335,7 @@ impl KeyFolder {
         }
     }
 
+    /// The first segments of up to [`SAMPLES`] objects that are not key objects.
     async fn samples(&self) -> Result<Vec<Sample>> {
         let failed = |error| self.failed("open", &error);
         let others =
@@ -342,12 +345,8 @@ impl KeyFolder {
         for meta in listed {
             let mut start = Vec::new();
             if meta.size > 0 {
-                match self
-                    .stored
-                    .objects
-                    .get_range(&meta.location, 0..meta.size.min(SEGMENT_BYTES as u64))
-                    .await
-                {
+                let first_segment = 0..meta.size.min(SEGMENT_BYTES as u64);
+                match self.stored.objects.get_range(&meta.location, first_segment).await {
                     Err(object_store::Error::NotFound { .. }) => {}
                     bytes => start = bytes.map_err(failed)?.into(),
                 }

@@ -30,7 +30,8 @@ use super::key_folder::KeyFolder;
 use super::upload::Upload;
 use crate::location::Location;
 
-/// A range of one of these objects needs no second request for its header. Each takes about 700 bytes.
+/// The number of objects whose ciphers stay in memory, at about 700 bytes each. A range of such an object needs no
+/// second request for the header.
 const CIPHERS_MAX: NonZeroUsize = NonZeroUsize::new(4096).unwrap();
 
 /// Ends the message for a changed object. SlateDB keeps only the text of some errors, so this text marks the damage.
@@ -118,6 +119,7 @@ impl EncryptedObjects {
         Ok(Cipher::new(data_key.for_objects(), &self.keys.stored.name_of(path), start).map(Arc::new))
     }
 
+    /// Answers a request for the metadata of an object, with its plain length.
     async fn describe(&self, path: &Path, options: GetOptions) -> Result<GetResult> {
         let mut found = self.stored().get_opts(path, GetOptions { range: None, ..options }).await?;
         found.meta.size = cipher::plain_length(found.meta.size).ok_or_else(|| unauthentic(path))?;
@@ -128,23 +130,25 @@ impl EncryptedObjects {
         Ok(GetResult { payload, range: 0..found.meta.size, ..found })
     }
 
+    /// Gets and decrypts the segments that `options` ask for. Without a `cached` cipher, it also gets the header.
     /// Returns `None` if the object fails its authentication.
     async fn read(
         &self,
         path: &Path,
         options: &GetOptions,
-        known: Option<Arc<Cipher>>,
+        cached: Option<Arc<Cipher>>,
     ) -> Result<Option<GetResult>> {
         let (start, range) = match &options.range {
             None => (0, None),
             Some(range) => self.segments_of(path, range).await.map(|(start, range)| (start, Some(range)))?,
         };
         let of_segments = GetOptions { range, ..options.clone() };
-        let is_new = known.is_none() || start == 0;
-        let (cipher, (found, bytes)) = match known {
+        let is_new = cached.is_none() || start == 0;
+        let (cipher, (found, bytes)) = match cached {
+            // The first segment contains the header.
             _ if start == 0 => {
-                let segments = self.fetch(path, of_segments).await?;
-                (self.cipher(path, &segments.1)?, segments)
+                let (found, bytes) = self.fetch(path, of_segments).await?;
+                (self.cipher(path, &bytes)?, (found, bytes))
             }
             Some(cipher) => (Some(cipher), self.fetch(path, of_segments).await?),
             None => {
@@ -163,16 +167,17 @@ impl EncryptedObjects {
         Ok(Some(found))
     }
 
-    /// The stored range that holds a plain range, and its start.
+    /// The offset of the first segment that holds a part of the plain `range`, and the stored range of all of them.
     async fn segments_of(&self, path: &Path, range: &GetRange) -> Result<(u64, GetRange)> {
         range.is_valid().map_err(permanent)?;
-        let start = cipher::segment_start(match range {
+        let plain_start = match range {
             GetRange::Bounded(Range { start, .. }) | GetRange::Offset(start) => *start,
             GetRange::Suffix(length) => {
                 let size = cipher::plain_length(self.stored().head(path).await?.size);
                 size.ok_or_else(|| unauthentic(path))?.saturating_sub(*length.max(&1))
             }
-        });
+        };
+        let start = cipher::segment_start(plain_start);
         let GetRange::Bounded(range) = range else { return Ok((start, GetRange::Offset(start))) };
         let end = cipher::segment_start(range.end - 1).saturating_add(SEGMENT_BYTES as u64);
         Ok((start, GetRange::Bounded(start..end)))
@@ -191,7 +196,7 @@ impl EncryptedObjects {
             }
             Err(error) => return Err(error),
         };
-        // Only a whole result can collect its payload. This one costs no copies of the metadata.
+        // Only a whole `GetResult` can collect its payload. This stand-in costs no copies of the metadata.
         let body = GetResult {
             payload: std::mem::replace(&mut found.payload, GetResultPayload::Stream(stream::empty().boxed())),
             meta: ObjectMeta { location: Path::default(), e_tag: None, version: None, ..found.meta },
@@ -220,15 +225,20 @@ fn decrypt(
     options: &GetOptions,
 ) -> Option<GetResult> {
     let size = cipher::plain_length(found.meta.size)?;
-    let range = options.range.as_ref().map_or(Some(0..size), |range| range.as_range(size).ok())?;
-    let on_damage = options.extensions.get::<Salvage>().map_or(OnDamage::Fail, |_| OnDamage::FillWithZeros);
+    let range = match &options.range {
+        Some(range) => range.as_range(size).ok()?,
+        None => 0..size,
+    };
+    let is_salvage = options.extensions.get::<Salvage>().is_some();
+    let on_damage = if is_salvage { OnDamage::FillWithZeros } else { OnDamage::Fail };
     // A service that sends more than the length that it states must not evade the mark of the last segment.
     if bytes.len() as u64 > found.meta.size.checked_sub(start)? {
         return None;
     }
     let mut plain = cipher.open(bytes.into(), start..found.meta.size, on_damage)?;
     let position = |offset: u64| usize::try_from(offset.checked_sub(cipher::plain_before(start))?).ok();
-    plain.truncate(position(range.end).filter(|end| *end <= plain.len())?);
+    let plain_end = position(range.end).filter(|end| *end <= plain.len())?;
+    plain.truncate(plain_end);
     plain.drain(..position(range.start)?);
     // A cache counts only the length of a block, so a block must not keep much more alive.
     if plain.capacity() - plain.len() > plain.len() / 16 {
@@ -293,8 +303,8 @@ impl ObjectStore for EncryptedObjects {
             // Rare paths are boxed, because each get allocates and moves this future.
             return Box::pin(self.describe(path, options)).await;
         }
-        let known = self.state().ciphers.get(path).cloned();
-        let mut found = self.read(path, &options, known).await?;
+        let cached = self.state().ciphers.get(path).cloned();
+        let mut found = self.read(path, &options, cached).await?;
         if found.is_none() && options.range.is_some() {
             // The object may have been written again since its header was read.
             found = Box::pin(self.read(path, &options, None)).await?;

@@ -20,7 +20,7 @@ pub(super) struct Upload {
     sealer: Option<Sealer>,
     /// The plain bytes that fill no part yet.
     pending: Vec<u8>,
-    /// The first part of the caller decides it.
+    /// The length of the caller's first part decides this number.
     segments_per_part: Option<usize>,
     has_last_part: bool,
 }
@@ -52,7 +52,9 @@ impl MultipartUpload for Upload {
         let length = data.content_length();
         let segments = *self.segments_per_part.get_or_insert(length.max(PART_BYTES_MIN) / SEGMENT_BYTES);
         self.pending.reserve_exact(length);
-        data.iter().for_each(|piece| self.pending.extend_from_slice(piece));
+        for piece in data.iter() {
+            self.pending.extend_from_slice(piece);
+        }
         let mut uploads = Vec::new();
         while let Some(part) = sealer.take_part(&mut self.pending, segments) {
             uploads.push(self.parts.put_part(part.into()));

@@ -10,7 +10,7 @@ use pentad_keyspace::{
 };
 
 use super::unsupported;
-use crate::store::{Entry, Newest, Owner, Range, Store, View};
+use crate::store::{Entry, EntryKey, Newest, Range, Store, View};
 
 /// A listing ends after this many errors in a row, so a loop that ignores errors ends too.
 pub(super) const ERRORS_MAX: u32 = 3;
@@ -35,7 +35,8 @@ fn items<T: 'static>(
     items.boxed()
 }
 
-/// The same for at most `limit` items. Errors do not count toward the limit.
+/// A stream of `store` that any executor can poll, with at most `limit` items. Errors do not count toward the limit,
+/// but [`ERRORS_MAX`] of them in a row end the stream.
 pub(super) fn listing<T: Send + 'static>(
     store: &Store,
     limit: usize,
@@ -110,14 +111,15 @@ impl pentad_keyspace::View for BucketView {
     }
 
     fn scan(&self, scan: Scan) -> Items<Row> {
-        let (view, Scan { range, reverse, values, deadlines, limit }) = (self.view.clone(), scan);
+        let Scan { range, reverse, values, deadlines, limit } = scan;
+        let view = self.view.clone();
         let rows = Range::new(&view, &range, reverse, limit);
         let rows = stream::unfold((rows, view), move |(mut rows, view)| async move {
             let row = rows.next(&view, values).await.transpose()?;
             let row = row.map(|(key, entry, value)| Row {
                 key,
                 value,
-                deadline: entry.deadline().filter(|_| deadlines),
+                deadline: if deadlines { entry.deadline() } else { None },
             });
             Some((row, (rows, view)))
         });
@@ -131,9 +133,9 @@ impl pentad_keyspace::View for BucketView {
     fn newest_first(&self, values: Values, limit: usize) -> Items<Aged> {
         let start = (Newest::default(), self.view.clone());
         let entries = stream::unfold(start, move |(mut entries, view)| async move {
-            let aged = entries.next(&view, values).await.transpose()?.map(|(owner, entry, value)| {
-                let hash = owner.key_hash();
-                let key = if let Owner::Key(_, key) = owner { Some(key) } else { None };
+            let aged = entries.next(&view, values).await.transpose()?.map(|(entry_key, entry, value)| {
+                let hash = entry_key.key_hash();
+                let key = if let EntryKey::Key(_, key) = entry_key { Some(key) } else { None };
                 Aged { key, hash, value, sequence: entry.position.sequence }
             });
             Some((aged, (entries, view)))

@@ -1,7 +1,7 @@
 //! Watches of a bucket. A watch reads the batch log, and waits for the next visible state at its end.
 //!
-//! Watches read the batch log. A watch keeps the deadlines of its keys in memory. Unless it watches one key,
-//! it reads all deadlines of the store when it opens.
+//! A watch keeps the deadlines of its keys in memory. Unless it watches one key, it reads all deadlines of the store
+//! when it opens.
 //!
 //! Invariants: a watch holds no view between two events. It keeps the deadlines of its keys itself, because the writer
 //! removes expired entries without a commit. It reports an expiry before the first commit at or after the deadline.
@@ -43,7 +43,8 @@ pub(super) async fn open(bucket: Bucket, request: WatchRequest) -> Result<Box<dy
     if first < view.state.oldest && !skip_lost {
         return Err(lost(first, &view));
     }
-    let (store, next) = (bucket.store.clone(), Arc::new(AtomicU64::new(first)));
+    let store = bucket.store.clone();
+    let next = Arc::new(AtomicU64::new(first));
     let mut watcher = Watcher {
         bucket,
         filter,
@@ -136,7 +137,9 @@ impl Watcher {
                 self.wait(view).await?;
                 continue;
             };
-            let (time, is_new) = (logged.time_ns, next > self.loaded_at);
+            let time = logged.time_ns;
+            // The deadlines already include the commits up to `loaded_at`.
+            let is_new = next > self.loaded_at;
             if is_new && self.deadlines.first().is_some_and(|deadline| deadline <= time) {
                 self.expire(view, time).await?;
                 continue;
@@ -145,7 +148,9 @@ impl Watcher {
             let changes = view.changes(logged, self.bucket.space, |key| self.filter.matches(key)).await?;
             if is_new {
                 self.due_ns = None;
-                changes.iter().for_each(|change| self.deadlines.set(&change.key, change.deadline));
+                for change in &changes {
+                    self.deadlines.set(&change.key, change.deadline);
+                }
             }
             self.next.store(next + 1, Ordering::Relaxed);
             if !changes.is_empty() {
@@ -156,7 +161,8 @@ impl Watcher {
 
     /// Waits for the state after `view`, or for the first deadline.
     async fn wait(&mut self, view: View) -> Result<()> {
-        let (seen, now_ns) = (view.state, view.now_ns);
+        let seen = view.state;
+        let now_ns = view.now_ns;
         drop(view);
         let store = &self.bucket.store;
         match self.deadlines.first() {
@@ -186,6 +192,7 @@ impl Watcher {
         Ok(())
     }
 
+    /// Reads the deadlines of the watched keys from `view`.
     async fn load_deadlines(&mut self, view: &View) -> Result<()> {
         let mut deadlines = Deadlines::default();
         match &self.filter {

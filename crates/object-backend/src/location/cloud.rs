@@ -26,7 +26,8 @@ pub(super) fn locate(
 ) -> Result<Location> {
     let is_name =
         |name: &&str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
-    let Some(bucket) = url.host_str().filter(is_name).filter(|_| url.port().is_none()) else {
+    let has_port = url.port().is_some();
+    let Some(bucket) = url.host_str().filter(|name| is_name(name) && !has_port) else {
         return Err(invalid(&format!("{text:?} names no bucket; use {}://BUCKET/PREFIX", url.scheme())));
     };
     let prefix = Path::from_url_path(url.path()).map_err(|error| invalid(&format!("{text:?}: {error}")))?;
@@ -46,10 +47,11 @@ pub(super) fn client_settings(
 ) -> Result<[(ClientConfigKey, String); 2]> {
     let mut is_plain = false;
     if let Some(endpoint) = endpoint {
-        let url = Url::parse(&endpoint).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
-        let url =
-            url.filter(|_| endpoint.contains("://") && endpoint.bytes().all(|byte| byte.is_ascii_graphic()));
-        let url = url.ok_or_else(|| invalid("the endpoint is not a URL; use https://HOST:PORT"))?;
+        let is_well_formed = endpoint.contains("://") && endpoint.bytes().all(|byte| byte.is_ascii_graphic());
+        let url = match Url::parse(&endpoint) {
+            Ok(url) if is_well_formed && matches!(url.scheme(), "http" | "https") => url,
+            _ => return Err(invalid("the endpoint is not a URL; use https://HOST:PORT")),
+        };
         check_no_secret(&url)?;
         is_plain = url.scheme() == "http";
     }

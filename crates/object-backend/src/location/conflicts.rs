@@ -45,7 +45,8 @@ impl fmt::Display for RetryConflicts {
 #[async_trait]
 impl ObjectStore for RetryConflicts {
     async fn put_opts(&self, path: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
-        let (mut first_conflict, mut delay) = (None, DELAY_MIN);
+        let mut first_conflict = None;
+        let mut delay = DELAY_MIN;
         loop {
             let source = match self.objects.put_opts(path, payload.clone(), options.clone()).await {
                 Err(Error::AlreadyExists { source, .. }) => source,

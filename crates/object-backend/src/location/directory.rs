@@ -65,6 +65,7 @@ impl DirectoryObjects {
         ignore_absence(remove_all()).map_err(|error| failed("clean", &folder, &error))
     }
 
+    /// Writes a temporary file, syncs it, and gives it the name `path`.
     fn write(&self, path: &FilePath, payload: &PutPayload, may_replace: bool) -> io::Result<()> {
         let folder = path.parent().unwrap_or(&self.root);
         let temporary = temporary_name(path)?;
@@ -173,7 +174,7 @@ fn is_temporary(name: &str) -> bool {
     name.split_once('#').is_some_and(|(_, number)| number.parse::<u64>().is_ok())
 }
 
-/// The number is random, so a put never takes the file of another one for its own.
+/// A temporary name beside `path`. Its number is random, so a put never takes the file of another put for its own.
 fn temporary_name(path: &FilePath) -> io::Result<PathBuf> {
     let random = ring::rand::generate(&ring::rand::SystemRandom::new());
     let random = random.map_err(|_| io::Error::other("the system has no random numbers"))?;
@@ -327,7 +328,9 @@ mod tests {
                         let temporary = temporary_name(&path).unwrap();
                         fs::create_dir(&temporary).unwrap();
                         match objects.name_unless_taken(&temporary, &path) {
-                            Ok(()) => _ = winners.fetch_add(1, Ordering::Relaxed),
+                            Ok(()) => {
+                                winners.fetch_add(1, Ordering::Relaxed);
+                            }
                             Err(error) => assert_eq!(error.kind(), io::ErrorKind::AlreadyExists),
                         }
                     });

@@ -35,7 +35,8 @@ pub(super) struct Connector {
 
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        let (connector, options) = (ReqwestConnector::default(), options.clone().with_timeout_disabled());
+        let connector = ReqwestConnector::default();
+        let options = options.clone().with_timeout_disabled();
         let options = self.roots.iter().cloned().fold(options, ClientOptions::with_root_certificate);
         Ok(HttpClient::new(Client {
             // A read timeout also runs while the body of the request is sent.
@@ -56,11 +57,14 @@ struct Client {
 }
 
 /// Subtracts the length of an upload from the sum when the upload ends or is dropped.
-struct Running<'c>(&'c AtomicU64, u64);
+struct RunningUpload<'c> {
+    uploading_bytes: &'c AtomicU64,
+    length: u64,
+}
 
-impl Drop for Running<'_> {
+impl Drop for RunningUpload<'_> {
     fn drop(&mut self) {
-        self.0.fetch_sub(self.1, Ordering::Relaxed);
+        self.uploading_bytes.fetch_sub(self.length, Ordering::Relaxed);
     }
 }
 
@@ -90,7 +94,9 @@ impl Client {
         if let Ok(answer) = timeout(delay, &mut first).await {
             return answer;
         }
-        Ok(select_ok([first, Box::pin(self.send(request.clone()))]).await?.0)
+        let second = Box::pin(self.send(request.clone()));
+        let (answer, _) = select_ok([first, second]).await?;
+        Ok(answer)
     }
 
     async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
@@ -99,7 +105,7 @@ impl Client {
             return self.downloads.execute(request).await;
         }
         self.uploading_bytes.fetch_add(length, Ordering::Relaxed);
-        let _running = Running(&self.uploading_bytes, length);
+        let _running = RunningUpload { uploading_bytes: &self.uploading_bytes, length };
         let mut upload = pin!(async {
             let (head, body) = self.uploads.execute(request).await?.into_parts();
             Ok(HttpResponse::from_parts(head, body.bytes().await?.into()))

@@ -27,6 +27,13 @@ use crate::options::ObjectOptions;
 
 const ROOT: &str = "bucket/";
 
+/// How a backup gets the tables that the previous backup has too.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum CommonTables {
+    Share,
+    CopyAgain,
+}
+
 /// The backups of one store on object storage. All methods block.
 #[derive(Debug)]
 pub struct Backups {
@@ -39,7 +46,7 @@ pub struct Backups {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Backup {
-    /// Its number, from 1.
+    /// The number of the backup, from 1.
     pub number: u64,
     /// The last commit.
     pub sequence: u64,
@@ -49,13 +56,13 @@ pub struct Backup {
     pub taken_ns: u64,
     /// The number of its objects.
     pub objects: u64,
-    /// Their length.
+    /// The length of its objects.
     pub bytes: u64,
-    /// The objects that no earlier backup had.
+    /// The number of objects that no earlier backup had.
     pub copied: u64,
-    /// Their length.
+    /// The length of the objects that no earlier backup had.
     pub copied_bytes: u64,
-    /// SlateDB checks all other objects itself.
+    /// The CRC-32 of the manifest. SlateDB checks all other objects itself.
     manifest_checksum: u32,
     format: u8,
     source: String,
@@ -136,7 +143,7 @@ impl Backups {
         self.take_with_key(url, self.options.key())
     }
 
-    /// The same for a store that has another encryption key than its backups, or none.
+    /// Adds a backup like [`Backups::take`], of a store that has another encryption key than its backups, or none.
     ///
     /// # Errors
     ///
@@ -148,17 +155,17 @@ impl Backups {
         let from = Location::of_url(url.as_ref(), &self.options.clone().encryption_key(key), false)?;
         Threads::start(&from.name)?.background.wait(marker::read(&from))?;
         self.archive.check_writable()?;
-        match self.try_take(&from, true) {
+        match self.try_take(&from, CommonTables::Share) {
             // The writer may have deleted objects during the first attempt, or a shared table is damaged.
             Err(error) if error.kind() == ErrorKind::Damaged => {
                 self.archive.forget_leftovers();
-                self.try_take(&from, false)
+                self.try_take(&from, CommonTables::CopyAgain)
             }
             taken => taken,
         }
     }
 
-    fn try_take(&self, from: &Location, may_share: bool) -> Result<Backup> {
+    fn try_take(&self, from: &Location, common_tables: CommonTables) -> Result<Backup> {
         let source = format!("{} {}", from.objects, from.prefix);
         let newest = self.newest_readable()?;
         self.archive.check()?;
@@ -175,8 +182,11 @@ impl Backups {
         for path in paths {
             let name = from.name_of(&path);
             let file = format!("{ROOT}{number}/{name}");
-            let shared = earlier.get(&name).filter(|_| may_share && name.starts_with("compacted/"));
-            let shared = shared.and_then(|shared| self.archive.file(shared));
+            let may_share = common_tables == CommonTables::Share && name.starts_with("compacted/");
+            let shared = match earlier.get(&name) {
+                Some(earlier_file) if may_share => self.archive.file(earlier_file),
+                _ => None,
+            };
             backup.objects += 1;
             if let Some(shared) = shared.filter(|shared| shared.first_loss().is_none()) {
                 shared.link(&file)?;
@@ -193,14 +203,22 @@ impl Backups {
             backup.copied_bytes += bytes.len() as u64;
         }
         backup.bytes += backup.copied_bytes;
-        self.write(&format!("{ROOT}{number}"), &backup.to_bytes())
-            .and_then(|()| self.verify_files(&backup))
-            .and_then(|_| self.archive.publish())
-            .inspect_err(|_| self.unlink(number))?;
+        if let Err(error) = self.finish(&backup) {
+            self.unlink(number);
+            return Err(error);
+        }
         Ok(backup)
     }
 
-    /// A damaged record must not prevent new backups. A list or a verification reports it.
+    /// Writes the record of a new backup, verifies the backup, and publishes it.
+    fn finish(&self, backup: &Backup) -> Result<()> {
+        self.write(&format!("{ROOT}{}", backup.number), &backup.to_bytes())?;
+        self.verify_files(backup)?;
+        self.archive.publish()
+    }
+
+    /// The newest backup with an intact record. A damaged record must not prevent new backups; a list or a
+    /// verification reports it.
     fn newest_readable(&self) -> Result<Option<Backup>> {
         for number in self.numbers().into_iter().rev() {
             match self.record(number) {
@@ -266,10 +284,14 @@ impl Backups {
             self.archive.check()?;
             let names = self.archive.names().into_iter();
             let files = Vec::from_iter(names.filter_map(|name| Some((self.archive.file(&name)?, name))));
-            old.iter().for_each(|number| self.unlink(*number));
+            for number in old {
+                self.unlink(*number);
+            }
             if let Err(error) = self.archive.publish_removal() {
                 // The next call must find these backups again.
-                files.iter().try_for_each(|(file, name)| file.link(name))?;
+                for (file, name) in &files {
+                    file.link(name)?;
+                }
                 return Err(error);
             }
         }
@@ -286,7 +308,8 @@ impl Backups {
     pub fn restore(&self, number: Option<u64>, url: impl AsRef<str>) -> Result<(Backup, Verified)> {
         let backup = self.record(self.find(number)?)?;
         let to = Location::of_url(url.as_ref(), &self.options, true)?;
-        let (threads, doing) = (Threads::start(&to.name)?, format!("cannot restore to {}", to.name));
+        let threads = Threads::start(&to.name)?;
+        let doing = format!("cannot restore to {}", to.name);
         let failed = |error| Error::object(&doing, &error);
         threads.background.wait(to.unlock(true))?;
         let first = threads.background.wait(async { to.list().try_next().await });
@@ -308,7 +331,8 @@ impl Backups {
             let verified = verify(&to).await?;
             // The checkpoints refer to manifests that the backup does not have.
             let maintenance = Maintenance::new(&to, &self.options);
-            let (admin, watchdog) = (maintenance.admin(), &maintenance.watchdog);
+            let admin = maintenance.admin();
+            let watchdog = &maintenance.watchdog;
             for checkpoint in watchdog.call(&doing, admin.list_checkpoints(None)).await? {
                 watchdog.call(&doing, admin.delete_checkpoint(checkpoint.id)).await?;
             }
@@ -321,6 +345,7 @@ impl Backups {
         Error::new(ErrorKind::InvalidInput, format!("{} {cause}", self.location.name))
     }
 
+    /// Returns `number` if that backup exists, or the newest number for `None`.
     fn find(&self, number: Option<u64>) -> Result<u64> {
         let found = self.numbers().into_iter().rfind(|found| number.is_none_or(|number| number == *found));
         found.ok_or_else(|| self.refusal("has no such backup"))
@@ -354,7 +379,8 @@ impl Backups {
 
     fn read(&self, name: &str) -> Result<Vec<u8>> {
         let mut file = self.archive.file(name).ok_or_else(|| damaged(format!("the backups lack {name}")))?;
-        let (mut bytes, mut buffer) = (Vec::new(), vec![0; 1 << 16]);
+        let mut bytes = Vec::new();
+        let mut buffer = vec![0; 1 << 16];
         while let length @ 1.. = file.read_at(&mut buffer, bytes.len() as u64)? {
             bytes.extend_from_slice(&buffer[..length]);
         }
@@ -376,8 +402,9 @@ impl Backups {
 async fn survey(from: &Location) -> Result<(Vec<Path>, Backup)> {
     let format = marker::read(from).await?;
     let replica = Opener::fixed(from).open().await?;
-    let (manifest, state, wal) =
-        (replica.rows.manifest(), replica.state.raised_to(format), replica.wal.clone());
+    let manifest = replica.rows.manifest();
+    let state = replica.state.raised_to(format);
+    let wal = replica.wal.clone();
     replica.close().await?;
     let tables = PathResolver::new(from.prefix.clone(), &manifest);
     let mut paths =

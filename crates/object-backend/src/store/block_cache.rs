@@ -12,26 +12,26 @@ use slatedb::db_cache::{CachedEntry, CachedKey, DbCache};
 /// Evicts the least recently used block first.
 pub(super) struct BlockCache {
     capacity_bytes: usize,
-    held: Mutex<Held>,
+    contents: Mutex<Contents>,
 }
 
-struct Held {
+struct Contents {
     entries: LruCache<CachedKey, CachedEntry>,
     bytes: usize,
 }
 
 impl BlockCache {
     pub(super) fn new(capacity_bytes: usize) -> Self {
-        Self { capacity_bytes, held: Mutex::new(Held { entries: LruCache::unbounded(), bytes: 0 }) }
+        Self { capacity_bytes, contents: Mutex::new(Contents { entries: LruCache::unbounded(), bytes: 0 }) }
     }
 
     /// A panic elsewhere cannot leave the contents inconsistent, so a poisoned lock is ignored.
-    fn held(&self) -> MutexGuard<'_, Held> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    fn contents(&self) -> MutexGuard<'_, Contents> {
+        self.contents.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn get(&self, key: &CachedKey) -> Option<CachedEntry> {
-        self.held().entries.get(key).cloned()
+        self.contents().entries.get(key).cloned()
     }
 }
 
@@ -54,25 +54,25 @@ impl DbCache for BlockCache {
     }
 
     async fn insert(&self, key: CachedKey, value: CachedEntry) {
-        let mut held = self.held();
-        held.bytes += value.size();
-        if let Some(old) = held.entries.put(key, value) {
-            held.bytes -= old.size();
+        let mut contents = self.contents();
+        contents.bytes += value.size();
+        if let Some(old) = contents.entries.put(key, value) {
+            contents.bytes -= old.size();
         }
-        while held.bytes > self.capacity_bytes && held.entries.len() > 1 {
-            let Some((_, oldest)) = held.entries.pop_lru() else { break };
-            held.bytes -= oldest.size();
+        while contents.bytes > self.capacity_bytes && contents.entries.len() > 1 {
+            let Some((_, oldest)) = contents.entries.pop_lru() else { break };
+            contents.bytes -= oldest.size();
         }
     }
 
     async fn remove(&self, key: &CachedKey) {
-        let mut held = self.held();
-        if let Some(old) = held.entries.pop(key) {
-            held.bytes -= old.size();
+        let mut contents = self.contents();
+        if let Some(old) = contents.entries.pop(key) {
+            contents.bytes -= old.size();
         }
     }
 
     fn entry_count(&self) -> u64 {
-        self.held().entries.len() as u64
+        self.contents().entries.len() as u64
     }
 }

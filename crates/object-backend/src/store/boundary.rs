@@ -16,7 +16,7 @@ use crate::location::Location;
 #[derive(Clone, Copy)]
 pub(super) struct Boundary {
     folder: &'static str,
-    /// For a folder that has lost its newest objects.
+    /// The advice for an operator if the folder has lost its newest objects.
     remedy: &'static str,
 }
 
@@ -58,7 +58,7 @@ impl Boundary {
         }
     }
 
-    /// Ignores an outage, because the other requests of the caller report it.
+    /// The damage that [`Self::check`] finds. It ignores an outage, because the caller's other requests report that.
     pub(super) async fn find_damage(self, location: &Location, cached: Option<u64>) -> Option<Error> {
         self.check(location, cached).await.err().filter(|error| error.kind() == ErrorKind::Damaged)
     }
@@ -84,11 +84,8 @@ impl Boundary {
         };
         let Some(boundary) = stored.max(cached) else { return Ok(()) };
         let listed = location.objects.list(Some(&location.prefix.clone().join(folder)));
-        if listed
-            .try_any(|object| future::ready(id_of(&object.location) > Some(boundary)))
-            .await
-            .map_err(failed)?
-        {
+        let has_newer = listed.try_any(|object| future::ready(id_of(&object.location) > Some(boundary)));
+        if has_newer.await.map_err(failed)? {
             return Ok(());
         }
         let remedy = if cached > stored { "it has changed since, so open the store again" } else { remedy };

@@ -74,8 +74,17 @@ struct Pending {
     result: Option<Result<Outcome>>,
 }
 
+/// The result of applying a group to a transaction.
+#[derive(PartialEq, Eq)]
+enum GroupOutcome {
+    /// Each commit of the group has its result.
+    Applied,
+    /// A refused commit has written rows. The group must be applied to a new transaction, without that commit.
+    MustRestart,
+}
+
 impl Committer {
-    /// Takes the recorded retention, or records the `wanted` one durably.
+    /// Takes the retention that the store has recorded. If another retention is `wanted`, it records that durably.
     pub(super) async fn load_retention(&mut self, wanted: Option<Retention>) -> Result<()> {
         let row = reading::get(&self.db, &[layout::RETENTION]).await?;
         let recorded = row.map_or_else(|| Ok(Retention::default()), Retention::from_bytes)?;
@@ -93,7 +102,8 @@ impl Committer {
     pub(super) async fn run(mut self, mut requests: mpsc::UnboundedReceiver<Job>, mut queue: Queue) {
         let first_tail = self.state.tail;
         loop {
-            if !queue.receive(&mut requests, !self.purge.is_due() && !self.is_indexing()).await {
+            let has_background_work = self.purge.is_due() || self.is_indexing();
+            if !queue.receive(&mut requests, !has_background_work).await {
                 return;
             }
             let mut steps = 0;
@@ -136,6 +146,7 @@ impl Committer {
         }
     }
 
+    /// Writes a group, and answers each of its commits.
     async fn commit(&mut self, group: Vec<Submitted>) {
         let pending = |Submitted { space, batch, answer, .. }| Pending { space, batch, answer, result: None };
         let mut group: Vec<_> = group.into_iter().map(pending).collect();
@@ -151,9 +162,11 @@ impl Committer {
                     }
                     (Err(error), _) => Err(error.clone()),
                 };
-                let may_be_there =
-                    result.as_ref().map_or_else(Error::is_outcome_unknown, |outcome| outcome.applied);
-                if may_be_there {
+                let may_be_committed = match &result {
+                    Ok(outcome) => outcome.applied,
+                    Err(error) => error.is_outcome_unknown(),
+                };
+                if may_be_committed {
                     keep_staged_pieces(&batch, &self.ids);
                 }
                 (answer, result)
@@ -176,7 +189,7 @@ impl Committer {
         loop {
             let rows = self.begin()?;
             let mut writer = Writer::new(&rows, &self.ids, &mut self.filter, self.state, now_ns);
-            if !apply(&mut writer, group).await? {
+            if apply(&mut writer, group).await? == GroupOutcome::MustRestart {
                 continue;
             }
             if writer.written == 0 {
@@ -217,7 +230,8 @@ impl Committer {
         self.settle_as(InFlight::default(), rows, state, durability).await
     }
 
-    /// The same for a transaction that changes only the keys of `write`.
+    /// Commits, syncs and publishes a transaction that changes only the keys of `write`. Linearizable reads of other
+    /// keys need not wait for it.
     async fn settle_as(
         &mut self,
         write: InFlight,
@@ -246,7 +260,9 @@ impl Committer {
         };
         match self.maintenance.watchdog.call(&self.doing(), settled).await {
             Ok((rows, handle)) => {
-                if let Some(handle) = handle.filter(|_| state.sequence > self.state.sequence) {
+                if state.sequence > self.state.sequence
+                    && let Some(handle) = handle
+                {
                     self.acknowledged_seq = handle.seqnum();
                 }
                 self.has_unflushed_rows = durability != Durability::Disk;
@@ -259,23 +275,26 @@ impl Committer {
                 });
                 Ok(())
             }
-            Err(error) => {
-                let text = format!("{error}; reopen the store to find out whether this write was committed");
-                self.failed = Some(Error::new(
-                    error.kind(),
-                    format!("{error}; the store takes no more writes until it is opened again"),
-                ));
-                self.published.send_modify(|published| match &mut published.in_flight {
-                    Some(write) if error.kind() != ErrorKind::Fenced => {
-                        let text = format!("cannot read after a write with an unknown outcome: {text}");
-                        write.failure = Some(Error::new(error.kind(), text));
-                    }
-                    // A replaced writer is behind in any case, and its reads go on.
-                    write => *write = None,
-                });
-                Err(Error::new(error.kind(), text).with_unknown_outcome())
-            }
+            Err(error) => Err(self.fail_write(&error)),
         }
+    }
+
+    /// Stops all writes after a write with an unknown outcome. Returns the error for the callers of that write.
+    fn fail_write(&mut self, error: &Error) -> Error {
+        let text = format!("{error}; reopen the store to find out whether this write was committed");
+        self.failed = Some(Error::new(
+            error.kind(),
+            format!("{error}; the store takes no more writes until it is opened again"),
+        ));
+        self.published.send_modify(|published| match &mut published.in_flight {
+            Some(write) if error.kind() != ErrorKind::Fenced => {
+                let text = format!("cannot read after a write with an unknown outcome: {text}");
+                write.failure = Some(Error::new(error.kind(), text));
+            }
+            // A replaced writer is behind in any case, and its reads go on.
+            write => *write = None,
+        });
+        Error::new(error.kind(), text).with_unknown_outcome()
     }
 
     /// The namespace `name`, which is created if it is missing.
@@ -413,18 +432,18 @@ impl Committer {
             return Err(error.clone());
         }
         let doing = format!("cannot make the last commits to {} durable", self.location.name);
-        self.maintenance.watchdog.call(&doing, self.db.flush()).await.map_err(|error| {
+        if let Err(error) = self.maintenance.watchdog.call(&doing, self.db.flush()).await {
             self.failed = Some(error.clone());
-            error.with_unknown_outcome()
-        })?;
+            return Err(error.with_unknown_outcome());
+        }
         self.has_unflushed_rows = false;
         Ok(())
     }
 }
 
-/// Applies the commits of a group in order. Returns false if a refused commit has written rows. Then the group must be
-/// applied again without this commit.
-async fn apply(writer: &mut Writer<'_>, group: &mut [Pending]) -> Result<bool> {
+/// Applies the commits of a group in order, except for those that an earlier attempt has refused.
+async fn apply(writer: &mut Writer<'_>, group: &mut [Pending]) -> Result<GroupOutcome> {
+    // The steps since the last prefetch. This start value makes the first commit with steps prefetch.
     let mut steps = STEPS_MAX;
     for at in 0..group.len() {
         steps += group[at].batch.steps.len();
@@ -441,20 +460,21 @@ async fn apply(writer: &mut Writer<'_>, group: &mut [Pending]) -> Result<bool> {
         if matches!(pending.result, Some(Err(_))) {
             continue;
         }
-        let (state, written) = (writer.state, writer.written);
+        let state_before = writer.state;
+        let written_before = writer.written;
         match writer.apply_once(pending.space, &pending.batch).await {
             Ok(outcome) => pending.result = Some(Ok(outcome)),
             Err(error) if is_refusal(&error) => {
                 pending.result = Some(Err(error));
-                if writer.written > written {
-                    return Ok(false);
+                if writer.written > written_before {
+                    return Ok(GroupOutcome::MustRestart);
                 }
-                writer.state = state;
+                writer.state = state_before;
             }
             Err(error) => return Err(error),
         }
     }
-    Ok(true)
+    Ok(GroupOutcome::Applied)
 }
 
 fn report_indexing(error: &Error) {
@@ -469,6 +489,7 @@ fn is_refusal(error: &Error) -> bool {
     )
 }
 
+/// Keeps the pieces of the staged values in `batch` from being removed when these values are dropped.
 fn keep_staged_pieces(batch: &Batch, ids: &AtomicU64) {
     for (_, value) in batch.steps.iter().filter_map(stored_by) {
         if let Some(Content::Staged(staged)) = value

@@ -41,14 +41,17 @@ fn bounded(block: Bytes) -> Option<Bytes> {
     // The head joins the literals with which the compressed tail begins.
     let mut tail = compress(tail).into_iter();
     let token = tail.next()?;
-    let (mut literals, mut has_more) =
-        (head.len() + usize::from(token >> 4), token >> 4 == TOKEN_LITERALS_MAX);
+    let mut literals = head.len() + usize::from(token >> 4);
+    let mut has_more = token >> 4 == TOKEN_LITERALS_MAX;
     while has_more {
         let more = tail.next()?;
-        (literals, has_more) = (literals + usize::from(more), more == u8::MAX);
+        literals += usize::from(more);
+        has_more = more == u8::MAX;
     }
+    // The new block: the old length prefix, a token with the new count, the rest of that count, the head, the tail.
     let mut bytes = block[..block.len() - body.len()].to_vec();
-    bytes.push(u8::try_from(literals).unwrap_or(u8::MAX).min(TOKEN_LITERALS_MAX) << 4 | token & 0x0f);
+    let literals_in_token = u8::try_from(literals).unwrap_or(u8::MAX).min(TOKEN_LITERALS_MAX);
+    bytes.push(literals_in_token << 4 | token & 0x0f);
     if let Some(more) = literals.checked_sub(TOKEN_LITERALS_MAX.into()) {
         bytes.extend(repeat_n(u8::MAX, more / 255).chain(u8::try_from(more % 255)));
     }

@@ -12,7 +12,7 @@ use std::ops::Bound;
 
 use slatedb::{DbReadOps, IterationOrder};
 
-use super::layout::{self, Fields, Owner, Space, State, damaged};
+use super::layout::{self, EntryKey, Fields, Space, State, damaged};
 use super::reading;
 use crate::error::Result;
 
@@ -21,20 +21,20 @@ use crate::error::Result;
 pub(crate) struct Watermark(pub(super) [u8; 20]);
 
 impl Watermark {
-    /// Behind all deadlines up to `now_ns`.
+    /// The watermark after all deadlines up to `now_ns`.
     fn at(now_ns: u64) -> Self {
         let mut bytes = [u8::MAX; 20];
         bytes[..8].copy_from_slice(&now_ns.to_be_bytes());
         Self(bytes)
     }
 
-    /// Passes up to `count` entries that have expired by `now_ns`, and calls `each` with their owners.
+    /// Passes up to `count` entries that have expired by `now_ns`, and calls `each` with their entry keys.
     pub(super) async fn advance<R: DbReadOps + Sync>(
         &mut self,
         rows: &R,
         now_ns: u64,
         count: usize,
-        mut each: impl FnMut(Owner),
+        mut each: impl FnMut(EntryKey),
     ) -> Result<()> {
         let end = Self::at(now_ns);
         if *self >= end {
@@ -42,14 +42,14 @@ impl Watermark {
         }
         let [after, last] = [*self, end].map(|mark| layout::row(layout::EXPIRING, &[&mark.0]));
         let bounds = (Bound::Excluded(after), Bound::Included(last));
-        let mut found = reading::scan(rows, bounds, IterationOrder::Ascending, false).await?;
+        let mut found = reading::scan(rows, bounds, IterationOrder::Ascending).await?;
         for _ in 0..count {
-            let Some((key, owner)) = reading::next(&mut found).await? else {
+            let Some((key, entry_key)) = reading::next(&mut found).await? else {
                 *self = end;
                 break;
             };
             let passed = Self(Fields(key).array()?);
-            each(Owner::from_bytes(&owner)?);
+            each(EntryKey::from_bytes(&entry_key)?);
             *self = passed;
         }
         Ok(())
@@ -77,7 +77,7 @@ impl ExpiredCounts {
         if self.state != *state || self.counted > Watermark::at(now_ns) {
             *self = Self { state: *state, counted: state.swept, by_space: HashMap::new() };
         }
-        let count = |owner: Owner| *self.by_space.entry(owner.space()).or_default() += 1;
+        let count = |entry_key: EntryKey| *self.by_space.entry(entry_key.space()).or_default() += 1;
         self.counted.advance(rows, now_ns, usize::MAX, count).await?;
         let expired = self.by_space.get(&space).copied().unwrap_or(0);
         total

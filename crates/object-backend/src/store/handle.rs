@@ -50,8 +50,17 @@ pub struct Compacted {
     pub tables_after: u64,
     /// The size of all objects before, including unused ones.
     pub bytes_before: u64,
-    /// Their size afterwards.
+    /// The size of all objects afterwards.
     pub bytes_after: u64,
+}
+
+/// What a compaction does with the tables that it has replaced.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ReplacedTables {
+    /// Deletes them at once.
+    Delete,
+    /// Leaves them to running reads, until their usual collection.
+    Keep,
 }
 
 struct Shared {
@@ -99,7 +108,7 @@ impl Store {
         opened: Opened,
     ) -> Self {
         let Opened { side, published, clock } = opened;
-        let (background, is_closed) = (threads.background.clone(), AtomicBool::new(false));
+        let background = threads.background.clone();
         let unindexed = Arc::new(Unindexed::new(match &side {
             Side::Writer { requests, .. } => Some(requests.downgrade()),
             Side::Reader { .. } => None,
@@ -114,7 +123,7 @@ impl Store {
             unindexed,
             expired: Arc::default(),
             room: Arc::new(Semaphore::new(WAITING_BYTES_MAX as usize)),
-            is_closed,
+            is_closed: AtomicBool::new(false),
             close_result: OnceLock::new(),
             background,
             _threads: threads,
@@ -167,8 +176,12 @@ impl Store {
         self.check_open()?;
         let Published { rows, state, failure, .. } = self.shared.published.borrow().clone();
         let now_ns = self.shared.clock.now_ns().max(state.time_ns);
-        let (unindexed, expired) = (Arc::clone(&self.shared.unindexed), Arc::clone(&self.shared.expired));
-        failure.map_or(Ok(View { rows, state, now_ns, space: Space::OWN, unindexed, expired }), Err)
+        if let Some(failure) = failure {
+            return Err(failure);
+        }
+        let unindexed = Arc::clone(&self.shared.unindexed);
+        let expired = Arc::clone(&self.shared.expired);
+        Ok(View { rows, state, now_ns, space: Space::OWN, unindexed, expired })
     }
 
     /// Makes every commit visible that is in the object store now. With `only`, a writer can leave out a commit that
@@ -186,17 +199,18 @@ impl Store {
             }
             _ => return Ok(()),
         };
+        // Waits until that write is published, or has failed.
         let mut published = self.shared.published.clone();
         loop {
             let write = {
                 let now = published.borrow_and_update();
-                now.in_flight.clone().filter(|_| now.state.writes == writes)
+                if now.state.writes == writes { now.in_flight.clone() } else { None }
             };
-            match write.map(|write| write.failure) {
-                None => return Ok(()),
-                Some(Some(error)) => return Err(error),
-                Some(None) => self.around(published.changed()).await.map_err(|_| self.closed())?,
+            let Some(failure) = write.map(|write| write.failure) else { return Ok(()) };
+            if let Some(error) = failure {
+                return Err(error);
             }
+            self.around(published.changed()).await.map_err(|_| self.closed())?;
         }
     }
 
@@ -264,7 +278,8 @@ impl Store {
             }
         }
         let room = self.around(Arc::clone(&self.shared.room).acquire_many_owned(bytes)).await;
-        self.submit_in(space, batch, ticket.zip(Some(room.map_err(|_| self.closed())?))).await
+        let room = room.map_err(|_| self.closed())?;
+        self.submit_in(space, batch, ticket.zip(Some(room))).await
     }
 
     /// Like [`Store::submit`], for a batch that begins in `space`.
@@ -282,7 +297,7 @@ impl Store {
         async move { sent?.await }
     }
 
-    /// A reader has none.
+    /// The queue of turns; `None` in a reader.
     fn turns(&self) -> Option<&turns::Queue> {
         if let Side::Writer { turns, .. } = &self.shared.side { Some(turns) } else { None }
     }
@@ -294,8 +309,10 @@ impl Store {
         if let Some(lease) = claim.lease() {
             lease.honour();
         }
-        (!claim.is_exclusive() || ticket.is_intact())
-            .then(|| Turn { id: ticket.id(), guard: Box::new(ticket) })
+        if claim.is_exclusive() && !ticket.is_intact() {
+            return None;
+        }
+        Some(Turn { id: ticket.id(), guard: Box::new(ticket) })
     }
 
     /// The namespace `name`, which is created if it is missing.
@@ -398,25 +415,25 @@ impl Store {
     ///
     /// As [`Store::commit`], and if a table is damaged. No error changes an entry.
     pub fn compact(&self) -> Result<Compacted> {
-        self.compact_tables(true)
+        self.compact_tables(ReplacedTables::Delete)
     }
 
-    /// Without `reclaims`, running reads keep the replaced tables until their usual collection. The sizes then cover
-    /// only the current tables.
-    pub(crate) fn compact_tables(&self, reclaims: bool) -> Result<Compacted> {
+    /// Merges all tables. If the replaced tables are kept, the reported sizes cover only the current tables.
+    pub(crate) fn compact_tables(&self, replaced: ReplacedTables) -> Result<Compacted> {
         let Side::Writer { pieces: Pieces { db, maintenance, .. }, .. } = &self.shared.side else {
             return Err(self.read_only());
         };
         let tables = || db.manifest().all_sst_views().count() as u64;
-        let bytes = async || match reclaims {
-            true => self.object_bytes().await,
-            false => Ok(db.manifest().all_sst_views().map(|view| view.estimate_size()).sum()),
+        let bytes = async || match replaced {
+            ReplacedTables::Delete => self.object_bytes().await,
+            ReplacedTables::Keep => Ok(db.manifest().all_sst_views().map(|view| view.estimate_size()).sum()),
         };
         self.wait(async {
-            if !reclaims {
+            if replaced == ReplacedTables::Keep {
                 maintenance.flush(db).await?;
             }
-            let (tables_before, bytes_before) = (tables(), bytes().await?);
+            let tables_before = tables();
+            let bytes_before = bytes().await?;
             self.order(Job::Upgrade).await?;
             self.order(Job::Sweep).await?;
             maintenance.flush(db).await?;
@@ -425,7 +442,7 @@ impl Store {
             // waits for a running commit, which may still read the replaced tables.
             self.order(Job::Sweep).await?;
             maintenance.flush(db).await?;
-            if reclaims {
+            if replaced == ReplacedTables::Delete {
                 maintenance.reclaim(db).await?;
             }
             let bytes_after = bytes().await?;

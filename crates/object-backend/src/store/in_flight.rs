@@ -20,7 +20,7 @@ use crate::error::Error;
 /// Every read waits for a write of more keys than this.
 const KEYS_MAX: usize = 65_536;
 
-/// The default can change every key and every namespace.
+/// The keys that a running write can change. The default stands for a write that can change every key and namespace.
 #[derive(Clone, Default)]
 pub(super) struct InFlight {
     /// The hashes of the only keys that the write can change, in any namespace.
@@ -41,8 +41,12 @@ impl InFlight {
                 | Step::Delete { key }
                 | Step::DeleteWithHashed { key }
                 | Step::Increment { key, .. }
-                | Step::SetExpiry { key, .. } => _ = hashes.insert(key_hash(key)),
-                Step::PutHashed { hash, .. } | Step::DeleteHashed { hash } => _ = hashes.insert(*hash),
+                | Step::SetExpiry { key, .. } => {
+                    hashes.insert(key_hash(key));
+                }
+                Step::PutHashed { hash, .. } | Step::DeleteHashed { hash } => {
+                    hashes.insert(*hash);
+                }
                 Step::Rename { from, to } => hashes.extend([key_hash(from), key_hash(to)]),
             }
         }

@@ -9,10 +9,10 @@
 //! | `k` | | the [`Retention`], if a writer has set one |
 //! | `e` | key | the [`Entry`] of the key |
 //! | `n` | key hash | the [`Entry`] that has no key |
-//! | `h` | key hash, [`Position`] | the [`Owner`] of an entry with that hash |
-//! | `r` | [`Position`] | the [`Owner`] of the entry written there |
+//! | `h` | key hash, [`Position`] | the [`EntryKey`] of an entry with that hash |
+//! | `r` | [`Position`] | the [`EntryKey`] of the entry written there |
 //! | `i` | | the last row that the build of the [`Indexes`] has passed |
-//! | `x` | deadline, [`Position`] | the [`Owner`] of the entry that expires then, in any namespace |
+//! | `x` | deadline, [`Position`] | the [`EntryKey`] of the entry that expires then, in any namespace |
 //! | `l` | sequence, number of the part | a part of the commit in the batch log, see `log.rs` |
 //! | `o` | [`Position`] | the value of a removed entry, to which the batch log refers |
 //! | `v` | id, number of the piece | a piece of a long value |
@@ -62,7 +62,9 @@ pub(super) const FORMAT: u8 = 3;
 pub(super) fn row(kind: u8, parts: &[&[u8]]) -> Vec<u8> {
     let mut key = Vec::with_capacity(1 + parts.iter().map(|part| part.len()).sum::<usize>());
     key.push(kind);
-    parts.iter().for_each(|part| key.extend_from_slice(part));
+    for part in parts {
+        key.extend_from_slice(part);
+    }
     key
 }
 
@@ -109,15 +111,18 @@ impl Position {
     }
 }
 
-/// The key of an entry, or the hash of an entry without a key.
+/// The identity of an entry: its namespace, and its key or the hash under which it was stored without a key.
+///
+/// [`Self::row`] encodes it as the key of the entry's row. The index rows have that encoding as their value, which the
+/// description of the format calls an *owner*.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Owner {
+pub(crate) enum EntryKey {
     Key(Space, Bytes),
     /// The entry was stored under a hash alone.
     Hash(Space, u64),
 }
 
-impl Owner {
+impl EntryKey {
     /// The key of the row that the entry is in.
     pub(super) fn row(&self) -> Vec<u8> {
         match self {
@@ -138,13 +143,14 @@ impl Owner {
         }
     }
 
-    /// The keys of the rows that index `entry` by hash and by age. Each has the owner as its value.
+    /// The keys of the rows that index `entry` by hash and by age. Each has the entry key as its value.
     pub(super) fn index_rows(&self, entry: &Entry) -> [Vec<u8>; 2] {
-        let (space, at) = (self.space(), entry.position.to_bytes());
+        let space = self.space();
+        let at = entry.position.to_bytes();
         [space.row(HASHED, &[&self.key_hash().to_be_bytes(), &at]), space.row(RECENT, &[&at])]
     }
 
-    /// The same bytes as the key of the row.
+    /// Decodes the result of [`Self::row`].
     pub(super) fn from_bytes(bytes: &Bytes) -> Result<Self> {
         let mut fields = Fields(bytes.clone());
         let (space, kind) = match fields.u8()? {
@@ -207,7 +213,7 @@ impl State {
         Self { format: FIRST_FORMAT, oldest: 1, next_id: 1, ..Self::default() }
     }
 
-    /// The same state in `format`, unless it has a later one. Only a store without writes can do without indexes.
+    /// This state in `format`, unless it has a later format. Only a store without writes can do without indexes.
     pub(super) fn raised_to(self, format: u8) -> Self {
         let indexes = if format == FORMAT && self.writes == 0 { Indexes::Absent } else { self.indexes };
         Self { format: format.max(self.format), indexes, ..self }
@@ -227,7 +233,9 @@ impl State {
         ] {
             bytes.put_u64_le(number);
         }
-        bytes.extend((self.format == FORMAT).then_some(self.indexes as u8));
+        if self.format == FORMAT {
+            bytes.push(self.indexes as u8);
+        }
         if self.swept != Watermark::default() {
             bytes.extend(self.swept.0);
         }
@@ -358,7 +366,7 @@ impl Entry {
         Some(self.deadline_ns).filter(|deadline_ns| *deadline_ns != NEVER)
     }
 
-    /// The key of the row that indexes the deadline. It has the owner as its value.
+    /// The key of the row that indexes the deadline. It has the entry key as its value.
     pub(super) fn deadline_row(&self) -> Option<Vec<u8>> {
         Some(row(EXPIRING, &[&self.deadline()?.to_be_bytes(), &self.position.to_bytes()]))
     }
@@ -389,23 +397,19 @@ impl Entry {
 
     pub(super) fn from_bytes(bytes: Bytes) -> Result<Self> {
         let mut fields = Fields(bytes);
-        let encoding;
-        Ok(Self {
-            position: Position { sequence: fields.u64()?, ordinal: fields.u32()? },
-            offset: fields.u64()?,
-            created: fields.u64()?,
-            versions: fields.u32()?,
-            checksum: fields.u32()?,
-            deadline_ns: fields.u64()?,
-            is_referenced: {
-                encoding = fields.u8()?;
-                encoding == REFERENCE
-            },
-            value: match encoding {
-                INLINE | REFERENCE => Stored::Inline(fields.0),
-                _ => Stored::Long(Long::read(encoding, &mut fields)?),
-            },
-        })
+        let position = Position { sequence: fields.u64()?, ordinal: fields.u32()? };
+        let offset = fields.u64()?;
+        let created = fields.u64()?;
+        let versions = fields.u32()?;
+        let checksum = fields.u32()?;
+        let deadline_ns = fields.u64()?;
+        let encoding = fields.u8()?;
+        let value = match encoding {
+            INLINE | REFERENCE => Stored::Inline(fields.0),
+            _ => Stored::Long(Long::read(encoding, &mut fields)?),
+        };
+        let is_referenced = encoding == REFERENCE;
+        Ok(Self { position, offset, created, versions, checksum, deadline_ns, value, is_referenced })
     }
 }
 
@@ -480,10 +484,12 @@ mod tests {
             assert_eq!(Entry::from_bytes(entry.to_bytes().into()), Ok(entry));
         }
         for space in [Space::OWN, Space(7)] {
-            for owner in
-                [Owner::Key(space, "k".into()), Owner::Key(space, Bytes::new()), Owner::Hash(space, 0x0102)]
-            {
-                assert_eq!(Owner::from_bytes(&owner.row().into()), Ok(owner));
+            for entry_key in [
+                EntryKey::Key(space, "k".into()),
+                EntryKey::Key(space, Bytes::new()),
+                EntryKey::Hash(space, 0x0102),
+            ] {
+                assert_eq!(EntryKey::from_bytes(&entry_key.row().into()), Ok(entry_key));
             }
         }
     }

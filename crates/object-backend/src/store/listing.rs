@@ -15,7 +15,7 @@ use futures_util::future::join_all;
 use pentad_keyspace::{KeyRange, SHORT_BYTES_MAX, Values};
 use slatedb::{DbIterator, IterationOrder};
 
-use super::layout::{self, Entry, Indexes, Owner, Stored};
+use super::layout::{self, Entry, EntryKey, Indexes, Stored};
 use super::reading::{self, LANES, RowBounds, unread};
 use super::unindexed::ByAge;
 use super::view::View;
@@ -29,8 +29,10 @@ type Listed<K> = (K, Entry, Option<Bytes>);
 
 /// A scan that opens again after an error, because an iterator of SlateDB never recovers.
 struct Scan {
-    bounds: RowBounds,
+    start: Bound<Vec<u8>>,
+    end: Bound<Vec<u8>>,
     order: IterationOrder,
+    /// The number of rows for which the scan reads ahead.
     expected: usize,
     rows: Option<Box<DbIterator>>,
     /// The key of the last row that it has returned.
@@ -39,28 +41,33 @@ struct Scan {
 
 impl Scan {
     fn new(bounds: RowBounds, order: IterationOrder, expected: usize) -> Self {
-        Self { bounds, order, expected, rows: None, last: None }
+        let (start, end) = bounds;
+        Self { start, end, order, expected, rows: None, last: None }
     }
 
-    /// As [`reading::next`].
+    /// The next row: its key without the kind, and its value.
     async fn next(&mut self, view: &View) -> Result<Option<(Bytes, Bytes)>> {
         let mut rows = match self.rows.take() {
             Some(rows) => rows,
             None => {
                 match (self.last.take(), self.order) {
-                    (Some(last), IterationOrder::Ascending) => self.bounds.0 = Bound::Excluded(last.into()),
-                    (Some(last), IterationOrder::Descending) => self.bounds.1 = Bound::Excluded(last.into()),
+                    (Some(last), IterationOrder::Ascending) => self.start = Bound::Excluded(last.into()),
+                    (Some(last), IterationOrder::Descending) => self.end = Bound::Excluded(last.into()),
                     (None, _) => {}
                 }
-                if reading::is_empty(&self.bounds.0, &self.bounds.1) {
+                if reading::is_empty(&self.start, &self.end) {
                     return Ok(None);
                 }
-                Box::new(reading::scan_for(&view.rows, self.bounds.clone(), self.order, self.expected).await?)
+                let bounds = (self.start.clone(), self.end.clone());
+                Box::new(reading::scan_for(&view.rows, bounds, self.order, self.expected).await?)
             }
         };
         let row = rows.next().await.map_err(|error| unread(&error))?;
         self.rows = Some(rows);
-        Ok(row.map(|row| (self.last.insert(row.key).slice(1..), row.value)))
+        let Some(row) = row else { return Ok(None) };
+        let key = row.key.slice(1..);
+        self.last = Some(row.key);
+        Ok(Some((key, row.value)))
     }
 }
 
@@ -77,6 +84,7 @@ impl<K> Default for Pending<K> {
     }
 }
 
+/// Whether a listing of `values` returns the value of `entry`.
 fn is_listed(entry: &Entry, values: Values) -> bool {
     match values {
         Values::All => true,
@@ -95,22 +103,30 @@ impl<K> Pending<K> {
     async fn take(&mut self, view: &View, values: Values, ahead: usize) -> Result<Option<Listed<K>>> {
         if self.entries.front().is_some_and(|first| is_unread(first, values)) {
             let read = self.read_values(view, values, ahead).await;
-            read.inspect_err(|error| _ = self.entries.pop_front_if(|_| error.kind() == ErrorKind::Damaged))?;
+            if let Err(error) = read {
+                if error.kind() == ErrorKind::Damaged {
+                    self.entries.pop_front();
+                }
+                return Err(error);
+            }
         }
         self.ahead = (ahead + 1).min(LANES - 1);
-        Ok(self.entries.pop_front().map(|(name, entry, value)| {
-            let value = if let Stored::Inline(value) = &entry.value { Some(value.clone()) } else { value };
-            let value = value.filter(|_| is_listed(&entry, values));
-            (name, entry, value)
-        }))
+        let Some((name, entry, long_value)) = self.entries.pop_front() else { return Ok(None) };
+        let value = match &entry.value {
+            _ if !is_listed(&entry, values) => None,
+            Stored::Inline(value) => Some(value.clone()),
+            Stored::Long(_) => long_value,
+        };
+        Ok(Some((name, entry, value)))
     }
 
-    /// Reads the first long values concurrently. Only the first one can fail; the others get another read in their turn.
+    /// Reads the first long values concurrently, and returns the result of the first read. A later value whose read
+    /// fails is read again when its entry is the first.
     async fn read_values(&mut self, view: &View, values: Values, ahead: usize) -> Result<()> {
-        let (mut reads, mut bytes) = (Vec::new(), 0);
-        for (_, entry, value) in
-            self.entries.iter_mut().filter(|listed| is_unread(listed, values)).take(1 + ahead)
-        {
+        let mut reads = Vec::new();
+        let mut bytes = 0;
+        let unread = self.entries.iter_mut().filter(|listed| is_unread(listed, values));
+        for (_, entry, value) in unread.take(1 + ahead) {
             bytes += entry.value.length();
             if reads.is_empty() || bytes <= AHEAD_BYTES_MAX {
                 reads.push(async move { view.value(entry).await.map(|read| *value = Some(read)) });
@@ -137,7 +153,9 @@ impl Range {
 
     /// The next live entry.
     pub(crate) async fn next(&mut self, view: &View, values: Values) -> Result<Option<Listed<Bytes>>> {
-        let (ahead, entries) = (std::mem::take(&mut self.pending.ahead), &mut self.pending.entries);
+        let ahead = std::mem::take(&mut self.pending.ahead);
+        let entries = &mut self.pending.entries;
+        // Finds one entry. If its value needs requests, it looks for more entries, whose values are read at once.
         while let Some(rows) = &mut self.rows
             && entries
                 .front()
@@ -167,19 +185,20 @@ impl Range {
 pub(crate) struct Newest {
     /// `None` before the first read.
     order: Option<Order>,
-    pending: Pending<Owner>,
+    pending: Pending<EntryKey>,
 }
 
 enum Order {
-    /// The index, and the owners whose lookups have not succeeded yet.
-    Indexed(Scan, Vec<Owner>),
+    /// The index, and the entry keys whose lookups have not succeeded yet.
+    Indexed(Scan, Vec<EntryKey>),
     Unindexed(ByAge),
 }
 
 impl Newest {
     /// The next older live entry.
-    pub(crate) async fn next(&mut self, view: &View, values: Values) -> Result<Option<Listed<Owner>>> {
-        let (ahead, entries) = (std::mem::take(&mut self.pending.ahead), &mut self.pending.entries);
+    pub(crate) async fn next(&mut self, view: &View, values: Values) -> Result<Option<Listed<EntryKey>>> {
+        let ahead = std::mem::take(&mut self.pending.ahead);
+        let entries = &mut self.pending.entries;
         while entries.is_empty() {
             match &mut self.order {
                 None if view.state.indexes == Indexes::Complete => {
@@ -190,22 +209,23 @@ impl Newest {
                 None => self.order = Some(Order::Unindexed(ByAge::new(view).await?)),
                 Some(Order::Unindexed(older)) => {
                     let found = older.next(view, 1 + ahead).await?;
-                    entries.extend(found.into_iter().map(|(owner, entry)| (owner, entry, None)));
+                    entries.extend(found.into_iter().map(|(entry_key, entry)| (entry_key, entry, None)));
                     break;
                 }
-                Some(Order::Indexed(rows, owners)) => {
-                    while owners.len() <= ahead
-                        && let Some((_, owner)) = rows.next(view).await?
+                Some(Order::Indexed(rows, entry_keys)) => {
+                    while entry_keys.len() <= ahead
+                        && let Some((_, entry_key)) = rows.next(view).await?
                     {
-                        owners.push(Owner::from_bytes(&owner)?);
+                        entry_keys.push(EntryKey::from_bytes(&entry_key)?);
                     }
-                    if owners.is_empty() {
+                    if entry_keys.is_empty() {
                         break;
                     }
-                    let lookups = owners.iter().take(1 + ahead).map(|owner| view.entry(owner)).collect();
+                    let lookups =
+                        entry_keys.iter().take(1 + ahead).map(|entry_key| view.entry(entry_key)).collect();
                     let found = reading::concurrently(lookups).await?;
-                    let found = owners.drain(..found.len()).zip(found);
-                    entries.extend(found.filter_map(|(owner, entry)| Some((owner, entry?, None))));
+                    let found = entry_keys.drain(..found.len()).zip(found);
+                    entries.extend(found.filter_map(|(entry_key, entry)| Some((entry_key, entry?, None))));
                 }
             }
         }

@@ -91,8 +91,9 @@ impl LogReader {
 /// The rows of the commits `first` to `last`, or of fewer commits if they are long.
 async fn scan<R: DbReadOps + Sync>(rows: &R, first: u64, last: u64) -> Result<BTreeMap<u64, Vec<Bytes>>> {
     let bounds = (Bound::Included(numbered(LOG, first)), Bound::Excluded(numbered(LOG, last + 1)));
-    let mut found = reading::scan(rows, bounds, IterationOrder::Ascending, false).await?;
-    let (mut commits, mut bytes) = (BTreeMap::<_, Vec<_>>::new(), 0);
+    let mut found = reading::scan(rows, bounds, IterationOrder::Ascending).await?;
+    let mut commits = BTreeMap::<_, Vec<_>>::new();
+    let mut bytes = 0;
     while let Some((key, part)) = reading::next(&mut found).await? {
         let sequence = u64::from_be_bytes(Fields(key).array()?);
         bytes += part.len();
@@ -148,7 +149,8 @@ impl LogWriter {
             self.parts.push(Vec::new());
         }
         let part = self.parts.last_mut().expect("one was just added");
-        if std::mem::replace(&mut self.space, space) != space {
+        if self.space != space {
+            self.space = space;
             part.put_u8(IN_NAMESPACE);
             part.put_u64_le(space.0);
         }
@@ -196,11 +198,12 @@ impl Logged {
 
 /// The number of references in one row of a commit.
 pub(super) fn references_in(part: Bytes, is_first: bool) -> Result<u64> {
-    let (mut fields, mut changes) = (Fields(part), Vec::new());
+    let mut fields = Fields(part);
     fields.take(if is_first { HEAD_BYTES } else { 0 })?;
+    let mut changes = Vec::new();
     read_changes(fields, &mut Space::default(), &mut changes)?;
-    Ok(changes.iter().filter(|change| matches!(change.put, Some((LoggedValue::Reference(_), _)))).count()
-        as u64)
+    let is_reference = |change: &&LoggedChange| matches!(change.put, Some((LoggedValue::Reference(_), _)));
+    Ok(changes.iter().filter(is_reference).count() as u64)
 }
 
 fn read_changes(mut fields: Fields, space: &mut Space, changes: &mut Vec<LoggedChange>) -> Result<()> {

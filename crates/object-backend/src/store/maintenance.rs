@@ -50,8 +50,8 @@ const COLLECTION_INTERVAL: Duration = Duration::from_secs(600);
 const WRITERS_PER_COLLECTION: u64 = 16;
 /// How long a closing writer waits for any running work. A later writer continues it.
 const GRACE: Duration = Duration::from_secs(2);
-/// How much longer it waits for a merge that neither ends nor records progress. If merges keep failing, every close
-/// waits this long.
+/// How long a closing writer waits after [`GRACE`] for a merge that neither ends nor records progress. If merges keep
+/// failing, every close waits this long.
 const MERGE_WAIT_MAX: Duration = Duration::from_secs(60).saturating_sub(GRACE);
 const PROGRESS_POLL: Duration = Duration::from_millis(500);
 /// An open that takes longer may be waiting for a compaction.
@@ -103,7 +103,7 @@ impl Maintenance {
         self.codec.get().copied()
     }
 
-    /// It retries without end, so its calls need the watchdog.
+    /// SlateDB's interface for administration. It retries without end, so its calls need the watchdog.
     pub(super) fn admin(&self) -> Admin {
         Admin::builder(self.location.prefix.clone(), Arc::clone(&self.location.objects)).build()
     }
@@ -122,8 +122,10 @@ impl Maintenance {
                 tokio::spawn(async move { this.report(this.merge(Merge::Tiered).await) });
             }
         };
-        let (this, opened) = (Arc::clone(self), self.db.get_or_init(|| db).clone());
-        let (db, status) = (opened.clone(), opened.subscribe());
+        let this = Arc::clone(self);
+        let opened = self.db.get_or_init(|| db).clone();
+        let db = opened.clone();
+        let status = opened.subscribe();
         tokio::spawn(async move {
             tokio::join!(
                 this.keep_log_short(&db, status),
@@ -156,7 +158,7 @@ impl Maintenance {
         closed.and(self.stop().await)
     }
 
-    /// This process may hold the last copy of the data key.
+    /// Puts a lost key object back, because this process may hold the last copy of the data key.
     async fn mend_key(&self) -> Result<()> {
         let Some(encrypted) = &self.location.encrypted else { return Ok(()) };
         encrypted.mend_key().await
@@ -214,12 +216,17 @@ impl Maintenance {
         }
     }
 
+    /// Flushes the log to a table whenever it has grown by [`LOG_OBJECTS_MAX`] objects since the last flush.
     async fn keep_log_short(&self, db: &Db, mut status: watch::Receiver<DbStatus>) {
-        let position = |status: &DbStatus| (status.durable_seq, status.current_manifest.last_l0_seq());
-        let (mut seen, mut objects) = (position(&status.borrow()), 0);
+        let mut seen = LogPosition::of(&status.borrow());
+        let mut objects = 0;
         while status.changed().await.is_ok() && status.borrow().close_reason.is_none() {
-            let now = position(&status.borrow());
-            objects = if now.1 == seen.1 { objects + u32::from(now.0 != seen.0) } else { 0 };
+            let now = LogPosition::of(&status.borrow());
+            if now.flushed != seen.flushed {
+                objects = 0;
+            } else if now.durable != seen.durable {
+                objects += 1;
+            }
             seen = now;
             if objects >= LOG_OBJECTS_MAX {
                 objects = 0;
@@ -228,6 +235,7 @@ impl Maintenance {
         }
     }
 
+    /// Runs the compactor whenever a compaction is due.
     async fn keep_tables_few(&self, db: &Db) {
         let is_awaited =
             |status: &DbStatus| is_compaction_due(&status.current_manifest) || status.close_reason.is_some();
@@ -246,6 +254,7 @@ impl Maintenance {
         }
     }
 
+    /// Collects garbage after each [`COLLECTION_INTERVAL`].
     async fn keep_collecting(&self, db: &Db) {
         if !db.manifest().writer_epoch().is_multiple_of(WRITERS_PER_COLLECTION) {
             sleep(COLLECTION_INTERVAL).await;
@@ -342,7 +351,8 @@ impl Maintenance {
     /// Merges all tables.
     pub(super) async fn merge_all(&self, db: &Db) -> Result<()> {
         let tables = || db.manifest().all_sst_views().map(|view| view.sst.id).collect::<HashSet<_>>();
-        let (before, doing) = (tables(), self.doing());
+        let before = tables();
+        let doing = self.doing();
         self.merge(Merge::All).await?;
         if !before.is_disjoint(&tables()) {
             return Err(Error::new(
@@ -355,7 +365,8 @@ impl Maintenance {
 
     /// Deletes the objects that neither the writer nor a following reader needs, whatever their age.
     pub(super) async fn reclaim(&self, db: &Db) -> Result<()> {
-        let (admin, doing) = (self.admin(), self.doing());
+        let admin = self.admin();
+        let doing = self.doing();
         for checkpoint in db.manifest().checkpoints() {
             let lifetime =
                 checkpoint.expire_time.and_then(|end| (end - checkpoint.create_time).to_std().ok());
@@ -365,6 +376,20 @@ impl Maintenance {
             }
         }
         self.collect(Duration::ZERO, Duration::ZERO).await
+    }
+}
+
+/// The progress of SlateDB's log, in its sequence numbers.
+struct LogPosition {
+    /// The last row in the object store.
+    durable: u64,
+    /// The last row in a table.
+    flushed: u64,
+}
+
+impl LogPosition {
+    fn of(status: &DbStatus) -> Self {
+        Self { durable: status.durable_seq, flushed: status.current_manifest.last_l0_seq() }
     }
 }
 

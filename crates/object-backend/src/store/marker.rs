@@ -71,12 +71,10 @@ async fn get(Location { objects, prefix, name, .. }: &Location) -> Result<Option
     }
 }
 
-/// Returns false if the marker exists.
+/// Creates the marker. Returns false if it exists.
 async fn create(Location { objects, prefix, name, .. }: &Location, format: u8) -> Result<bool> {
-    match objects
-        .put_opts(&prefix.clone().join(MARKER), marker_text(format).into(), PutMode::Create.into())
-        .await
-    {
+    let path = prefix.clone().join(MARKER);
+    match objects.put_opts(&path, marker_text(format).into(), PutMode::Create.into()).await {
         Ok(_) => Ok(true),
         Err(object_store::Error::AlreadyExists { .. }) => Ok(false),
         Err(error) => Err(unopened(name, &error)),

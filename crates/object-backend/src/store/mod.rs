@@ -54,9 +54,10 @@ mod writer;
 
 pub use backups::{Backup, Backups};
 pub use batch::{Batch, Expect, Expiry, Outcome};
+pub(crate) use handle::ReplacedTables;
 pub use handle::{Compacted, Store};
 pub use layout::key_hash;
-pub(crate) use layout::{Entry, Owner, Space};
+pub(crate) use layout::{Entry, EntryKey, Space};
 pub(crate) use listing::{Newest, Range};
 pub(crate) use log::LogReader;
 pub use snapshot::{Commit, CommitChange, EntryInfo, NewestFirst, Row, Rows, Snapshot, ValueReader};

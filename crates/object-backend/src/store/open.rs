@@ -79,7 +79,8 @@ fn locate(
         Some(objects) => Location::on(Arc::clone(objects), place, options)?,
         None => Location::of_url(place, options, create)?,
     };
-    let (objects, prefix) = (objects.as_ref().unwrap_or(&location.objects), &location.prefix);
+    let objects = objects.as_ref().unwrap_or(&location.objects);
+    let prefix = &location.prefix;
     let id = if is_named {
         format!("{objects} {:?} {prefix}", options.endpoint)
     } else {
@@ -88,14 +89,15 @@ fn locate(
     Ok((location, id))
 }
 
+/// Opens the database as its writer, recovers the state, and starts the committer.
 async fn writing_side(
     location: &Location,
     options: &ObjectOptions,
     background: &Background,
 ) -> Result<Opened> {
     let format = marker::claim(location, options.create).await?;
-    let (maintenance, doing) =
-        (Maintenance::new(location, options), format!("cannot open {}", location.name));
+    let maintenance = Maintenance::new(location, options);
+    let doing = format!("cannot open {}", location.name);
     maintenance.use_format(format);
     let db = match open_database(&maintenance, options, &doing).await {
         // Another process may have created the first manifest, or collected the log after a flush.
@@ -153,6 +155,7 @@ async fn writing_side(
     Ok(Opened { side: Side::Writer { requests, pieces, turns }, published, clock })
 }
 
+/// Checks the manifest and the log, and opens SlateDB, which fences off the previous writer.
 async fn open_database(maintenance: &Arc<Maintenance>, options: &ObjectOptions, doing: &str) -> Result<Db> {
     let Maintenance { location, watchdog, clock, .. } = &**maintenance;
     let wal = Wal::new(location);
@@ -189,6 +192,7 @@ async fn open_database(maintenance: &Arc<Maintenance>, options: &ObjectOptions, 
     maintenance.start(watchdog.call(doing, builder.build())).await
 }
 
+/// Opens the first replica, and starts the refresher.
 async fn reading_side(
     location: &Location,
     options: &ObjectOptions,

@@ -34,7 +34,8 @@ impl Probe {
         }
     }
 
-    /// A failed request also makes a refresh due, which retries and reports a lasting failure.
+    /// Whether the store may have changed. A failed request also makes a refresh due, which retries and reports a
+    /// lasting failure.
     pub(super) async fn is_refresh_due(&self, location: &Location) -> bool {
         if self.created.elapsed() > LIFETIME {
             return true;

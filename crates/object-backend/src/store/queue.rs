@@ -51,7 +51,7 @@ pub(super) struct Submitted {
     pub(super) space: Space,
     pub(super) batch: Batch,
     pub(super) answer: Answer<Outcome>,
-    /// Its share of [`WAITING_BYTES_MAX`].
+    /// The commit's share of [`WAITING_BYTES_MAX`].
     pub(super) _room: Option<OwnedSemaphorePermit>,
     /// `None` until the batch has entered the queue of turns. Only batches of the main keyspace arrive without it.
     pub(super) ticket: Option<Ticket>,
@@ -106,6 +106,7 @@ impl Queue {
         .await
     }
 
+    /// Enters a job. A commit without a ticket and a close go through `held`, and keep their order there.
     fn push(&mut self, job: Job, context: &Context<'_>) {
         match job {
             Job::Commit(Submitted { ticket: None, .. }) => {}
@@ -116,12 +117,15 @@ impl Queue {
         self.release(context);
     }
 
+    /// Moves the first held jobs to `jobs`, up to the first commit that must wait for a turn.
     fn release(&mut self, context: &Context<'_>) {
         let is_ready = |job: &mut Job| {
             let Job::Commit(Submitted { batch, ticket, .. }) = job else { return true };
             ticket.get_or_insert_with(|| ticket_for(&self.turns, "", batch)).poll(context).is_ready()
         };
-        self.jobs.extend(std::iter::from_fn(|| self.held.pop_front_if(is_ready)));
+        while let Some(job) = self.held.pop_front_if(is_ready) {
+            self.jobs.push_back(job);
+        }
     }
 
     /// The first job that can run.

@@ -13,7 +13,7 @@ use pentad_keyspace::KeyRange;
 use slatedb::config::ScanOptions;
 use slatedb::{DbIterator, DbReadOps, IterationOrder};
 
-use super::layout::{self, Entry, Fields, Long, Owner, Space, State, Stored, damaged};
+use super::layout::{self, Entry, EntryKey, Fields, Long, Space, State, Stored, damaged};
 use crate::error::{Error, Result};
 
 /// How far a scan of many rows reads ahead.
@@ -53,8 +53,9 @@ pub(super) fn rows_of_keys(space: Space, range: &KeyRange) -> Option<RowBounds> 
         Bound::Unbounded => unbounded,
         bound => bound.as_ref().map(|key| space.row(layout::ENTRY, &[key])),
     };
-    let bounds = (row(&range.start, first), row(&range.end, last));
-    (!is_empty(&bounds.0, &bounds.1)).then_some(bounds)
+    let start = row(&range.start, first);
+    let end = row(&range.end, last);
+    if is_empty(&start, &end) { None } else { Some((start, end)) }
 }
 
 /// Whether nothing can lie within the bounds.
@@ -90,14 +91,22 @@ pub(super) async fn total<R: DbReadOps + Sync>(rows: &R, state: &State, space: S
     get(rows, &layout::numbered(layout::TOTAL, space.0)).await?.map(|row| Fields(row).u64()).transpose()
 }
 
-/// The rows within `bounds`. With `few`, the scan does not read ahead.
+/// The rows within `bounds`. The scan reads far ahead.
 pub(super) async fn scan<R: DbReadOps + Sync>(
     rows: &R,
     bounds: RowBounds,
     order: IterationOrder,
-    few: bool,
 ) -> Result<DbIterator> {
-    scan_for(rows, bounds, order, if few { 1 } else { usize::MAX }).await
+    scan_for(rows, bounds, order, usize::MAX).await
+}
+
+/// The rows within `bounds`, if few are expected. The scan reads ahead for one row only.
+pub(super) async fn scan_few<R: DbReadOps + Sync>(
+    rows: &R,
+    bounds: RowBounds,
+    order: IterationOrder,
+) -> Result<DbIterator> {
+    scan_for(rows, bounds, order, 1).await
 }
 
 /// The rows within `bounds`. The scan reads ahead for about `expected` rows, and never beyond the bounds.
@@ -109,11 +118,8 @@ pub(super) async fn scan_for<R: DbReadOps + Sync>(
 ) -> Result<DbIterator> {
     let bytes = expected.saturating_mul(ROW_BYTES).clamp(1, READ_AHEAD_BYTES);
     let options = ScanOptions::default().with_order(order).with_cache_blocks(true);
-    let options = options.with_read_ahead_bytes(bytes).with_max_fetch_tasks(if bytes < READ_AHEAD_BYTES {
-        1
-    } else {
-        2
-    });
+    let fetch_tasks = if bytes < READ_AHEAD_BYTES { 1 } else { 2 };
+    let options = options.with_read_ahead_bytes(bytes).with_max_fetch_tasks(fetch_tasks);
     rows.scan_with_options(bounds, &options).await.map_err(|error| unread(&error))
 }
 
@@ -149,9 +155,9 @@ pub(super) async fn next(scan: &mut DbIterator) -> Result<Option<(Bytes, Bytes)>
     Ok(row.map(|row| (row.key.slice(1..), row.value)))
 }
 
-/// The entry of `owner`, expired or not.
-pub(super) async fn entry<R: DbReadOps + Sync>(rows: &R, owner: &Owner) -> Result<Option<Entry>> {
-    get(rows, &owner.row()).await?.map(Entry::from_bytes).transpose()
+/// The entry of `entry_key`, expired or not.
+pub(super) async fn entry<R: DbReadOps + Sync>(rows: &R, entry_key: &EntryKey) -> Result<Option<Entry>> {
+    get(rows, &entry_key.row()).await?.map(Entry::from_bytes).transpose()
 }
 
 /// The entries in the first `count` rows within `bounds`, expired ones too. Also returns the key of the last of these
@@ -160,16 +166,17 @@ pub(super) async fn some_entries<R: DbReadOps + Sync>(
     rows: &R,
     bounds: RowBounds,
     count: usize,
-) -> Result<(Vec<(Owner, Entry)>, Option<Bytes>)> {
-    let mut found = scan(rows, bounds, IterationOrder::Ascending, false).await?;
-    let (mut entries, mut last) = (Vec::new(), None);
+) -> Result<(Vec<(EntryKey, Entry)>, Option<Bytes>)> {
+    let mut found = scan(rows, bounds, IterationOrder::Ascending).await?;
+    let mut entries = Vec::new();
+    let mut last = None;
     for _ in 0..count {
         let Some(row) = found.next().await.map_err(|error| unread(&error))? else {
             return Ok((entries, None));
         };
-        // Only the rows of entries have an owner as their key.
-        if let Ok(owner) = Owner::from_bytes(&row.key) {
-            entries.push((owner, Entry::from_bytes(row.value)?));
+        // Only the rows of entries have an entry key as their key.
+        if let Ok(entry_key) = EntryKey::from_bytes(&row.key) {
+            entries.push((entry_key, Entry::from_bytes(row.value)?));
         }
         last = Some(row.key);
     }
@@ -177,18 +184,18 @@ pub(super) async fn some_entries<R: DbReadOps + Sync>(
 }
 
 /// All entries with the hash, expired ones too, the newest first. The indexes must be complete.
-pub(super) async fn owners_of_hash<R: DbReadOps + Sync>(
+pub(super) async fn entry_keys_of_hash<R: DbReadOps + Sync>(
     rows: &R,
     space: Space,
     hash: u64,
-) -> Result<Vec<Owner>> {
+) -> Result<Vec<EntryKey>> {
     let bounds = beginning_with(space.row(layout::HASHED, &[&hash.to_be_bytes()]));
-    let mut found = scan(rows, bounds, IterationOrder::Descending, true).await?;
-    let mut owners = Vec::new();
-    while let Some((_, owner)) = next(&mut found).await? {
-        owners.push(Owner::from_bytes(&owner)?);
+    let mut found = scan_few(rows, bounds, IterationOrder::Descending).await?;
+    let mut entry_keys = Vec::new();
+    while let Some((_, entry_key)) = next(&mut found).await? {
+        entry_keys.push(EntryKey::from_bytes(&entry_key)?);
     }
-    Ok(owners)
+    Ok(entry_keys)
 }
 
 /// The results of `reads`, in their order. Up to [`LANES`] run at a time.
@@ -245,9 +252,9 @@ mod tests {
 
     #[test]
     fn a_prefix_ends_where_the_next_one_begins() {
-        let bounds = |prefix: &[u8]| beginning_with(prefix.to_vec()).1;
-        assert_eq!(bounds(b"ab"), Bound::Excluded(b"ac".to_vec()));
-        assert_eq!(bounds(b"a\xff\xff"), Bound::Excluded(b"b".to_vec()));
-        assert_eq!(bounds(b"\xff"), Bound::Unbounded);
+        let end_of = |prefix: &[u8]| beginning_with(prefix.to_vec()).1;
+        assert_eq!(end_of(b"ab"), Bound::Excluded(b"ac".to_vec()));
+        assert_eq!(end_of(b"a\xff\xff"), Bound::Excluded(b"b".to_vec()));
+        assert_eq!(end_of(b"\xff"), Bound::Unbounded);
     }
 }

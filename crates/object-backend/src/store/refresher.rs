@@ -94,6 +94,7 @@ impl Refresher {
         }
     }
 
+    /// Brings a spare or a new replica up to date, and makes it the visible replica if it has newer commits.
     async fn refresh(&mut self) -> Result<()> {
         self.probe = None;
         // A spare is closed before its checkpoint can expire.
@@ -125,8 +126,9 @@ impl Refresher {
         }
         self.manifest_id = manifest_id;
         // Views of an unchanged store share one replica.
-        let (writes, seen) = (fresh.state.writes, self.visible.state.writes);
-        if writes > seen || (writes == seen && self.visible.refreshed.elapsed() > VISIBLE_MAX) {
+        let is_newer = fresh.state.writes > self.visible.state.writes;
+        let is_equal = fresh.state.writes == self.visible.state.writes;
+        if is_newer || (is_equal && self.visible.refreshed.elapsed() > VISIBLE_MAX) {
             std::mem::swap(&mut fresh, &mut self.visible);
         }
         self.spares.push(fresh);

@@ -58,7 +58,7 @@ impl Opener {
         }
     }
 
-    /// Its replicas write nothing, and have no cache on a disk.
+    /// An opener whose replicas write nothing, and have no cache on a disk.
     pub(super) fn fixed(location: &Location) -> Self {
         Self::new(location, &ObjectOptions { follows: false, ..ObjectOptions::new() })
     }
@@ -86,8 +86,8 @@ impl Opener {
         let Location { prefix, name, .. } = &self.location;
         let watchdog = Watchdog::new(&self.location, Duration::ZERO);
         let (ticks, requests) = mpsc::unbounded_channel();
-        let clock =
-            OnRequest { machine: DefaultSystemClock::new(), ticks: Ticks(Mutex::new((requests, None))) };
+        let queue = TickQueue { requests, served: None };
+        let clock = OnRequest { machine: DefaultSystemClock::new(), ticks: Ticks(Mutex::new(queue)) };
         let rows = DbReader::builder(prefix.clone(), Arc::new(watchdog.clone()))
             .with_reader_mode(self.mode)
             .with_wal_reader(wal.clone())
@@ -97,7 +97,8 @@ impl Opener {
             .build()
             .await
             .map_err(|error| Error::slate(format!("cannot open {name} for reading"), &error))?;
-        let (rows, name) = (Arc::new(rows), Arc::clone(name));
+        let rows = Arc::new(rows);
+        let name = Arc::clone(name);
         Replica { rows, wal, watchdog, name, ticks, state: State::empty(), refreshed: Instant::now() }
             .with_state()
             .await
@@ -115,7 +116,7 @@ pub(super) struct Replica {
 }
 
 impl Replica {
-    /// Its rows and counters, for views.
+    /// The rows and counters of the replica, for views.
     pub(super) fn published(&self) -> Published {
         Published {
             rows: Source::Reader(Arc::clone(&self.rows)),
@@ -135,9 +136,8 @@ impl Replica {
         let (tick, finished) = oneshot::channel();
         let mut status = self.rows.subscribe();
         let stopped = pin!(async { _ = status.wait_for(|status| status.close_reason.is_some()).await });
-        if self.ticks.send(tick).is_ok()
-            && matches!(select(finished, stopped).await, Either::Left((Ok(()), _)))
-        {
+        let is_requested = self.ticks.send(tick).is_ok();
+        if is_requested && matches!(select(finished, stopped).await, Either::Left((Ok(()), _))) {
             return self.with_state().await;
         }
         let doing = format!("cannot poll for new commits in {}", self.name);
@@ -157,12 +157,12 @@ impl Replica {
         }
     }
 
-    /// Closes it, and releases the tables that it has marked as used.
+    /// Closes the replica, and releases the tables that it has marked as used.
     pub(super) async fn close(self) -> Result<()> {
         self.rows.close().await.map_err(|error| Error::slate(format!("cannot close {}", self.name), &error))
     }
 
-    /// As [`Replica::close`]. After a failure the checkpoint expires by itself.
+    /// Closes the replica, and only logs a failure. The checkpoint then expires by itself.
     pub(super) async fn discard(self) {
         if let Err(error) = self.close().await {
             tracing::debug!("{error}");
@@ -194,8 +194,14 @@ impl SystemClock for OnRequest {
     }
 }
 
-/// The requests for ticks, and the request that the last tick has served.
-struct Ticks(Mutex<(mpsc::UnboundedReceiver<Tick>, Option<Tick>)>);
+/// A clock whose sleep lasts until the next request for a tick. The sleep after that answers the request.
+struct Ticks(Mutex<TickQueue>);
+
+struct TickQueue {
+    requests: mpsc::UnboundedReceiver<Tick>,
+    /// The request that the last tick has served.
+    served: Option<Tick>,
+}
 
 impl fmt::Debug for Ticks {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -210,7 +216,7 @@ impl SystemClock for Ticks {
 
     fn sleep(&self, _: Duration) -> BoxFuture<'_, ()> {
         Box::pin(async {
-            let (requests, served) = &mut *self.0.lock().await;
+            let TickQueue { requests, served } = &mut *self.0.lock().await;
             if let Some(tick) = served.take() {
                 let _nobody_waits = tick.send(());
             }

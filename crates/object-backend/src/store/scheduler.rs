@@ -58,7 +58,8 @@ impl CompactionScheduler for Scheduler {
                 none if none.is_empty() && !is_busy => Vec::from_iter(merge_uneven_runs(state)),
                 proposed => proposed,
             },
-            Merge::All if is_busy || self.has_proposed_all.swap(true, Ordering::Relaxed) => Vec::new(),
+            Merge::All if is_busy => Vec::new(),
+            Merge::All if self.has_proposed_all.swap(true, Ordering::Relaxed) => Vec::new(),
             Merge::All => {
                 let runs = state.manifest().compacted().iter().map(|run| run.id);
                 let tables = state.manifest().l0().iter().map(|view| SourceId::SstView(view.id));
@@ -80,14 +81,20 @@ impl CompactionScheduler for Scheduler {
 /// Merges a sorted run with all newer ones once they have reached its size. SlateDB merges only neighbours of similar
 /// sizes, so alternating short and long runs would pile up with their garbage.
 fn merge_uneven_runs(state: &CompactorStateView) -> Option<CompactionSpec> {
-    let (runs, mut newer_bytes, mut count) = (state.manifest().compacted(), 0, 0);
+    let runs = state.manifest().compacted();
+    let mut newer_bytes = 0;
+    // The number of runs to merge, from the newest run on.
+    let mut count = 0;
     for (at, run) in runs.iter().enumerate() {
         if newer_bytes >= run.estimate_size() {
             count = at + 1;
         }
         newer_bytes += run.estimate_size();
     }
+    if count < RUNS_MIN {
+        return None;
+    }
     let ids = runs.iter().take(count).map(|run| run.id);
-    let oldest = ids.clone().min().filter(|_| count >= RUNS_MIN)?;
+    let oldest = ids.clone().min()?;
     Some(CompactionSpec::new(ids.map(SourceId::SortedRun).collect(), oldest))
 }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use pentad_keyspace::{Change, KeyRange, Keyspace, Lookup, Values, seek_position};
 
 use super::handle::Store;
-use super::layout::{Entry, Owner, Space, Stored};
+use super::layout::{Entry, EntryKey, Space, Stored};
 use super::listing::{Newest, Range};
 use super::log::LogReader;
 use super::view::{KeyBounds, ValuePieces, View};
@@ -58,7 +58,7 @@ pub struct Row {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Commit {
-    /// Its number.
+    /// The number of the commit.
     pub sequence: u64,
     /// When it was accepted, in nanoseconds since 1970.
     pub time_ns: u64,
@@ -260,12 +260,12 @@ impl Iterator for NewestFirst {
     fn next(&mut self) -> Option<Self::Item> {
         let Self { snapshot: Snapshot { store, view }, newest } = self;
         let next = async {
-            let Some((owner, _, value)) = newest.next(view, Values::All).await? else { return Ok(None) };
-            let owner = match owner {
-                Owner::Key(_, key) => Ok(key),
-                Owner::Hash(_, hash) => Err(hash),
+            let Some((entry_key, _, value)) = newest.next(view, Values::All).await? else { return Ok(None) };
+            let entry_key = match entry_key {
+                EntryKey::Key(_, key) => Ok(key),
+                EntryKey::Hash(_, hash) => Err(hash),
             };
-            Ok(Some((owner, value.unwrap_or_default())))
+            Ok(Some((entry_key, value.unwrap_or_default())))
         };
         store.wait(next).transpose()
     }

@@ -98,8 +98,10 @@ impl Stream {
     fn add(&mut self, mut bytes: &[u8]) -> Result<()> {
         self.check()?;
         while !bytes.is_empty() {
-            if self.piece.len() == PIECE_BYTES {
-                self.send().inspect_err(|error| self.failure = Some(error.clone()))?;
+            let is_full = self.piece.len() == PIECE_BYTES;
+            if is_full && let Err(error) = self.send() {
+                self.failure = Some(error.clone());
+                return Err(error);
             }
             let (now, later) = bytes.split_at(bytes.len().min(PIECE_BYTES - self.piece.len()));
             self.piece.extend_from_slice(now);
@@ -109,6 +111,7 @@ impl Stream {
         Ok(())
     }
 
+    /// Writes the buffered piece. The first piece also writes the row that marks the value as unfinished.
     fn send(&mut self) -> Result<()> {
         let long = &mut self.staged.long;
         let number = u32::try_from(long.length / PIECE_BYTES as u64).unwrap_or(u32::MAX);
@@ -179,7 +182,8 @@ impl Staged {
 impl Drop for Staged {
     fn drop(&mut self) {
         if *self.is_left_over.get_mut() {
-            let (db, id) = (self.pieces.db.clone(), self.long.id);
+            let db = self.pieces.db.clone();
+            let id = self.long.id;
             self.pieces.background.spawn(async move {
                 if let Err(error) = remove(&db, id).await {
                     // The next open removes them.
@@ -193,7 +197,7 @@ impl Drop for Staged {
 /// Removes the unfinished values of earlier writers, and returns an id above theirs.
 pub(super) async fn recover(db: &Db) -> Result<u64> {
     let bounds = reading::beginning_with(vec![layout::UNFINISHED]);
-    let mut found = reading::scan(db, bounds, IterationOrder::Ascending, true).await?;
+    let mut found = reading::scan_few(db, bounds, IterationOrder::Ascending).await?;
     let mut next_id = 0;
     while let Some((id, _)) = reading::next(&mut found).await? {
         let id = u64::from_be_bytes(layout::Fields(id).array()?);

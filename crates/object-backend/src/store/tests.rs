@@ -25,7 +25,7 @@ fn all_rows(backend: &ObjectBackend) -> Vec<KeyValue> {
     backend.store.wait(async {
         let view = backend.store.view().unwrap();
         let all = (Bound::Included(vec![0]), Bound::Unbounded);
-        let mut scan = reading::scan(&view.rows, all, IterationOrder::Ascending, true).await.unwrap();
+        let mut scan = reading::scan_few(&view.rows, all, IterationOrder::Ascending).await.unwrap();
         let mut rows = Vec::new();
         while let Some(row) = scan.next().await.unwrap() {
             rows.push(row);
@@ -120,8 +120,8 @@ fn the_rows_of_dropped_namespaces_are_removed_also_after_a_restart() {
         }
         batch.in_namespace("").drop_namespace("a").drop_namespace("b");
         let keyspace = store.keyspace();
-        let (dropped, closed) =
-            (store.store.submit_in(Space::OWN, batch, None), restarts.then(|| keyspace.close()));
+        let dropped = store.store.submit_in(Space::OWN, batch, None);
+        let closed = restarts.then(|| keyspace.close());
         assert_eq!(block_on(dropped).unwrap().deleted, 2);
         if let Some(closed) = closed {
             closed.unwrap();
@@ -160,9 +160,12 @@ fn the_rows_have_the_bytes_of_their_format() {
         block_on(namespace.commit(batch)).unwrap();
         print(&store);
     }
-    let (store, mut batch) = (options.open("memory:///").unwrap(), Batch::new());
+    let store = options.open("memory:///").unwrap();
+    let mut batch = Batch::new();
     batch.put("a", vec![1; 32]).put("b", vec![2; 32]);
-    (0..14).for_each(|_| _ = batch.delete("b"));
+    for _ in 0..14 {
+        batch.delete("b");
+    }
     store.store.commit(batch).unwrap();
     print(&store);
     assert!(text == include_str!("rows.txt"), "the rows are now:\n{text}");
@@ -170,7 +173,9 @@ fn the_rows_have_the_bytes_of_their_format() {
 
 fn load(store: &ObjectBackend, count: u32) {
     let mut batch = Batch::new();
-    (0..count).for_each(|number| _ = batch.put(format!("{number:05}"), long(40)));
+    for number in 0..count {
+        batch.put(format!("{number:05}"), long(40));
+    }
     store.store.commit(batch).unwrap();
 }
 
@@ -218,7 +223,9 @@ fn the_next_writer_finishes_the_indexes_beside_its_commits() {
     let mut batch = pentad_keyspace::Batch::new();
     for name in ["", "a", "b"] {
         block_on(store.keyspace().namespace(name, true)).unwrap();
-        (0..400).for_each(|number| _ = batch.in_namespace(name).put(format!("{number:03}"), "v"));
+        for number in 0..400 {
+            batch.in_namespace(name).put(format!("{number:03}"), "v");
+        }
     }
     block_on(store.keyspace().commit(batch)).unwrap();
     // The turn holds the committer back until the commit and the close are both in its queue.

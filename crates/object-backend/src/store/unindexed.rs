@@ -10,7 +10,7 @@ use bytes::Bytes;
 use slatedb::IterationOrder;
 use tokio::sync::{Mutex, mpsc, oneshot};
 
-use super::layout::{self, Entry, Owner, Position, Space, key_hash};
+use super::layout::{self, Entry, EntryKey, Position, Space, key_hash};
 use super::log::LogReader;
 use super::queue::Job;
 use super::reading::{self, RowBounds, beginning_with};
@@ -29,7 +29,8 @@ const COMMITS_MAX: u64 = 256;
 /// A listing by age that needs this many scans starts the build of the indexes.
 const SCANS_MAX: u32 = 8;
 
-pub(super) type Owners = HashMap<u64, Vec<Owner>>;
+/// For each hash, the entries that may have it.
+pub(super) type Candidates = HashMap<u64, Vec<EntryKey>>;
 
 /// The state that the views of one store share.
 pub(super) struct Unindexed {
@@ -73,8 +74,8 @@ impl Unindexed {
         }
     }
 
-    /// The owners that can have one of `hashes` in `view`, by hash. This takes one scan at most.
-    pub(super) async fn owners(&self, view: &View, hashes: &[u64]) -> Result<Owners> {
+    /// The entry keys that can have one of `hashes` in `view`, by hash. This takes one scan at most.
+    pub(super) async fn candidates(&self, view: &View, hashes: &[u64]) -> Result<Candidates> {
         let mut spaces = self.keys.lock().await;
         let others = spaces.iter().filter(|(space, _)| **space != view.space).map(|(_, keys)| keys.bytes);
         let room = KEYS_BYTES_MAX.saturating_sub(others.sum());
@@ -82,35 +83,36 @@ impl Unindexed {
         if !keys.advance(view, room).await? {
             *keys = Keys::new(view);
         }
-        let mut owners = Owners::new();
+        let mut candidates = Candidates::new();
         for &hash in hashes {
-            let known = keys.by_hash.range((hash, Box::default())..).take_while(|key| key.0 == hash);
-            let known = known.map(|(_, key)| Owner::Key(view.space, Bytes::copy_from_slice(key)));
-            owners.insert(hash, known.chain([Owner::Hash(view.space, hash)]).collect());
+            let known = keys.by_hash.range((hash, Box::default())..).take_while(|(other, _)| *other == hash);
+            let known = known.map(|(_, key)| EntryKey::Key(view.space, Bytes::copy_from_slice(key)));
+            candidates.insert(hash, known.chain([EntryKey::Hash(view.space, hash)]).collect());
         }
         // The rest of the room is for the keys of later commits.
-        keys.scan(view, room / 4 * 3, &mut owners).await?;
-        Ok(owners)
+        keys.scan(view, room / 4 * 3, &mut candidates).await?;
+        Ok(candidates)
     }
 }
 
 impl Keys {
     fn new(view: &View) -> Self {
-        let (sequence, unread) =
-            (view.state.sequence, Some(beginning_with(view.space.row(layout::ENTRY, &[]))));
+        let sequence = view.state.sequence;
+        let unread = Some(beginning_with(view.space.row(layout::ENTRY, &[])));
         Self { first: sequence, last: sequence, unread, by_hash: BTreeSet::new(), bytes: 0 }
     }
 
-    /// Reads the unread keys, and keeps them while they fit into `room`. Adds those with a hash of `owners` there.
-    async fn scan(&mut self, view: &View, room: usize, owners: &mut Owners) -> Result<()> {
+    /// Reads the unread keys, and keeps them while they fit into `room`. It also adds each key whose hash is in
+    /// `candidates` to that map.
+    async fn scan(&mut self, view: &View, room: usize, candidates: &mut Candidates) -> Result<()> {
         let Some(bounds) = self.unread.clone() else { return Ok(()) };
         view.unindexed.request_indexes();
         self.first = view.state.sequence;
-        let mut found = reading::scan(&view.rows, bounds, IterationOrder::Ascending, false).await?;
+        let mut found = reading::scan(&view.rows, bounds, IterationOrder::Ascending).await?;
         while let Some((key, _)) = reading::next(&mut found).await? {
             let key = view.space.parts(key);
-            if let Some(owners) = owners.get_mut(&key_hash(&key)) {
-                owners.push(Owner::Key(view.space, Bytes::copy_from_slice(&key)));
+            if let Some(with_hash) = candidates.get_mut(&key_hash(&key)) {
+                with_hash.push(EntryKey::Key(view.space, Bytes::copy_from_slice(&key)));
             }
             if self.bytes < room
                 && let Some((start, _)) = &mut self.unread
@@ -133,11 +135,11 @@ impl Keys {
         while self.bytes < room
             && let Some(logged) = view.commit_from(&mut log, self.last + 1).await?
         {
-            logged
-                .changes
-                .iter()
-                .filter(|change| change.space == view.space)
-                .for_each(|change| self.add(&change.key));
+            for change in &logged.changes {
+                if change.space == view.space {
+                    self.add(&change.key);
+                }
+            }
             self.last += 1;
         }
         Ok((self.first..=self.last).contains(&view.state.sequence))
@@ -152,8 +154,8 @@ impl Keys {
 
 /// Entries by age. The newest ones come from the batch log, and each further page from a scan of all entries.
 pub(crate) struct ByAge {
-    /// The owners that come next, the newest one last, with the commits that wrote them.
-    page: Vec<(u64, Owner)>,
+    /// The entry keys that come next, the newest one last, with the commits that wrote them.
+    page: Vec<(u64, EntryKey)>,
     /// The entries of later pages are before this position. `None` after the last page.
     end: Option<Position>,
     /// Whether there are entries without a key, which the batch log lacks.
@@ -164,26 +166,28 @@ pub(crate) struct ByAge {
 
 impl ByAge {
     pub(super) async fn new(view: &View) -> Result<Self> {
-        let has_prehashed = view.may_have_prehashed()
-            && reading::some_entries(&view.rows, beginning_with(view.space.row(layout::BARE, &[])), 1)
-                .await?
-                .1
-                .is_some();
+        let mut has_prehashed = false;
+        if view.may_have_prehashed() {
+            let bounds = beginning_with(view.space.row(layout::BARE, &[]));
+            let (_, first_row) = reading::some_entries(&view.rows, bounds, 1).await?;
+            has_prehashed = first_row.is_some();
+        }
         let end = Position { sequence: view.state.sequence + 1, ordinal: 0 };
         Ok(Self { page: Vec::new(), end: Some(end), has_prehashed, has_found_any: false, scans: 0 })
     }
 
     /// Up to `count` older entries; none at the end.
-    pub(super) async fn next(&mut self, view: &View, count: usize) -> Result<Vec<(Owner, Entry)>> {
+    pub(super) async fn next(&mut self, view: &View, count: usize) -> Result<Vec<(EntryKey, Entry)>> {
         loop {
             while !self.page.is_empty() {
-                // The owners stay in the page if a lookup fails.
+                // The entry keys stay in the page if a lookup fails.
                 let start = self.page.len().saturating_sub(count);
-                let lookups = self.page[start..].iter().map(|(_, owner)| view.entry(owner)).collect();
+                let lookups = self.page[start..].iter().map(|(_, entry_key)| view.entry(entry_key)).collect();
                 let entries = reading::concurrently(lookups).await?;
+                // An entry that a later commit has written again was listed at that commit.
                 let found = self.page.drain(start..).zip(entries).rev();
-                let found = Vec::from_iter(found.filter_map(|((sequence, owner), entry)| {
-                    Some((owner, entry.filter(|entry| entry.position.sequence == sequence)?))
+                let found = Vec::from_iter(found.filter_map(|((sequence, entry_key), entry)| {
+                    Some((entry_key, entry.filter(|entry| entry.position.sequence == sequence)?))
                 }));
                 if !found.is_empty() {
                     self.has_found_any = true;
@@ -206,8 +210,12 @@ impl ByAge {
         let Some(logged) = view.commit(sequence).await? else { return Ok(false) };
         let mut seen = HashSet::new();
         for change in logged.changes.into_iter().rev() {
-            if change.space == view.space && seen.insert(change.key.clone()) && change.put.is_some() {
-                self.page.push((sequence, Owner::Key(view.space, change.key)));
+            if change.space != view.space {
+                continue;
+            }
+            let is_last_change = seen.insert(change.key.clone());
+            if is_last_change && change.put.is_some() {
+                self.page.push((sequence, EntryKey::Key(view.space, change.key)));
             }
         }
         self.page.reverse();
@@ -215,12 +223,15 @@ impl ByAge {
         Ok(true)
     }
 
-    /// Takes the newest entries before `end`.
+    /// Scans all entries, and fills the page with the newest entries before `end` that fit into [`PAGE_BYTES_MAX`].
     async fn scan(&mut self, view: &View, end: Position) -> Result<()> {
-        let (mut newest, mut bytes, mut left_out) = (BTreeMap::new(), 0, None);
+        let mut newest = BTreeMap::new();
+        let mut bytes = 0;
+        // The newest position that did not fit into the page.
+        let mut left_out = None;
         for kind in [layout::ENTRY, layout::BARE] {
             let bounds = beginning_with(view.space.row(kind, &[]));
-            let mut found = reading::scan(&view.rows, bounds, IterationOrder::Ascending, false).await?;
+            let mut found = reading::scan(&view.rows, bounds, IterationOrder::Ascending).await?;
             while let Some((key, entry)) = reading::next(&mut found).await? {
                 let position = Entry::from_bytes(entry)?.position;
                 if position < end && Some(position) > left_out {
@@ -241,9 +252,9 @@ impl ByAge {
         if self.scans == SCANS_MAX || (!self.has_found_any && !newest.is_empty()) {
             view.unindexed.request_indexes();
         }
-        self.end = left_out.and(newest.keys().next().copied());
+        self.end = if left_out.is_some() { newest.keys().next().copied() } else { None };
         for (position, row) in newest {
-            self.page.push((position.sequence, Owner::from_bytes(&row.into())?));
+            self.page.push((position.sequence, EntryKey::from_bytes(&row.into())?));
         }
         Ok(())
     }

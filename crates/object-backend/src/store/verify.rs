@@ -8,7 +8,7 @@ use object_store::{GetOptions, ObjectStoreExt as _};
 use slatedb::{DbReader, IterationOrder, PathResolver};
 
 use super::boundary::Boundary;
-use super::layout::{self, Entry, Owner, Space, Stored, damaged};
+use super::layout::{self, Entry, EntryKey, Space, Stored, damaged};
 use super::log::references_in;
 use super::maintenance::Maintenance;
 use super::reading::{self, unread};
@@ -56,6 +56,7 @@ impl ObjectOptions {
     }
 }
 
+/// Checks all rows of the store at `location`, and compares them with its counters.
 pub(super) async fn verify(location: &Location) -> Result<Verified> {
     let replica = Opener::fixed(location).open().await?;
     let tables = check_filters(location, &replica.rows).await?;
@@ -63,19 +64,25 @@ pub(super) async fn verify(location: &Location) -> Result<Verified> {
         authenticate_ends(location, &replica.rows).await?;
     }
     let mut verified = Verified { sequence: replica.state.sequence, tables, ..Verified::default() };
-    let (mut own, mut references, mut referenced) = (0, 0, 0);
+    let mut main_entries = 0;
+    // The references in the batch log, and the values that exist for them.
+    let mut references = 0;
+    let mut referenced = 0;
     // The scan merges all tables, so it reads every index and every block.
     let all = (Bound::Unbounded, Bound::Unbounded);
-    let mut rows = reading::scan(&*replica.rows, all, IterationOrder::Ascending, false).await?;
+    let mut rows = reading::scan(&*replica.rows, all, IterationOrder::Ascending).await?;
     while let Some(row) = rows.next().await.map_err(|error| unread(&error))? {
         verified.bytes += (row.key.len() + row.value.len()) as u64;
         match row.key.first() {
-            Some(&layout::LOG) => references += references_in(row.value.clone(), row.key.ends_with(&[0; 4]))?,
+            Some(&layout::LOG) => {
+                let is_first_part = row.key.ends_with(&[0; 4]);
+                references += references_in(row.value.clone(), is_first_part)?;
+            }
             Some(&layout::OLD_VALUE) => referenced += 1,
             _ => {}
         }
-        // Only the rows of entries have an owner as their key.
-        let Ok(owner) = Owner::from_bytes(&row.key) else { continue };
+        // Only the rows of entries have an entry key as their key.
+        let Ok(entry_key) = EntryKey::from_bytes(&row.key) else { continue };
         let entry = Entry::from_bytes(row.value)?;
         if checksum(&replica.rows, &entry.value).await? != entry.checksum {
             let sequence = entry.position.sequence;
@@ -83,13 +90,16 @@ pub(super) async fn verify(location: &Location) -> Result<Verified> {
         }
         verified.entries += 1;
         referenced += u64::from(entry.is_referenced && entry.position.sequence >= replica.state.oldest);
-        own += u64::from(owner.space() == Space::OWN);
+        main_entries += u64::from(entry_key.space() == Space::OWN);
     }
     if references != referenced {
         return Err(damaged(format!("the batch log refers to {references} values, but {referenced} exist")));
     }
-    if own != replica.state.entries {
-        return Err(damaged(format!("the store has {own} entries, but counts {}", replica.state.entries)));
+    if main_entries != replica.state.entries {
+        return Err(damaged(format!(
+            "the store has {main_entries} entries, but counts {}",
+            replica.state.entries
+        )));
     }
     replica.close().await?;
     Ok(verified)
@@ -99,11 +109,8 @@ pub(super) async fn verify(location: &Location) -> Result<Verified> {
 async fn check_compactions(maintenance: &Maintenance) -> Result<()> {
     Boundary::COMPACTIONS.check(&maintenance.location, None).await?;
     let admin = maintenance.admin();
-    match maintenance
-        .watchdog
-        .call("cannot read the plan of the compactor", admin.read_compactions(None))
-        .await
-    {
+    let doing = "cannot read the plan of the compactor";
+    match maintenance.watchdog.call(doing, admin.read_compactions(None)).await {
         Err(error) if matches!(error.kind(), ErrorKind::Damaged | ErrorKind::InvalidInput) => {
             Err(damaged(format!(
                 "{error}; no data is lost: stop the writer, and move the newest object in compactions/ away, \
@@ -119,7 +126,8 @@ async fn check_filters(location: &Location, rows: &DbReader) -> Result<u64> {
     let manifest = rows.manifest();
     let paths = PathResolver::new(location.prefix.clone(), &manifest);
     for table in manifest.all_sst_views().map(|view| &view.sst).filter(|table| table.info.filter_len > 0) {
-        let (path, start) = (paths.sst_path(&table.id), table.info.filter_offset);
+        let path = paths.sst_path(&table.id);
+        let start = table.info.filter_offset;
         let filter =
             location.objects.get_range(&path, start..start.saturating_add(table.info.filter_len)).await;
         let filter = filter.map_err(|error| Error::needed(&path, &error))?;

@@ -11,11 +11,11 @@ use slatedb::{DbIterator, IterationOrder};
 use tokio::sync::Mutex;
 
 use super::deadlines::ExpiredCounts;
-use super::layout::{self, Entry, Fields, Indexes, NEVER, Owner, Position, Space, State, Stored, damaged};
+use super::layout::{self, Entry, EntryKey, Fields, Indexes, NEVER, Position, Space, State, Stored, damaged};
 use super::log::{LogReader, Logged, LoggedValue};
 use super::reading;
 use super::source::Source;
-use super::unindexed::{Owners, Unindexed};
+use super::unindexed::{Candidates, Unindexed};
 use super::writer::PIECE_BYTES;
 use crate::error::Result;
 
@@ -37,10 +37,10 @@ pub(crate) struct View {
 }
 
 impl View {
-    /// The same view of `space`. A dropped namespace has no entries.
+    /// Moves the view to `space`. A dropped namespace has no entries.
     pub(crate) async fn enter(self, space: Space) -> Result<Self> {
         let total = reading::total(&self.rows, &self.state, space).await?;
-        Ok(Self { space: total.map_or(Space::DROPPED, |_| space), ..self })
+        Ok(Self { space: if total.is_some() { space } else { Space::DROPPED }, ..self })
     }
 
     /// Whether the view has entered a namespace that was dropped.
@@ -56,7 +56,7 @@ impl View {
     /// The names of all namespaces, in order.
     pub(crate) async fn namespaces(&self) -> Result<Vec<String>> {
         let bounds = reading::beginning_with(vec![layout::NAME]);
-        let mut found = reading::scan(&self.rows, bounds, IterationOrder::Ascending, false).await?;
+        let mut found = reading::scan(&self.rows, bounds, IterationOrder::Ascending).await?;
         let mut names = Vec::new();
         while let Some((name, _)) = reading::next(&mut found).await? {
             let name = String::from_utf8(name.into());
@@ -65,39 +65,43 @@ impl View {
         Ok(names)
     }
 
-    /// The entry of `owner`.
-    pub(crate) async fn entry(&self, owner: &Owner) -> Result<Option<Entry>> {
-        Ok(reading::entry(&self.rows, owner).await?.filter(|entry| entry.is_live(self.now_ns)))
+    /// The entry of `entry_key`.
+    pub(crate) async fn entry(&self, entry_key: &EntryKey) -> Result<Option<Entry>> {
+        Ok(reading::entry(&self.rows, entry_key).await?.filter(|entry| entry.is_live(self.now_ns)))
     }
 
     /// The entry that `lookup` finds.
     pub(crate) async fn find(&self, lookup: Lookup<'_>) -> Result<Option<Entry>> {
-        let keyed = |key| Owner::Key(self.space, Bytes::copy_from_slice(key));
-        let owners = match lookup {
+        let keyed = |key| EntryKey::Key(self.space, Bytes::copy_from_slice(key));
+        let entry_keys = match lookup {
             Lookup::KeyOrHash(key) if self.may_have_prehashed() => {
-                return self.newest_of(&[keyed(key), Owner::Hash(self.space, layout::key_hash(key))]).await;
+                return self
+                    .newest_of(&[keyed(key), EntryKey::Hash(self.space, layout::key_hash(key))])
+                    .await;
             }
             Lookup::Key(key) | Lookup::KeyOrHash(key) => vec![keyed(key)],
             Lookup::Hash(hash) if self.state.indexes == Indexes::Complete => {
                 self.unindexed.forget_keys();
-                reading::owners_of_hash(&self.rows, self.space, hash).await?
+                reading::entry_keys_of_hash(&self.rows, self.space, hash).await?
             }
             Lookup::Hash(hash) => {
-                return self.newest_of(&Box::pin(self.unindexed.owners(self, &[hash])).await?[&hash]).await;
+                let candidates = Box::pin(self.unindexed.candidates(self, &[hash])).await?;
+                return self.newest_of(&candidates[&hash]).await;
             }
         };
-        for owner in owners {
-            if let Some(entry) = self.entry(&owner).await? {
+        for entry_key in entry_keys {
+            if let Some(entry) = self.entry(&entry_key).await? {
                 return Ok(Some(entry));
             }
         }
         Ok(None)
     }
 
-    async fn newest_of(&self, owners: &[Owner]) -> Result<Option<Entry>> {
+    /// Of the live entries of `entry_keys`, the entry that was written last.
+    async fn newest_of(&self, entry_keys: &[EntryKey]) -> Result<Option<Entry>> {
         let mut entries = Vec::new();
-        for owner in owners {
-            entries.extend(self.entry(owner).await?);
+        for entry_key in entry_keys {
+            entries.extend(self.entry(entry_key).await?);
         }
         Ok(entries.into_iter().max_by_key(|entry| entry.position))
     }
@@ -126,11 +130,14 @@ impl View {
             Lookup::Hash(_) | Lookup::Key(_) | Lookup::KeyOrHash(_) => None,
         };
         let hashes = Vec::from_iter(lookups.iter().filter_map(unindexed));
-        let owners =
-            &if hashes.is_empty() { Owners::new() } else { self.unindexed.owners(self, &hashes).await? };
+        let candidates = &if hashes.is_empty() {
+            Candidates::new()
+        } else {
+            self.unindexed.candidates(self, &hashes).await?
+        };
         let reads = Vec::from_iter(lookups.iter().map(|lookup| async move {
             let Some(hash) = unindexed(lookup) else { return Box::pin(self.get(*lookup)).await };
-            let Some(entry) = Box::pin(self.newest_of(&owners[&hash])).await? else { return Ok(None) };
+            let Some(entry) = Box::pin(self.newest_of(&candidates[&hash])).await? else { return Ok(None) };
             Box::pin(self.value(&entry)).await.map(Some)
         }));
         reading::concurrently(reads).await
@@ -139,17 +146,19 @@ impl View {
     /// How many live entries there are.
     pub(crate) async fn len(&self) -> Result<u64> {
         // The caller of another count may have stopped polling it, so this count does not wait.
-        let (mut shared, mut own) = (self.expired.try_lock(), ExpiredCounts::default());
-        shared.as_deref_mut().unwrap_or(&mut own).live(&self.rows, &self.state, self.space, self.now_ns).await
+        let mut shared = self.expired.try_lock();
+        let mut own = ExpiredCounts::default();
+        let counts = shared.as_deref_mut().unwrap_or(&mut own);
+        counts.live(&self.rows, &self.state, self.space, self.now_ns).await
     }
 
     /// Calls `each` with every live key that has a deadline.
     pub(crate) async fn deadlines(&self, mut each: impl FnMut(&[u8], u64)) -> Result<()> {
         let first = layout::numbered(layout::EXPIRING, self.now_ns.saturating_add(1));
         let bounds = (Bound::Included(first), Bound::Excluded(vec![layout::EXPIRING + 1]));
-        let mut found = reading::scan(&self.rows, bounds, IterationOrder::Ascending, false).await?;
-        while let Some((deadline, owner)) = reading::next(&mut found).await? {
-            if let Owner::Key(space, key) = Owner::from_bytes(&owner)?
+        let mut found = reading::scan(&self.rows, bounds, IterationOrder::Ascending).await?;
+        while let Some((deadline, entry_key)) = reading::next(&mut found).await? {
+            if let EntryKey::Key(space, key) = EntryKey::from_bytes(&entry_key)?
                 && space == self.space
             {
                 each(&key, u64::from_be_bytes(Fields(deadline).array()?));
@@ -168,7 +177,7 @@ impl View {
         self.commit_from(&mut LogReader::default(), sequence).await
     }
 
-    /// The same for a caller that reads consecutive commits.
+    /// A commit of the batch log, if it is retained. `log` reads ahead for a caller that reads consecutive commits.
     pub(crate) async fn commit_from(&self, log: &mut LogReader, sequence: u64) -> Result<Option<Logged>> {
         if sequence < self.state.oldest || sequence > self.state.sequence {
             return Ok(None);
@@ -184,7 +193,10 @@ impl View {
         space: Space,
         is_wanted: impl Fn(&[u8]) -> bool,
     ) -> Result<Vec<Change>> {
-        let (mut changes, mut references, mut long) = (Vec::new(), Vec::new(), Vec::new());
+        let mut changes = Vec::new();
+        // The values that need further reads, each with the index of its change.
+        let mut references = Vec::new();
+        let mut long = Vec::new();
         for change in logged.changes {
             if change.space != space || !is_wanted(&change.key) {
                 continue;
@@ -213,6 +225,8 @@ impl View {
     }
 
     /// Fills in the values that the batch log refers to. A reference has the index of a change, and its position.
+    ///
+    /// A value is in the entry of its key if that entry still has the position. Otherwise it is in a row `o`.
     async fn resolve(
         &self,
         space: Space,
@@ -224,9 +238,8 @@ impl View {
             Vec::from_iter(references.iter().map(|(at, _)| space.row(layout::ENTRY, &[&changes[*at].key])));
         let mut removed = Vec::new();
         for (keys, references) in keys.chunks(LOOKUPS_MAX).zip(references.chunks(LOOKUPS_MAX)) {
-            for (row, &(at, wanted)) in
-                reading::get_sorted(&self.rows, keys).await?.into_iter().zip(references)
-            {
+            let rows = reading::get_sorted(&self.rows, keys).await?;
+            for (row, &(at, wanted)) in rows.into_iter().zip(references) {
                 match row.map(Entry::from_bytes).transpose()? {
                     Some(Entry { position, value: Stored::Inline(value), .. }) if position == wanted => {
                         // A copy, because the value is part of a whole block.

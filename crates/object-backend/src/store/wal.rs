@@ -53,12 +53,10 @@ impl Wal {
         self.location.prefix.clone().join("wal").join(format!("{id:020}.sst"))
     }
 
-    /// The lengths of the objects after the id `after`. A listing beside the writer can have gaps.
+    /// The lengths of the objects after the id `after`, by id. A listing beside the writer can have gaps.
     async fn list(&self, after: u64) -> Result<BTreeMap<u64, u64>> {
-        let listed = self
-            .location
-            .objects
-            .list_with_offset(Some(&self.location.prefix.clone().join("wal")), &self.path(after));
+        let folder = self.location.prefix.clone().join("wal");
+        let listed = self.location.objects.list_with_offset(Some(&folder), &self.path(after));
         let listed: Vec<_> = listed.try_collect().await.map_err(|error| self.unread(&error))?;
         let numbered = listed.into_iter().filter_map(|object| {
             let id = object.location.filename()?.strip_suffix(".sst")?.parse().ok()?;
@@ -114,7 +112,8 @@ impl Wal {
         reader.iterator(range).await
     }
 
-    /// Fails if an empty object among the `listed` ones is no fence.
+    /// Fails if an empty object among the `listed` objects is no fence. That is so if the sequence numbers jump across
+    /// the object, and no table has the missing rows.
     async fn check_fences(&self, listed: &BTreeMap<u64, u64>) -> Result<()> {
         let follows_fence = |(id, length): &(&u64, &u64)| **length > 0 && listed.get(&(**id - 1)) == Some(&0);
         let mut manifest = None;
@@ -214,6 +213,7 @@ impl Wal {
     }
 }
 
+/// The id of the last object that is not empty.
 fn last_with_rows(listed: &BTreeMap<u64, u64>) -> Option<u64> {
     listed.iter().rfind(|(_, length)| **length > 0).map(|(id, _)| *id)
 }

@@ -37,10 +37,15 @@ const GETS_PER_CHECK: u64 = 64;
 pub(super) struct Watchdog {
     location: Location,
     patience: Duration,
-    /// The number of failures, and the last one.
-    failures: watch::Sender<(u64, Option<Error>)>,
+    failures: watch::Sender<Failures>,
     boundaries: Arc<[BoundaryState; Boundary::ALL.len()]>,
     manifest_id: Arc<AtomicU64>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Failures {
+    count: u64,
+    last: Option<Error>,
 }
 
 #[derive(Debug, Default)]
@@ -74,10 +79,10 @@ impl Watchdog {
         work: impl Future<Output = crate::Result<T>>,
     ) -> crate::Result<T> {
         let mut failures = self.failures.subscribe();
-        let allowed = failures.borrow().0 + u64::from(RETRIES);
+        let allowed = failures.borrow().count + u64::from(RETRIES);
         let stalled = async {
             tokio::time::sleep(self.patience).await;
-            failures.wait_for(|(count, _)| *count > allowed).await.ok()?.1.clone()
+            failures.wait_for(|failures| failures.count > allowed).await.ok()?.last.clone()
         };
         tokio::select! {
             biased;
@@ -98,16 +103,22 @@ impl Watchdog {
 
     /// Runs `work`, which hides its errors, and returns the last failure during it.
     pub(super) async fn reveal(&self, work: impl Future<Output = ()>) -> crate::Result<()> {
-        let before = self.failures.borrow().0;
+        let count_before = self.failures.borrow().count;
         work.await;
-        let (count, last) = self.failures.borrow().clone();
-        last.filter(|_| count > before).map_or(Ok(()), Err)
+        let Failures { count, last } = self.failures.borrow().clone();
+        match last {
+            Some(error) if count > count_before => Err(error),
+            _ => Ok(()),
+        }
     }
 
     /// Counts a failure.
     pub(super) fn record(&self, error: Error) {
         tracing::debug!("{error}");
-        self.failures.send_modify(|failures| *failures = (failures.0 + 1, Some(error)));
+        self.failures.send_modify(|failures| {
+            failures.count += 1;
+            failures.last = Some(error);
+        });
     }
 
     /// The id of the newest manifest that SlateDB has read or written. Its reader shows only that of its checkpoint.
@@ -157,6 +168,7 @@ impl Watchdog {
         Ok(found)
     }
 
+    /// Returns `result`, and counts it as a failure if it shows an outage or a changed object.
     fn observe<T>(&self, result: Result<T>) -> Result<T> {
         match &result {
             Err(error) if should_retry(error) => {

@@ -27,8 +27,9 @@ pub(super) use self::key_filter::KeyFilter;
 pub(super) use self::lookups::STEPS_MAX;
 pub(super) use self::namespaces::Purge;
 use self::ranges::DeletedRanges;
+use self::values::ENTRY_AND_LOG;
 pub(super) use self::values::{INLINE_BYTES_MAX, PIECE_BYTES, piece_row};
-use super::layout::{self, Entry, Indexes, NEVER, Owner, Position, Space, State, Stored};
+use super::layout::{self, Entry, EntryKey, Indexes, NEVER, Position, Space, State, Stored};
 use super::log::{LogReader, LogWriter};
 use super::reading::{self, unread};
 use crate::error::{Error, ErrorKind, Result};
@@ -48,6 +49,7 @@ pub(super) struct Writer<'t> {
     pub(super) written: u64,
     /// The namespaces that its batches have dropped.
     pub(super) dropped: Vec<Space>,
+    /// The rows that were read ahead, by key; `None` for a row that does not exist.
     prefetched: HashMap<Vec<u8>, Option<Bytes>>,
     /// The long values that the next steps replace and return, by id.
     previous: HashMap<u64, Bytes>,
@@ -59,10 +61,12 @@ pub(super) struct Writer<'t> {
 /// A batch during its application.
 struct Commit {
     sequence: u64,
+    /// The number of the next change in the commit.
     ordinal: u32,
     /// The length of the batch.
     steps: usize,
     log: LogWriter,
+    /// Whether the batch takes a sequence.
     changed: bool,
     /// The namespace of the current step.
     space: Space,
@@ -73,8 +77,8 @@ struct Commit {
 }
 
 impl Commit {
-    fn owner(&self, key: &Bytes) -> Owner {
-        Owner::Key(self.space, key.clone())
+    fn entry_key(&self, key: &Bytes) -> EntryKey {
+        EntryKey::Key(self.space, key.clone())
     }
 }
 
@@ -113,9 +117,9 @@ impl<'t> Writer<'t> {
         self.rows.delete(key).map_err(|error| unread(&error))
     }
 
-    /// The live entry of `owner`.
-    async fn live(&self, owner: &Owner) -> Result<Option<Entry>> {
-        Ok(self.entry(owner).await?.filter(|entry| entry.is_live(self.now_ns)))
+    /// The live entry of `entry_key`.
+    async fn live(&self, entry_key: &EntryKey) -> Result<Option<Entry>> {
+        Ok(self.entry(entry_key).await?.filter(|entry| entry.is_live(self.now_ns)))
     }
 
     /// Applies a batch that begins in `home`, or refuses it.
@@ -153,13 +157,7 @@ impl<'t> Writer<'t> {
             if batch.previous
                 && let Step::Put { key, .. } | Step::Delete { key } = step
             {
-                let previous = match self.live(&commit.owner(key)).await? {
-                    Some(Entry { value: Stored::Long(long), .. }) if self.previous.contains_key(&long.id) => {
-                        self.previous.remove(&long.id)
-                    }
-                    Some(entry) => Some(reading::value(self.rows, &entry.value).await?),
-                    None => None,
-                };
+                let previous = self.previous_value(&commit.entry_key(key)).await?;
                 commit.outcome.previous.push(previous);
             }
             self.change(&mut commit, step).await?;
@@ -171,6 +169,17 @@ impl<'t> Writer<'t> {
             self.finish(&mut commit)?;
         }
         Ok(Outcome { tail: self.state.tail, ..commit.outcome })
+    }
+
+    /// The value of the live entry of `entry_key`, which the next step replaces.
+    async fn previous_value(&mut self, entry_key: &EntryKey) -> Result<Option<Bytes>> {
+        let Some(entry) = self.live(entry_key).await? else { return Ok(None) };
+        if let Stored::Long(long) = &entry.value
+            && let Some(prefetched) = self.previous.remove(&long.id)
+        {
+            return Ok(Some(prefetched));
+        }
+        reading::value(self.rows, &entry.value).await.map(Some)
     }
 
     /// Gives the commit its sequence, and adds it to the batch log.
@@ -195,17 +204,17 @@ impl<'t> Writer<'t> {
             Step::InNamespace(_) | Step::When { .. } | Step::WhenRange { .. } => Ok(()),
             Step::Put { key, value, expiry } => {
                 self.remove_merged(space, key).await?;
-                let owner = commit.owner(key);
-                let old = self.entry(&owner).await?;
-                let (value, checksum) = self.keep(value, 2).await?;
+                let entry_key = commit.entry_key(key);
+                let old = self.entry(&entry_key).await?;
+                let (value, checksum) = self.keep(value, ENTRY_AND_LOG).await?;
                 let deadline_ns = self.deadline(*expiry);
-                self.insert(commit, &owner, old, value, checksum, deadline_ns).await
+                self.insert(commit, &entry_key, old, value, checksum, deadline_ns).await
             }
             Step::PutHashed { hash, value } => self.put_hashed(commit, *hash, value).await,
-            Step::Delete { key } if !self.merges_hashes => self.delete(commit, commit.owner(key)).await,
+            Step::Delete { key } if !self.merges_hashes => self.delete(commit, commit.entry_key(key)).await,
             Step::Delete { key } | Step::DeleteWithHashed { key } => {
-                self.delete(commit, commit.owner(key)).await?;
-                self.delete(commit, Owner::Hash(space, layout::key_hash(key))).await
+                self.delete(commit, commit.entry_key(key)).await?;
+                self.delete(commit, EntryKey::Hash(space, layout::key_hash(key))).await
             }
             Step::DeleteHashed { hash } => {
                 debug_assert_eq!(
@@ -213,8 +222,8 @@ impl<'t> Writer<'t> {
                     Indexes::Complete,
                     "`Store::commit_in` builds them first"
                 );
-                for owner in reading::owners_of_hash(self.rows, space, *hash).await? {
-                    self.delete(commit, owner).await?;
+                for entry_key in reading::entry_keys_of_hash(self.rows, space, *hash).await? {
+                    self.delete(commit, entry_key).await?;
                 }
                 Ok(())
             }
@@ -237,11 +246,11 @@ impl<'t> Writer<'t> {
         }
     }
 
-    /// Writes and logs an entry, and removes the old one.
+    /// Writes and logs an entry, and removes the `old` entry of its key.
     async fn insert(
         &mut self,
         commit: &mut Commit,
-        owner: &Owner,
+        entry_key: &EntryKey,
         old: Option<Entry>,
         value: Stored,
         checksum: u32,
@@ -251,32 +260,32 @@ impl<'t> Writer<'t> {
         let (created, versions) =
             live.map_or((commit.sequence, 1), |old| (old.created, old.versions.saturating_add(1)));
         if let Some(old) = &old {
-            self.remove(owner, old).await?;
+            self.remove(entry_key, old).await?;
         }
-        let key_bytes = if let Owner::Key(_, key) = owner { key.len() as u64 } else { 8 };
+        let key_bytes = if let EntryKey::Key(_, key) = entry_key { key.len() as u64 } else { 8 };
         let position = Position { sequence: commit.sequence, ordinal: commit.ordinal };
         let length = value.length();
         let offset = self.state.tail;
         let is_referenced =
-            matches!(owner, Owner::Key(..)) && self.logs_reference(commit, old.as_ref(), &value);
+            matches!(entry_key, EntryKey::Key(..)) && self.logs_reference(commit, old.as_ref(), &value);
         let entry =
             Entry { position, offset, created, versions, checksum, deadline_ns, value, is_referenced };
-        if let Owner::Key(space, key) = owner {
+        if let EntryKey::Key(space, key) = entry_key {
             commit.log.put(*space, key, &entry);
             if let Some(ranges) = commit.ranges.get_mut(space) {
                 ranges.note_put(key);
             }
         }
-        self.filter.add(owner);
-        let row = owner.row();
+        self.filter.add(entry_key);
+        let row = entry_key.row();
         self.put_row(&row, &entry.to_bytes())?;
-        for index in self.index_rows(owner, &entry) {
+        for index in self.index_rows(entry_key, &entry) {
             self.put_row(&index, &row)?;
         }
-        self.count(owner.space(), 1).await?;
+        self.count(entry_key.space(), 1).await?;
         if !entry.is_live(self.now_ns) {
             // The sweep may have passed this deadline.
-            self.remove(owner, &entry).await?;
+            self.remove(entry_key, &entry).await?;
         }
         self.state.tail += OPERATION_BYTES + key_bytes + length;
         commit.ordinal += 1;
@@ -285,36 +294,36 @@ impl<'t> Writer<'t> {
     }
 
     /// Removes an entry and its index rows.
-    async fn remove(&mut self, owner: &Owner, entry: &Entry) -> Result<()> {
-        self.delete_row(&owner.row())?;
-        for index in self.index_rows(owner, entry) {
+    async fn remove(&mut self, entry_key: &EntryKey, entry: &Entry) -> Result<()> {
+        self.delete_row(&entry_key.row())?;
+        for index in self.index_rows(entry_key, entry) {
             self.delete_row(&index)?;
         }
-        self.count(owner.space(), -1).await?;
+        self.count(entry_key.space(), -1).await?;
         self.keep_for_log(entry)?;
         self.release(&entry.value).await
     }
 
-    /// Removes the live entry of `owner` without logging that. Returns whether there was one.
-    async fn remove_live(&mut self, owner: &Owner) -> Result<bool> {
-        let Some(entry) = self.live(owner).await? else { return Ok(false) };
-        self.remove(owner, &entry).await?;
+    /// Removes the live entry of `entry_key` without logging that. Returns whether there was one.
+    async fn remove_live(&mut self, entry_key: &EntryKey) -> Result<bool> {
+        let Some(entry) = self.live(entry_key).await? else { return Ok(false) };
+        self.remove(entry_key, &entry).await?;
         Ok(true)
     }
 
-    async fn delete(&mut self, commit: &mut Commit, owner: Owner) -> Result<()> {
-        let Some(entry) = self.live(&owner).await? else { return Ok(()) };
-        self.delete_entry(commit, owner, entry).await
+    async fn delete(&mut self, commit: &mut Commit, entry_key: EntryKey) -> Result<()> {
+        let Some(entry) = self.live(&entry_key).await? else { return Ok(()) };
+        self.delete_entry(commit, entry_key, entry).await
     }
 
-    async fn delete_entry(&mut self, commit: &mut Commit, owner: Owner, entry: Entry) -> Result<()> {
-        self.remove(&owner, &entry).await?;
-        let key_bytes = match &owner {
-            Owner::Key(space, key) => {
+    async fn delete_entry(&mut self, commit: &mut Commit, entry_key: EntryKey, entry: Entry) -> Result<()> {
+        self.remove(&entry_key, &entry).await?;
+        let key_bytes = match &entry_key {
+            EntryKey::Key(space, key) => {
                 commit.log.delete(*space, key);
                 key.len() as u64
             }
-            Owner::Hash(..) => 8,
+            EntryKey::Hash(..) => 8,
         };
         self.state.tail += OPERATION_BYTES + key_bytes;
         commit.outcome.deleted += 1;
@@ -332,10 +341,10 @@ impl<'t> Writer<'t> {
             let text = format!("cannot rename {}: there is no such key", escape_key(from));
             return Err(Error::new(ErrorKind::KeyNotFound, text));
         };
-        let target = commit.owner(to);
+        let target = commit.entry_key(to);
         let old = self.entry(&target).await?;
-        self.share(&entry.value, 2).await?;
-        let had_key = self.remove_live(&commit.owner(from)).await?;
+        self.share(&entry.value, ENTRY_AND_LOG).await?;
+        let had_key = self.remove_live(&commit.entry_key(from)).await?;
         self.remove_merged(commit.space, from).await?;
         self.remove_merged(commit.space, to).await?;
         self.insert(commit, &target, old, entry.value, entry.checksum, entry.deadline_ns).await?;
@@ -346,39 +355,43 @@ impl<'t> Writer<'t> {
     }
 
     async fn increment(&mut self, commit: &mut Commit, key: &Bytes, by: i64) -> Result<()> {
-        let owner = commit.owner(key);
-        let old = self.entry(&owner).await?;
+        let entry_key = commit.entry_key(key);
+        let old = self.entry(&entry_key).await?;
         let number = match old.as_ref().filter(|old| old.is_live(self.now_ns)) {
             Some(old) => number(key, &old.value)?,
             None => 0,
         };
         let sum = number.saturating_add(by);
-        let value = Stored::Inline(sum.to_string().into());
-        let Stored::Inline(bytes) = &value else { unreachable!("it was just made") };
-        let checksum = crc32fast::hash(bytes);
+        let digits = Bytes::from(sum.to_string());
+        let checksum = crc32fast::hash(&digits);
+        let value = Stored::Inline(digits);
         commit.outcome.counter = Some(sum);
-        self.insert(commit, &owner, old, value, checksum, NEVER).await
+        self.insert(commit, &entry_key, old, value, checksum, NEVER).await
     }
 
     async fn set_expiry(&mut self, commit: &mut Commit, key: &Bytes, expiry: Expiry) -> Result<()> {
-        let owner = commit.owner(key);
-        let Some(entry) = self.live(&owner).await? else { return Ok(()) };
-        let (value, deadline_ns) = (entry.value.clone(), self.deadline(expiry));
-        self.share(&value, 2).await?;
+        let entry_key = commit.entry_key(key);
+        let Some(entry) = self.live(&entry_key).await? else { return Ok(()) };
+        let value = entry.value.clone();
+        let deadline_ns = self.deadline(expiry);
+        self.share(&value, ENTRY_AND_LOG).await?;
         commit.outcome.renewed += 1;
         let checksum = entry.checksum;
-        self.insert(commit, &owner, Some(entry), value, checksum, deadline_ns).await
+        self.insert(commit, &entry_key, Some(entry), value, checksum, deadline_ns).await
     }
 
     /// Removes up to `count` entries that have expired.
     pub(super) async fn sweep(&mut self, count: usize) -> Result<()> {
-        let mut owners = Vec::new();
-        self.state.swept.advance(self.rows, self.now_ns, count, |owner| owners.push(owner)).await?;
-        for owners in owners.chunks(STEPS_MAX) {
-            self.prefetch(owners.iter().map(Owner::row).collect()).await?;
-            for owner in owners {
-                if let Some(entry) = self.entry(owner).await? {
-                    self.remove(owner, &entry).await?;
+        let mut entry_keys = Vec::new();
+        self.state
+            .swept
+            .advance(self.rows, self.now_ns, count, |entry_key| entry_keys.push(entry_key))
+            .await?;
+        for entry_keys in entry_keys.chunks(STEPS_MAX) {
+            self.prefetch(entry_keys.iter().map(EntryKey::row).collect()).await?;
+            for entry_key in entry_keys {
+                if let Some(entry) = self.entry(entry_key).await? {
+                    self.remove(entry_key, &entry).await?;
                 }
             }
         }

@@ -18,8 +18,10 @@ use crate::error::{Error, ErrorKind, Result};
 const BLOCK_BYTES: u64 = 4 << 10;
 
 impl Objects {
-    /// Takes the index that was the newest one `age` before the published one. Removes the chunks that neither it nor a
-    /// later index names, and the indexes before its predecessor.
+    /// Removes the objects that no index has needed during the last `age`.
+    ///
+    /// It finds the index that was the newest at the time `age` before the published index. It then removes the chunks
+    /// that neither this index nor a later index names, and the indexes before its predecessor.
     pub(in crate::archive) fn remove_unused(&mut self, age: Duration) -> Result<()> {
         self.remove_temporary_files()?;
         if self.generation == 0 {
@@ -64,7 +66,7 @@ impl Objects {
         let mut removed = Vec::from_iter(&listing.chunks);
         // The chunks of a later generation belong to a writer that can still win.
         removed.retain(|(name, listed)| listed.generation <= self.generation && !needed.contains(name));
-        // The longest go first, so that the records of the backups stay readable.
+        // The longest chunks go first, so that the records of the backups stay readable.
         removed.sort_by_key(|(_, listed)| listed.length);
         let older_indexes = listing.indexes.range(..self.generation);
         let mut paths = Vec::from_iter(older_indexes.map(|(generation, _)| self.index_path(*generation)));
@@ -95,10 +97,12 @@ impl Objects {
         Ok(())
     }
 
+    /// Deletes those of `paths` that belong to the data key of this archive.
     fn delete_own(&mut self, paths: Vec<Path>) -> Result<()> {
         let mut own = Vec::new();
         for path in paths {
-            if self.own_objects.remove(&path) || self.has_own_key(&path)? {
+            let is_known = self.own_objects.remove(&path);
+            if is_known || self.has_own_key(&path)? {
                 own.push(path);
             }
         }

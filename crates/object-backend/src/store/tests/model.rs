@@ -56,16 +56,20 @@ fn check(view: &dyn View, entries: &Entries, keys: u64, random: &mut Random) {
 /// The reads go to a reader, because those of a writer would start the indexes.
 fn run(seed: u64, keys: u64) {
     let directory = tempfile::tempdir().unwrap();
-    let (url, options) = (format!("file://{}", directory.path().display()), ObjectOptions::new());
+    let url = format!("file://{}", directory.path().display());
+    let options = ObjectOptions::new();
     let mut writer = options.open(&url).unwrap();
     wait(writer.keyspace().namespace("n", true)).unwrap();
     let reader = options.open_reader(&url).unwrap().keyspace();
     let readers: [Arc<dyn Keyspace>; 2] =
         NAMES.map(|name| wait(reader.namespace(name, false)).unwrap().unwrap());
-    let (mut random, mut spaces) = (Random::new(seed), <[Entries; 2]>::default());
-    let (mut log, mut held) = (Vec::<(u64, [Entries; 2])>::new(), None);
+    let mut random = Random::new(seed);
+    let mut spaces = <[Entries; 2]>::default();
+    let mut log = Vec::<(u64, [Entries; 2])>::new();
+    let mut held = None;
     for sequence in 1..=36 {
-        let (mut batch, mut puts) = (Batch::new(), <[Entries; 2]>::default());
+        let mut batch = Batch::new();
+        let mut puts = <[Entries; 2]>::default();
         for _ in 0..random.below(60) {
             let at = usize::from(random.below(4) == 0);
             puts[at].extend(step(&mut random, keys, batch.in_namespace(NAMES[at]), &mut spaces[at]));

@@ -61,9 +61,10 @@ impl Writer<'_> {
         })
     }
 
+    /// Whether `range` has exactly `keys` live keys, and no commit after `since` has written one of them.
     async fn range_holds(&self, space: Space, range: &KeyRange, keys: u64, since: u64) -> Result<bool> {
         let Some(bounds) = reading::rows_of_keys(space, range) else { return Ok(keys == 0) };
-        let mut found = reading::scan(self.rows, bounds, IterationOrder::Ascending, false).await?;
+        let mut found = reading::scan(self.rows, bounds, IterationOrder::Ascending).await?;
         let mut count = 0;
         while let Some((_, entry)) = reading::next(&mut found).await? {
             let entry = Entry::from_bytes(entry)?;
@@ -81,7 +82,8 @@ impl Writer<'_> {
         ExpiredCounts::default().live(self.rows, &self.state, space, self.now_ns).await
     }
 
-    /// Refuses a batch that has added keys to the `before` of `space`, and leaves more than `keys_max`.
+    /// Refuses a batch that leaves more than `keys_max` keys in `space`, and more than the `before` keys that
+    /// it found there.
     pub(super) async fn check_quota(&self, space: Space, keys_max: u64, before: u64) -> Result<()> {
         let keys = self.live_entries(space).await?;
         if keys <= keys_max.max(before) {

@@ -1,11 +1,21 @@
 //! Puts by hash, and batches that [merge hashes](pentad_keyspace::Batch::merges_hashes).
+//!
+//! An entry is stored under its key, or under a hash alone. So the key `a` and the hash of `a` can name two entries.
+//! A batch that merges hashes treats them as one entry:
+//!
+//! | step | effect of the merging |
+//! | --- | --- |
+//! | a put by the hash of `a` | It writes the key `a`, if that is the only live key with this hash. |
+//! | a put, a delete or a rename of `a` | It also removes the entry under the hash. |
+//! | a rename of `a`, or a condition on it | It reads the newer of the two entries. |
 
 use bytes::Bytes;
 use pentad_keyspace::{Content, Step};
 
+use super::values::{ENTRY_AND_LOG, ENTRY_ONLY};
 use super::{Commit, Writer};
 use crate::error::Result;
-use crate::store::layout::{Entry, Indexes, NEVER, Owner, Space, key_hash};
+use crate::store::layout::{Entry, EntryKey, Indexes, NEVER, Space, key_hash};
 use crate::store::reading;
 
 /// The hash whose keys `step` has to find. Such a step needs complete indexes.
@@ -18,51 +28,52 @@ pub(in crate::store) fn searched_hash(step: &Step, merges_hashes: bool) -> Optio
 }
 
 impl Writer<'_> {
+    /// Stores `value` under `hash`. If the batch merges hashes, the only live key with that hash gets it instead.
     pub(super) async fn put_hashed(&mut self, commit: &mut Commit, hash: u64, value: &Content) -> Result<()> {
+        // `Indexes::Absent` would promise that every entry has a key.
         self.state.indexes = self.state.indexes.max(Indexes::Partial);
-        let mut owner = Owner::Hash(commit.space, hash);
-        let mut references = 1;
+        let mut entry_key = EntryKey::Hash(commit.space, hash);
+        let mut references = ENTRY_ONLY;
         if self.merges_hashes
             && let Some(keyed) = self.only_key_with(commit.space, hash).await?
         {
-            self.remove_live(&owner).await?;
-            owner = keyed;
-            // The batch log refers to the value too.
-            references += 1;
+            self.remove_live(&entry_key).await?;
+            entry_key = keyed;
+            references = ENTRY_AND_LOG;
         }
-        let old = self.entry(&owner).await?;
+        let old = self.entry(&entry_key).await?;
         let (value, checksum) = self.keep(value, references).await?;
-        self.insert(commit, &owner, old, value, checksum, NEVER).await
+        self.insert(commit, &entry_key, old, value, checksum, NEVER).await
     }
 
     /// If the batch merges hashes, removes the entry under the hash of `key`.
     pub(super) async fn remove_merged(&mut self, space: Space, key: &[u8]) -> Result<()> {
         if self.merges_hashes {
-            self.remove_live(&Owner::Hash(space, key_hash(key))).await?;
+            self.remove_live(&EntryKey::Hash(space, key_hash(key))).await?;
         }
         Ok(())
     }
 
     /// The live entry of `key`. If the batch merges hashes, a newer entry under its hash takes its place.
     pub(super) async fn live_merged(&self, space: Space, key: &Bytes) -> Result<Option<Entry>> {
-        let keyed = self.live(&Owner::Key(space, key.clone())).await?;
+        let keyed = self.live(&EntryKey::Key(space, key.clone())).await?;
         if !self.merges_hashes {
             return Ok(keyed);
         }
-        let hashed = self.live(&Owner::Hash(space, key_hash(key))).await?;
+        let hashed = self.live(&EntryKey::Hash(space, key_hash(key))).await?;
         Ok(keyed.into_iter().chain(hashed).max_by_key(|entry| entry.position))
     }
 
     /// The live key with this hash, if there is exactly one.
-    async fn only_key_with(&self, space: Space, hash: u64) -> Result<Option<Owner>> {
+    async fn only_key_with(&self, space: Space, hash: u64) -> Result<Option<EntryKey>> {
         // The filter knows keys by their hashes.
-        if !self.filter.may_exist(&Owner::Hash(space, hash)) {
+        if !self.filter.may_exist(&EntryKey::Hash(space, hash)) {
             return Ok(None);
         }
         let mut keys = Vec::new();
-        for owner in reading::owners_of_hash(self.rows, space, hash).await? {
-            if matches!(owner, Owner::Key(..)) && self.live(&owner).await?.is_some() {
-                keys.push(owner);
+        for entry_key in reading::entry_keys_of_hash(self.rows, space, hash).await? {
+            if matches!(entry_key, EntryKey::Key(..)) && self.live(&entry_key).await?.is_some() {
+                keys.push(entry_key);
             }
         }
         Ok(if keys.len() == 1 { keys.pop() } else { None })

@@ -7,7 +7,7 @@ use std::ops::Bound;
 
 use super::Writer;
 use crate::error::Result;
-use crate::store::layout::{self, Entry, Indexes, Owner};
+use crate::store::layout::{self, Entry, EntryKey, Indexes};
 use crate::store::reading::{self, beginning_with};
 
 /// The most rows of one kind that a step reads.
@@ -15,8 +15,12 @@ pub(in crate::store) const INDEXED_ROWS_MAX: usize = if cfg!(test) { 8 } else { 
 
 impl Writer<'_> {
     /// The keys of the index rows that come and go with `entry`.
-    pub(super) fn index_rows(&self, owner: &Owner, entry: &Entry) -> impl Iterator<Item = Vec<u8>> + use<> {
-        let optional = (self.state.indexes != Indexes::Absent).then(|| owner.index_rows(entry));
+    pub(super) fn index_rows(
+        &self,
+        entry_key: &EntryKey,
+        entry: &Entry,
+    ) -> impl Iterator<Item = Vec<u8>> + use<> {
+        let optional = (self.state.indexes != Indexes::Absent).then(|| entry_key.index_rows(entry));
         optional.into_iter().flatten().chain(entry.deadline_row())
     }
 
@@ -24,16 +28,16 @@ impl Writer<'_> {
     pub(in crate::store) async fn build_indexes(&mut self) -> Result<()> {
         let passed = reading::get(self.rows, &[layout::INDEXED]).await?.unwrap_or_default();
         for kind in [layout::ENTRY, layout::WITHIN] {
-            let mut bounds = beginning_with(vec![kind]);
+            let (mut start, end) = beginning_with(vec![kind]);
             match passed.first() {
-                Some(first) if *first > kind => continue,
-                Some(first) if *first == kind => bounds.0 = Bound::Excluded(passed.to_vec()),
+                Some(passed_kind) if *passed_kind > kind => continue,
+                Some(passed_kind) if *passed_kind == kind => start = Bound::Excluded(passed.to_vec()),
                 _ => {}
             }
-            let (entries, last) = reading::some_entries(self.rows, bounds, INDEXED_ROWS_MAX).await?;
-            for (owner, entry) in entries {
-                for index in owner.index_rows(&entry) {
-                    self.put_row(&index, &owner.row())?;
+            let (entries, last) = reading::some_entries(self.rows, (start, end), INDEXED_ROWS_MAX).await?;
+            for (entry_key, entry) in entries {
+                for index in entry_key.index_rows(&entry) {
+                    self.put_row(&index, &entry_key.row())?;
                 }
             }
             if let Some(last) = last {

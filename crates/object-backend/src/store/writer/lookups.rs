@@ -1,6 +1,10 @@
 //! Looks up the entries of a batch concurrently, before the writer applies its steps in order.
 //!
-//! Invariant: a write to a row forgets the prefetched entry of this row.
+//! A lookup can cost a request to the object store. So the writer prefetches the rows for up to [`STEPS_MAX`] steps at
+//! once, and the steps then find them in [`Writer::row`]. Prefetching changes no result: a step reads any other row
+//! itself.
+//!
+//! Invariant: a write to a row removes that row from the prefetched rows.
 
 use std::collections::HashMap;
 
@@ -9,14 +13,14 @@ use pentad_keyspace::Step;
 
 use super::{Writer, searched_hash};
 use crate::error::Result;
-use crate::store::layout::{self, Entry, Owner, Space, Stored};
+use crate::store::layout::{self, Entry, EntryKey, Space, Stored};
 use crate::store::reading;
 
 /// The most steps of one prefetch. This bounds its memory.
 pub(in crate::store) const STEPS_MAX: usize = 1_024;
 
 /// The entry that `step` reads first.
-fn owner_of(step: &Step, space: Space) -> Option<Owner> {
+fn first_entry_read(step: &Step, space: Space) -> Option<EntryKey> {
     match step {
         Step::When { key, .. }
         | Step::Put { key, .. }
@@ -24,8 +28,8 @@ fn owner_of(step: &Step, space: Space) -> Option<Owner> {
         | Step::DeleteWithHashed { key }
         | Step::Increment { key, .. }
         | Step::SetExpiry { key, .. }
-        | Step::Rename { from: key, .. } => Some(Owner::Key(space, key.clone())),
-        Step::PutHashed { hash, .. } => Some(Owner::Hash(space, *hash)),
+        | Step::Rename { from: key, .. } => Some(EntryKey::Key(space, key.clone())),
+        Step::PutHashed { hash, .. } => Some(EntryKey::Hash(space, *hash)),
         Step::InNamespace(_)
         | Step::WhenRange { .. }
         | Step::DeleteHashed { .. }
@@ -35,35 +39,41 @@ fn owner_of(step: &Step, space: Space) -> Option<Owner> {
 }
 
 /// The entry that `step` reads second.
-fn second_owner_of(step: &Step, space: Space, merges_hashes: bool) -> Option<Owner> {
+fn second_entry_read(step: &Step, space: Space, merges_hashes: bool) -> Option<EntryKey> {
     match step {
-        Step::Rename { to, .. } => Some(Owner::Key(space, to.clone())),
-        Step::DeleteWithHashed { key } => Some(Owner::Hash(space, layout::key_hash(key))),
-        Step::Put { key, .. } if merges_hashes => Some(Owner::Hash(space, layout::key_hash(key))),
+        Step::Rename { to, .. } => Some(EntryKey::Key(space, to.clone())),
+        Step::DeleteWithHashed { key } => Some(EntryKey::Hash(space, layout::key_hash(key))),
+        Step::Put { key, .. } if merges_hashes => Some(EntryKey::Hash(space, layout::key_hash(key))),
         _ => None,
     }
 }
 
 impl Writer<'_> {
-    /// The rows that the first of these steps read.
+    /// The keys of the rows that the first [`STEPS_MAX`] of `steps` read, except for rows that the filter rules out.
     pub(in crate::store) fn rows_of<'s>(
         &self,
         steps: impl Iterator<Item = (&'s Step, &'s Space)>,
     ) -> Vec<Vec<u8>> {
-        let owners = steps.take(STEPS_MAX).flat_map(|(step, space)| {
-            owner_of(step, *space).into_iter().chain(second_owner_of(step, *space, self.merges_hashes))
+        let entry_keys = steps.take(STEPS_MAX).flat_map(|(step, space)| {
+            let first = first_entry_read(step, *space);
+            let second = second_entry_read(step, *space, self.merges_hashes);
+            first.into_iter().chain(second)
         });
-        owners.filter(|owner| self.filter.may_exist(owner)).map(|owner| owner.row()).collect()
+        entry_keys
+            .filter(|entry_key| self.filter.may_exist(entry_key))
+            .map(|entry_key| entry_key.row())
+            .collect()
     }
 
-    /// The entry of `owner`, expired or not.
-    pub(super) async fn entry(&self, owner: &Owner) -> Result<Option<Entry>> {
-        if !self.filter.may_exist(owner) {
+    /// The entry of `entry_key`, expired or not.
+    pub(super) async fn entry(&self, entry_key: &EntryKey) -> Result<Option<Entry>> {
+        if !self.filter.may_exist(entry_key) {
             return Ok(None);
         }
-        self.row(&owner.row()).await?.map(Entry::from_bytes).transpose()
+        self.row(&entry_key.row()).await?.map(Entry::from_bytes).transpose()
     }
 
+    /// The value of the row `key`, from the prefetched rows if they have it.
     pub(super) async fn row(&self, key: &[u8]) -> Result<Option<Bytes>> {
         match self.prefetched.get(key) {
             Some(row) => Ok(row.clone()),
@@ -80,7 +90,7 @@ impl Writer<'_> {
         self.prefetch_references(&rows).await
     }
 
-    /// Reads the reference counts of the long values in these entries.
+    /// Prefetches the reference counts of the long values in `rows`, which are encoded entries.
     pub(super) async fn prefetch_references(&mut self, rows: &[Bytes]) -> Result<()> {
         let mut counts = Vec::new();
         for row in rows {
@@ -91,40 +101,48 @@ impl Writer<'_> {
         self.prefetch_rows(counts).await.map(drop)
     }
 
-    /// Reads the entries that the first of these steps find by hash. The block cache keeps their index rows.
+    /// Prefetches the entries that the first [`STEPS_MAX`] of `steps` find by hash. The block cache keeps their index
+    /// rows.
     pub(super) async fn prefetch_hashed(&mut self, steps: &[Step], spaces: &[Space]) -> Result<()> {
         let mut scans = Vec::new();
         for (step, space) in steps.iter().zip(spaces).take(STEPS_MAX) {
             if let Some(hash) = searched_hash(step, self.merges_hashes)
-                && self.filter.may_exist(&Owner::Hash(*space, hash))
+                && self.filter.may_exist(&EntryKey::Hash(*space, hash))
             {
-                scans.push(reading::owners_of_hash(self.rows, *space, hash));
+                scans.push(reading::entry_keys_of_hash(self.rows, *space, hash));
             }
         }
         if scans.is_empty() {
             return Ok(());
         }
-        let rows = reading::concurrently(scans).await?.iter().flatten().map(Owner::row).collect();
+        let found = reading::concurrently(scans).await?;
+        let rows = found.into_iter().flatten().map(|entry_key| entry_key.row()).collect();
         self.prefetch_rows(rows).await.map(drop)
     }
 
-    /// Reads the long values that the first of these steps replace.
+    /// Reads the long values that the first [`STEPS_MAX`] of `steps` replace, for a batch that returns previous values.
     pub(super) async fn prefetch_previous(&mut self, steps: &[Step], spaces: &[Space]) -> Result<()> {
-        let (rows, mut reads) = (self.rows, HashMap::new());
+        let rows = self.rows;
+        // One read for each long value, by its id.
+        let mut reads = HashMap::new();
         for (step, space) in steps.iter().zip(spaces).take(STEPS_MAX) {
             if let Step::Put { key, .. } | Step::Delete { key } = step
-                && let Some(entry) = self.live(&Owner::Key(*space, key.clone())).await?
+                && let Some(entry) = self.live(&EntryKey::Key(*space, key.clone())).await?
                 && let Stored::Long(long) = entry.value
             {
-                reads
-                    .insert(long.id, async move { Ok((long.id, reading::value(rows, &entry.value).await?)) });
+                let read = async move {
+                    let value = reading::value(rows, &entry.value).await?;
+                    Ok((long.id, value))
+                };
+                reads.insert(long.id, read);
             }
         }
-        self.previous = reading::concurrently(reads.into_values().collect()).await?.into_iter().collect();
+        let values = reading::concurrently(reads.into_values().collect()).await?;
+        self.previous = values.into_iter().collect();
         Ok(())
     }
 
-    /// Reads the rows `keys` for [`Writer::row`], and returns the new ones.
+    /// Reads the rows `keys` for [`Writer::row`]. Returns the values of the rows that were not prefetched before.
     async fn prefetch_rows(&mut self, mut keys: Vec<Vec<u8>>) -> Result<Vec<Option<Bytes>>> {
         keys.retain(|key| !self.prefetched.contains_key(key));
         keys.sort_unstable();

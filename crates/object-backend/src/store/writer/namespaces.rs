@@ -33,16 +33,17 @@ pub(in crate::store) struct Purge {
     numbers: BTreeSet<u64>,
     /// Whether the markers of earlier writers have been read.
     has_listed: bool,
+    /// The namespace of the last step, and the last row that this step has passed.
     last: Option<(Space, Bytes)>,
 }
 
 impl Purge {
-    /// Looks for the markers of earlier writers.
+    /// A purge that first looks for the markers of earlier writers.
     pub(in crate::store) fn resumed() -> Self {
         Self { is_due: true, ..Self::default() }
     }
 
-    /// No marker is left.
+    /// A purge for a store that has no markers.
     pub(in crate::store) fn finished() -> Self {
         Self { has_listed: true, ..Self::default() }
     }
@@ -51,7 +52,7 @@ impl Purge {
         self.is_due
     }
 
-    /// A failed purge has forgotten its markers, and waits for a reason to list them again.
+    /// Makes a failed purge due again. It has forgotten its markers, and will list them again.
     pub(in crate::store) fn retry_if_failed(&mut self) {
         self.is_due |= !self.has_listed;
     }
@@ -86,7 +87,8 @@ impl Writer<'_> {
         if reading::total(self.rows, &self.state, home).await?.is_none() {
             return Err(missing("the namespace was dropped"));
         }
-        let (mut space, mut spaces) = (home, Vec::with_capacity(batch.steps.len()));
+        let mut space = home;
+        let mut spaces = Vec::with_capacity(batch.steps.len());
         for step in &batch.steps {
             if let Step::InNamespace(name) = step {
                 let absent =
@@ -114,7 +116,8 @@ impl Writer<'_> {
     /// Registers a name that no namespace has.
     pub(in crate::store) fn create_namespace(&mut self, name: &str) -> Result<Space> {
         if name.len() > NAME_BYTES_MAX {
-            let (shown, length) = (escape_key(name.as_bytes()), name.len());
+            let shown = escape_key(name.as_bytes());
+            let length = name.len();
             let text = format!(
                 "the name of a namespace must have 1 to {NAME_BYTES_MAX} bytes, but {shown} has \
                      {length}"
@@ -146,20 +149,20 @@ impl Writer<'_> {
     pub(in crate::store) async fn purge(&mut self, mut purge: Purge, count: usize) -> Result<Option<Purge>> {
         if !purge.has_listed {
             let marks = beginning_with(vec![layout::GARBAGE]);
-            let mut marks = reading::scan(self.rows, marks, IterationOrder::Ascending, true).await?;
+            let mut marks = reading::scan_few(self.rows, marks, IterationOrder::Ascending).await?;
             while let Some((number, _)) = reading::next(&mut marks).await? {
                 purge.numbers.insert(u64::from_be_bytes(Fields(number).array()?));
             }
             purge.has_listed = true;
         }
         let Some(space) = purge.numbers.first().copied().map(Space) else { return Ok(None) };
-        let mut bounds = beginning_with(layout::numbered(layout::WITHIN, space.0));
+        let (mut start, end) = beginning_with(layout::numbered(layout::WITHIN, space.0));
         if let Some((_, row)) = purge.last.filter(|(last, _)| *last == space) {
-            bounds.0 = Bound::Excluded(row.into());
+            start = Bound::Excluded(row.into());
         }
-        let (entries, last) = reading::some_entries(self.rows, bounds, count).await?;
-        for (owner, entry) in entries {
-            self.remove(&owner, &entry).await?;
+        let (entries, last) = reading::some_entries(self.rows, (start, end), count).await?;
+        for (entry_key, entry) in entries {
+            self.remove(&entry_key, &entry).await?;
         }
         if last.is_none() {
             self.delete_row(&layout::numbered(layout::GARBAGE, space.0))?;

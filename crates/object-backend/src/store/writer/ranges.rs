@@ -20,7 +20,7 @@ use crate::store::reading;
 #[derive(Default)]
 pub(super) struct DeletedRanges {
     spans: Spans,
-    /// The keys that the batch has put into them since.
+    /// The keys that the batch has put into these ranges after their deletion.
     puts: BTreeSet<Bytes>,
 }
 
@@ -46,12 +46,13 @@ impl Writer<'_> {
             visited = self.delete_part(commit, &KeyRange::of(part), visited).await?;
         }
         for key in puts {
-            self.delete(commit, commit.owner(&key)).await?;
+            self.delete(commit, commit.entry_key(&key)).await?;
         }
         Ok(())
     }
 
-    /// Returns the number of rows that the range delete has visited, including the `visited` of its earlier parts.
+    /// Deletes the keys of one part of a range. Returns the number of rows that the range delete has visited, including
+    /// the `visited` rows of its earlier parts.
     async fn delete_part(
         &mut self,
         commit: &mut Commit,
@@ -59,18 +60,18 @@ impl Writer<'_> {
         mut visited: usize,
     ) -> Result<usize> {
         let Some(bounds) = reading::rows_of_keys(commit.space, range) else { return Ok(visited) };
-        let mut found = reading::scan(self.rows, bounds, IterationOrder::Ascending, false).await?;
+        let mut found = reading::scan(self.rows, bounds, IterationOrder::Ascending).await?;
         // The scan does not see the deletes below.
         loop {
-            let mut owners = Vec::new();
+            let mut entry_keys = Vec::new();
             let mut rows = Vec::new();
-            while owners.len() < STEPS_MAX
+            while entry_keys.len() < STEPS_MAX
                 && let Some((key, row)) = reading::next(&mut found).await?
             {
-                owners.push(commit.owner(&commit.space.parts(key)));
+                entry_keys.push(commit.entry_key(&commit.space.parts(key)));
                 rows.push(row);
             }
-            visited += owners.len();
+            visited += entry_keys.len();
             if visited > BATCH_OPERATIONS_MAX {
                 let text = format!(
                     "the range has more than {BATCH_OPERATIONS_MAX} keys; delete a part of it at a time"
@@ -78,11 +79,11 @@ impl Writer<'_> {
                 return Err(Error::new(ErrorKind::InvalidInput, text));
             }
             self.prefetch_references(&rows).await?;
-            let is_last = owners.len() < STEPS_MAX;
-            for (owner, row) in owners.into_iter().zip(rows) {
+            let is_last = entry_keys.len() < STEPS_MAX;
+            for (entry_key, row) in entry_keys.into_iter().zip(rows) {
                 let entry = Entry::from_bytes(row)?;
                 if entry.is_live(self.now_ns) {
-                    self.delete_entry(commit, owner, entry).await?;
+                    self.delete_entry(commit, entry_key, entry).await?;
                 }
             }
             if is_last {

@@ -15,6 +15,7 @@ use crate::store::reading::{self, unread};
 const LIFETIME_MS: u64 = 3_600_000;
 
 impl Writer<'_> {
+    /// Applies a batch, unless its request id has a receipt. In that case it returns the recorded outcome.
     pub(in crate::store) async fn apply_once(&mut self, space: Space, batch: &Batch) -> Result<Outcome> {
         let Some(request) = &batch.request else { return self.apply(space, batch).await };
         let row = layout::row(layout::RECEIPT, &[request]);
@@ -42,18 +43,25 @@ fn encode(Outcome { applied, sequence, tail, deleted, renewed, counter, previous
 }
 
 fn decode(mut bytes: Bytes) -> Option<Outcome> {
-    let (applied, has_counter) = (bytes.try_get_u8().ok()? == 1, bytes.try_get_u8().ok()? == 1);
-    let [sequence, tail, deleted, renewed, counter] = [(); 5].map(|()| bytes.try_get_u64_le().ok());
-    let (sequence, counter) =
-        (sequence.filter(|sequence| *sequence > 0), has_counter.then_some(counter?.cast_signed()));
+    let applied = bytes.try_get_u8().ok()? == 1;
+    let has_counter = bytes.try_get_u8().ok()? == 1;
+    let sequence = bytes.try_get_u64_le().ok()?;
+    let tail = bytes.try_get_u64_le().ok()?;
+    let deleted = bytes.try_get_u64_le().ok()?;
+    let renewed = bytes.try_get_u64_le().ok()?;
+    let counter = bytes.try_get_u64_le().ok()?.cast_signed();
     let mut previous = Vec::new();
     while !bytes.is_empty() {
-        previous.push(match bytes.try_get_u64_le().ok()? {
+        let value = match bytes.try_get_u64_le().ok()? {
             u64::MAX => None,
             length => {
-                Some(bytes.split_to(usize::try_from(length).ok().filter(|length| *length <= bytes.len())?))
+                let length = usize::try_from(length).ok().filter(|length| *length <= bytes.len())?;
+                Some(bytes.split_to(length))
             }
-        });
+        };
+        previous.push(value);
     }
-    Some(Outcome { applied, sequence, tail: tail?, deleted: deleted?, renewed: renewed?, counter, previous })
+    let sequence = (sequence > 0).then_some(sequence);
+    let counter = has_counter.then_some(counter);
+    Some(Outcome { applied, sequence, tail, deleted, renewed, counter, previous })
 }

@@ -57,7 +57,8 @@ impl Writer<'_> {
     /// Drops the oldest commit of the batch log, which must have one.
     pub(in crate::store) async fn drop_oldest(&mut self) -> Result<()> {
         let State { oldest, sequence, .. } = self.state;
-        let (parts, mut has_references) = (self.log.parts(self.rows, oldest, sequence).await?, false);
+        let parts = self.log.parts(self.rows, oldest, sequence).await?;
+        let mut has_references = false;
         for (part, _) in (0_u32..).zip(&parts) {
             self.delete_row(&layout::row(layout::LOG, &[&oldest.to_be_bytes(), &part.to_be_bytes()]))?;
         }
@@ -70,7 +71,7 @@ impl Writer<'_> {
         }
         if has_references {
             let bounds = beginning_with(layout::numbered(layout::OLD_VALUE, oldest));
-            let mut found = reading::scan(self.rows, bounds, IterationOrder::Ascending, false).await?;
+            let mut found = reading::scan(self.rows, bounds, IterationOrder::Ascending).await?;
             while let Some((key, _)) = reading::next(&mut found).await? {
                 self.delete_row(&layout::row(layout::OLD_VALUE, &[&key]))?;
             }

@@ -17,6 +17,11 @@ pub(in crate::store) const INLINE_BYTES_MAX: usize = 16 << 10;
 /// Length of a piece of a long value.
 pub(in crate::store) const PIECE_BYTES: usize = 1 << 20;
 
+/// The references that a put to a key adds to a long value: one from the entry, and one from the batch log.
+pub(super) const ENTRY_AND_LOG: u32 = 2;
+/// The references that a put under a hash adds. The batch log omits entries without a key.
+pub(super) const ENTRY_ONLY: u32 = 1;
+
 impl Writer<'_> {
     /// Writes the pieces of a long value, with this number of references. Returns the value and its checksum.
     pub(super) async fn keep(&mut self, content: &Content, references: u32) -> Result<(Stored, u32)> {
@@ -44,15 +49,15 @@ impl Writer<'_> {
         if let Some(short) = &staged.short {
             return Ok(Stored::Inline(short.clone()));
         }
-        let (value, unfinished) =
-            (Stored::Long(staged.long), layout::numbered(layout::UNFINISHED, staged.long.id));
+        let value = Stored::Long(staged.long);
+        let unfinished = layout::numbered(layout::UNFINISHED, staged.long.id);
         if reading::get(self.rows, &unfinished).await?.is_some() {
             self.refer(staged.long, references)?;
             self.delete_row(&unfinished)?;
-        } else if reading::get(self.rows, &layout::numbered(layout::REFERENCES, staged.long.id))
-            .await?
-            .is_some()
-        {
+            return Ok(value);
+        }
+        let reference_count = layout::numbered(layout::REFERENCES, staged.long.id);
+        if reading::get(self.rows, &reference_count).await?.is_some() {
             self.share(&value, references).await?;
         } else {
             let text = "the staged value was put before and has been removed since; nothing was written";
@@ -73,7 +78,7 @@ impl Writer<'_> {
         layout::Fields(row).u32()
     }
 
-    /// Removes a reference to a value, and its pieces with the last one.
+    /// Removes a reference to a value. If that was the last reference, it also removes the pieces.
     pub(super) async fn release(&mut self, value: &Stored) -> Result<()> {
         let Stored::Long(long) = value else { return Ok(()) };
         match self.references(*long).await? {
@@ -91,8 +96,8 @@ impl Writer<'_> {
     /// Adds references to a stored value.
     pub(super) async fn share(&mut self, value: &Stored, references: u32) -> Result<()> {
         let Stored::Long(long) = value else { return Ok(()) };
-        let there = self.references(*long).await?;
-        self.refer(*long, there + references)
+        let present = self.references(*long).await?;
+        self.refer(*long, present + references)
     }
 }
 
