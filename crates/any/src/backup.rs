@@ -7,16 +7,21 @@
 //! | `source`, `cluster` | get the files of a store in this process, in another one, or behind a server |
 //! | `target`, `mount` | the directory or the bucket that takes these files |
 //! | `repository` | lists, verifies, removes and restores backups |
-//! | `of_bucket` | the same for a store in a bucket, whose backups have another form |
+//! | `of_bucket` | takes, verifies and restores the backups of a store in a bucket, which have another form |
 //! | `options`, `report`, `asynchronous` | the other public types |
 //!
-//! This module presents an archive in a bucket to the engine as a disk. There, a file seems to end before its
-//! first lost chunk, so the engine copies it again. A listing finds the chunks that are missing or were
+//! All of these modules need the feature `directory`, because they use the engine. Without that feature, only a store
+//! in a bucket can be backed up and restored. This file then calls the object backend directly.
+//!
+//! # Backups in a bucket
+//!
+//! `mount` presents an archive in a bucket to the engine as a disk. On that disk, a file seems to end before its
+//! first lost chunk, so the engine copies the file again. A listing finds the chunks that are missing or were
 //! written after their index, and the scrub compares their hashes.
 //!
 //! A failed attempt publishes nothing but markers. The next attempt computes the same names for the same
-//! chunks, and skips their upload. If useless leftovers outweigh the useful ones, it first publishes an
-//! unchanged index and deletes them.
+//! chunks, and skips their upload. If failed attempts have left more useless chunks than useful chunks, the next
+//! attempt first publishes an unchanged index and deletes the leftovers.
 //!
 //! `PENTAD_BACKUP_SEEDS=100` lengthens the test that harms a bucket.
 
@@ -59,23 +64,27 @@ const NOT_IN_A_CLUSTER: &str =
     "backups are kept in a directory or a bucket, not at a pentad:// URL; see `pentad copy`";
 const NO_RESTORE_TO_A_CLUSTER: &str = "a running cluster takes no restore; use `pentad restore --cluster`";
 
-/// The part of a store that takes its backups, and maintains it.
+/// The object through which a store is backed up, compacted and verified.
 #[derive(Clone)]
 pub(crate) enum Origin {
+    /// The keyspace does this work itself.
     Keyspace,
     /// The client's crate cannot write backups, because it must not depend on the engine.
     #[cfg(feature = "cluster")]
-    Cluster {
-        client: Arc<crate::Client>,
-        is_read_only: bool,
-    },
-    /// The options and the URL.
+    Cluster { client: Arc<crate::Client>, is_read_only: bool },
     #[cfg(feature = "object")]
-    Bucket(Arc<(crate::ObjectOptions, String)>),
+    Bucket(Arc<BucketOrigin>),
+}
+
+/// The options and the URL with which a store in a bucket was opened.
+#[cfg(feature = "object")]
+pub(crate) struct BucketOrigin {
+    pub(crate) options: crate::ObjectOptions,
+    pub(crate) url: String,
 }
 
 impl std::fmt::Debug for Origin {
-    /// A URL may hold a secret.
+    /// Prints no fields, because a URL may hold a secret.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("..")
     }
@@ -106,8 +115,8 @@ impl Store {
             (Origin::Bucket(bucket), to) => {
                 // The backup reads the objects, so they must have all commits.
                 self.sync()?;
-                let taken =
-                    bucket.0.clone().create(true).open_backups(url_of(&to)?)?.take(lasting(&bucket.1)?)?;
+                let backups = bucket.options.clone().create(true).open_backups(url_of(&to)?)?;
+                let taken = backups.take(refuse_in_memory(&bucket.url)?)?;
                 Ok(Backup::new(taken.number, taken.sequence, taken.bytes))
             }
             #[cfg(not(feature = "directory"))]
@@ -131,7 +140,8 @@ impl Store {
         Self::restore_with(from, to, &Options::new())
     }
 
-    /// The same with settings.
+    /// Restores the newest backup in `from` like [`Store::restore`]. It reaches the backups and opens the new store
+    /// with `options`.
     pub fn restore_with(from: impl AsRef<OsStr>, to: impl AsRef<OsStr>, options: &Options) -> Result<Self> {
         #[cfg(feature = "directory")]
         return crate::Backups::at(from).options(options.clone()).restore(crate::RestorePoint::newest(), to);
@@ -141,7 +151,7 @@ impl Store {
                 #[cfg(feature = "object")]
                 (from, Address::Bucket(url)) => {
                     let backups = options.bucket.clone().create(false).open_backups(url_of(&from)?)?;
-                    backups.restore(None, lasting(&url)?).map(drop).map_err(Error::from)
+                    backups.restore(None, refuse_in_memory(&url)?).map(drop).map_err(Error::from)
                 }
                 (_, Address::Cluster(_)) => Err::<(), _>(unsupported(NO_RESTORE_TO_A_CLUSTER)),
                 _ => {
@@ -165,7 +175,8 @@ impl AsyncStore {
 
     /// [`Store::backup`] on another thread. Dropping the future does not stop the backup.
     pub async fn backup(&self, to: impl AsRef<OsStr>) -> Result<Backup> {
-        let (store, to) = (self.to_blocking(), to.as_ref().to_owned());
+        let store = self.to_blocking();
+        let to = to.as_ref().to_owned();
         unblock(move || store.backup(to)).await
     }
 
@@ -174,20 +185,23 @@ impl AsyncStore {
         Self::restore_with(from, to, &Options::new()).await
     }
 
-    /// The same with settings.
+    /// [`Store::restore_with`] on another thread. If you drop the future, that thread finishes and closes the store.
     pub async fn restore_with(
         from: impl AsRef<OsStr>,
         to: impl AsRef<OsStr>,
         options: &Options,
     ) -> Result<Self> {
-        let (from, to, options) = (from.as_ref().to_owned(), to.as_ref().to_owned(), options.clone());
+        let from = from.as_ref().to_owned();
+        let to = to.as_ref().to_owned();
+        let options = options.clone();
         unblock(move || Ok(Store::restore_with(from, to, &options)?.to_async())).await
     }
 }
 
-/// Each use of `memory:///` is a new, empty bucket.
+/// Returns `url`, unless it names a bucket in memory. Each use of `memory:///` is a new, empty bucket, so a backup
+/// could neither read it nor find it again.
 #[cfg(feature = "object")]
-pub(crate) fn lasting(url: &str) -> Result<&str> {
+pub(crate) fn refuse_in_memory(url: &str) -> Result<&str> {
     let is_in_memory = url.to_ascii_lowercase().starts_with("memory:");
     if is_in_memory {
         Err(unsupported("backups and `verify` do not work with memory:///; use file:///"))
@@ -196,10 +210,11 @@ pub(crate) fn lasting(url: &str) -> Result<&str> {
     }
 }
 
+/// The URL at which the object backend reaches `backups`. A directory gets a `file://` URL.
 #[cfg(feature = "object")]
 pub(crate) fn url_of(backups: &Address) -> Result<String> {
     let url = match backups {
-        Address::Bucket(url) => Some(lasting(url)?.to_owned()),
+        Address::Bucket(url) => Some(refuse_in_memory(url)?.to_owned()),
         Address::Directory(path) => url::Url::from_file_path(real_path(path)?).ok().map(String::from),
         Address::Cluster(_) => None,
     };
@@ -218,13 +233,13 @@ fn check_outside(backups: &Address, store: &std::path::Path) -> Result<()> {
     Ok(())
 }
 
-/// The path without links. Its last parts need not exist.
+/// The absolute form of `path`, with the symbolic links in its existing part resolved. The rest need not exist.
 #[cfg(any(feature = "directory", feature = "object"))]
 fn real_path(path: &std::path::Path) -> Result<std::path::PathBuf> {
     let path = std::path::absolute(path)?;
-    let resolve = |start: &std::path::Path| {
-        let mut real = start.canonicalize().ok()?;
-        real.extend(path.strip_prefix(start).ok()?);
+    let resolve = |ancestor: &std::path::Path| {
+        let mut real = ancestor.canonicalize().ok()?;
+        real.extend(path.strip_prefix(ancestor).ok()?);
         Some(real)
     };
     Ok(path.ancestors().find_map(resolve).unwrap_or_else(|| path.clone()))

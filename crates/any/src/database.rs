@@ -55,16 +55,18 @@ impl Database {
         Self(store, OnceLock::new())
     }
 
-    /// The same store without the traits.
+    /// This store without the traits.
     pub fn store(&self) -> &Store {
         &self.0
     }
 
-    /// The same, owned.
+    /// Converts the database into its store, which has none of the traits.
     pub fn into_store(self) -> Store {
         self.0
     }
 
+    /// The implementation of the traits. While the store has an exclusive transaction, it commits through
+    /// [`BesideLock`].
     fn interfaces(&self) -> &Interfaces {
         let Self(store, beside_lock) = self;
         if store.0.shared.holders.is_empty() {

@@ -38,7 +38,7 @@ impl AsyncStore {
     /// The key of a store in a bucket.
     #[doc(hidden)]
     pub fn encryption_key(&self) -> Option<EncryptionKey> {
-        if let crate::backup::Origin::Bucket(bucket) = &self.origin { bucket.0.key() } else { None }
+        if let crate::backup::Origin::Bucket(bucket) = &self.origin { bucket.options.key() } else { None }
     }
 }
 

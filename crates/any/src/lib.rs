@@ -27,9 +27,14 @@
 //!
 //! The feature `tables` adds typed tables to the first two, and `uuid` also keys of the type `Uuid`.
 //!
-//! The places behave alike, with two exceptions that [`Store::capabilities`] reports: a bucket reads no
-//! older commits, and makes no estimates. A cluster and a bucket can also fail without an answer; see
-//! [`Error::is_outcome_unknown`].
+//! The places behave alike, except that a bucket lacks these features:
+//!
+//! - reads of older commits, and estimates, as [`Store::capabilities`] reports;
+//! - a size bound, and a retention by age;
+//! - continuous backups.
+//!
+//! Only a directory reports [`Store::restored_at`], and only a bucket can be encrypted. A cluster and a bucket can
+//! also fail without an answer; see [`Error::is_outcome_unknown`].
 //!
 //! Add `pentad-cluster-backend` to run a node inside your program.
 

@@ -29,7 +29,7 @@ impl Store {
         Self::open_with(address, &Options::new())
     }
 
-    /// The same with settings.
+    /// Opens the store at `address` with `options`.
     ///
     /// ```
     /// # let directory = tempfile::tempdir()?;
@@ -45,7 +45,8 @@ impl Store {
         options.open(address).map(Database::into_store)
     }
 
-    /// A new store in memory, for tests and caches. It has every feature of a directory, and leaves nothing behind.
+    /// A new store in memory, for tests and caches. It behaves like a directory with the default settings, and leaves
+    /// nothing behind.
     ///
     /// ```
     /// let store = pentad_any::Store::in_memory()?;
@@ -68,7 +69,7 @@ impl AsyncStore {
         Self::open_with(address, &Options::new()).await
     }
 
-    /// The same with settings.
+    /// Opens the store at `address` with `options`; see [`Store::open_with`].
     pub async fn open_with(address: impl AsRef<OsStr>, options: &Options) -> Result<Self> {
         let options = options.clone();
         cancelled::open_on_thread(address.as_ref().to_owned(), move |address| options.open_now(address)).await
@@ -196,7 +197,7 @@ impl Options {
         self
     }
 
-    /// All settings for a directory. The calls above override them.
+    /// All settings for a directory. The other methods of `Options`, such as `compression`, override them.
     #[cfg(feature = "directory")]
     pub fn directory(mut self, options: crate::LocalOptions) -> Self {
         self.directory = options;
@@ -211,7 +212,7 @@ impl Options {
         self
     }
 
-    /// The settings for a bucket. An earlier encryption key stays, unless they have their own.
+    /// The settings for a bucket. An earlier encryption key stays, unless `options` has its own key.
     #[cfg(feature = "object")]
     pub fn bucket(mut self, options: crate::ObjectOptions) -> Self {
         let key = options.key().or_else(|| self.bucket.key());
@@ -260,6 +261,7 @@ impl Options {
         self.open_address(&Address::resolve(address)?, mode)
     }
 
+    /// Adds the settings of `self` to the engine's `options`.
     #[cfg(feature = "directory")]
     fn of_engine(&self, mut options: pentad_engine::Options) -> pentad_engine::Options {
         use pentad_engine::Compression;
@@ -283,6 +285,7 @@ impl Options {
         }
     }
 
+    /// The settings for a bucket, with the retention and the durability of `self`.
     #[cfg(feature = "object")]
     fn of_bucket(&self) -> Result<crate::ObjectOptions> {
         use crate::bucket;
@@ -339,11 +342,8 @@ impl Options {
                 let builder = self.cluster.clone().default_security(crate::Security::from_env());
                 let client = builder.connect_blocking(nodes)?;
                 let is_read_only = self.is_read_only;
-                let mut store = AsyncStore::new(if is_read_only {
-                    client.read_only_keyspace()
-                } else {
-                    client.keyspace()
-                });
+                let keyspace = if is_read_only { client.read_only_keyspace() } else { client.keyspace() };
+                let mut store = AsyncStore::new(keyspace);
                 store.origin = crate::backup::Origin::Cluster { client: client.into(), is_read_only };
                 Ok(store)
             }
@@ -355,7 +355,8 @@ impl Options {
                     OpenMode::ReadOnce | OpenMode::Damaged => self.bucket.open_snapshot(url)?.keyspace(),
                 };
                 let mut store = AsyncStore::opened(keyspace, mode == OpenMode::Write);
-                store.origin = crate::backup::Origin::Bucket((self.bucket.clone(), url.clone()).into());
+                let origin = crate::backup::BucketOrigin { options: self.bucket.clone(), url: url.clone() };
+                store.origin = crate::backup::Origin::Bucket(origin.into());
                 Ok(store)
             }
             #[cfg(not(all(feature = "directory", feature = "cluster", feature = "object")))]
@@ -373,7 +374,7 @@ pub enum OpenMode {
     Write,
     /// Reading beside the writer.
     Read,
-    /// The same, but a bucket stays at its last durable commit, and the reader writes nothing to it.
+    /// Reading beside the writer. A bucket stays at its last durable commit, and the reader writes nothing to it.
     ReadOnce,
     /// As `ReadOnce`, and a directory skips its damaged regions.
     Damaged,
@@ -393,6 +394,7 @@ impl AsyncStore {
     }
 }
 
+/// The error for an address that this build cannot open. It names the missing feature.
 #[cfg(any(test, not(all(feature = "directory", feature = "cluster", feature = "object"))))]
 pub(crate) fn not_built_in(address: &Address) -> crate::Error {
     let needs = |place, feature| {

@@ -99,7 +99,7 @@ impl AsyncRange {
         Poll::Ready(row.map(|row| row.and_then(|(key, value)| convert(&key, &value))))
     }
 
-    /// The same with an owned value.
+    /// Lends the key of the next row of one end to `convert`, and passes it the owned value.
     #[cfg(feature = "tables")]
     #[inline]
     pub(crate) fn poll_with_value<T>(

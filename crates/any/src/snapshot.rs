@@ -155,7 +155,7 @@ impl AsyncSnapshot {
         AsyncRange::new(Source::of_view(Ok(Arc::clone(&self.view)), range), &self.keyspace)
     }
 
-    /// The same view of the namespace `name`, if it exists. Dropping the future has no effect.
+    /// The namespace `name` in this snapshot, if it exists. Dropping the future has no effect.
     pub async fn namespace(&self, name: &str) -> Result<Option<Self>> {
         let Some(view) = self.view.namespace(name).await? else { return Ok(None) };
         self.shared.snapshots.register(&view);
@@ -202,7 +202,7 @@ impl Snapshot {
         self.0.iter().into_blocking()
     }
 
-    /// The same view of the namespace `name`, if it exists.
+    /// The namespace `name` in this snapshot, if it exists.
     pub fn namespace(&self, name: &str) -> Result<Option<Self>> {
         Ok(wait(self.0.namespace(name))?.map(Self))
     }

@@ -72,7 +72,6 @@ pub struct Store(pub(crate) AsyncStore);
 /// | a writer, or its value before the commit | The value is discarded. |
 /// | `open` | The store opens and closes. The next open of the same address waits for that. |
 /// | `backup`, `restore`, `compact`, `verify`, `close` | The work goes on to its end. |
-/// | the last handle of a directory or a bucket; snapshots, ranges and transactions count | The store closes, and **that blocks**. Await `close` first. |
 ///
 /// # Expiries in a watch
 ///
@@ -106,7 +105,7 @@ pub struct Store(pub(crate) AsyncStore);
 #[derive(Clone, Debug)]
 pub struct AsyncStore {
     pub(crate) interfaces: Interfaces,
-    /// The same keyspace if it is a directory, for the shortest calls.
+    /// The keyspace of `interfaces` as its concrete type, if it is a directory. This shortens gets and puts.
     #[cfg(feature = "directory")]
     pub(crate) directory: Option<Arc<pentad_local_backend::Directory>>,
     pub(crate) origin: Origin,
@@ -160,12 +159,12 @@ impl AsyncStore {
         Self { shared: Arc::new(shared), ..Self::new(keyspace) }
     }
 
-    /// The same store with methods that block.
+    /// This store with methods that block.
     pub fn to_blocking(&self) -> Store {
         Store(Self { may_block: true, ..self.clone() })
     }
 
-    /// The same store behind the five traits.
+    /// This store behind the five traits.
     pub fn traits(&self) -> Database {
         Database::of(self.to_blocking())
     }
@@ -194,7 +193,9 @@ impl AsyncStore {
     }
 
     async fn open_namespace(&self, name: &str, create: bool) -> Result<Option<Self>> {
-        let found = self.keyspace().namespace(name, create).await?.filter(|_| !name.is_empty());
+        let found = self.keyspace().namespace(name, create).await?;
+        // The empty name reaches the main keyspace, which is not a namespace.
+        let found = if name.is_empty() { None } else { found };
         #[cfg(feature = "tables")]
         self.shared.catalog.forget_puts(name);
         Ok(found.map(|keyspace| Self {
@@ -223,12 +224,12 @@ impl Store {
         AsyncStore::new(keyspace).to_blocking()
     }
 
-    /// The same store for asynchronous code.
+    /// This store for asynchronous code.
     pub fn to_async(&self) -> AsyncStore {
         AsyncStore { may_block: false, ..self.0.clone() }
     }
 
-    /// The same store behind the five traits.
+    /// This store behind the five traits.
     pub fn traits(&self) -> Database {
         self.0.traits()
     }

@@ -31,8 +31,12 @@ impl StreamWriter {
 
     fn append(&mut self, piece: &[u8]) -> Result<()> {
         let written = self.0.as_mut().map_err(|error| error.clone())?.write(piece);
-        // Without its kind, because `write_all` would repeat an interrupted write forever.
-        written.inspect_err(|error| self.0 = Err(error.clone().with_io_kind(None)))
+        if let Err(error) = &written {
+            // Later calls get the error without its kind, because `write_all` would repeat an interrupted
+            // write forever.
+            self.0 = Err(error.clone().with_io_kind(None));
+        }
+        written
     }
 }
 
@@ -102,7 +106,8 @@ impl AsyncStreamWriter {
     fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<Result<()>> {
         ready!(self.poll_idle(context))?;
         if !self.piece.is_empty() {
-            let (mut writer, piece) = (self.take_writer()?, mem::take(&mut self.piece));
+            let mut writer = self.take_writer()?;
+            let piece = mem::take(&mut self.piece);
             self.writer =
                 MaybeDone::Future(Box::pin(unblock(move || writer.append(&piece).map(|()| writer))));
         }

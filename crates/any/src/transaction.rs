@@ -82,10 +82,8 @@ impl AsyncStore {
     /// effect.
     pub async fn transaction(&self) -> Result<AsyncTransaction> {
         yield_periodically().await;
-        Ok(AsyncTransaction::new(
-            pentad_keyspace::Transaction::begin(Arc::clone(self.keyspace())).await?,
-            self,
-        ))
+        let core = pentad_keyspace::Transaction::begin(Arc::clone(self.keyspace())).await?;
+        Ok(AsyncTransaction::new(core, self))
     }
 
     /// [`Store::transact`] with an async closure.
@@ -318,10 +316,8 @@ impl AsyncTransaction {
     }
 
     pub(crate) fn rows(&self, range: KeyRange) -> AsyncRange {
-        AsyncRange::new(
-            Source::Transaction(Box::new(self.core.rows_shared(Scan::new(range)))),
-            self.core.keyspace(),
-        )
+        let rows = self.core.rows_shared(Scan::new(range));
+        AsyncRange::new(Source::Transaction(Box::new(rows)), self.core.keyspace())
     }
 
     /// See [`Transaction::commit`]. If you drop the future, the commit may still take effect, but never in part.
@@ -329,6 +325,7 @@ impl AsyncTransaction {
         self.commit_run().await
     }
 
+    /// Waits before the commit if the caller holds the lock of another transaction; see [`Holders`].
     async fn wait_for_own_lock(&self, blocks_thread: bool) -> Result<()> {
         if self.holding.is_some() {
             return Ok(());
@@ -346,7 +343,7 @@ impl AsyncTransaction {
         self.core.commit().await
     }
 
-    /// `None` after a conflict.
+    /// Runs `run` once, and commits. Returns the result of `run`, or `None` after a conflict.
     async fn run_and_commit<T, E: From<Error>>(
         &mut self,
         run: impl AsyncFnOnce(&mut Self) -> Result<T, E>,
@@ -360,7 +357,7 @@ impl AsyncTransaction {
     }
 }
 
-/// `false` after a conflict.
+/// Turns a conflict into `false`, and a success into `true`. Other errors stay.
 fn is_committed(outcome: Result<Outcome>) -> Result<bool> {
     match outcome {
         Err(error) if error.kind() == ErrorKind::Conflict => Ok(false),
@@ -449,7 +446,7 @@ macro_rules! buffered {
                 self.put_expiring(key, value, Expiry::Never)
             }
 
-            /// The same with a deadline. A time to live begins at the commit.
+            /// Stores `value` under `key` at the commit, with a deadline. A time to live begins at the commit.
             pub fn put_expiring(
                 &mut self,
                 key: impl AsRef<[u8]>,
@@ -509,7 +506,8 @@ macro_rules! buffered {
                 self
             }
 
-            /// The same for the keys that start with `prefix`. They include rows of tables; see [`Store::delete_prefix`].
+            /// Deletes the keys that start with `prefix`, by the rules of `delete_range`. These keys include rows of
+            /// tables; see [`Store::delete_prefix`].
             pub fn delete_prefix(&mut self, prefix: impl AsRef<[u8]>) -> &mut Self {
                 self.delete_range(KeyRange::prefix(prefix))
             }

@@ -99,7 +99,8 @@ impl Stream for AsyncWatch {
     type Item = Result<Event>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        ready!(self.1.spend(context));
-        std::pin::pin!(self.0.next_event()).poll(context)
+        let Self(watch, budget) = &mut *self;
+        ready!(budget.spend(context));
+        std::pin::pin!(watch.next_event()).poll(context)
     }
 }

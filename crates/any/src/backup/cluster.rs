@@ -22,7 +22,7 @@ use crate::store::address_of;
 const BEGIN_MAX: Duration = Duration::from_secs(300);
 /// How long to wait for the next bytes.
 const NEXT_MAX: Duration = Duration::from_secs(60);
-/// How often a wait asks whether to go on.
+/// How often a wait checks whether the backup was cancelled.
 const CANCEL_CHECK: Duration = Duration::from_millis(100);
 
 /// Takes a single backup, and adds a warning for each member that fails.
@@ -32,18 +32,18 @@ pub(super) fn take(
     progress: Observer<'_>,
     warnings: &mut Vec<Error>,
 ) -> Result<BackupReport> {
-    let mut last = unanswered();
+    let mut last_error = unanswered();
     for node in Node::all(client, target, progress)? {
         match node.lend(None, progress).and_then(|loan| loan.save(target, progress)) {
             // Another node may succeed. A local failure would recur with every node.
             Err(error) if error.cause::<Failure>().is_some() && error.kind() != ErrorKind::InvalidInput => {
                 warnings.push(error.clone().context(format!("no backup of the replica at {}", node.address)));
-                last = error.context(&node.address);
+                last_error = error.context(&node.address);
             }
             taken => return taken,
         }
     }
-    Err(last)
+    Err(last_error)
 }
 
 fn unanswered() -> Error {
@@ -95,10 +95,11 @@ impl Source for ClusterSource {
     }
 }
 
+/// A member of the cluster that can send the files of its replica.
 struct Node {
     client: Client,
     address: String,
-    /// The ids that its cluster had before its recoveries.
+    /// The ids that the cluster had before its recoveries.
     former_ids: Vec<[u8; 16]>,
 }
 
@@ -109,13 +110,14 @@ impl Node {
         let backups = target.backups().ok().and_then(|backups| backups.list().ok()).unwrap_or_default();
         let newest = backups.last().map(|backup| backup.incarnation);
         wait_while(client, &mut || progress(0, 0).is_continue(), async {
-            let addresses = in_order(client, newest).await?;
+            let addresses = addresses_by_preference(client, newest).await?;
             let former_ids = client.cluster().former_ids().await;
             let node = |address| Self { client: client.clone(), address, former_ids: former_ids.clone() };
             Ok(addresses.into_iter().map(node).collect())
         })
     }
 
+    /// Asks the node for its files. With a `hold`, the node also keeps its log for the next round.
     fn lend(&self, hold: Option<&LogHold>, progress: Observer<'_>) -> Result<Loan> {
         let client = self.client.with_deadline(BEGIN_MAX);
         let stream = wait_while(&client, &mut || progress(0, 0).is_continue(), async {
@@ -136,14 +138,15 @@ impl Node {
     }
 }
 
-/// The members that answer: first the one with the replica `newest`, last the leader, which has the most other work.
-async fn in_order(client: &Client, newest: Option<[u8; 16]>) -> Result<Vec<String>, Failure> {
+/// The addresses of the members that answer. The member whose replica has the id `newest` comes first. The leader
+/// comes after the other members, because it has the most other work.
+async fn addresses_by_preference(client: &Client, newest: Option<[u8; 16]>) -> Result<Vec<String>, Failure> {
     let members = client.cluster().members().await?.members;
-    let known = client.cluster().status().await;
+    let statuses = client.cluster().status().await;
     let mut answering = Vec::new();
     let mut last_failure = None;
     for member in members.into_iter().filter(|member| member.reachable) {
-        let address = address_of(member.id, &known).unwrap_or(&member.address);
+        let address = address_of(member.id, &statuses).unwrap_or(&member.address);
         match client.cluster().full_status_of(address).await {
             Ok(status) => answering.push((address.to_owned(), status)),
             Err(failure) => {
@@ -153,16 +156,19 @@ async fn in_order(client: &Client, newest: Option<[u8; 16]>) -> Result<Vec<Strin
         }
     }
     // A refused token must not look like an outage.
-    if let Some(failure) = last_failure.filter(|_| answering.is_empty()) {
+    if answering.is_empty()
+        && let Some(failure) = last_failure
+    {
         return Err(failure);
     }
     answering.sort_by_key(|(_, status)| {
-        let is_known = newest.is_some_and(|newest| status.replica == newest[..]);
-        (!is_known, status.role() == Role::Leader)
+        let has_sent_newest = newest.is_some_and(|newest| status.replica == newest[..]);
+        (!has_sent_newest, status.role() == Role::Leader)
     });
     Ok(answering.into_iter().map(|(address, _)| address).collect())
 }
 
+/// The stream over which a node sends the parts that the target lacks.
 struct Transfer {
     client: Client,
     stream: BackupStream,
@@ -190,7 +196,7 @@ impl Sender for Transfer {
     }
 }
 
-/// Runs a call of the client on this thread.
+/// Runs a call of the client on this thread. Cancels the call when `goes_on` returns false.
 fn wait_while<T>(
     client: &Client,
     goes_on: &mut dyn FnMut() -> bool,

@@ -85,7 +85,8 @@ impl BackupSubject {
     }
 }
 
-/// The name outlasts a restart of the backup, and hides the URL from a node.
+/// The hold on the log for a backup to `to`. Its name is a hash of `to`, so it outlasts a restart of the backup, and
+/// hides the URL from a node.
 fn hold_for(to: &OsStr) -> LogHold {
     LogHold { backup: format!("{:016x}", key_hash(to.as_encoded_bytes())), copied_segment: 0 }
 }
@@ -127,7 +128,7 @@ pub(super) struct Progress {
 }
 
 impl Shared {
-    /// Returns the status after the change.
+    /// Applies `change` under the lock, and returns the resulting status.
     pub(super) fn update(&self, change: impl FnOnce(&mut Progress)) -> BackupStatus {
         let mut progress = self.progress.lock().unwrap_or_else(PoisonError::into_inner);
         change(&mut progress);
@@ -229,7 +230,8 @@ impl Drop for ContinuousBackup {
     }
 }
 
-/// Returns the refusal of the first round, or the result of the last one.
+/// The thread of a backup: runs a round after each pause and for each request. Returns the refusal of the first round,
+/// or the result of the last round.
 fn run(mut rounds: Rounds, requests: &Receiver<Request>) -> Result<()> {
     let mut pause = Duration::ZERO;
     loop {
@@ -241,7 +243,7 @@ fn run(mut rounds: Rounds, requests: &Receiver<Request>) -> Result<()> {
             Err(RecvTimeoutError::Timeout) => rounds.run(),
         };
         if let Err(error) = &result {
-            let has_start_failed = if may_pass(error) { false } else { rounds.refuse_start(error) };
+            let has_start_failed = if is_transient(error) { false } else { rounds.refuse_start(error) };
             if has_start_failed {
                 return result;
             }
@@ -257,7 +259,7 @@ fn run(mut rounds: Rounds, requests: &Receiver<Request>) -> Result<()> {
 }
 
 /// Whether a later round may succeed with the same settings.
-fn may_pass(error: &Error) -> bool {
+fn is_transient(error: &Error) -> bool {
     // The engine reports the outage of a bucket as the timeout of a disk.
     matches!(
         error.kind(),

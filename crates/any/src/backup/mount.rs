@@ -63,11 +63,13 @@ impl ArchiveTarget {
     }
 }
 
+/// The names of the files in `archive` that end with one of the [`MARKERS`].
 fn markers(archive: &Archive) -> Vec<String> {
     archive.names().into_iter().filter(|name| MARKERS.iter().any(|suffix| name.ends_with(suffix))).collect()
 }
 
-/// Whether all files that name the owner of the backups are lost. The engine would take them for foreign ones.
+/// Whether all files that name the owner of the backups are lost. The engine would then take the backups for those of
+/// another store.
 fn has_lost_owner(archive: &Archive) -> bool {
     let mut names = archive.names();
     names.retain(|name| name == "repository" || name.ends_with(".backup"));
@@ -144,7 +146,8 @@ impl Target for ArchiveTarget {
     }
 }
 
-/// Tells a full bucket and a refusal from an outage. For listings, the object store keeps only the text of an answer.
+/// Converts an error, and distinguishes a full bucket and a refusal from an outage. It must search the message,
+/// because the object store keeps only the text of the answer to a listing.
 pub(super) fn classify(error: object::Error) -> Error {
     let text = error.to_string();
     let says = |phrases: &[&str]| phrases.iter().any(|phrase| text.contains(phrase));

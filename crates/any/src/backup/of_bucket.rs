@@ -8,11 +8,13 @@ use super::mount::classify;
 use super::options::Keep;
 use super::report::time_of;
 use super::source::cancelled;
-use super::{lasting, unsupported, url_of};
+use super::{refuse_in_memory, unsupported, url_of};
 use crate::{BackupCheck, BackupInfo, BackupOptions, BackupReport, Options, RestorePoint, Restored};
 
+/// Adds a backup of the store at `url` to `to`, and removes the old backups. If `to` is full, it verifies the newest
+/// backup, removes the old backups first, and tries once more.
 pub(super) fn take(url: &str, to: &Address, options: &BackupOptions) -> Result<BackupReport> {
-    let url = lasting(url)?;
+    let url = refuse_in_memory(url)?;
     let target = options.of_target().bucket;
     let key = target.key().or_else(|| options.store_key.clone());
     // A wrong key of the store must leave the target untouched.
@@ -48,7 +50,7 @@ pub(super) fn take(url: &str, to: &Address, options: &BackupOptions) -> Result<B
     })
 }
 
-/// The caller has verified the newest backup.
+/// Removes the backups beyond the limit, and returns their number. The caller must have verified the newest backup.
 fn remove_old(backups: &Backups, keep: Keep) -> Result<usize> {
     let count = match keep {
         Keep::All => usize::MAX,
@@ -62,7 +64,7 @@ fn remove_old(backups: &Backups, keep: Keep) -> Result<usize> {
     Ok(backups.keep_newest(count)?)
 }
 
-/// The backups at `place`, if they are those of a bucket.
+/// The backups at `place`, if they are the backups of a store in a bucket.
 pub(super) fn find(place: &Address, options: &Options) -> Result<Option<Backups>> {
     // The open would list every file below any directory.
     if matches!(place, Address::Directory(path) if !path.join("chunks").is_dir()) {
@@ -79,6 +81,7 @@ pub(super) fn find(place: &Address, options: &Options) -> Result<Option<Backups>
     }
 }
 
+/// Verifies the backup with this `number`, or all backups.
 pub(super) fn verify(
     backups: &Backups,
     number: Option<u64>,
@@ -104,7 +107,7 @@ pub(super) fn restore(from: &Address, options: &Options, point: RestorePoint, ur
         return Err(unsupported("the backup of a bucket has only one state; choose it by its number"));
     }
     let backups = options.bucket.clone().create(false).open_backups(url_of(from)?)?;
-    let (backup, verified) = backups.restore(point.number, lasting(url)?)?;
+    let (backup, verified) = backups.restore(point.number, refuse_in_memory(url)?)?;
     Ok(Restored {
         backup: info(&backup),
         sequence: backup.sequence,

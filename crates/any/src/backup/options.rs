@@ -118,6 +118,7 @@ impl BackupOptions {
         self
     }
 
+    /// The settings for reaching the backups.
     pub(super) fn of_target(&self) -> Options {
         self.target.clone().unwrap_or_default()
     }

@@ -9,9 +9,9 @@ use pentad_keyspace::{Error, ErrorKind, escape_key};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BackupInfo {
-    /// Its number. A later backup has a higher one.
+    /// The number of the backup. A later backup has a higher number.
     pub number: u64,
-    /// Its last commit.
+    /// The last commit in the backup.
     pub sequence: u64,
     /// The oldest commit that the restored store retains for watches.
     pub oldest: u64,
@@ -19,7 +19,7 @@ pub struct BackupInfo {
     pub taken: SystemTime,
     /// The number of its files.
     pub files: u64,
-    /// Their size, including the files that it shares with other backups.
+    /// The size of its files, including the files that it shares with other backups.
     pub bytes: u64,
     /// Whether it has every state from `first_sequence` to `sequence`. A single backup has one state.
     pub is_continuous: bool,
@@ -27,7 +27,7 @@ pub struct BackupInfo {
     pub first_sequence: u64,
     /// The first time that it can restore.
     pub first_time: SystemTime,
-    /// The last such time.
+    /// The last time that it can restore.
     pub last_time: SystemTime,
 }
 

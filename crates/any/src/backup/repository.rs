@@ -48,7 +48,7 @@ pub struct Backups {
 }
 
 impl std::fmt::Debug for Backups {
-    /// A URL may hold a secret.
+    /// Prints no fields, because a URL may hold a secret.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Backups").finish_non_exhaustive()
     }
@@ -153,11 +153,8 @@ impl Backups {
             return of_bucket::verify(&backups, number, progress);
         }
         let mut progress = |it: Progress| progress(it.done_bytes, it.total_bytes);
-        let checks = self
-            .target(Purpose::Existing)?
-            .backups()?
-            .verify(number, &mut progress)
-            .map_err(keyspace_error)?;
+        let target = self.target(Purpose::Existing)?;
+        let checks = target.backups()?.verify(number, &mut progress).map_err(keyspace_error)?;
         Ok(checks
             .iter()
             .map(|it| BackupCheck { number: it.number, damage: it.damage.iter().map(describe).collect() })

@@ -21,10 +21,11 @@ use super::target::{self, ATTEMPTS_MAX, Purpose, Target};
 use crate::{BackupEvent, BackupInfo, BackupOptions};
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
-/// A backup gets a successor after a day, or after this part of the time for which backups stay.
+/// A new backup begins after a day, or sooner if fewer than this many backups would fit into the age of `keep_for`.
 const SPANS_PER_AGE: u32 = 4;
-/// Old backups and unused files go after this many rounds, or after this time.
+/// A cleanup removes old backups and unused files. It is due after this many rounds.
 const CLEANUP_ROUNDS: u32 = 360;
+/// A cleanup is also due after this time.
 const CLEANUP_PERIOD: Duration = Duration::from_secs(3_600);
 /// How often the target is checked for lost files, and a part of it is read again.
 const CHECK_PERIOD: Duration = Duration::from_secs(300);
@@ -39,6 +40,15 @@ const REST_MAX: Duration = Duration::from_secs(30);
 /// How often a node looks whether the backup has become its task.
 const STANDBY_PAUSE: Duration = Duration::from_secs(1);
 
+/// When a round checks the target, and records an unchanged state in it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RoundKind {
+    /// The round of an interval does each of these only when it is due.
+    Scheduled,
+    /// A flush always does both.
+    Flush,
+}
+
 pub(super) struct Rounds {
     source: Box<dyn Source>,
     to: Address,
@@ -46,25 +56,29 @@ pub(super) struct Rounds {
     shared: Arc<Shared>,
     /// Ends the wait of the call that has started the backup.
     start: Option<SyncSender<Result<()>>>,
-    /// `None` until it has opened.
+    /// `None` until the target has been opened.
     target: Option<Box<dyn Target>>,
     /// Whether the target may have unpublished changes, or those of another writer.
     needs_reload: bool,
     /// The last durable round; `None` if the target may no longer have it.
-    saved: Option<Saved>,
-    /// The backup of that round. Unlike `saved`, it outlasts a failure.
+    saved: Option<SavedRound>,
+    /// The backup that the last durable round wrote. Unlike `saved`, it outlasts a failure.
     last_backup: Option<engine::BackupInfo>,
+    /// Whether the rounds are also copying the full base of the next backup, a part in each round.
     is_preparing_base: bool,
+    /// Whether the backup is cancelled, or is the task of another node.
     is_on_standby: bool,
     last_cleanup: Option<Instant>,
     rounds_since_cleanup: u32,
     last_check: Instant,
     scrub: BackupScrub,
+    /// When the scrub began its latest pass over all backups.
     pass_begun: Option<Instant>,
 }
 
+/// A round that is durable in the target.
 #[derive(Clone, Copy)]
-struct Saved {
+struct SavedRound {
     position: BackupPosition,
     backup: engine::BackupInfo,
     /// When the record was last written.
@@ -103,6 +117,7 @@ impl Rounds {
         self.start.is_some()
     }
 
+    /// Lets the call that starts the backup return successfully, if it still waits.
     pub(super) fn accept_start(&mut self) {
         if let Some(start) = self.start.take() {
             // The caller may have stopped waiting.
@@ -116,13 +131,15 @@ impl Rounds {
         start.send(Err(error.clone())).is_ok()
     }
 
-    /// The time until the next round.
+    /// The time until the next round, after a round that has taken the time `round`.
     pub(super) fn pause_after(&self, round: Duration, has_succeeded: bool) -> Duration {
         let pause = self.options.interval.saturating_sub(round);
         if self.is_on_standby {
             pause.min(STANDBY_PAUSE)
         } else if self.source.delays_compaction() {
-            pause.max(REST_MAX.min(if has_succeeded { round / 4 } else { round }))
+            // The store needs time between two rounds for its compaction.
+            let rest = if has_succeeded { round / 4 } else { round };
+            pause.max(REST_MAX.min(rest))
         } else {
             pause
         }
@@ -130,30 +147,34 @@ impl Rounds {
 
     /// The round of an interval.
     pub(super) fn run(&mut self) -> Result<()> {
-        self.attempt(false)
+        self.attempt(RoundKind::Scheduled)
     }
 
     /// A round that always checks the target, and mends it at once.
     pub(super) fn flush(&mut self) -> Result<()> {
         for _ in 1..ATTEMPTS_MAX {
-            match self.attempt(true) {
+            match self.attempt(RoundKind::Flush) {
                 Err(error) if matches!(error.kind(), ErrorKind::Damaged | ErrorKind::DiskFull) => {
                     self.report_failure(&error)
                 }
                 result => return result,
             }
         }
-        self.attempt(true)
+        self.attempt(RoundKind::Flush)
     }
 
-    fn attempt(&mut self, must_check: bool) -> Result<()> {
-        self.is_on_standby = !is_wanted(&self.shared, &self.options);
+    /// Runs one round, unless this node is on standby. After a failure, it prepares for a fresh start.
+    fn attempt(&mut self, kind: RoundKind) -> Result<()> {
+        self.is_on_standby = !should_run(&self.shared, &self.options);
         if self.is_on_standby {
             return self.stand_by();
         }
         // The target opens first, because a server compacts nothing while it lends its files.
-        let mut target = self.target.take().map_or_else(|| self.open_target(), Ok)?;
-        let result = self.round(&mut *target, must_check);
+        let mut target = match self.target.take() {
+            Some(target) => target,
+            None => self.open_target()?,
+        };
+        let result = self.round(&mut *target, kind);
         // A change of the leader cancels the round, and the next leader continues the backup.
         if result.is_err() && !(self.options.is_active)() {
             drop(target);
@@ -178,6 +199,7 @@ impl Rounds {
         target::open(&self.to, &self.options.of_target(), Purpose::Continuous)
     }
 
+    /// The round of a node on standby: forgets the target, and reports no lag.
     fn stand_by(&mut self) -> Result<()> {
         self.target = None;
         self.last_backup = None;
@@ -198,7 +220,7 @@ impl Rounds {
         Ok(())
     }
 
-    /// A standby must notice a change of the key. Otherwise it could later encrypt an emptied target with the old one.
+    /// A standby must notice a change of the key. Otherwise it could later encrypt an emptied target with the old key.
     fn reread_key_object(&mut self) {
         if let Err(error) = target::open(&self.to, &self.options.of_target(), Purpose::Existing)
             && error.kind() != ErrorKind::StoreNotFound
@@ -212,7 +234,8 @@ impl Rounds {
         self.last_check.elapsed() >= CHECK_PERIOD.min(self.span_max())
     }
 
-    fn round(&mut self, target: &mut dyn Target, must_check: bool) -> Result<()> {
+    fn round(&mut self, target: &mut dyn Target, kind: RoundKind) -> Result<()> {
+        let must_check = kind == RoundKind::Flush;
         let is_check_due = self.is_check_due();
         if self.needs_reload || must_check || is_check_due {
             self.reload(target)?;
@@ -227,7 +250,7 @@ impl Rounds {
             let bytes = if is_check_due { self.plan_reread() } else { 0 };
             self.check(target, saved, bytes)?;
         }
-        let has_written = self.copy(target, must_check)?;
+        let has_written = self.copy(target, kind)?;
         if has_written && self.is_cleanup_due() {
             self.clean_up(target)?;
         }
@@ -240,7 +263,8 @@ impl Rounds {
         Ok(())
     }
 
-    /// Begins a check, and returns the bytes that it reads again.
+    /// Begins a check, and returns the number of bytes that it reads again. That number is proportional to the time
+    /// since the last check, so that a pass over all backups takes at most [`REREAD_PERIOD`].
     fn plan_reread(&mut self) -> u64 {
         let waited = std::mem::replace(&mut self.last_check, Instant::now()).elapsed();
         if self.scrub.is_between_passes() {
@@ -254,8 +278,8 @@ impl Rounds {
         share.max(1).next_multiple_of(REREAD_BYTES)
     }
 
-    /// Looks whether the target still has the last round, and rereads some `bytes` of all backups.
-    fn check(&mut self, target: &mut dyn Target, saved: Saved, bytes: u64) -> Result<()> {
+    /// Checks that the target still has the last round, and reads the next `bytes` of the backups again.
+    fn check(&mut self, target: &mut dyn Target, saved: SavedRound, bytes: u64) -> Result<()> {
         let backups = match target.backups() {
             // The round then begins a new backup.
             Err(error) if error.kind() == ErrorKind::StoreNotFound => {
@@ -265,7 +289,7 @@ impl Rounds {
             }
             backups => backups?,
         };
-        // The step reports a record that cannot be read.
+        // If a record cannot be read, the step of the scrub reports that.
         if !backups.list().is_ok_and(|listed| listed.contains(&saved.backup)) {
             self.saved = None;
         }
@@ -282,24 +306,25 @@ impl Rounds {
     }
 
     /// Copies the new log, and returns whether the target has changed.
-    fn copy(&mut self, target: &mut dyn Target, must_confirm: bool) -> Result<bool> {
+    fn copy(&mut self, target: &mut dyn Target, kind: RoundKind) -> Result<bool> {
         let begun = Instant::now();
         let shared = Arc::clone(&self.shared);
         let options = self.options.clone();
         let mut progress = |_, _| {
-            if is_wanted(&shared, &options) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            if should_run(&shared, &options) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         };
         let asked = std::time::SystemTime::now();
         let Loan { record, owner, former_owners, sender } = self.source.lend(target, &mut progress)?;
         self.source.announce_interval(Some(options.interval))?;
         let record = engine::Backups::backdate(&record, asked, begun.elapsed()).map_err(keyspace_error)?;
         let position = BackupPosition::of_record(&record).map_err(keyspace_error)?;
+        // An unchanged store needs no copy, unless the target has lost the last round.
         if !self.is_preparing_base
             && let Some(saved) = self.saved
             && position.has_same_state_as(&saved.position)
         {
             let is_directory = matches!(self.to, Address::Directory(_));
-            let is_due = must_confirm || is_directory || saved.at.elapsed() >= CONFIRM_PERIOD;
+            let is_due = kind == RoundKind::Flush || is_directory || saved.at.elapsed() >= CONFIRM_PERIOD;
             if is_due {
                 self.confirm_unchanged(target, saved, &record)?;
             }
@@ -324,23 +349,10 @@ impl Rounds {
         let sent = sender.send(&mut arriving, &mut progress);
         let report = target.keep_findings(sent.and_then(|()| arriving.finish().map_err(keyspace_error)))?;
         target.publish_round()?;
-        self.saved = Some(Saved { position, backup: report.backup, at: begun });
+        self.saved = Some(SavedRound { position, backup: report.backup, at: begun });
         self.rounds_since_cleanup += 1;
 
-        let backup = BackupInfo::of_engine(report.backup);
-        let lag = shared.status().lag;
-        shared.update(|progress| {
-            progress.complete_at = begun;
-            progress.status.sequence = Some(backup.sequence);
-            progress.status.last_error = None;
-            progress.status.gaps += u64::from(interrupted.is_some());
-        });
-        (options.on_event)(BackupEvent::Copied {
-            backup,
-            copied_bytes: report.copied_bytes,
-            lag,
-            interrupted,
-        });
+        self.report_copied(&report, begun, interrupted);
         if let Some(earlier) = self.last_backup.replace(report.backup) {
             self.warn_if_gone(target, &earlier, &report.backup);
         }
@@ -348,13 +360,27 @@ impl Rounds {
         Ok(true)
     }
 
+    /// Reports a durable round in the status, and as an event. `interrupted` is the backup that it could not continue.
+    fn report_copied(&self, report: &engine::BackupReport, begun: Instant, interrupted: Option<BackupInfo>) {
+        let backup = BackupInfo::of_engine(report.backup);
+        let lag = self.shared.status().lag;
+        self.shared.update(|progress| {
+            progress.complete_at = begun;
+            progress.status.sequence = Some(backup.sequence);
+            progress.status.last_error = None;
+            progress.status.gaps += u64::from(interrupted.is_some());
+        });
+        let event = BackupEvent::Copied { backup, copied_bytes: report.copied_bytes, lag, interrupted };
+        (self.options.on_event)(event);
+    }
+
     /// Extends the times of the backup to the lent `record`. Forgets the last round if the target has lost it.
-    fn confirm_unchanged(&mut self, target: &mut dyn Target, saved: Saved, record: &[u8]) -> Result<()> {
+    fn confirm_unchanged(&mut self, target: &mut dyn Target, saved: SavedRound, record: &[u8]) -> Result<()> {
         let confirmed = match target.backups() {
             Err(error) if error.kind() == ErrorKind::StoreNotFound => None,
             backups => backups?.confirm_unchanged(&saved.backup, record).map_err(keyspace_error)?,
         };
-        self.saved = confirmed.map(|backup| Saved { backup, at: Instant::now(), ..saved });
+        self.saved = confirmed.map(|backup| SavedRound { backup, at: Instant::now(), ..saved });
         if confirmed.is_some() {
             // In an archive, each confirmation leaves an index and a record behind.
             self.rounds_since_cleanup += 1;
@@ -363,7 +389,8 @@ impl Rounds {
         Ok(())
     }
 
-    /// An emptied target looks like a new one, so only this thread knows that the `earlier` backup was there.
+    /// Warns if the target has lost the `earlier` backup. An emptied target looks like a new target, so only this
+    /// thread can notice the loss.
     fn warn_if_gone(&self, target: &dyn Target, earlier: &engine::BackupInfo, newest: &engine::BackupInfo) {
         let is_earlier = |backup: &engine::BackupInfo| {
             backup.number == earlier.number && backup.first_sequence == earlier.first_sequence
@@ -385,6 +412,7 @@ impl Rounds {
         }
     }
 
+    /// The time after which the rounds begin a new backup.
     fn span_max(&self) -> Duration {
         match self.options.keep {
             Keep::For(age) => DAY.min(age / SPANS_PER_AGE),
@@ -392,14 +420,15 @@ impl Rounds {
         }
     }
 
-    /// A cleanup would remove the parts of an unfinished base.
+    /// A cleanup is never due during the copy of a base, because it would remove the parts of that base.
     fn is_cleanup_due(&self) -> bool {
         let is_late =
             self.last_cleanup.is_none_or(|last| last.elapsed() >= CLEANUP_PERIOD.min(self.span_max()));
         !self.is_preparing_base && (is_late || self.rounds_since_cleanup >= CLEANUP_ROUNDS)
     }
 
-    /// Fails only for damage, because that may concern the newest backup.
+    /// Removes old backups and unused files. Only damage fails the round, because it may concern the newest backup.
+    /// Any other error is a warning.
     fn clean_up(&mut self, target: &mut dyn Target) -> Result<()> {
         self.last_cleanup = Some(Instant::now());
         self.rounds_since_cleanup = 0;
@@ -445,6 +474,6 @@ impl Rounds {
 }
 
 /// Whether the backup is not cancelled, and is the task of this node.
-fn is_wanted(shared: &Shared, options: &BackupOptions) -> bool {
+fn should_run(shared: &Shared, options: &BackupOptions) -> bool {
     !shared.is_cancelled() && (options.is_active)()
 }

@@ -1,6 +1,6 @@
 //! Takes one backup, and removes the old ones.
 //!
-//! Invariant: a removal never takes the newest backup, and the engine first verifies that one.
+//! Invariant: a removal never takes the newest backup, and the engine verifies that backup before a removal.
 
 use std::ffi::OsStr;
 use std::ops::ControlFlow;
@@ -37,8 +37,10 @@ impl Store {
             Origin::Bucket(bucket) => {
                 // The backup reads the objects, so they must have all commits.
                 self.sync()?;
-                let own = || crate::Options::new().bucket(bucket.0.clone());
-                options.clone().target(options.target.clone().unwrap_or_else(own)).store_key(bucket.0.key())
+                // Unless the caller has chosen others, the settings of the store also reach the target.
+                let own_settings = || crate::Options::new().bucket(bucket.options.clone());
+                let target = options.target.clone().unwrap_or_else(own_settings);
+                options.clone().target(target).store_key(bucket.options.key())
             }
             _ => options.clone(),
         };
@@ -51,7 +53,7 @@ impl Store {
             #[cfg(feature = "cluster")]
             Origin::Cluster { client, .. } => BackupSubject::Cluster(Arc::clone(client)),
             #[cfg(feature = "object")]
-            Origin::Bucket(bucket) => BackupSubject::Bucket(bucket.1.clone()),
+            Origin::Bucket(bucket) => BackupSubject::Bucket(bucket.url.clone()),
         }
     }
 }
@@ -105,6 +107,8 @@ impl BackupSubject {
 /// Copies the store to a target once, and adds its warnings.
 type Attempt<'a> = &'a mut dyn FnMut(&dyn Target, &mut Vec<Error>) -> Result<engine::BackupReport>;
 
+/// Takes a backup, and removes the old backups. It repeats `attempt` after damage in the target, and after it has freed
+/// space in a full target.
 fn take(to: &Address, options: &BackupOptions, attempt: Attempt<'_>) -> Result<BackupReport> {
     let mut target = target::open(to, &options.of_target(), Purpose::Single)?;
     let mut warnings = Vec::new();
@@ -138,7 +142,7 @@ fn take(to: &Address, options: &BackupOptions, attempt: Attempt<'_>) -> Result<B
                 target.publish_removal()?;
                 removed += count;
             }
-            // A restore reads them.
+            // A restore is reading the old backups.
             Err(error) if error.kind() == ErrorKind::Locked => {
                 warnings.push(error.context("old backups stay until the next backup"));
             }

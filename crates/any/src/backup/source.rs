@@ -17,7 +17,7 @@ use super::target::Target;
 const PIECE_BYTES: usize = 1 << 20;
 
 pub(super) trait Source: Send {
-    /// The present state. `progress` can end a long wait.
+    /// Borrows the files of the store's present state. `progress` can end a long wait.
     fn lend(&mut self, target: &dyn Target, progress: Observer<'_>) -> Result<Loan>;
 
     /// Lets the store compact the log that is durable in the target.
@@ -42,6 +42,7 @@ pub(super) struct Loan {
     pub(super) sender: Box<dyn Sender>,
 }
 
+/// Transfers the files of a [`Loan`].
 pub(super) trait Sender {
     /// Writes the missing parts, and gives the files back to the store.
     fn send(self: Box<Self>, arriving: &mut ArrivingBackup, progress: Observer<'_>) -> Result<()>;
@@ -92,7 +93,7 @@ impl Sender for LentBackup {
 /// Fills a buffer from an offset of a segment.
 type ReadSegment<'r> = &'r dyn Fn(&str, u64, &mut [u8]) -> Result<()>;
 
-/// Calls `release` after the last part of each segment.
+/// Copies the parts that `arriving` lacks, piece by piece. Calls `release` after the last part of each segment.
 fn copy_parts(
     arriving: &mut ArrivingBackup,
     progress: Observer<'_>,
@@ -113,7 +114,8 @@ fn copy_parts(
                 return Err(cancelled());
             }
         }
-        if parts[number + 1..].iter().all(|later| later.name != part.name) {
+        let is_last_of_segment = parts[number + 1..].iter().all(|later| later.name != part.name);
+        if is_last_of_segment {
             release(&part.name)?;
         }
     }

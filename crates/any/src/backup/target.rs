@@ -26,7 +26,7 @@ pub(super) enum Purpose {
     Continuous,
 }
 
-/// The provided methods fit a directory, where the engine makes each change durable by itself.
+/// A place for backups. The provided methods fit a directory, where the engine makes each change durable by itself.
 pub(super) trait Target: Send {
     fn path(&self) -> &Path;
 
@@ -68,7 +68,7 @@ pub(super) trait Target: Send {
         Ok(())
     }
 
-    /// The same without a delay.
+    /// Frees the space of removed files at once, even if a running restore still reads them.
     fn remove_unused_now(&self) -> Result<()> {
         Ok(())
     }
@@ -79,7 +79,7 @@ impl dyn Target + '_ {
         self.options().open_backups(self.path()).map_err(keyspace_error)
     }
 
-    /// Removes the backups beyond the limit, and all unused files. Returns the number of these backups.
+    /// Removes the backups beyond the limit, and all unused files. Returns the number of removed backups.
     pub(super) fn remove_old(&mut self, keep: Keep) -> Result<usize> {
         let backups = self.backups()?;
         let removed = match keep {
@@ -90,7 +90,7 @@ impl dyn Target + '_ {
         self.keep_findings(removed.map_err(keyspace_error))
     }
 
-    /// Returns `result`. If it reports damage, the next attempt learns of that too.
+    /// Returns `result`. If it reports damage, this first publishes the engine's markers for the next attempt.
     pub(super) fn keep_findings<T>(&mut self, result: Result<T>) -> Result<T> {
         if let Err(damage) = &result
             && damage.kind() == ErrorKind::Damaged
@@ -131,6 +131,7 @@ impl Target for DirectoryTarget {
     }
 }
 
+/// Opens the target at `address`.
 #[cfg_attr(not(feature = "object"), expect(unused_variables, reason = "the engine creates a directory"))]
 pub(super) fn open(address: &Address, options: &Options, purpose: Purpose) -> Result<Box<dyn Target>> {
     match address {

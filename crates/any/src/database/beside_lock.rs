@@ -1,6 +1,6 @@
 //! `BesideLock`: the keyspace of the five traits while their store has an exclusive transaction.
 //!
-//! Its commits take the way of [`AsyncStore::commit`], so the holder of the lock does not wait for itself for ever.
+//! Its commits go through [`AsyncStore::commit`], so the holder of the lock does not wait for itself for ever.
 
 use std::sync::Arc;
 

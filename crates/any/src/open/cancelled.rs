@@ -12,6 +12,7 @@ use crate::blocking::unblock;
 
 /// The asynchronous opens whose results nobody has taken or dropped yet, oldest first.
 static OPENS: Mutex<Vec<Arc<Open>>> = Mutex::new(Vec::new());
+/// Is notified when an open leaves `OPENS`.
 static ENDED: Condvar = Condvar::new();
 
 struct Open {
@@ -23,23 +24,30 @@ fn opens() -> MutexGuard<'static, Vec<Arc<Open>>> {
     OPENS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Belongs to the future.
-struct Awaited(Arc<Open>);
+/// Marks its open as cancelled when it is dropped. The future of the open owns it.
+struct CancelOnDrop(Arc<Open>);
 
-impl Drop for Awaited {
+impl Drop for CancelOnDrop {
     fn drop(&mut self) {
         self.0.is_cancelled.store(true, SeqCst);
     }
 }
 
-/// Belongs to the thread, and then to its result.
-struct Running(Arc<Open>);
+/// Keeps its open in `OPENS` until it is dropped. The opening thread owns it, and then passes it on with the result.
+struct Registration(Arc<Open>);
 
-impl Drop for Running {
+impl Drop for Registration {
     fn drop(&mut self) {
         opens().retain(|open| !Arc::ptr_eq(open, &self.0));
         ENDED.notify_all();
     }
+}
+
+/// The result of the opening thread. The order of the fields closes an abandoned store before the next open goes on.
+struct Finished {
+    /// `None` if the open was cancelled before it began.
+    store: Option<Result<AsyncStore>>,
+    _registration: Registration,
 }
 
 /// Blocks until the cancelled opens of `address` have closed their stores.
@@ -47,7 +55,7 @@ pub(super) fn wait_for(address: &OsStr) {
     wait_before(address, None);
 }
 
-/// An open waits only for older ones, so no two wait for each other.
+/// Waits for the cancelled opens of `address` that are older than `own`. So no two opens wait for each other.
 fn wait_before(address: &OsStr, own: Option<&Arc<Open>>) {
     drop(ENDED.wait_while(opens(), |opens| {
         let mut older = opens.iter().take_while(|open| own.is_none_or(|own| !Arc::ptr_eq(open, own)));
@@ -60,14 +68,14 @@ pub(super) async fn open_on_thread(
     address: OsString,
     open: impl FnOnce(&OsStr) -> Result<AsyncStore> + Send + 'static,
 ) -> Result<AsyncStore> {
-    let awaited = Awaited(Arc::new(Open { address, is_cancelled: AtomicBool::new(false) }));
-    opens().push(Arc::clone(&awaited.0));
-    let running = Running(Arc::clone(&awaited.0));
-    let opened = unblock(move || {
-        wait_before(&running.0.address, Some(&running.0));
-        let store = (!running.0.is_cancelled.load(SeqCst)).then(|| open(&running.0.address));
-        // A tuple drops its store first.
-        Ok((store, running))
+    let cancel = CancelOnDrop(Arc::new(Open { address, is_cancelled: AtomicBool::new(false) }));
+    opens().push(Arc::clone(&cancel.0));
+    let registration = Registration(Arc::clone(&cancel.0));
+    let finished = unblock(move || {
+        let own = &registration.0;
+        wait_before(&own.address, Some(own));
+        let store = if own.is_cancelled.load(SeqCst) { None } else { Some(open(&own.address)) };
+        Ok(Finished { store, _registration: registration })
     });
-    opened.await?.0.expect("only a dropped future is cancelled")
+    finished.await?.store.expect("only a dropped future is cancelled")
 }

@@ -54,14 +54,16 @@ pub struct AsyncCursor {
     row: Option<(Bytes, Bytes)>,
     range: AsyncRange,
     /// `None` while the source knows the bounds, and the cursor has neither sought nor turned.
-    place: Option<Box<Place>>,
+    anchor: Option<Box<Anchor>>,
     state: State,
     /// Whether the source is read from its greatest key.
     is_back: bool,
 }
 
+/// The data from which a cursor computes the keys for a restart of its source.
 #[derive(Debug)]
-struct Place {
+struct Anchor {
+    /// The bounds of the whole range.
     whole: Span,
     /// The position at the last seek or turn: a row, or an empty span between two rows.
     position: Option<Span>,
@@ -75,24 +77,26 @@ enum State {
     Sought,
     /// The source is ready for one direction, but has returned no row.
     Ready,
+    /// The cursor stands on the row that the source has returned last.
     OnRow,
+    /// The source has no further row in its direction.
     Ended,
 }
 
 impl AsyncCursor {
     #[inline]
     pub(super) fn new(range: AsyncRange) -> Self {
-        let place = match &range.source {
+        let anchor = match &range.source {
             #[cfg(feature = "directory")]
             Source::Engine(rows) if rows.remaining().is_none() => None,
-            source => Some(Place::new(Cut::span(&source.remaining()))),
+            source => Some(Anchor::new(Cut::span(&source.remaining()))),
         };
         let state = match &range.source {
             // An error may have ended the iterator before its last row.
             Source::Transaction(rows) if rows.has_stopped() => State::Sought,
             _ => State::New,
         };
-        Self { row: None, range, place, state, is_back: false }
+        Self { row: None, range, anchor, state, is_back: false }
     }
 
     /// Moves to the next row, and lends its key and its value.
@@ -111,7 +115,7 @@ impl AsyncCursor {
     pub fn seek(&mut self, key: impl AsRef<[u8]>) {
         let key = Bytes::copy_from_slice(key.as_ref());
         let cut = if self.range.is_reverse { Cut::after(key) } else { Cut::before(key) };
-        self.place().position = Some(cut.clone()..cut);
+        self.anchor().position = Some(cut.clone()..cut);
         self.state = State::Sought;
     }
 
@@ -141,10 +145,11 @@ impl AsyncCursor {
     #[cold]
     fn restart(&mut self, is_back: bool) {
         self.note_position();
-        let keys = self.place().keys_ahead(is_back);
+        let keys = self.anchor().keys_ahead(is_back);
         self.range.source.restart(keys);
     }
 
+    /// Saves the present position in the anchor, if the cursor has moved since the last restart.
     fn note_position(&mut self) {
         let position = match (self.state, self.is_back) {
             (State::New | State::Sought | State::Ready, _) => return,
@@ -152,28 +157,32 @@ impl AsyncCursor {
             (State::Ended, true) => Cut::START..Cut::START,
             (State::OnRow, _) => Cut::around(self.last_key()),
         };
-        self.place().position = Some(position);
+        self.anchor().position = Some(position);
     }
 
+    /// The key of the row on which the cursor stands.
     fn last_key(&self) -> Bytes {
         if let Some((key, _)) = &self.row {
             return key.clone();
         }
         let KeyRange { start, end } = self.range.source.remaining();
-        match if self.is_back { end } else { start } {
+        let bound = if self.is_back { end } else { start };
+        match bound {
             Bound::Excluded(key) => key,
             _ => unreachable!("a range ends right beside its last row"),
         }
     }
 
-    fn place(&mut self) -> &mut Place {
+    /// The anchor. For a range of the engine, the first call creates it.
+    fn anchor(&mut self) -> &mut Anchor {
         #[cfg(feature = "directory")]
-        if let (None, Source::Engine(rows)) = (&self.place, &self.range.source) {
-            self.place = Some(Place::new(Cut::span::<&[u8]>(&rows.whole())));
+        if let (None, Source::Engine(rows)) = (&self.anchor, &self.range.source) {
+            self.anchor = Some(Anchor::new(Cut::span::<&[u8]>(&rows.whole())));
         }
-        self.place.as_mut().expect("the bounds of other sources were copied")
+        self.anchor.as_mut().expect("the bounds of other sources were copied")
     }
 
+    /// Whether the source is the engine, which lends its rows without a fetch.
     #[inline]
     fn lends_in_place(&self) -> bool {
         #[cfg(feature = "directory")]
@@ -207,6 +216,7 @@ impl AsyncCursor {
         }
     }
 
+    /// Lends the next row of the engine, or the row that `poll_fetch` has taken from another source.
     #[inline(always)]
     #[cfg_attr(not(feature = "directory"), expect(unused_variables, reason = "the row was fetched"))]
     fn lend(&mut self, is_back: bool) -> Result<Option<(&[u8], &[u8])>> {
@@ -220,7 +230,7 @@ impl AsyncCursor {
     }
 }
 
-impl Place {
+impl Anchor {
     fn new(whole: Span) -> Box<Self> {
         Box::new(Self { whole, position: None })
     }

@@ -12,7 +12,7 @@ use super::Item;
 const FAILURES_MAX: u8 = 3;
 
 pub(crate) struct Scans {
-    /// An iterator releases it at its end. A cursor keeps it, because it may return.
+    /// An iterator releases the view at its end. A cursor keeps the view, because it may turn round or seek.
     view: Option<Result<Arc<dyn View>, Error>>,
     /// The keys that neither end has returned.
     pub(super) rest: KeyRange,
@@ -30,17 +30,16 @@ pub(crate) struct Scans {
 
 impl Scans {
     pub(super) fn new(view: Result<Arc<dyn View>>, rest: KeyRange) -> Self {
-        let (ends, failures, damage, is_last_item_a_row) = Default::default();
         Self {
             view: Some(view),
             rest,
             has_cursor: false,
             has_ended: false,
             values: Values::All,
-            ends,
-            failures,
-            damage,
-            is_last_item_a_row,
+            ends: [None, None],
+            failures: 0,
+            damage: [None, None],
+            is_last_item_a_row: false,
         }
     }
 
@@ -65,27 +64,35 @@ impl Scans {
         Poll::Ready(self.accept(item, reverse))
     }
 
+    /// Takes the next `item` of the scan of one end, and returns the next item of the range.
     fn accept(&mut self, item: Option<Result<Row>>, reverse: bool) -> Option<Item> {
         let end = usize::from(reverse);
-        let (damage, follows_row) = (self.damage[end].take(), std::mem::take(&mut self.is_last_item_a_row));
+        let damage = self.damage[end].take();
+        let follows_row = std::mem::take(&mut self.is_last_item_a_row);
+        // The arms that do not return end the range.
         let last_error = match item {
             Some(Ok(row)) if self.rest.holds(&row.key) => {
                 self.rest.pass(row.key.clone(), reverse);
-                (self.failures, self.is_last_item_a_row) = (0, true);
+                self.failures = 0;
+                self.is_last_item_a_row = true;
                 return Some(Ok(row.into_pair()));
             }
+            // The other end has already returned this row.
             Some(Ok(_)) => None,
             Some(Err(error)) if error.kind() == ErrorKind::Damaged && self.ends[end].is_some() => {
                 self.damage[end] = Some(error.clone());
                 return Some(Err(error));
             }
             Some(Err(error)) if self.failures + 1 < FAILURES_MAX => {
-                (self.ends[end], self.failures) = (None, self.failures + 1);
+                // The next call begins a new scan.
+                self.ends[end] = None;
+                self.failures += 1;
                 return Some(Err(error));
             }
             Some(Err(error)) => Some(error),
             // The scan may have stopped at the damage, and a row of the other end must not hide that.
-            None => damage.filter(|_| follows_row),
+            None if follows_row => damage,
+            None => None,
         };
         self.ends = [None, None];
         if !self.has_cursor {

@@ -22,6 +22,7 @@ use super::scans::Scans;
 pub(crate) enum Source {
     /// A range of a store before its first poll.
     Store(KeyRange, Values),
+    /// A range of a store that waits for its view.
     Opening(BoxFuture<'static, Result<Arc<dyn View>>>, KeyRange, Values),
     View(Box<Scans>),
     Transaction(Box<Rows>),
@@ -41,7 +42,7 @@ impl Source {
         Self::View(Box::new(Scans::new(view, range)))
     }
 
-    /// The same rows, with empty values if that is cheaper.
+    /// These rows, with empty values if that is cheaper.
     pub(super) fn keys(mut self) -> Self {
         match self {
             Self::Store(.., ref mut values) | Self::Opening(.., ref mut values) => *values = Values::None,
@@ -101,7 +102,8 @@ impl Source {
         }
     }
 
-    /// Marked as cold, because the compiler would otherwise inline less of the engine's path beside it.
+    /// The next row of one end, from any source that has its view. It is marked as cold, because the compiler would
+    /// otherwise inline less of the engine's path beside it.
     #[cold]
     pub(super) fn poll_any(&mut self, reverse: bool, context: &mut Context<'_>) -> Poll<Option<Item>> {
         match self {
@@ -136,7 +138,8 @@ pub(super) fn of_engine(rows: &mut pentad_engine::Range, reverse: bool) -> Optio
     rows.next_bytes(reverse, keyspace_error)
 }
 
-/// With both directions in one function, the compiler inlines less of the engine's path.
+/// The engine's next row from the back. With both directions in one function, the compiler inlines less of the
+/// engine's path.
 #[cfg(feature = "directory")]
 #[inline(never)]
 fn poll_back(rows: &mut pentad_engine::Range) -> Poll<Option<Item>> {

@@ -39,8 +39,8 @@ with_blocking!(
     }
 );
 
-/// These work on the whole store, while reads and writes go on. A client works on one node after the other, and needs
-/// a token with the scope `admin`. An embedded node refuses them, so open its address.
+/// These methods work on the whole store, while reads and writes go on. A client works on one node after the other,
+/// and needs a token with the scope `admin`. An embedded node refuses them, so open its address.
 impl Store {
     /// Frees the space of overwritten and deleted entries now. The store also does that by itself. Retained commits
     /// stay, so call `prune(u64::MAX)` first to free everything.
@@ -75,19 +75,20 @@ impl Store {
                 let files =
                     self.keyspace().files().ok_or_else(|| Error::new(ErrorKind::Unsupported, text()))?;
                 let damage = files.verify(&mut |_, _| ControlFlow::Continue(()))?.damage;
-                damage
-                    .first()
-                    .map_or(Ok(()), |it| damaged(damage.len(), &it.file, it.key.as_deref(), &it.what))
+                let Some(first) = damage.first() else { return Ok(()) };
+                Err(damage_error(damage.len(), &first.file, first.key.as_deref(), &first.what))
             }
             #[cfg(feature = "cluster")]
             Origin::Cluster { client, .. } => on_each_node(client, async |address| {
                 let (_, damage) = client.cluster().verify(address, |_| {}).await?;
-                damage
-                    .first()
-                    .map_or(Ok(()), |it| damaged(damage.len(), &it.file, it.key.as_deref(), &it.what))
+                let Some(first) = damage.first() else { return Ok(()) };
+                Err(damage_error(damage.len(), &first.file, first.key.as_deref(), &first.what))
             }),
             #[cfg(feature = "object")]
-            Origin::Bucket(bucket) => Ok(_ = bucket.0.verify(crate::backup::lasting(&bucket.1)?)?),
+            Origin::Bucket(bucket) => {
+                bucket.options.verify(crate::backup::refuse_in_memory(&bucket.url)?)?;
+                Ok(())
+            }
         }
     }
 }
@@ -107,7 +108,7 @@ impl AsyncStore {
     }
 }
 
-/// The engine's own warning appears only on the server.
+/// Reports that a backup has held back a compaction. The engine's own warning appears only on the server.
 #[cfg(feature = "cluster")]
 fn warn_of_held_log(address: &str) {
     use std::io::Write as _;
@@ -127,10 +128,11 @@ fn all_compacted(damaged_segments: u64) -> Result<()> {
     Err(Error::new(ErrorKind::Damaged, text))
 }
 
-fn damaged(places: usize, file: &str, key: Option<&[u8]>, what: &str) -> Result<()> {
+/// The error that names the first of the damaged `places`.
+fn damage_error(places: usize, file: &str, key: Option<&[u8]>, what: &str) -> Error {
     let key = key.map(|key| format!(" at the key {}", escape_key(key))).unwrap_or_default();
     let text = format!("{file} is damaged{key}: {what}; `pentad verify` lists all damaged places ({places})");
-    Err(Error::new(ErrorKind::Damaged, text))
+    Error::new(ErrorKind::Damaged, text)
 }
 
 /// Works on every member that answers, and returns the first error.
@@ -141,8 +143,8 @@ fn on_each_node(client: &crate::Client, work: impl AsyncFn(&str) -> Result<()>) 
         let mut result = Ok(());
         for member in client.keyspace().members().await?.nodes {
             let address = address_of(member.id, &statuses).unwrap_or(&member.address);
-            result =
-                result.and(work(address).await.map_err(|error| error.context(format!("the node {address}"))));
+            let done = work(address).await.map_err(|error| error.context(format!("the node {address}")));
+            result = result.and(done);
         }
         result
     }))

@@ -114,7 +114,10 @@ with_blocking!(
         /// The names of all namespaces, in order. Fails if damage may hide some of them.
         pub async fn namespaces(&self) -> Result<Vec<String>> {
             let namespaces = self.keyspace().namespaces(Linearizable).await?.of_users();
-            namespaces.fault.map_or(Ok(namespaces.names), |fault| Err(Error::new(ErrorKind::Damaged, fault)))
+            match namespaces.fault {
+                Some(fault) => Err(Error::new(ErrorKind::Damaged, fault)),
+                None => Ok(namespaces.names),
+            }
         }
     }
 );

@@ -262,6 +262,7 @@ with_blocking!(
 );
 
 impl AsyncStore {
+    /// Commits `batch` without the checks and records of typed tables.
     pub(crate) async fn commit_as_it_is(&self, batch: Batch) -> Result<Outcome> {
         let keyspace = self.keyspace();
         let namespaces =

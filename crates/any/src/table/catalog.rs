@@ -3,6 +3,9 @@
 //! Invariants: a record is written in the commit of a row, so it takes no sequence. It binds only while its table has
 //! rows, so no delete of rows needs to know of it. A refusal always comes from the store, and never from memory.
 //!
+//! The answers are cached at two levels. Each handle has a map under a lock, and each thread has copies of the answers
+//! that it uses. A copy is valid while the catalog has the generation at which the copy was made.
+//!
 //! The drop of a namespace deletes its records, and other handles do not see that. So the first put after each open of a
 //! namespace reads its record again.
 
@@ -22,7 +25,7 @@ use super::key_types::{agree, fits};
 
 /// Another handle may give an emptied table a new type. This handle notices that after this time.
 const TRUSTED_NS: u64 = 60_000_000_000;
-/// The same for a table without a record.
+/// How long a handle trusts that a table has no record.
 const UNRECORDED_NS: u64 = 1_000_000_000;
 /// At this number of tables, the catalog forgets all answers.
 const TABLES_MAX: usize = 16_384;
@@ -30,7 +33,7 @@ const TABLES_MAX: usize = 16_384;
 #[derive(Debug, Default)]
 pub(crate) struct Catalog {
     /// The answers by the keys of their records.
-    tables: RwLock<BTreeMap<Vec<u8>, Vec<Accepted>>>,
+    tables: RwLock<BTreeMap<Vec<u8>, Vec<Answer>>>,
     /// No earlier than the last record that this handle has written. An older view does not stand for the present.
     changed_at: AtomicU64,
     /// Changes when `tables` loses a valid answer. No other catalog has had the same number, except for 0 before its
@@ -39,29 +42,29 @@ pub(crate) struct Catalog {
 }
 
 /// A thread's copy of an answer, which it finds without a lock.
-struct Recent {
+struct LocalCopy {
     hash: u64,
     /// Only compared, to find the outdated copies of a catalog.
     catalog: *const Catalog,
     generation: u64,
     namespace: String,
     table: TableId,
-    accepted: Accepted,
+    answer: Answer,
 }
 
 thread_local! {
-    static RECENT: RefCell<HashTable<Recent>> = const { RefCell::new(HashTable::new()) };
+    static COPIES: RefCell<HashTable<LocalCopy>> = const { RefCell::new(HashTable::new()) };
     /// The bucket of the last copy that was found. Most calls use the same table again, and need no hash.
     static LAST_FOUND: Cell<usize> = const { Cell::new(0) };
 }
 
-impl Recent {
+impl LocalCopy {
     #[inline(always)]
     fn covers(&self, generation: u64, access: Access<'_>, sequence: u64) -> bool {
         self.generation == generation
             && is_same(&self.table.name, &access.table.name)
             && is_same(&self.namespace, access.namespace)
-            && self.accepted.covers(access, sequence)
+            && self.answer.covers(access, sequence)
     }
 
     /// Whether this thread has a copy that covers an access.
@@ -69,16 +72,17 @@ impl Recent {
     fn find(generation: u64, access: Access<'_>, sequence: u64) -> bool {
         let covers = |copy: &Self| copy.covers(generation, access, sequence);
         let found =
-            RECENT.try_with(|copies| copies.borrow().find_bucket_index(access.hash(generation), covers));
+            COPIES.try_with(|copies| copies.borrow().find_bucket_index(access.hash(generation), covers));
         let Ok(Some(bucket)) = found else { return false };
         LAST_FOUND.set(bucket);
         true
     }
 
+    /// Inserts this copy. If the table is full, it first removes the outdated copies.
     fn add_to(self, copies: &mut HashTable<Self>) {
         let now_ns = coarse_uptime_ns();
         let is_outdated = |other: &Self| {
-            other.accepted.until_ns <= now_ns
+            other.answer.until_ns <= now_ns
                 || (other.catalog == self.catalog && other.generation != self.generation)
         };
         if let Ok(predecessor) = copies.find_entry(self.hash, is_outdated) {
@@ -93,23 +97,26 @@ impl Recent {
     }
 }
 
-/// The names of tables and types are usually the same constants, and that of the namespace is usually empty.
+/// Compares two names, with shortcuts. The names of tables and types are usually the same constants, and the name of
+/// the namespace is usually empty.
 #[inline]
 fn is_same(one: &str, other: &str) -> bool {
     one.len() == other.len() && (one.is_empty() || std::ptr::eq(one, other) || one == other)
 }
 
+/// The result of a check that has accepted a key type for a table.
 #[derive(Clone, Debug)]
-struct Accepted {
+struct Answer {
     key_type: &'static str,
     /// Whether a put needs no new record.
     covers_puts: bool,
     /// The commits that have this record, as far as the catalog knows.
     commits: RangeInclusive<u64>,
+    /// The uptime at which the answer expires.
     until_ns: u64,
 }
 
-impl Accepted {
+impl Answer {
     #[inline]
     fn covers(&self, access: Access<'_>, sequence: u64) -> bool {
         is_same(self.key_type, access.table.key_type)
@@ -118,6 +125,7 @@ impl Accepted {
             && coarse_uptime_ns() < self.until_ns
     }
 
+    /// Whether the answer also holds for all later commits.
     fn is_current(&self) -> bool {
         *self.commits.end() == u64::MAX
     }
@@ -139,6 +147,7 @@ impl Access<'_> {
         (key_hash(self.table.name.as_bytes()) ^ of_namespace.rotate_left(1)).wrapping_mul(2 * generation + 1)
     }
 
+    /// The key of the table's record in the catalog.
     pub(super) fn catalog_key(self) -> Vec<u8> {
         let mut key = catalog_key(self.namespace, self.table.name.as_bytes());
         key.push(0);
@@ -153,7 +162,7 @@ pub(super) fn wrong_type(table: &TableId, recorded: &str) -> Error {
     Error::new(ErrorKind::WrongType, text)
 }
 
-/// The recorded key type, and its commit.
+/// The key type in the record `key`, and the commit that has written the record.
 pub(super) async fn read_record(view: &dyn View, key: &[u8]) -> Result<Option<(String, u64)>> {
     let Some(catalog) = view.namespace(CATALOG).await? else { return Ok(None) };
     let record = catalog.entry(Lookup::Key(key)).await?;
@@ -165,47 +174,50 @@ impl Catalog {
     #[inline]
     pub(super) fn has_accepted(&self, access: Access<'_>, sequence: u64) -> bool {
         let generation = self.generation.load(SeqCst);
-        let is_last = |copies: &RefCell<HashTable<Recent>>| {
+        let is_last = |copies: &RefCell<HashTable<LocalCopy>>| {
             copies
                 .borrow()
                 .get_bucket(LAST_FOUND.get())
                 .is_some_and(|last| last.covers(generation, access, sequence))
         };
-        RECENT.try_with(is_last) == Ok(true)
-            || Recent::find(generation, access, sequence)
+        COPIES.try_with(is_last) == Ok(true)
+            || LocalCopy::find(generation, access, sequence)
             || self.look_up(access, sequence)
     }
 
+    /// Looks for an answer in the shared map, and gives this thread a copy of it.
     #[cold]
     fn look_up(&self, access: Access<'_>, sequence: u64) -> bool {
         let tables = self.tables.read().unwrap_or_else(PoisonError::into_inner);
         let mut answers = tables.get(&access.catalog_key()).into_iter().flatten();
-        let Some(accepted) = answers.find(|accepted| accepted.covers(access, sequence)).cloned() else {
+        let Some(answer) = answers.find(|answer| answer.covers(access, sequence)).cloned() else {
             return false;
         };
         let generation = self.generation.load(SeqCst);
-        let copy = Recent {
+        let copy = LocalCopy {
             hash: access.hash(generation),
             catalog: self,
             generation,
             namespace: access.namespace.to_owned(),
             table: access.table.clone(),
-            accepted,
+            answer,
         };
         // A thread that is ending keeps no copies.
-        RECENT.try_with(|copies| copy.add_to(&mut copies.borrow_mut())).ok();
+        COPIES.try_with(|copies| copy.add_to(&mut copies.borrow_mut())).ok();
         true
     }
 
-    /// The caller must hold the write lock of `tables`.
+    /// Outdates the copies of all threads. The caller must hold the write lock of `tables`.
     fn invalidate_copies(&self) {
         static GENERATIONS: AtomicU64 = AtomicU64::new(1);
         self.generation.store(GENERATIONS.fetch_add(1, SeqCst), SeqCst);
     }
 
-    /// Refuses another key type. If the commit must record this one, returns the present record.
-    /// `old_key` finds a stored row that
-    /// the caller neither deletes nor overwrites. The answer of a view that `is_current` also serves later commits.
+    /// Compares the key type of `access` with the table's record in `view`, and refuses a wrong type.
+    ///
+    /// Returns `Some` if the commit must record the key type; the value is the present state of the record.
+    /// `old_key` finds a stored row that the caller neither deletes nor overwrites. If the view `is_current`, its
+    /// answer also serves later commits.
     pub(super) async fn check(
         &self,
         access: Access<'_>,
@@ -214,11 +226,11 @@ impl Catalog {
         old_key: impl Future<Output = Result<Option<Bytes>>>,
     ) -> Result<Option<Expect>> {
         let Access { table, is_put, .. } = access;
-        let accept = |covers_puts, since, time_ns| {
-            let until_ns = coarse_uptime_ns() + time_ns;
+        let accept = |covers_puts, since, trusted_ns| {
+            let until_ns = coarse_uptime_ns() + trusted_ns;
             let commits = since..=view.sequence();
-            let accepted = Accepted { key_type: table.key_type, covers_puts, commits, until_ns };
-            self.remember(access, accepted, is_current);
+            let answer = Answer { key_type: table.key_type, covers_puts, commits, until_ns };
+            self.remember(access, answer, is_current);
             Ok(None)
         };
         let verdict = async {
@@ -233,6 +245,7 @@ impl Catalog {
                 },
                 Some((recorded, since)) if recorded == table.key_type => accept(true, since, TRUSTED_NS),
                 Some((recorded, since)) => match old_key.await? {
+                    // A record without rows does not bind, so a put replaces it.
                     None => Ok(is_put.then(|| Expect::Value(recorded.into()))),
                     Some(_) if agree(&recorded, table.key_type) => accept(true, since, TRUSTED_NS),
                     Some(_) => Err(wrong_type(table, &recorded)),
@@ -248,7 +261,7 @@ impl Catalog {
         })
     }
 
-    fn remember(&self, access: Access<'_>, mut new: Accepted, is_current: bool) {
+    fn remember(&self, access: Access<'_>, mut new: Answer, is_current: bool) {
         let mut tables = self.tables.write().unwrap_or_else(PoisonError::into_inner);
         // Under the lock, so that `forget` either is seen here, or removes this answer.
         if is_current && *new.commits.end() >= self.changed_at.load(SeqCst) {
@@ -260,16 +273,16 @@ impl Catalog {
         if tables.is_empty() {
             self.invalidate_copies();
         }
-        let known = tables.entry(access.catalog_key()).or_default();
+        let answers = tables.entry(access.catalog_key()).or_default();
         // Each key type keeps one answer for the present, and one for an old view.
         let is_replaced =
-            |old: &mut Accepted| old.key_type == new.key_type && old.is_current() == new.is_current();
-        for old in known.extract_if(.., is_replaced) {
+            |old: &mut Answer| old.key_type == new.key_type && old.is_current() == new.is_current();
+        for old in answers.extract_if(.., is_replaced) {
             if coarse_uptime_ns() < old.until_ns {
                 self.invalidate_copies();
             }
         }
-        known.push(new);
+        answers.push(new);
     }
 
     /// Makes the next put to each table of `namespace` read its record. Reads need no record, so their answers stay.
@@ -277,9 +290,9 @@ impl Catalog {
         let prefix = catalog_key(namespace, b"");
         let mut tables = self.tables.write().unwrap_or_else(PoisonError::into_inner);
         let of_namespace = tables.range_mut(prefix.clone()..).take_while(|(key, _)| key.starts_with(&prefix));
-        for accepted in of_namespace.flat_map(|(_, answers)| answers) {
-            if accepted.covers_puts {
-                accepted.covers_puts = false;
+        for answer in of_namespace.flat_map(|(_, answers)| answers) {
+            if answer.covers_puts {
+                answer.covers_puts = false;
                 self.invalidate_copies();
             }
         }

@@ -21,6 +21,7 @@ use crate::{AsyncSnapshot, AsyncStore, AsyncTransaction, AsyncTransactionReader,
 /// A check that has to read the store.
 pub(super) type Check = BoxFuture<'static, Result<()>>;
 
+/// Runs `check`, if a check is needed.
 pub(super) async fn passed(check: Option<Check>) -> Result<()> {
     let Some(check) = check else { return Ok(()) };
     check.await
@@ -42,8 +43,10 @@ struct ReadCheck {
 impl ReadCheck {
     /// `None` if a recent check covers a view of the commit `sequence`.
     fn if_needed(shared: &Arc<Shared>, namespace: &str, table: &TableId, sequence: u64) -> Option<Self> {
-        let is_needed = !shared.catalog.has_accepted(Access { namespace, table, is_put: false }, sequence);
-        is_needed.then(|| Self {
+        if shared.catalog.has_accepted(Access { namespace, table, is_put: false }, sequence) {
+            return None;
+        }
+        Some(Self {
             shared: Arc::clone(shared),
             namespace: namespace.to_owned(),
             table: table.clone(),
@@ -81,34 +84,45 @@ fn may_replace(writes: &BTreeSet<TableWrite>, write: &TableWrite) -> bool {
         || of_same_table(writes, write).all(|other| other.is_put)
 }
 
-/// The writes that no recent check covers, each with [`may_replace`]. Fails if they put keys of two types into one
-/// table.
+/// A write to a table that no recent check covers.
+pub(super) struct UncheckedWrite<'w> {
+    pub(super) access: Access<'w>,
+    /// The result of [`may_replace`] for this write.
+    pub(super) may_replace: bool,
+}
+
+/// The writes that no recent check covers. Fails if `writes` put keys of two types into one table.
 fn unchecked<'w>(
     shared: &Shared,
     own_namespace: &'w str,
     writes: &'w BTreeSet<TableWrite>,
     sequence: u64,
-) -> Result<Vec<(Access<'w>, bool)>> {
+) -> Result<Vec<UncheckedWrite<'w>>> {
+    // The writes are sorted, so the puts to one table follow each other.
     let mut last_put = None::<Access<'_>>;
     let mut accesses = Vec::new();
     for write @ TableWrite { namespace, table, is_put } in writes {
         let access =
             Access { namespace: namespace.as_deref().unwrap_or(own_namespace), table, is_put: *is_put };
-        if *is_put
-            && let Some(other) = last_put.replace(access)
-            && (other.namespace, &other.table.name) == (access.namespace, &table.name)
-            && !agree(other.table.key_type, table.key_type)
-        {
-            return Err(wrong_type(table, other.table.key_type));
+        if *is_put {
+            if let Some(other) = last_put
+                && other.namespace == access.namespace
+                && other.table.name == table.name
+                && !agree(other.table.key_type, table.key_type)
+            {
+                return Err(wrong_type(table, other.table.key_type));
+            }
+            last_put = Some(access);
         }
         if !shared.catalog.has_accepted(access, sequence) {
-            accesses.push((access, may_replace(writes, write)));
+            accesses.push(UncheckedWrite { access, may_replace: may_replace(writes, write) });
         }
     }
     Ok(accesses)
 }
 
 impl AsyncStore {
+    /// The check that must pass before a read of `table`; `None` if a recent check covers the read.
     #[inline]
     pub(super) fn check_read(&self, table: &TableId) -> Option<Check> {
         let access = Access { namespace: self.keyspace().name(), table, is_put: false };
@@ -142,7 +156,8 @@ impl AsyncStore {
         Ok(records.hide_in(result?))
     }
 
-    /// Commits a batch that changes tables.
+    /// Commits a batch that changes tables, together with their new records. If another commit writes one of these
+    /// records first, it repeats the batch without that record.
     pub(crate) async fn commit_to_tables(
         &self,
         batch: Batch,
@@ -160,22 +175,29 @@ impl AsyncStore {
         let view = keyspace.view(At::NOW).await?;
         let mut records = NewRecords::check(&self.shared, keyspace, &*view, accesses, &is_written).await?;
         drop((written, view));
+
         let mut outcome = loop {
             if records.count() == 0 {
                 break self.commit_as_it_is(batch).await?;
             }
             let mut attempt = batch.clone();
             // A repeat with the id of a request would only get the first answer again.
-            attempt.steps.extend(records.steps(batch.request.is_none()));
+            let has_conditions = batch.request.is_none();
+            attempt.steps.extend(records.steps(has_conditions));
             let outcome = self.commit_as_it_is(attempt).await;
             let has_failed_condition = match &outcome {
                 Ok(outcome) => !outcome.applied,
                 Err(error) => error.kind() == ErrorKind::ConditionFailed,
             };
-            if !has_failed_condition || !records.yield_to_others().await? {
+            if !has_failed_condition {
+                break outcome?;
+            }
+            let has_yielded = records.yield_to_others().await?;
+            if !has_yielded {
                 break outcome?;
             }
         };
+        // The caller must not see the previous values of the records.
         outcome.previous.truncate(outcome.previous.len().saturating_sub(records.count()));
         records.committed(&outcome);
         Ok(outcome)
@@ -185,19 +207,20 @@ impl AsyncStore {
 impl AsyncSnapshot {
     pub(super) fn check_read(&self, table: &TableId) -> Option<Check> {
         let check = ReadCheck::if_needed(&self.shared, &self.namespace, table, self.sequence())?;
-        Some(ReadCheck { is_current: !self.is_past, ..check }.run(Arc::clone(&self.view), None).boxed())
+        let check = ReadCheck { is_current: !self.is_past, ..check };
+        Some(check.run(Arc::clone(&self.view), None).boxed())
     }
 }
 
-/// A table and its namespace.
-type Located = (String, TableId);
+/// The name of a namespace, and a table in it.
+type QualifiedTable = (String, TableId);
 
 /// The tables of one run of a transaction.
 #[derive(Debug, Default)]
 pub(crate) struct UsedTables {
     writes: BTreeSet<TableWrite>,
     /// The checks of reads that have passed. They may rest on the writes, so the catalog cannot remember them.
-    readable: OnceLock<Arc<Mutex<BTreeSet<Located>>>>,
+    readable: OnceLock<Arc<Mutex<BTreeSet<QualifiedTable>>>>,
 }
 
 impl AsyncTransaction {
@@ -217,20 +240,22 @@ impl AsyncTransaction {
     pub(super) fn check_read(&self, table: &TableId) -> Option<Check> {
         let namespace = self.core.namespace();
         let check = ReadCheck::if_needed(&self.shared, namespace, table, self.sequence())?;
-        let located = (namespace.to_owned(), table.clone());
+        let qualified = (namespace.to_owned(), table.clone());
         let readable = Arc::clone(self.tables.readable.get_or_init(Arc::default));
-        if readable.lock().unwrap_or_else(PoisonError::into_inner).contains(&located) {
+        if readable.lock().unwrap_or_else(PoisonError::into_inner).contains(&qualified) {
             return None;
         }
         // In a scan of keys, only the rows of the transaction have values.
         let unchanged =
             || self.core.peek_scan(keys_of(table)).try_filter(|row| ready(row.value.is_none())).boxed();
         let check = check.run(Arc::clone(self.core.view()), self.core.has_writes().then(unchanged));
-        let remember = move |()| _ = readable.lock().unwrap_or_else(PoisonError::into_inner).insert(located);
+        let remember = move |()| {
+            readable.lock().unwrap_or_else(PoisonError::into_inner).insert(qualified);
+        };
         Some(check.map_ok(remember).boxed())
     }
 
-    /// Whether the commit must check a table.
+    /// Whether the commit must check a table. If not, this forgets the tables of the present run.
     #[inline]
     pub(crate) fn has_unchecked_tables(&mut self) -> bool {
         let writes = &self.tables.writes;
@@ -260,9 +285,17 @@ impl AsyncTransaction {
             core.set_catalog_steps(records.steps(has_conditions));
             let outcome = if may_block { core.commit_blocking() } else { core.commit().await };
             let is_conflict = outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::Conflict);
-            if !(has_conditions && is_conflict && records.yield_to_others().await? && core.resume()) {
-                return outcome.inspect(|outcome| records.committed(outcome));
+            if has_conditions && is_conflict {
+                // If another commit has written a record first, the transaction commits again without that record.
+                let has_yielded = records.yield_to_others().await?;
+                if has_yielded && core.resume() {
+                    continue;
+                }
             }
+            if let Ok(outcome) = &outcome {
+                records.committed(outcome);
+            }
+            return outcome;
         }
     }
 }

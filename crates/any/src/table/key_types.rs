@@ -1,10 +1,29 @@
-//! Compares the names of key types, such as `str,u64`.
+//! Compares the names of key types, such as `str,u64`. `docs/format.md` defines these names:
+//!
+//! ```text
+//! key type = part { "," part }
+//! part     = number | "bool" | "char" | "Uuid" | "[" length "]" | "str" | "bytes" | "?"
+//! number   = ( "u" | "i" | "f" ) bits
+//! ```
+//!
+//! A name expands to a sequence of [`Unit`]s: one for each byte of a part with a fixed length, and one for any other
+//! part. Two types are then compared unit by unit. For example:
+//!
+//! | key type | units |
+//! | --- | --- |
+//! | `str,u16` | `Delimited`, `Number("u16", 0)`, `Number("u16", 1)` |
+//! | `bytes,[2]` | `Delimited`, `Byte`, `Byte` |
+//! | `str,u8,u8` | `Delimited`, `Number("u8", 0)`, `Number("u8", 0)` |
+//!
+//! The second type agrees with both others, because an array shows any number as it is stored. The first and the
+//! third type do not agree, because each would read the bytes as other numbers than were written.
 
 use pentad_engine::TableKey;
 
 /// The name of a type that does not state its encoding.
 pub(super) const UNKNOWN: &str = "?";
 
+/// The smallest piece of a key that a comparison of types looks at.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Unit<'t> {
     /// The byte at this position in a number of this type.
@@ -19,27 +38,51 @@ enum Unit<'t> {
     Rest,
 }
 
+/// Expands the name of a key type to its units.
 fn units(key_type: &str) -> impl Iterator<Item = Unit<'_>> {
-    let last = key_type.matches(',').count();
-    key_type.split(',').enumerate().flat_map(move |(at, part)| {
-        let (unit, count) = first_unit(part, at == last).unwrap_or((Unit::Rest, 1));
-        (0..count).map(move |at| if let Unit::Number(name, _) = unit { Unit::Number(name, at) } else { unit })
+    let last_index = key_type.matches(',').count();
+    key_type.split(',').enumerate().flat_map(move |(index, name)| {
+        let part = Part::parse(name, index == last_index).unwrap_or(Part::ANY_BYTES);
+        (0..part.unit_count).map(move |position| part.unit_at(position))
     })
 }
 
-/// The first unit of a part, and the number of its units. `None` if the part can have any bytes.
-fn first_unit(part: &str, is_last: bool) -> Option<(Unit<'_>, u16)> {
-    Some(match part {
-        "str" | "bytes" if !is_last => (Unit::Delimited, 1),
-        "str" => (Unit::Text, 1),
-        "bool" => (Unit::Number("u8", 0), 1),
-        "char" => (Unit::Number("u32", 0), 4),
-        "Uuid" => (Unit::Byte, 16),
-        _ if let Some(length) = part.strip_prefix('[') => {
-            (Unit::Byte, length.strip_suffix(']')?.parse().ok()?)
+/// The piece of a key type between two commas.
+#[derive(Clone, Copy)]
+struct Part<'t> {
+    first_unit: Unit<'t>,
+    unit_count: u16,
+}
+
+impl<'t> Part<'t> {
+    const ANY_BYTES: Self = Self { first_unit: Unit::Rest, unit_count: 1 };
+
+    /// Returns `None` if the part can have any bytes: for `?`, for `bytes` at the end, and for an unknown name.
+    fn parse(name: &'t str, is_last: bool) -> Option<Self> {
+        let (first_unit, unit_count) = match name {
+            "str" | "bytes" if !is_last => (Unit::Delimited, 1),
+            "str" => (Unit::Text, 1),
+            "bool" => (Unit::Number("u8", 0), 1),
+            "char" => (Unit::Number("u32", 0), 4),
+            "Uuid" => (Unit::Byte, 16),
+            _ if let Some(rest) = name.strip_prefix('[') => {
+                let length = rest.strip_suffix(']')?.parse().ok()?;
+                (Unit::Byte, length)
+            }
+            _ => {
+                let bits: u16 = name.strip_prefix(['u', 'i', 'f'])?.parse().ok()?;
+                (Unit::Number(name, 0), bits / 8)
+            }
+        };
+        Some(Self { first_unit, unit_count })
+    }
+
+    fn unit_at(self, position: u16) -> Unit<'t> {
+        match self.first_unit {
+            Unit::Number(name, _) => Unit::Number(name, position),
+            unit => unit,
         }
-        _ => (Unit::Number(part, 0), part.strip_prefix(['u', 'i', 'f'])?.parse::<u16>().ok()? / 8),
-    })
+    }
 }
 
 /// Whether each type reads the keys of the other as they were written, or as their plain bytes.
@@ -49,6 +92,7 @@ pub(super) fn agree(one: &str, other: &str) -> bool {
     loop {
         match (one.next(), other.next()) {
             (None, None) | (Some(Unit::Rest), _) | (_, Some(Unit::Rest)) => return true,
+            // Text takes the rest of the key, so the other type may have only plain bytes or text from here on.
             (Some(Unit::Text), Some(Unit::Byte)) | (Some(Unit::Byte), Some(Unit::Text)) => {
                 return one.chain(other).all(|unit| matches!(unit, Unit::Byte | Unit::Text));
             }
@@ -59,7 +103,7 @@ pub(super) fn agree(one: &str, other: &str) -> bool {
     }
 }
 
-/// Whether `key` has the form of the type.
+/// Whether `key` has the lengths and delimiters of `key_type`. The key must lack the name of its table.
 pub(super) fn fits(key_type: &str, mut key: &[u8]) -> bool {
     for unit in units(key_type) {
         let is_present = match unit {

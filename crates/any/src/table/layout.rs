@@ -22,7 +22,7 @@ pub(super) struct Layout<K, V> {
     pub(super) table: TableId,
     /// The parts that all keys have before `K`.
     head: Vec<u8>,
-    /// Its codec counts, and its name does not.
+    /// Supplies the codec of the values. Its name is not used, because `table` has the present name.
     pub(super) values: TableDefinition<K, V>,
 }
 
@@ -41,7 +41,7 @@ thread_local! {
 pub(super) struct TransientKey(pub(super) Vec<u8>);
 
 impl TransientKey {
-    /// The same as a drop, which the compiler does not inline.
+    /// Gives the memory back, like a drop. Unlike the drop, the compiler inlines this call.
     #[inline(always)]
     pub(super) fn release(self) {
         keep_spare(&SPARE_KEY, std::mem::take(&mut ManuallyDrop::new(self).0));
@@ -54,6 +54,7 @@ impl Drop for TransientKey {
     }
 }
 
+/// Keeps a small `buffer` for the next call of this thread.
 #[inline(always)]
 fn keep_spare(spare: &'static LocalKey<Cell<Vec<u8>>>, buffer: Vec<u8>) {
     if buffer.capacity() <= 4096 {
@@ -98,13 +99,14 @@ impl<K: TableKey, V> Layout<K, V> {
         Self { table, head: Vec::new(), values: definition }
     }
 
+    /// The stored form of `key`: the name of the table, a zero, the head, and the encoded key.
     pub(super) fn key(&self, key: &K::Given<'_>) -> Vec<u8> {
         let mut bytes = self.start();
         K::write(key, true, &mut bytes);
         bytes
     }
 
-    /// The same in the buffer of this thread.
+    /// The stored form of `key`, in the spare buffer of this thread.
     #[inline]
     pub(super) fn transient_key(&self, key: &K::Given<'_>) -> TransientKey {
         let mut bytes = SPARE_KEY.try_with(Cell::take).unwrap_or_default();
@@ -164,7 +166,7 @@ impl<K: TableKey, V: Serialize> Layout<K, V> {
         Ok((key, value.map_err(|error| Error::wrap(ErrorKind::InvalidInput, error))?))
     }
 
-    /// The same in the buffers of this thread, for a caller that copies the row.
+    /// Encodes a row in the spare buffers of this thread, and lends it to `copy`.
     #[inline]
     pub(super) fn with_row(
         &self,

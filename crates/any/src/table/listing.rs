@@ -54,14 +54,15 @@ pub async fn tables_in(view: &dyn View, namespace: &str, range: &KeyRange) -> Re
     let Some(catalog) = view.namespace(CATALOG).await? else { return Ok(tables) };
     let name_offset = catalog_key(namespace, b"").len();
     // The name of a table ends with the first NUL.
-    let shared = range.common_prefix().split_inclusive(|byte| *byte == 0).next().unwrap_or_default();
-    let mut records = catalog.scan(Scan::new(KeyRange::prefix(catalog_key(namespace, shared))));
-    // One seek passes any number of dropped tables.
+    let name_prefix = range.common_prefix().split_inclusive(|byte| *byte == 0).next().unwrap_or_default();
+    let mut records = catalog.scan(Scan::new(KeyRange::prefix(catalog_key(namespace, name_prefix))));
+    // The key that the last seek has found. One seek passes any number of dropped tables.
     let mut next_key = Bytes::new();
     while let Some(record) = records.try_next().await? {
         let (key, key_type) = record.into_pair();
         let start = &key[name_offset..];
         if next_key < start {
+            // Seeks the first key of `range` from the start of this table on.
             let mut rest = range.clone();
             if (range.start.clone(), Bound::<Bytes>::Unbounded).contains(&key.slice(name_offset..)) {
                 rest.start = Bound::Included(key.slice(name_offset..));
@@ -70,7 +71,9 @@ pub async fn tables_in(view: &dyn View, namespace: &str, range: &KeyRange) -> Re
             let Some(row) = rows.try_next().await? else { break };
             next_key = row.key;
         }
-        if let Some(name) = start.strip_suffix(&[0]).filter(|_| next_key.starts_with(start)) {
+        if let Some(name) = start.strip_suffix(&[0])
+            && next_key.starts_with(start)
+        {
             let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
             tables.push(TableInfo { name: text(name), key_type: text(&key_type) });
         }

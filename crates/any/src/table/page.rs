@@ -36,6 +36,7 @@ impl PageRequest {
         Self { is_reverse: !self.is_reverse, ..self }
     }
 
+    /// The scan of `range` for this page, and the decoded token.
     fn into_parts(self, range: KeyRange) -> Result<(Scan, Option<Vec<u8>>)> {
         let invalid = |text| Error::new(ErrorKind::InvalidInput, text);
         if self.limit == 0 {
@@ -74,7 +75,7 @@ macro_rules! pages {
                     self.page_of(self.layout.range(&bounds), request).await
                 }
 
-                /// The same for the rows whose keys begin with `head`.
+                /// One page of the rows whose keys begin with `head`. The rules of `page` apply.
                 pub async fn page_prefix(
                     &self,
                     head: K::Head<'_>,

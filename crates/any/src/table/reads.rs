@@ -30,7 +30,7 @@ pub struct TableRange<K, V> {
     state: State,
 }
 
-/// The check of the key type.
+/// The progress of the check of the key type, which precedes the first row.
 enum State {
     Checking(Check),
     Accepted,

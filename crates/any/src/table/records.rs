@@ -9,24 +9,25 @@ use futures_util::{FutureExt as _, TryStreamExt as _};
 use pentad_keyspace::tables::{CATALOG, TableId};
 use pentad_keyspace::{At, Batch, Bytes, Expect, Keyspace, Outcome, Result, Step, View};
 
-use super::catalog::{Access, read_record, wrong_type};
-use super::checks::keys_of;
+use super::catalog::{read_record, wrong_type};
+use super::checks::{UncheckedWrite, keys_of};
 use super::key_types::agree;
 use crate::store::Shared;
 
-/// The drop follows the commit, and makes the catalog read the records again.
+/// The records that one commit adds to the catalog. Drop it after the commit: the drop makes the catalog read these
+/// records again.
 pub(super) struct NewRecords {
     shared: Arc<Shared>,
     keyspace: Arc<dyn Keyspace>,
     records: Vec<Record>,
-    /// The sequence of that commit, or 0. A follower learns it before its own copy has the commit.
+    /// The sequence of the commit, or 0 before it. A follower learns this sequence before its replica has the commit.
     sequence: u64,
 }
 
 struct Record {
     key: Vec<u8>,
     table: TableId,
-    /// The state that it replaces; `None` once another commit has recorded a type that agrees.
+    /// The state that the record replaces; `None` once another commit has recorded a type that agrees.
     former: Option<Expect>,
 }
 
@@ -44,11 +45,12 @@ impl NewRecords {
         shared: &Arc<Shared>,
         keyspace: &Arc<dyn Keyspace>,
         view: &dyn View,
-        accesses: Vec<(Access<'_>, bool)>,
+        writes: Vec<UncheckedWrite<'_>>,
         is_written: &(dyn Fn(&str, &Bytes) -> bool + Sync),
     ) -> Result<Self> {
         let mut records = Vec::<Record>::new();
-        for (access, may_replace) in accesses {
+        for UncheckedWrite { access, may_replace } in writes {
+            // The first stored key of the table that the commit does not replace.
             let old_key = async {
                 let Some(view) = view.namespace(access.namespace).await? else { return Ok(None) };
                 let keys = view.scan(keys_of(access.table)).map_ok(|row| row.key);
@@ -73,6 +75,7 @@ impl NewRecords {
         self.records.iter().filter(|record| record.former.is_some()).count()
     }
 
+    /// The steps that write the records. With conditions, they fail if another commit has changed a record.
     pub(super) fn steps(&self, has_conditions: bool) -> Vec<Step> {
         let mut batch = Batch::new();
         for Record { key, table, former } in &self.records {
@@ -99,7 +102,8 @@ impl NewRecords {
         for Record { key, table, former } in self.records.iter_mut().filter(|record| record.former.is_some())
         {
             let recorded = read_record(&*view, key).await?.map(|(recorded, _)| recorded);
-            if *former == Some(recorded.clone().map_or(Expect::Absent, |text| Expect::Value(text.into()))) {
+            let present = recorded.clone().map_or(Expect::Absent, |text| Expect::Value(text.into()));
+            if *former == Some(present) {
                 continue;
             }
             if let Some(other) = recorded.filter(|recorded| !agree(recorded, table.key_type)) {
@@ -110,6 +114,7 @@ impl NewRecords {
         Ok(self.count() < count)
     }
 
+    /// Notes the sequence of the commit, and drops the records.
     pub(super) fn committed(mut self, outcome: &Outcome) {
         self.sequence = outcome.sequence.unwrap_or(0);
     }

@@ -49,7 +49,7 @@ impl<K: TableKey, V: DeserializeOwned> Table<&AsyncStore, K, V> {
         self.watch_of(self.layout.start(), from.into()).await
     }
 
-    /// The same for the rows whose keys begin with `head`.
+    /// The changes of the rows whose keys begin with `head`, from a retained commit on, or from now on.
     pub async fn watch_prefix(
         &self,
         head: K::Head<'_>,
@@ -70,7 +70,7 @@ impl<K: TableKey, V: DeserializeOwned> Table<&Store, K, V> {
         pentad_keyspace::wait(self.inner().watch(from)).map(TableWatch::into_blocking)
     }
 
-    /// The same for the rows whose keys begin with `head`.
+    /// The changes of the rows whose keys begin with `head`, from a retained commit on, or from now on.
     pub fn watch_prefix(
         &self,
         head: K::Head<'_>,
@@ -82,8 +82,9 @@ impl<K: TableKey, V: DeserializeOwned> Table<&Store, K, V> {
 
 impl<W, K: TableKey, V: DeserializeOwned> TableWatch<W, K, V> {
     fn decode(&self, event: Event) -> Result<TableEvent<K::Read, V>> {
+        let Self(_, layout) = self;
         let change = |key: &[u8], value| {
-            Ok(TableChange { key: self.1.read_key(key)?, value: self.1.read_optional(key, value)? })
+            Ok(TableChange { key: layout.read_key(key)?, value: layout.read_optional(key, value)? })
         };
         match event {
             Event::Commit(commit) => {
@@ -120,7 +121,8 @@ impl<K, V> TableWatch<AsyncWatch, K, V> {
     }
 
     fn into_blocking(self) -> TableWatch<Watch, K, V> {
-        TableWatch(self.0.0, self.1)
+        let Self(watch, layout) = self;
+        TableWatch(watch.0, layout)
     }
 }
 

@@ -82,7 +82,7 @@ with_blocking!(
             Ok(self.place.commit(batch).await?.deleted)
         }
 
-        /// The same for the rows whose keys begin with `head`.
+        /// Deletes the rows whose keys begin with `head`, and returns their number.
         pub async fn delete_prefix(&self, head: K::Head<'_>) -> Result<u64> {
             let mut batch = Batch::new();
             self.in_batch(&mut batch).delete_prefix(head);
@@ -141,7 +141,7 @@ macro_rules! writing {
                 self.put_expiring(key, value, Expiry::Never)
             }
 
-            /// The same with a deadline.
+            /// Stores a row with a deadline at the commit. It refuses the same rows as `put`.
             pub fn put_expiring(
                 &mut self,
                 key: K::Given<'_>,
@@ -181,7 +181,7 @@ macro_rules! writing {
                 self
             }
 
-            /// The same for the rows whose keys begin with `head`.
+            /// Deletes the rows whose keys begin with `head` at the commit.
             pub fn delete_prefix(&mut self, head: K::Head<'_>) -> &mut Self {
                 self.place.note_table_write(&self.layout.table, false);
                 self.place.delete_range(KeyRange::prefix(self.layout.prefix(&head)));

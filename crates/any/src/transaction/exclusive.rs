@@ -72,6 +72,7 @@ impl AsyncStore {
         begun
     }
 
+    /// The names in `others`, and the name of this handle's namespace.
     fn names_with(&self, others: &[&str]) -> Vec<String> {
         others.iter().copied().chain([self.keyspace().name()]).map(str::to_owned).collect()
     }

@@ -1,7 +1,8 @@
 //! `Holders`: keeps a thread or a task from waiting for ever while it holds a lock.
 //!
-//! The caller that has used a transaction last may be innocent: a pool runs other work on the same thread, and a task
-//! may join several futures. So such a caller waits here, and fails only if the transactions stay idle.
+//! A caller that writes outside of its own exclusive transaction would wait for itself. But the caller that has used a
+//! transaction last need not be its holder: a pool runs other work on the same thread, and a task may join several
+//! futures. So such a caller waits here, and fails only if the transactions stay idle.
 //!
 //! Invariant: the write has not entered a queue yet, so its failure has a known outcome.
 
@@ -17,7 +18,8 @@ use std::time::{Duration, Instant};
 use pentad_keyspace::turns::{Lease, Observer};
 use pentad_keyspace::{Error, ErrorKind, Result};
 
-/// Longer than a slow call to another service, which a holder may await.
+/// A wait fails once its transactions have been idle for this time. It is longer than a slow call to another service,
+/// which a holder may await.
 const IDLE_TIME_MAX: Duration = Duration::from_millis(if cfg!(test) { 100 } else { 30_000 });
 const CHECK_PERIOD: Duration = Duration::from_millis(250);
 
@@ -86,16 +88,19 @@ impl Holders {
         Box::pin(self.wait(own, awaited, blocks_thread)).await
     }
 
-    fn observe(&self, counts: impl Fn(&Lock) -> bool) -> Vec<Observer> {
+    /// Begins to measure the idle time of the locks that `is_selected` accepts.
+    fn observe(&self, is_selected: impl Fn(&Lock) -> bool) -> Vec<Observer> {
         let state = self.state();
         state
             .locks
             .iter()
-            .filter(|lock| counts(lock))
+            .filter(|lock| is_selected(lock))
             .map(|lock| Observer::new(&lock.lease, Instant::now()))
             .collect()
     }
 
+    /// Waits until the caller has none of its `own` locks any more, or all `awaited` locks have ended. Fails if all of
+    /// these locks stay idle.
     async fn wait(
         self: &Arc<Self>,
         mut own: Vec<Observer>,
@@ -111,7 +116,8 @@ impl Holders {
             }
             let now = Instant::now();
             let idle_time_max = state.idle_time_max.unwrap_or(IDLE_TIME_MAX);
-            if own.iter_mut().chain(&mut awaited).map(|it| it.idle_time(now)).min() >= Some(idle_time_max) {
+            let idle_time = own.iter_mut().chain(&mut awaited).map(|it| it.idle_time(now)).min();
+            if idle_time >= Some(idle_time_max) {
                 let text = "this thread or task has an open `begin_write`; write through that transaction, or end it first";
                 return Poll::Ready(Err(Error::new(ErrorKind::Locked, text)));
             }
@@ -127,7 +133,7 @@ impl Holders {
         .await
     }
 
-    /// A thread, because the caller may have no runtime.
+    /// Wakes all waiters after [`CHECK_PERIOD`]. It uses a thread, because the caller may have no runtime.
     fn start_timer(self: &Arc<Self>) -> Result<()> {
         let holders = Arc::clone(self);
         thread::Builder::new().name("pentad-holders".to_owned()).spawn(move || {
@@ -137,13 +143,16 @@ impl Holders {
         Ok(())
     }
 
+    /// Applies `change`, and then wakes all waiters.
     fn change(&self, change: impl FnOnce(&mut State)) {
         let mut state = self.state();
         change(&mut state);
         self.count.store(state.locks.len(), Relaxed);
         let wakers = std::mem::take(&mut state.wakers);
         drop(state);
-        wakers.into_iter().for_each(Waker::wake);
+        for waker in wakers {
+            waker.wake();
+        }
     }
 }
 

@@ -23,6 +23,7 @@ pub(crate) struct OpenWatches {
     is_only_writer: bool,
 }
 
+/// The state of one watch, which its stream shares with the list of open watches.
 #[derive(Default)]
 struct SharedState {
     state: Mutex<State>,
@@ -33,7 +34,7 @@ struct SharedState {
 struct State {
     /// `None` during the opening, and after the end.
     source: Option<Source>,
-    /// The position after the end.
+    /// The commit at which another watch can resume, once `source` is released.
     end_position: u64,
     /// Items that come before those of the source, each with the position before it.
     buffered: VecDeque<(u64, Result<Event>)>,
@@ -122,6 +123,7 @@ impl State {
         // A directory reports its own close.
         if !self.is_closed || keyspace.files().is_some() {
             match (events.poll_next_unpin(context), self.last_sequence) {
+                // The writer is gone, and the watch has reported its last commit.
                 (Poll::Pending, Some(last)) if events.resume_at() > last => {}
                 (Poll::Ready(None), _) => {
                     self.release_source();
