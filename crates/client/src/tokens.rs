@@ -92,7 +92,7 @@ impl<C: Caller + Clone> Tokens<C> {
     ///
     /// # Errors
     ///
-    /// The failure of the caller.
+    /// If the [`Caller`] fails.
     pub async fn revoke(&self, id: &str) -> Result<bool, Failure> {
         let mut batch = Batch::new();
         batch.delete(id);

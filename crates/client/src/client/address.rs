@@ -12,7 +12,7 @@ use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Request, Status};
 
 /// Timeout for establishing a connection.
-const CONNECT: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Interval and least timeout of the keep-alive on a connection that waits for a response. It detects a node that
 /// disappears silently, for example when its machine loses the network.
@@ -60,17 +60,19 @@ impl Dialer {
         self.route_with(address, CALL_WINDOWS)
     }
 
-    /// The same with other windows.
+    /// A connection to the node at `address` with the flow-control `windows`, established at the first request.
     pub(super) fn route_with(&self, address: &str, windows: Windows) -> Result<Route, Failure> {
         let bearer = Bearer(self.credentials.clone());
         let channel = match &self.credentials {
-            None => endpoint(address, windows, self.ping_timeout())?.connect_timeout(CONNECT).connect_lazy(),
+            None => endpoint(address, windows, self.ping_timeout())?
+                .connect_timeout(CONNECT_TIMEOUT)
+                .connect_lazy(),
             Some(credentials) => {
                 let address = address.strip_prefix("https://").unwrap_or(address);
                 let origin = Uri::try_from(format!("https://{address}"));
                 let origin = origin
                     .map_err(|error| Failure::invalid(format!("{address:?} is not an address: {error}")))?;
-                let connector = Connector::new(Arc::clone(credentials), None, CONNECT);
+                let connector = Connector::new(Arc::clone(credentials), None, CONNECT_TIMEOUT);
                 endpoint(address, windows, self.ping_timeout())?
                     .origin(origin)
                     .connect_with_connector_lazy(connector)

@@ -20,20 +20,26 @@ pub(super) struct Attempts {
     maybe_applied: bool,
     /// The attempts that were sent and got no answer in time.
     timeouts: u32,
+    /// The failure of the most recent attempt.
     pub(super) last: Option<Failure>,
     pub(super) backoff: Backoff,
 }
 
 impl Attempts {
-    /// No attempts yet.
+    /// The state of a call before its first attempt.
     pub(super) fn new(is_write: bool) -> Self {
         Self { is_write, ..Self::default() }
     }
 
-    /// The time for the next attempt, if the first one had `first`. It doubles from the third attempt on, because
-    /// the repetitions themselves can keep a leader too busy to answer.
-    pub(super) fn patience(&self, first: Duration) -> Duration {
+    /// The timeout of the next attempt. It equals `first`, and doubles with the second timeout and each further one,
+    /// because the repetitions themselves can keep a leader too busy to answer.
+    pub(super) fn timeout(&self, first: Duration) -> Duration {
         first.saturating_mul(2_u32.saturating_pow(self.timeouts.saturating_sub(1)))
+    }
+
+    /// Whether the last attempt failed because of an overload.
+    pub(super) fn was_overloaded(&self) -> bool {
+        self.last.as_ref().is_some_and(|last| last.kind() == FailureKind::Overloaded)
     }
 
     /// Judges an attempt. Returns the result of the call, or `None` if another attempt is needed.
@@ -77,29 +83,29 @@ impl Attempts {
     /// number of an applied one returns the first result, so these refusals hold for every attempt. All other
     /// refusals depend on the node or the moment.
     fn settle(&self, mut failure: Failure) -> Failure {
-        let is_of_the_write = matches!(
+        let holds_for_every_attempt = matches!(
             failure.kind(),
             FailureKind::InvalidInput
                 | FailureKind::LimitExceeded
                 | FailureKind::KeyNotFound
                 | FailureKind::WrongType
         );
-        failure.outcome_unknown |= self.is_write && self.maybe_applied && !is_of_the_write;
+        failure.outcome_unknown |= self.is_write && self.maybe_applied && !holds_for_every_attempt;
         failure
     }
 
     /// The failure of a call that has reached its deadline.
     pub(super) fn give_up(self, deadline: Duration) -> Failure {
         let last = self.last.unwrap_or_default();
-        let within = format!("no answer within {} ms; the last attempt: {last}", deadline.as_millis());
+        let text = format!("no answer within {} ms; the last attempt: {last}", deadline.as_millis());
         if self.is_write && self.maybe_applied {
-            return Failure { leader: last.leader, ..Failure::unknown_outcome(within) };
+            return Failure { leader: last.leader, ..Failure::unknown_outcome(text) };
         }
         if self.maybe_applied {
-            return Failure { leader: last.leader, ..Failure::new(FailureKind::TimedOut, within) };
+            return Failure { leader: last.leader, ..Failure::new(FailureKind::TimedOut, text) };
         }
         let kind = last.kind();
-        let failure = Failure { outcome_unknown: false, ..Failure::new(kind, within) };
+        let failure = Failure { outcome_unknown: false, ..Failure::new(kind, text) };
         Failure { code: last.code, leader: last.leader, ..failure }.with_retry_after_ms(1_000)
     }
 }
@@ -211,7 +217,7 @@ mod tests {
         let mut attempts = Attempts::new(true);
         for seconds in [3, 3, 6, 12, 24] {
             assert!(attempts.judge(lost()).is_none());
-            assert_eq!(attempts.patience(Duration::from_secs(3)).as_secs(), seconds);
+            assert_eq!(attempts.timeout(Duration::from_secs(3)).as_secs(), seconds);
             let silent = Unanswered::MaybeSent(Failure::new(FailureKind::TimedOut, ""));
             assert!(attempts.judge(Err(silent)).is_none());
         }

@@ -36,7 +36,8 @@ impl Background {
                 Err(error) => _ = started.send(Err(error)),
             }
         });
-        let handle = thread.and_then(|_| handle.recv().map_err(std::io::Error::other)?).map_err(|error| {
+        let received = thread.and_then(|_| handle.recv().map_err(std::io::Error::other)?);
+        let handle = received.map_err(|error| {
             Failure::new(FailureKind::Io, format!("cannot start the thread of the client: {error}"))
         })?;
         Ok(Self { handle, _running: running })
@@ -80,7 +81,7 @@ impl Client {
                     self.inner.known_nodes.twin()?
                 };
                 let mut twin = Inner::new(self.inner.settings.clone(), known_nodes, Some(background))?;
-                twin.is_split = Arc::clone(&self.inner.is_split);
+                twin.cluster_conflict = Arc::clone(&self.inner.cluster_conflict);
                 twin.serves_bucket = self.inner.serves_bucket.clone();
                 twin.seen = Arc::clone(&self.inner.seen);
                 twin.written = Arc::clone(&self.inner.written);

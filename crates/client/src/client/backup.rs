@@ -43,7 +43,8 @@ impl BackupStream {
             match stream.piece().await? {
                 Some(Piece::Record(bytes)) => record.extend_from_slice(&bytes),
                 Some(Piece::RecordEnd(end)) if end.checksum == crc32fast::hash(&record) => {
-                    (stream.record, stream.cluster_id) = (record.freeze(), end.cluster_id);
+                    stream.record = record.freeze();
+                    stream.cluster_id = end.cluster_id;
                     return Ok(stream);
                 }
                 _ => return Err(Failure::malformed("the record of the backup is incomplete")),
@@ -89,6 +90,10 @@ impl BackupStream {
             }
             Some(_) => Err(Failure::malformed("a piece of the backup fails its checksum")),
         });
-        next.inspect_err(|failure| (self.asking, self.answers) = (None, Err(failure.clone())))
+        if let Err(failure) = &next {
+            self.asking = None;
+            self.answers = Err(failure.clone());
+        }
+        next
     }
 }

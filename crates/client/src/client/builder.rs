@@ -148,7 +148,8 @@ mod tests {
     /// Regression: a builder that set only a deadline lost the certificates of the environment.
     #[test]
     fn only_explicit_security_replaces_the_default() {
-        let (builder, default) = (Client::builder().deadline(Duration::ZERO), Security::new().certs("certs"));
+        let builder = Client::builder().deadline(Duration::ZERO);
+        let default = Security::new().certs("certs");
         assert_eq!(builder.clone().default_security(default.clone()).security, Some(default.clone()));
         assert_eq!(
             builder.security(Security::new()).default_security(default).security,

@@ -31,7 +31,7 @@ const SEND_BYTES_MAX: usize = 1 << 20;
 
 /// A node runs this many calls of a stream at once. Further ones would age in its buffers.
 const IN_FLIGHT_MAX: usize = 4_096;
-/// The part of them for writes without a turn.
+/// The most writes without a turn that are in flight at once.
 const WRITES_IN_FLIGHT_MAX: usize = IN_FLIGHT_MAX / 2;
 
 /// A call waiting to be sent.
@@ -76,7 +76,7 @@ impl Lost {
 #[derive(Debug)]
 pub(super) struct CallStream {
     queue: mpsc::UnboundedSender<Queued>,
-    waiting: Arc<Waiting>,
+    in_flight: Arc<InFlight>,
 }
 
 #[derive(Debug)]
@@ -85,8 +85,23 @@ struct Queued {
     answer: oneshot::Sender<Answer>,
     /// After this time, the node would have too little time for the call.
     send_by: Instant,
-    /// The stream sets it to send the call, or the caller to withdraw it. The first one wins.
+    /// The stream sets this flag to send the call, and the caller sets it to withdraw the call. The first one wins.
     is_taken: Arc<AtomicBool>,
+}
+
+impl Queued {
+    /// Claims the call for the stream. Returns false if the call is late, or if its caller has given up.
+    /// The release of a view is always sent.
+    fn claim_for_sending(&self, now: Instant) -> bool {
+        if is_release(&self.call.kind) {
+            return true;
+        }
+        if self.answer.is_closed() || now > self.send_by {
+            return false;
+        }
+        let was_withdrawn = self.is_taken.swap(true, Ordering::AcqRel);
+        !was_withdrawn
+    }
 }
 
 /// The caller's side of a queued call.
@@ -100,14 +115,14 @@ impl CallStream {
     /// cluster.
     pub(super) async fn open(route: Route, cluster_id: Bytes) -> Result<Self, Failure> {
         let (queue, queued) = mpsc::unbounded_channel();
-        let waiting = Arc::new(Waiting::default());
+        let in_flight = Arc::new(InFlight::default());
         let first = Some(Calls { cluster_id, ..Calls::default() });
         let outgoing = Outgoing {
             queued,
-            held: None,
+            overflow: None,
             parked: VecDeque::new(),
             writes: Arc::default(),
-            waiting: Arc::clone(&waiting),
+            in_flight: Arc::clone(&in_flight),
             number: 0,
             first,
         };
@@ -115,8 +130,8 @@ impl CallStream {
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
         let replies = client.exchange(outgoing).await.map_err(failure_of_request)?.into_inner();
-        tokio::spawn(read(replies, Arc::clone(&waiting)));
-        Ok(Self { queue, waiting })
+        tokio::spawn(read(replies, Arc::clone(&in_flight)));
+        Ok(Self { queue, in_flight })
     }
 
     /// Whether calls can still be sent.
@@ -128,6 +143,7 @@ impl CallStream {
     pub(super) fn send(&self, call: Outbound) -> Result<Pending, Box<Outbound>> {
         let (answer, answered) = oneshot::channel();
         let is_taken = Arc::default();
+        // A call that is still queued after three quarters of its time is not sent.
         let send_by = call.due - (call.due - Instant::now()) / 4;
         match self.queue.send(Queued { call, answer, send_by, is_taken: Arc::clone(&is_taken) }) {
             Ok(()) => Ok(Pending { answer: answered, is_taken }),
@@ -141,7 +157,7 @@ impl CallStream {
         let was_sent = is_taken.swap(true, Ordering::AcqRel);
         if was_sent {
             // The next attempt needs the permit.
-            let mut state = self.waiting.state();
+            let mut state = self.in_flight.state();
             state.calls.retain(|_, sent| !sent.answer.is_closed());
             state.wake_sender();
         }
@@ -151,33 +167,36 @@ impl CallStream {
 
 /// The calls that wait for a reply, by number.
 #[derive(Debug, Default)]
-struct Waiting {
-    state: Mutex<WaitingState>,
+struct InFlight {
+    state: Mutex<InFlightState>,
 }
 
 #[derive(Debug)]
 struct Sent {
     answer: oneshot::Sender<Answer>,
     _permit: OwnedSemaphorePermit,
+    /// Counts a write without a turn against [`WRITES_IN_FLIGHT_MAX`].
     _write: Option<Arc<()>>,
 }
 
 #[derive(Debug, Default)]
-struct WaitingState {
+struct InFlightState {
     calls: HashMap<u64, Sent>,
     lost: Option<Lost>,
     /// Set while the stream waits because too many calls are in flight.
     sender: Option<Waker>,
 }
 
-impl WaitingState {
+impl InFlightState {
     fn wake_sender(&mut self) {
-        self.sender.take().into_iter().for_each(Waker::wake);
+        if let Some(sender) = self.sender.take() {
+            sender.wake();
+        }
     }
 }
 
-impl Waiting {
-    fn state(&self) -> MutexGuard<'_, WaitingState> {
+impl InFlight {
+    fn state(&self) -> MutexGuard<'_, InFlightState> {
         // No change of the state can panic halfway.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -207,19 +226,20 @@ impl Waiting {
 struct Outgoing {
     queued: mpsc::UnboundedReceiver<Queued>,
     /// A call that did not fit into the previous message.
-    held: Option<Queued>,
+    overflow: Option<Queued>,
     /// The writes beyond [`WRITES_IN_FLIGHT_MAX`], which later calls pass.
     parked: VecDeque<Queued>,
     /// Each write without a turn holds a clone while it is in flight.
     writes: Arc<()>,
-    waiting: Arc<Waiting>,
+    in_flight: Arc<InFlight>,
     /// The number of the last call.
     number: u64,
     /// Sent with the first message: the id of the cluster.
     first: Option<Calls>,
 }
 
-/// The step of an upload changes no key, and the holder of a turn may need it.
+/// Whether a call is a write that a node may hold back until a turn ends. The step of an upload is not held back:
+/// it changes no key, and the holder of a turn may need it.
 pub(super) fn may_wait_for_turn(kind: &call::Kind) -> bool {
     let call::Kind::Write(request) = kind else { return false };
     let first = request.write.as_ref().and_then(|write| write.operations.first()?.kind.as_ref());
@@ -230,7 +250,10 @@ impl Outgoing {
     /// The next call that may leave. Writes keep their order.
     fn poll_call(&mut self, context: &mut Context<'_>) -> Poll<Option<Queued>> {
         let takes_writes = Arc::strong_count(&self.writes) <= WRITES_IN_FLIGHT_MAX;
-        if let Some(next) = self.held.take().or_else(|| takes_writes.then(|| self.parked.pop_front())?) {
+        if let Some(next) = self.overflow.take() {
+            return Poll::Ready(Some(next));
+        }
+        if takes_writes && let Some(next) = self.parked.pop_front() {
             return Poll::Ready(Some(next));
         }
         loop {
@@ -250,24 +273,25 @@ impl Stream for Outgoing {
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Calls>> {
         let this = &mut *self;
-        let (mut calls, mut bytes) = (this.first.clone().unwrap_or_default(), 0);
-        let waiting = Arc::clone(&this.waiting);
+        let mut calls = this.first.clone().unwrap_or_default();
+        let mut bytes = 0;
+        let in_flight = Arc::clone(&this.in_flight);
         let now = Instant::now();
         loop {
-            let mut state = waiting.state();
+            let mut state = in_flight.state();
             if state.calls.len() >= IN_FLIGHT_MAX {
                 state.sender = Some(context.waker().clone());
                 break;
             }
             match this.poll_call(context) {
                 Poll::Ready(Some(next)) if bytes > 0 && bytes + next.call.bytes > SEND_BYTES_MAX => {
-                    this.held = Some(next);
+                    this.overflow = Some(next);
                     break;
                 }
-                Poll::Ready(Some(Queued { call, answer, send_by, is_taken })) => {
-                    let is_wanted =
-                        || !answer.is_closed() && now <= send_by && !is_taken.swap(true, Ordering::AcqRel);
-                    if !is_release(&call.kind) && !is_wanted() {
+                Poll::Ready(Some(next)) => {
+                    let may_send = next.claim_for_sending(now);
+                    let Queued { call, answer, .. } = next;
+                    if !may_send {
                         let _not_waited_for = answer.send(Err(Lost::Late));
                         continue;
                     }
@@ -298,13 +322,13 @@ impl Stream for Outgoing {
 }
 
 /// Delivers replies until the stream ends.
-async fn read(mut replies: Streaming<Replies>, waiting: Arc<Waiting>) {
+async fn read(mut replies: Streaming<Replies>, in_flight: Arc<InFlight>) {
     let lost = loop {
         match replies.message().await {
-            Ok(Some(some)) => waiting.answer(some),
+            Ok(Some(message)) => in_flight.answer(message),
             Ok(None) => break Lost::Broken("the node closed the stream".to_owned()),
             Err(status) => break Lost::of(status),
         }
     };
-    waiting.lose(lost);
+    in_flight.lose(lost);
 }

@@ -22,12 +22,12 @@ use super::address::Route;
 use super::attempts::is_retryable;
 use super::backoff::Backoff;
 use super::backup::BackupStream;
-use super::discovery::status;
+use super::discovery::{status, status_with_link};
 use super::handle::Client;
 use super::link::Link;
 
 /// How long the client looks for a leader. A cluster with a majority elects one within this time.
-const LEADER_MAX: Duration = Duration::from_secs(12);
+const LEADER_SEARCH_MAX: Duration = Duration::from_secs(12);
 
 /// The cluster as a client sees it.
 #[derive(Clone, Copy, Debug)]
@@ -43,7 +43,7 @@ impl<'c> Cluster<'c> {
     /// The status of every known node by address, or the failure of a node that does not respond.
     pub async fn status(self) -> Vec<(String, Result<StatusResponse, Failure>)> {
         let links = self.client.inner.known_nodes.links();
-        let answered = futures_util::future::join_all(links.into_iter().map(status)).await;
+        let answered = futures_util::future::join_all(links.into_iter().map(status_with_link)).await;
         answered
             .into_iter()
             .map(|(link, answered)| (link.address().to_owned(), answered.map(Into::into)))
@@ -63,7 +63,7 @@ impl<'c> Cluster<'c> {
     ///
     /// # Errors
     ///
-    /// The same.
+    /// If the node does not respond within three seconds.
     pub async fn full_status_of(self, address: &str) -> Result<latest::StatusResponse, Failure> {
         self.complete_status_of(address).await.map(Into::into)
     }
@@ -72,15 +72,17 @@ impl<'c> Cluster<'c> {
     #[doc(hidden)]
     pub async fn complete_status_of(self, address: &str) -> Result<complete::StatusResponse, Failure> {
         let known = self.client.inner.known_nodes.links().into_iter().find(|link| link.address() == address);
-        let link = known
-            .map_or_else(|| Link::new(address, &self.client.inner.known_nodes.dialer).map(Arc::new), Ok)?;
-        status(link).await.1
+        let link = match known {
+            Some(link) => link,
+            None => Arc::new(Link::new(address, &self.client.inner.known_nodes.dialer)?),
+        };
+        status(&link).await
     }
 
     /// The complete status of the leader, or of another node if the leader is out of reach.
     #[doc(hidden)]
     pub async fn status_of_leader(self) -> Result<complete::StatusResponse, Failure> {
-        status(self.client.inner.known_nodes.leader_or_next()).await.1
+        status(&self.client.inner.known_nodes.leader_or_next()).await
     }
 
     /// The ids that the cluster had before its recoveries, according to the nodes that respond. Its backups
@@ -88,10 +90,11 @@ impl<'c> Cluster<'c> {
     pub async fn former_ids(self) -> Vec<[u8; 16]> {
         let links = self.client.inner.known_nodes.links();
         // A node of an older version knows no former ids, so those of all nodes count.
-        let answered = futures_util::future::join_all(links.into_iter().map(status)).await;
-        let ids =
-            answered.into_iter().flat_map(|(_, status)| status).flat_map(|status| status.former_cluster_ids);
-        Vec::from_iter(BTreeSet::from_iter(ids.filter_map(|id| id[..].try_into().ok())))
+        let answered = futures_util::future::join_all(links.into_iter().map(status_with_link)).await;
+        let statuses = answered.into_iter().filter_map(|(_, status)| status.ok());
+        let ids = statuses.flat_map(|status| status.former_cluster_ids);
+        let distinct: BTreeSet<[u8; 16]> = ids.filter_map(|id| id[..].try_into().ok()).collect();
+        Vec::from_iter(distinct)
     }
 
     /// The present members.
@@ -107,7 +110,7 @@ impl<'c> Cluster<'c> {
     ///
     /// # Errors
     ///
-    /// The same.
+    /// If no node responds within the client's deadline.
     pub async fn health(self) -> Result<latest::MembersResponse, Failure> {
         self.complete_health().await.map(Into::into)
     }
@@ -218,7 +221,8 @@ impl<'c> Cluster<'c> {
         self.backup_round_from(address, "", 0).await
     }
 
-    /// The same for a round of the continuous backup `name`. The node keeps its log from the segment `copied` on.
+    /// Makes the node at `address` take a backup for one round of the continuous backup `name`. The node keeps its
+    /// log from the segment `copied` on.
     #[doc(hidden)]
     pub async fn backup_round_from(
         self,
@@ -255,14 +259,14 @@ impl<'c> Cluster<'c> {
             };
             let pause = backoff.next();
             let is_refused = matches!(failure.kind(), FailureKind::NotLeader | FailureKind::Stopped);
-            let is_leaderless = failure.leader.is_none() && begun.elapsed() >= LEADER_MAX;
+            let is_leaderless = failure.leader.is_none() && begun.elapsed() >= LEADER_SEARCH_MAX;
             let may_retry = (is_refused || never_left) && !failure.outcome_unknown && !is_leaderless;
             if !may_retry || Instant::now() + pause >= until {
                 let message = format!("{}: {}", link.address(), failure.message);
                 return Err(advised(Failure { message, ..failure }));
             }
             if !self.client.inner.known_nodes.learn_leader(failure.leader.as_ref()) {
-                link.rest();
+                link.back_off();
                 self.client.inner.search_leader();
                 sleep(pause.max(Duration::from_millis(20))).await;
             }

@@ -22,9 +22,9 @@ use super::known_nodes::KnownNodes;
 use super::link::Link;
 
 /// How long to wait for the other nodes after the first response, to check that they belong to one cluster.
-const OTHERS: Duration = Duration::from_millis(250);
+const OTHER_NODES_WAIT: Duration = Duration::from_millis(250);
 /// Timeout for a request about status or members.
-const ASK: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Connects to the cluster that the nodes at `addresses` belong to.
 pub(super) async fn connect(
@@ -36,8 +36,8 @@ pub(super) async fn connect(
     let deadline = builder.deadline;
     let inner = Inner::new(builder, KnownNodes::new(addresses, dialer)?, background)?;
     let client = Client::of(Arc::new(inner), deadline);
-    let mut asked: Asked =
-        client.inner.known_nodes.links().into_iter().map(|link| status(link).boxed()).collect();
+    let mut asked: StatusRequests =
+        client.inner.known_nodes.links().into_iter().map(|link| status_with_link(link).boxed()).collect();
     let mut failures = Vec::new();
     // The first responding node that belongs to a cluster, or else the first responding node.
     let mut found: Option<(Arc<Link>, StatusResponse)> = None;
@@ -49,7 +49,7 @@ pub(super) async fn connect(
                     check_same(first, known, &link, &status)?;
                 }
                 if !cluster_of(&status).is_empty() {
-                    until.get_or_insert_with(|| Instant::now() + OTHERS);
+                    until.get_or_insert_with(|| Instant::now() + OTHER_NODES_WAIT);
                 }
                 if found.as_ref().is_none_or(|(_, known)| cluster_of(known).is_empty()) {
                     found = Some((link, status));
@@ -68,10 +68,20 @@ pub(super) async fn connect(
             client.inner.known_nodes.learn_members(&members);
         }
         if !asked.is_empty() {
-            tokio::spawn(check_late_responses(Arc::downgrade(&client.inner.is_split), asked, link, status));
+            tokio::spawn(check_late_responses(
+                Arc::downgrade(&client.inner.cluster_conflict),
+                asked,
+                link,
+                status,
+            ));
         }
         return Ok(client);
     }
+    Err(no_node_answers(failures))
+}
+
+/// Combines the failures of all named nodes into the failure of the connection.
+fn no_node_answers(failures: Vec<(Arc<Link>, Failure)>) -> Failure {
     // All nodes refuse an invalid token with the same message, so it is reported once.
     let mut reasons: Vec<(String, String)> = Vec::new();
     for (link, failure) in &failures {
@@ -83,20 +93,21 @@ pub(super) async fn connect(
     let reasons: Vec<String> =
         reasons.into_iter().map(|(addresses, message)| format!("{addresses}: {message}")).collect();
     let kind = failures.first().map_or(FailureKind::Unavailable, |(_, failure)| failure.kind());
-    let versions = failures.into_iter().find_map(|(_, failure)| {
-        (!failure.supported_versions.is_empty()).then_some(failure.supported_versions)
-    });
+    let versions = failures
+        .into_iter()
+        .map(|(_, failure)| failure.supported_versions)
+        .find(|versions| !versions.is_empty());
     let failure =
         Failure::new(kind, format!("no node answers as a member of a cluster ({})", reasons.join("; ")));
-    Err(Failure { supported_versions: versions.unwrap_or_default(), ..failure.with_retry_after_ms(1_000) })
+    Failure { supported_versions: versions.unwrap_or_default(), ..failure.with_retry_after_ms(1_000) }
 }
 
 /// Pending status requests.
-type Asked = FuturesUnordered<BoxFuture<'static, (Arc<Link>, Result<StatusResponse, Failure>)>>;
+type StatusRequests = FuturesUnordered<BoxFuture<'static, (Arc<Link>, Result<StatusResponse, Failure>)>>;
 
 /// The next response; `None` after the last one or at the timeout.
 async fn next_of(
-    asked: &mut Asked,
+    asked: &mut StatusRequests,
     until: Option<Instant>,
 ) -> Option<(Arc<Link>, Result<StatusResponse, Failure>)> {
     match until {
@@ -107,18 +118,18 @@ async fn next_of(
 
 /// Reads late responses, and makes the client refuse all calls if one comes from another cluster.
 async fn check_late_responses(
-    is_split: Weak<OnceLock<Failure>>,
-    mut asked: Asked,
+    cluster_conflict: Weak<OnceLock<Failure>>,
+    mut asked: StatusRequests,
     first: Arc<Link>,
     known: StatusResponse,
 ) {
     while let Some((link, answered)) = asked.next().await {
-        let Some(is_split) = is_split.upgrade() else { return };
+        let Some(cluster_conflict) = cluster_conflict.upgrade() else { return };
         if let Ok(status) = answered
             && let Err(failure) = check_same(&first, &known, &link, &status)
         {
             // The first conflict is enough.
-            is_split.get_or_init(|| failure);
+            cluster_conflict.get_or_init(|| failure);
             return;
         }
     }
@@ -158,16 +169,22 @@ fn check_version(link: &Link, status: StatusResponse) -> Result<StatusResponse, 
     Err(Failure { supported_versions, ..Failure::new(FailureKind::Mismatch, text) })
 }
 
-/// Requests the status of a node.
-pub(super) async fn status(link: Arc<Link>) -> (Arc<Link>, Result<StatusResponse, Failure>) {
+/// Requests the status of a node, and marks the node as silent if it does not answer.
+pub(super) async fn status(link: &Arc<Link>) -> Result<StatusResponse, Failure> {
     let mut client = link.cluster();
-    let answered = match timeout(ASK, client.status(StatusRequest {})).await {
+    let answered = match timeout(REQUEST_TIMEOUT, client.status(StatusRequest {})).await {
         Ok(answered) => answered.map(tonic::Response::into_inner).map_err(failure_of_request),
         Err(_) => Err(Failure::new(FailureKind::TimedOut, "no answer in time")),
     };
     if answered.as_ref().is_err_and(is_silence) {
         link.mark_silent();
     }
+    answered
+}
+
+/// Requests the status of a node and returns it with the link, for callers that ask several nodes at once.
+pub(super) async fn status_with_link(link: Arc<Link>) -> (Arc<Link>, Result<StatusResponse, Failure>) {
+    let answered = status(&link).await;
     (link, answered)
 }
 
@@ -178,7 +195,7 @@ pub(super) fn is_silence(failure: &Failure) -> bool {
 
 /// Requests the members from a node.
 pub(super) async fn members(link: &Link) -> Result<MembersResponse, Failure> {
-    match timeout(ASK, link.cluster().members(MembersRequest {})).await {
+    match timeout(REQUEST_TIMEOUT, link.cluster().members(MembersRequest {})).await {
         Ok(answered) => Ok(answered?.into_inner()),
         Err(_) => Err(Failure::new(FailureKind::TimedOut, format!("{}: no answer in time", link.address()))),
     }
@@ -193,14 +210,17 @@ pub(super) fn foreign(link: &Link) -> Failure {
 impl Inner {
     /// Checks that a node belongs to the cluster of this client, before a request that names no cluster.
     pub(super) async fn check_member(&self, link: &Arc<Link>) -> Result<(), Failure> {
-        let theirs = cluster_of(&status(Arc::clone(link)).await.1?);
+        let theirs = cluster_of(&status(link).await?);
         let ours = self.known_nodes.cluster_id();
         if ours.is_empty() || theirs.is_empty() || ours == theirs { Ok(()) } else { Err(foreign(link)) }
     }
 
     /// Refuses the call if the given nodes belong to two clusters.
     pub(super) fn check_one_cluster(&self) -> Result<(), Failure> {
-        self.is_split.get().map_or(Ok(()), |failure| Err(failure.clone()))
+        match self.cluster_conflict.get() {
+            Some(failure) => Err(failure.clone()),
+            None => Ok(()),
+        }
     }
 
     /// Looks for the leader in the background, unless a search is already running.
@@ -211,12 +231,18 @@ impl Inner {
         let inner = Arc::clone(self);
         tokio::spawn(async move {
             let mut asked: FuturesUnordered<_> =
-                inner.known_nodes.links().into_iter().map(asked_for_members).collect();
+                inner.known_nodes.links().into_iter().map(members_with_link).collect();
             while let Some((link, answered)) = asked.next().await {
                 match answered {
                     Ok(members) if members.leader_id.is_none() => {}
-                    Ok(members) if inner.known_nodes.learn_members(&members) => break,
-                    Ok(_) | Err(_) => link.rest(),
+                    Ok(members) => {
+                        let is_our_cluster = inner.known_nodes.learn_members(&members);
+                        if is_our_cluster {
+                            break;
+                        }
+                        link.back_off();
+                    }
+                    Err(_) => link.back_off(),
                 }
             }
             inner.is_searching.store(false, Ordering::Release);
@@ -224,7 +250,7 @@ impl Inner {
     }
 }
 
-async fn asked_for_members(link: Arc<Link>) -> (Arc<Link>, Result<MembersResponse, Failure>) {
+async fn members_with_link(link: Arc<Link>) -> (Arc<Link>, Result<MembersResponse, Failure>) {
     let answered = members(&link).await;
     (link, answered)
 }

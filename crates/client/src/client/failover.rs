@@ -32,7 +32,8 @@ impl Rank {
         }
     }
 
-    /// Servers of a bucket have no terms, and two of them may claim to write.
+    /// Whether a call should move from a node of rank `other` to a node of this rank. A leader also wins a tie,
+    /// because servers of a bucket have no terms, and two of them may claim to write.
     fn beats(self, other: Self) -> bool {
         self > other || (self == other && self.is_leader)
     }
@@ -40,15 +41,16 @@ impl Rank {
 
 /// The last report of a node.
 #[derive(Debug, Default)]
-pub(super) struct Standing(Mutex<Report>);
+pub(super) struct LastStatus(Mutex<Report>);
 
 #[derive(Debug, Default)]
 struct Report {
+    /// Whether a request for the status, or the pause after it, is under way.
     is_asked: bool,
     last: Option<(Instant, Rank)>,
 }
 
-impl Standing {
+impl LastStatus {
     fn report(&self) -> MutexGuard<'_, Report> {
         // No change under this lock can panic halfway.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
@@ -59,7 +61,7 @@ impl Standing {
     }
 }
 
-/// Ends when another node promises more than `link`. Call it when half of the `attempt` has passed.
+/// Ends when another node is a better choice than `link`. Call it when half of the `attempt` has passed.
 pub(super) async fn until_failover(nodes: &KnownNodes, link: &Arc<Link>, attempt: Duration) {
     let step = (attempt / 4).max(Duration::from_millis(1));
     let earliest = Instant::now() + attempt / 2;
@@ -68,11 +70,13 @@ pub(super) async fn until_failover(nodes: &KnownNodes, link: &Arc<Link>, attempt
         others.retain(|other| other.address() != link.address());
         // The keep-alive of the connection notices the death of an only node.
         if !others.is_empty() {
-            others.iter().chain([link]).for_each(|link| refresh(link, step / 2));
+            for node in others.iter().chain([link]) {
+                refresh(node, step / 2);
+            }
         }
         sleep(step).await;
-        let own = link.standing.rank_within(attempt);
-        let mut ranks = others.iter().filter_map(|other| other.standing.rank_within(attempt));
+        let own = link.last_status.rank_within(attempt);
+        let mut ranks = others.iter().filter_map(|other| other.last_status.rank_within(attempt));
         if Instant::now() >= earliest && ranks.any(|rank| own.is_none_or(|own| rank.beats(own))) {
             return;
         }
@@ -81,14 +85,15 @@ pub(super) async fn until_failover(nodes: &KnownNodes, link: &Arc<Link>, attempt
 
 /// Asks for the status in the background. The next request follows `pause` after the answer at the earliest.
 fn refresh(link: &Arc<Link>, pause: Duration) {
-    if std::mem::replace(&mut link.standing.report().is_asked, true) {
+    if std::mem::replace(&mut link.last_status.report().is_asked, true) {
         return;
     }
-    let asked = status(Arc::clone(link));
-    link.stream_pool.runtime.spawn(async move {
-        let (link, answer) = asked.await;
-        link.standing.report().last = answer.ok().map(|status| (Instant::now(), Rank::of(&status)));
+    let runtime = &link.stream_pool.runtime;
+    let link = Arc::clone(link);
+    runtime.spawn(async move {
+        let answer = status(&link).await;
+        link.last_status.report().last = answer.ok().map(|status| (Instant::now(), Rank::of(&status)));
         sleep(pause).await;
-        link.standing.report().is_asked = false;
+        link.last_status.report().is_asked = false;
     });
 }

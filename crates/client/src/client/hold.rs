@@ -26,6 +26,7 @@ pub(crate) struct Hold {
 
 #[derive(Debug, Default)]
 struct Nodes {
+    /// The nodes that may have received the id, and so need a release.
     asked: Vec<Arc<Link>>,
     /// The node that answered last.
     holder: Option<Arc<Link>>,
@@ -44,19 +45,20 @@ impl Hold {
     }
 
     /// Records a call with this id before it is sent.
-    pub(super) fn asks(&self, link: &Arc<Link>) {
+    pub(super) fn record_request(&self, link: &Arc<Link>) {
         let mut nodes = self.nodes();
         if !nodes.asked.iter().any(|asked| Arc::ptr_eq(asked, link)) {
             nodes.asked.push(Arc::clone(link));
         }
     }
 
-    pub(super) fn answered(&self, link: &Arc<Link>) {
+    /// Records that the node of `link` has answered, and so holds the view.
+    pub(super) fn record_answer(&self, link: &Arc<Link>) {
         self.nodes().holder = Some(Arc::clone(link));
     }
 
     /// Records that the last answer has ended the hold on its node.
-    pub(crate) fn ended(&self) {
+    pub(crate) fn record_end(&self) {
         let mut nodes = self.nodes();
         if let Some(holder) = nodes.holder.take() {
             nodes.asked.retain(|asked| !Arc::ptr_eq(asked, &holder));
@@ -71,13 +73,13 @@ impl Hold {
 
 impl Drop for Hold {
     fn drop(&mut self) {
-        for line in self.nodes().asked.iter().filter_map(|link| link.open_stream(Lane::Calls)) {
+        for stream in self.nodes().asked.iter().filter_map(|link| link.open_stream(Lane::Calls)) {
             let Ok(permit) = Arc::clone(&self.in_flight).try_acquire_many_owned(0) else { return };
             let release = Some(view_request::Kind::Release(Nothing {}));
             let request = Some(ViewRequest { id: self.id, kind: release, ..ViewRequest::default() });
             let kind = call::Kind::View(ViewCall { request, ..ViewCall::default() });
             let _closed_or_not_waited_for =
-                line.send(Outbound { kind, due: Instant::now(), bytes: RELEASE_BYTES, permit });
+                stream.send(Outbound { kind, due: Instant::now(), bytes: RELEASE_BYTES, permit });
         }
     }
 }

@@ -33,7 +33,7 @@ struct State {
 }
 
 impl KnownNodes {
-    /// A directory with the nodes at `addresses`.
+    /// Starts with the nodes at `addresses`, and with no known leader.
     pub(super) fn new(addresses: &[String], dialer: Dialer) -> Result<Self, Failure> {
         let mut links: Vec<Arc<Link>> = Vec::new();
         for address in addresses {
@@ -53,7 +53,7 @@ impl KnownNodes {
         Ok(Self { state: RwLock::new(state), named, dialer, turn })
     }
 
-    /// The same knowledge with new connections, which run on the present runtime.
+    /// Copies the nodes, the leader and the id of the cluster. The copy has new connections on the present runtime.
     pub(super) fn twin(&self) -> Result<Self, Failure> {
         let state = self.read();
         let addresses: Vec<_> = state.links.iter().map(|link| link.address().to_owned()).collect();
@@ -96,7 +96,8 @@ impl KnownNodes {
         self.next_avoiding(&[])
     }
 
-    /// The same, but the nodes at `avoided` come only before the silent ones.
+    /// The next node in turn. A node at one of the addresses `avoided` is chosen only if all other nodes are
+    /// avoided or silent.
     pub(super) fn next_avoiding(&self, avoided: &[String]) -> Arc<Link> {
         let state = self.read();
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
@@ -104,11 +105,9 @@ impl KnownNodes {
         let in_turn = (0..count).map(|step| &state.links[turn.wrapping_add(step) % count]);
         let best = in_turn.min_by_key(|link| {
             let readiness = link.readiness();
-            (
-                readiness == Readiness::Silent,
-                avoided.iter().any(|address| address == link.address()),
-                readiness,
-            )
+            let is_silent = readiness == Readiness::Silent;
+            let is_avoided = avoided.iter().any(|address| address == link.address());
+            (is_silent, is_avoided, readiness)
         });
         Arc::clone(best.expect("there is a node at least"))
     }
@@ -232,11 +231,11 @@ mod tests {
         let known_nodes = KnownNodes::new(&["a:1".to_owned(), "b:1".to_owned()], Dialer::default()).unwrap();
         let hint = LeaderHint { id: 1, address: "a:1".to_owned() };
         assert!(known_nodes.learn_leader(Some(&hint)) && !known_nodes.learn_leader(Some(&hint)));
-        known_nodes.leader_or_next().rest();
+        known_nodes.leader_or_next().back_off();
         for _ in 0..4 {
             assert_eq!(known_nodes.leader_or_next().address(), "b:1");
         }
-        known_nodes.next().rest();
+        known_nodes.next().back_off();
         let all_rest: std::collections::BTreeSet<_> =
             (0..2).map(|_| known_nodes.next().address().to_owned()).collect();
         assert_eq!(all_rest.len(), 2, "when all rest, all are asked in turn");

@@ -55,7 +55,7 @@ impl NewestFirst {
             if !is_retryable(&failure) || Instant::now() + pause >= until {
                 return Err(failure);
             }
-            link.rest();
+            link.back_off();
             sleep(pause).await;
         }
     }

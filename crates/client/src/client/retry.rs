@@ -25,12 +25,12 @@ use super::handle::Client;
 use super::hold::{Hold, is_slow, view_request};
 use super::link::{Link, Unanswered};
 use super::own_writes::{make_get_linearizable, may_be_stale};
-use super::session::Open;
+use super::session::OpenNumber;
 
 /// Longest pause that a node can request.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(1);
-/// The longest part of a deadline that is kept for the way back.
-const RETURN_MAX: Duration = Duration::from_millis(250);
+/// The longest part of a deadline that is reserved for the reply to travel back.
+const REPLY_MARGIN_MAX: Duration = Duration::from_millis(250);
 /// With more time than this, a write can be repeated after an older node has held it for 10 seconds.
 const REPEAT_MIN: Duration = Duration::from_secs(15);
 /// A longer read of a view counts against the bytes in flight.
@@ -58,33 +58,25 @@ impl Client {
         self.inner.check_one_cluster()?;
         let until = Instant::now() + self.deadline;
         self.wait_for_watches(until).await?;
-        let (is_write, open) = self.number(&mut kind);
+        let is_write = matches!(kind, call::Kind::Write(_) | call::Kind::PruneBatches(_));
+        let open_number = self.number_write(&mut kind);
         let bytes = checked_length(&kind)?;
         let written = self.last_write();
         let mut attempts = Attempts::new(is_write);
         let mut lock_waiter = None;
         loop {
-            let is_eventual = kind.consistency() == Consistency::Eventual;
-            // Only the holder is sure to have the view, so it is worth a wait while it is overloaded.
-            let holder_works =
-                attempts.last.as_ref().is_none_or(|last| last.kind() == FailureKind::Overloaded);
-            let link = match holds.iter().find_map(|hold| hold.holder()).filter(|_| holder_works) {
-                Some(holder) => holder,
-                None if is_eventual => self.inner.known_nodes.next(),
-                None => self.inner.known_nodes.leader_or_next(),
-            };
+            let consistency = kind.consistency();
+            let link = self.choose_node(consistency, holds, &attempts);
             let answered = self.attempt(&link, &kind, holds, bytes, until, &attempts).await;
-            let answered =
-                answered.and_then(|reply| matching_reply(&kind, reply)).map_err(
-                    |unanswered| match unanswered {
-                        // There is no other node to try.
-                        Unanswered::NotOurs(failure) if self.inner.known_nodes.is_single() => {
-                            Unanswered::NotSent(failure)
-                        }
-                        unanswered => unanswered,
-                    },
-                );
+            let answered = match answered.and_then(|reply| matching_reply(&kind, reply)) {
+                // There is no other node to try.
+                Err(Unanswered::NotOurs(failure)) if self.inner.known_nodes.is_single() => {
+                    Err(Unanswered::NotSent(failure))
+                }
+                answered => answered,
+            };
             if let Some(answer) = attempts.judge(answered) {
+                let is_eventual = consistency == Consistency::Eventual;
                 if is_eventual && may_be_stale(&answer, written) {
                     make_get_linearizable(&mut kind);
                     if kind.consistency() == Consistency::Linearizable {
@@ -95,7 +87,7 @@ impl Client {
                     let sequence = result.sequence.unwrap_or(result.last_sequence);
                     self.inner.written.fetch_max(sequence, Ordering::AcqRel);
                 }
-                drop(open);
+                drop(open_number);
                 return match answer {
                     Err(failure)
                         if failure.kind() == FailureKind::Pruned && (is_eventual || continues(&kind)) =>
@@ -103,7 +95,7 @@ impl Client {
                         self.read_elsewhere(&link, &kind, holds, bytes, until).await.ok_or(failure)
                     }
                     Err(failure) if failure.is_of_older_node() => {
-                        Err(Box::pin(self.name_older(&link, failure)).await)
+                        Err(Box::pin(self.name_outdated_node(&link, failure)).await)
                     }
                     answer => answer,
                 };
@@ -118,10 +110,11 @@ impl Client {
             }
             let pause = self.learn(&mut attempts, &link);
             // An overloaded node could admit a late write and not finish it, which would leave its outcome unknown.
-            let is_overloaded =
-                attempts.last.as_ref().is_some_and(|last| last.kind() == FailureKind::Overloaded);
-            let last_start =
-                if is_write && is_overloaded { until - self.deadline / 4 } else { self.due(until) };
+            let last_start = if is_write && attempts.was_overloaded() {
+                until - self.deadline / 4
+            } else {
+                self.due(until)
+            };
             if Instant::now() + pause >= last_start {
                 return Err(attempts.give_up(self.deadline));
             }
@@ -129,8 +122,19 @@ impl Client {
         }
     }
 
-    /// Names the node that does not know a call.
-    async fn name_older(&self, link: &Link, failure: Failure) -> Failure {
+    /// Chooses the node for the next attempt of a call.
+    fn choose_node(&self, consistency: Consistency, holds: &[&Hold], attempts: &Attempts) -> Arc<Link> {
+        // Only the holder is sure to have the view, so it is worth a wait while it is overloaded.
+        let may_ask_holder = attempts.last.is_none() || attempts.was_overloaded();
+        match holds.iter().find_map(|hold| hold.holder()) {
+            Some(holder) if may_ask_holder => holder,
+            _ if consistency == Consistency::Eventual => self.inner.known_nodes.next(),
+            _ => self.inner.known_nodes.leader_or_next(),
+        }
+    }
+
+    /// Adds to `failure` the name of the node that is too old for the call, so that the operator can upgrade it.
+    async fn name_outdated_node(&self, link: &Link, failure: Failure) -> Failure {
         // Without an answer the address alone names the node.
         let members = crate::client::discovery::members(link).await.unwrap_or_default().members;
         let node = match members.iter().find(|member| member.address == link.address()) {
@@ -157,11 +161,8 @@ impl Client {
         others.retain(|link| link.address() != lacking.address());
         others.sort_by_cached_key(|link| link.readiness());
         for link in others {
-            match self
-                .attempt(&link, kind, holds, bytes, until, &Attempts::default())
-                .await
-                .and_then(|reply| matching_reply(kind, reply))
-            {
+            let answered = self.attempt(&link, kind, holds, bytes, until, &Attempts::default()).await;
+            match answered.and_then(|reply| matching_reply(kind, reply)) {
                 Ok(reply::Kind::Failure(_)) | Err(_) => {}
                 Ok(reply) => return Some(reply),
             }
@@ -169,21 +170,22 @@ impl Client {
         None
     }
 
-    /// Gives a write its number, unless the caller already did.
-    fn number(&self, kind: &mut call::Kind) -> (bool, Option<Open<'_>>) {
+    /// Gives a write its request number. Returns `None` for other calls, and if the caller has numbered the write.
+    fn number_write(&self, kind: &mut call::Kind) -> Option<OpenNumber<'_>> {
         let request: &mut Option<RequestId> = match kind {
             call::Kind::Write(write) => &mut write.request,
             call::Kind::PruneBatches(prune) => &mut prune.request,
-            _ => return (false, None),
+            _ => return None,
         };
         if request.is_some() {
-            return (true, None);
+            return None;
         }
         let open = self.inner.session.begin();
         *request = Some(open.id.clone());
-        (true, Some(open))
+        Some(open)
     }
 
+    /// Sends the call to one node, once, and waits for the reply. `bytes` is the encoded length of the call.
     async fn attempt(
         &self,
         link: &Arc<Link>,
@@ -209,23 +211,27 @@ impl Client {
             write.can_wait = until - Instant::now() > REPEAT_MIN;
             write.waits_for_locks = true;
         }
-        holds.iter().for_each(|hold| hold.asks(link));
+        for hold in holds {
+            hold.record_request(link);
+        }
         let patience = pin!(self.patience(link, kind, until, earlier));
         let reply = link.call(call, self.inner.known_nodes.cluster_id(), patience).await?;
         if matches!(reply, reply::Kind::View(_)) {
-            holds.iter().for_each(|hold| hold.answered(link));
+            for hold in holds {
+                hold.record_answer(link);
+            }
         }
         Ok(reply)
     }
 
     /// When a node has to answer, so that its refusal arrives before the deadline `until`.
     fn due(&self, until: Instant) -> Instant {
-        until - (self.deadline / 16).min(RETURN_MAX)
+        until - (self.deadline / 16).min(REPLY_MARGIN_MAX)
     }
 
     /// Ends when an attempt is no longer worth the wait.
     async fn patience(&self, link: &Arc<Link>, kind: &call::Kind, until: Instant, earlier: &Attempts) {
-        let attempt = earlier.patience(self.inner.settings.attempt);
+        let attempt = earlier.timeout(self.inner.settings.attempt);
         if is_slow(kind) || attempt >= until - Instant::now() {
             return sleep_until(until).await;
         }
@@ -237,13 +243,15 @@ impl Client {
     /// Learns from a failed attempt, and returns the pause before the next one.
     fn learn(&self, attempts: &mut Attempts, link: &Link) -> Duration {
         let Some(last) = &attempts.last else { return Duration::ZERO };
-        let is_news = last.leader.is_some() && self.inner.known_nodes.learn_leader(last.leader.as_ref());
-        if is_news {
-            // Try the new leader at once.
-            return Duration::ZERO;
+        if let Some(leader) = &last.leader {
+            let is_new_leader = self.inner.known_nodes.learn_leader(Some(leader));
+            if is_new_leader {
+                // Try the new leader at once.
+                return Duration::ZERO;
+            }
         }
         if matches!(last.kind(), FailureKind::Stopped | FailureKind::Overloaded) {
-            link.rest();
+            link.back_off();
         }
         self.inner.search_leader();
         let asked_for = last.retry_after_ms.map_or(Duration::ZERO, Duration::from_millis);
@@ -264,7 +272,7 @@ impl Client {
                 Ok(_) => crate::client::discovery::foreign(&link),
                 Err(failure) => failure,
             };
-            link.rest();
+            link.back_off();
             let pause = backoff.next();
             if !is_retryable(&failure) || Instant::now() + pause >= until {
                 return Err(failure);

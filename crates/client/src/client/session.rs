@@ -35,13 +35,13 @@ impl Session {
     }
 
     /// The next number. It stays open until the guard is dropped.
-    pub(super) fn begin(&self) -> Open<'_> {
+    pub(super) fn begin(&self) -> OpenNumber<'_> {
         let mut numbers = self.numbers();
         let number = numbers.next;
         numbers.next += 1;
         numbers.open.insert(number);
         let settled_below = numbers.open.first().copied().unwrap_or(number);
-        Open { session: self, id: RequestId { client: self.client.clone(), number, settled_below } }
+        OpenNumber { session: self, id: RequestId { client: self.client.clone(), number, settled_below } }
     }
 
     fn numbers(&self) -> std::sync::MutexGuard<'_, Numbers> {
@@ -52,12 +52,12 @@ impl Session {
 
 /// A number that may still be sent.
 #[derive(Debug)]
-pub(super) struct Open<'s> {
+pub(super) struct OpenNumber<'s> {
     session: &'s Session,
     pub(super) id: RequestId,
 }
 
-impl Drop for Open<'_> {
+impl Drop for OpenNumber<'_> {
     fn drop(&mut self) {
         self.session.numbers().open.remove(&self.id.number);
     }

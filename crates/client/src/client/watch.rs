@@ -174,8 +174,10 @@ impl Stream for Watch {
                 return Poll::Ready(None);
             };
             self.next = Some(next);
-            let is_progress =
-                matches!(event, WatchEvent::Watching(_)) && std::mem::replace(&mut self.is_active, true);
+            // The first `Watching` event says that the watch is active. Later ones only report progress.
+            let is_watching = matches!(event, WatchEvent::Watching(_));
+            let is_progress = is_watching && self.is_active;
+            self.is_active |= is_watching;
             if self.has_progress || !is_progress {
                 return Poll::Ready(Some(Ok(event)));
             }
@@ -183,7 +185,8 @@ impl Stream for Watch {
     }
 }
 
-pub(super) struct Watching {
+/// Reads a watch from one node after another, and joins the messages of a commit into one event.
+pub(super) struct WatchReader {
     client: Client,
     /// The node to ask first, instead of the next one in turn.
     first_node: Option<Arc<Link>>,
@@ -196,14 +199,16 @@ pub(super) struct Watching {
     full_nodes: Vec<String>,
     /// The parts of an incomplete commit.
     parts: Vec<Change>,
-    /// The beginnings of the next value and of its previous one.
-    pieces: [Option<Box<dyn ValueBuffer>>; 2],
+    /// The pieces that have arrived of the long value of the next change.
+    value_pieces: Option<Box<dyn ValueBuffer>>,
+    /// The pieces that have arrived of the long previous value of the next change.
+    previous_pieces: Option<Box<dyn ValueBuffer>>,
     /// Whether a node has accepted the watch.
-    stands: bool,
+    was_accepted: bool,
     is_over: bool,
 }
 
-impl Watching {
+impl WatchReader {
     pub(super) fn new(
         client: Client,
         namespace: String,
@@ -218,8 +223,9 @@ impl Watching {
             open: None,
             full_nodes: Vec::new(),
             parts: Vec::new(),
-            pieces: Default::default(),
-            stands: false,
+            value_pieces: None,
+            previous_pieces: None,
+            was_accepted: false,
             is_over: false,
         }
     }
@@ -238,15 +244,16 @@ impl Watching {
     async fn next(&mut self) -> Option<Result<(WatchEvent, u64), Failure>> {
         let mut backoff = Backoff::default();
         // Set at the first failure, because a long quiet time before it does not count.
-        let mut given_up_at = None;
+        let mut give_up_at = None;
         loop {
             if self.is_over {
                 return None;
             }
             let failure = match self.message().await {
                 Ok(Some(message)) => {
-                    (backoff, given_up_at) = (Backoff::default(), None);
-                    if let Some(event) = message.event.and_then(|event| self.take(event)) {
+                    backoff = Backoff::default();
+                    give_up_at = None;
+                    if let Some(event) = message.event.and_then(|event| self.process_event(event)) {
                         return Some(Ok((event, self.request.from.unwrap_or_default())));
                     }
                     continue;
@@ -258,9 +265,9 @@ impl Watching {
                 Ok(None) => Failure::new(FailureKind::Unavailable, "the node ended the watch"),
                 Err(failure) => failure,
             };
-            (self.open, self.parts, self.pieces) = Default::default();
-            let until = *given_up_at.get_or_insert_with(|| Instant::now() + self.client.deadline);
-            let goes_on = match failure.kind() {
+            self.drop_stream();
+            let until = *give_up_at.get_or_insert_with(|| Instant::now() + self.client.deadline);
+            let may_retry = match failure.kind() {
                 FailureKind::Pruned => match self.find_missing(until).await {
                     Missing::Elsewhere => true,
                     Missing::Nowhere => false,
@@ -272,17 +279,25 @@ impl Watching {
                 _ if is_at_limit(&failure) && self.has_asked_all() => {
                     self.full_nodes.clear();
                     // A watch that has lost its node waits for a free place.
-                    self.stands || (until - self.client.deadline).elapsed() < RELEASE_TIME
+                    self.was_accepted || (until - self.client.deadline).elapsed() < RELEASE_TIME
                 }
                 _ => is_retryable(&failure),
             };
             let pause = backoff.next();
-            if !goes_on || Instant::now() + pause >= until {
+            if !may_retry || Instant::now() + pause >= until {
                 self.is_over = true;
                 return Some(Err(failure));
             }
             sleep(pause).await;
         }
+    }
+
+    /// Closes the stream, and forgets the incomplete commit. The next node sends that commit from its start.
+    fn drop_stream(&mut self) {
+        self.open = None;
+        self.parts = Vec::new();
+        self.value_pieces = None;
+        self.previous_pieces = None;
     }
 
     /// Whether a full node was asked twice, which happens only if no other node is left.
@@ -303,7 +318,7 @@ impl Watching {
         match from {
             _ if from > next => Missing::Nowhere,
             _ if from >= oldest => Missing::Elsewhere,
-            _ if self.stands => Missing::Lost(oldest),
+            _ if self.was_accepted => Missing::Lost(oldest),
             _ => Missing::Nowhere,
         }
     }
@@ -315,13 +330,16 @@ impl Watching {
             let link = self.first_node.take().unwrap_or_else(|| known_nodes.next_avoiding(&self.full_nodes));
             // After any other failure, the full nodes get another chance.
             let mut full_nodes = std::mem::take(&mut self.full_nodes);
-            self.client.inner.check_member(&link).await.inspect_err(|_| link.rest())?;
+            if let Err(failure) = self.client.inner.check_member(&link).await {
+                link.back_off();
+                return Err(failure);
+            }
             if let Err(failure) = self.open_at(&link).await {
                 if is_at_limit(&failure) {
                     full_nodes.push(link.address().to_owned());
                     self.full_nodes = full_nodes;
                 } else if is_retryable(&failure) {
-                    link.rest();
+                    link.back_off();
                 }
                 return Err(failure);
             }
@@ -335,8 +353,10 @@ impl Watching {
 
     async fn open_at(&mut self, link: &Link) -> Result<(), Failure> {
         let slot = link.stream_pool.reserve(&self.client.inner.known_nodes.dialer, link.address())?;
-        let (namespace, watch) = (self.namespace.clone(), Some(self.request.clone()));
-        let resumed_at = self.request.from.filter(|_| self.stands && !namespace.is_empty());
+        let namespace = self.namespace.clone();
+        let watch = Some(self.request.clone());
+        // While a watch changes nodes, its namespace may be dropped and created again.
+        let resumed_at = if self.was_accepted && !namespace.is_empty() { self.request.from } else { None };
         let asked = timeout(SILENCE_MAX, async {
             let request = WatchWithinRequest { namespace: namespace.clone(), watch, in_pieces: true };
             let opened = slot.keys().watch_within(request).await?;
@@ -353,38 +373,50 @@ impl Watching {
         Ok(())
     }
 
+    /// Adds one message to the commit that is arriving. Returns the commit once it is complete.
+    ///
+    /// A long commit arrives in parts, and all but the last part are marked `is_continued`. A long value arrives in
+    /// pieces: messages with the sequence 0 carry its beginning, and the first change of the next part carries its end.
+    fn join_commit(&mut self, part: WatchedCommit) -> Option<WatchedCommit> {
+        let WatchedCommit { sequence, time_ns, mut changes, is_continued } = part;
+        let is_piece = sequence == 0;
+        if let Some(first) = changes.first_mut() {
+            let new_buffer = self.client.inner.settings.value_buffer;
+            for (value, pieces) in
+                [(&mut first.value, &mut self.value_pieces), (&mut first.previous, &mut self.previous_pieces)]
+            {
+                let Some(value) = value else { continue };
+                if is_piece {
+                    pieces.get_or_insert_with(new_buffer).append(value);
+                } else if let Some(mut whole) = pieces.take() {
+                    whole.append(value);
+                    *value = whole.finish();
+                }
+            }
+        }
+        if is_piece {
+            return None;
+        }
+        self.parts.extend(changes);
+        if is_continued {
+            return None;
+        }
+        self.request.from = Some(sequence + 1);
+        let changes = std::mem::take(&mut self.parts);
+        Some(WatchedCommit { sequence, time_ns, changes, is_continued: false })
+    }
+
     /// Processes an event from the node. Returns the event for the user, if there is one.
-    fn take(&mut self, event: watch_response::Event) -> Option<WatchEvent> {
+    fn process_event(&mut self, event: watch_response::Event) -> Option<WatchEvent> {
         use watch_response::Event;
         match event {
             Event::WatchingFrom(sequence) => {
                 // After a new connection this is a progress report. The watch of a snapshot then looks for expiries.
-                self.stands = true;
+                self.was_accepted = true;
                 self.request.from = Some(sequence);
                 Some(WatchEvent::Watching(sequence))
             }
-            Event::Commit(WatchedCommit { sequence, time_ns, mut changes, is_continued }) => {
-                let values = changes.first_mut().map(|change| [&mut change.value, &mut change.previous]);
-                for (value, pieces) in values.into_iter().flatten().zip(&mut self.pieces) {
-                    let Some(value) = value.as_mut().filter(|_| sequence == 0 || pieces.is_some()) else {
-                        continue;
-                    };
-                    pieces.get_or_insert_with(self.client.inner.settings.value_buffer).append(value);
-                    if let Some(whole) = pieces.take_if(|_| sequence > 0) {
-                        *value = whole.finish();
-                    }
-                }
-                if sequence == 0 {
-                    return None;
-                }
-                self.parts.extend(changes);
-                if is_continued {
-                    return None;
-                }
-                self.request.from = Some(sequence + 1);
-                let changes = std::mem::take(&mut self.parts);
-                Some(WatchEvent::Commit(WatchedCommit { sequence, time_ns, changes, is_continued: false }))
-            }
+            Event::Commit(part) => self.join_commit(part).map(WatchEvent::Commit),
             Event::Expired(expired) => Some(WatchEvent::Expired(expired)),
             Event::ResumeAt(sequence) => {
                 self.request.from = Some(sequence);

@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::handle::Client;
 use super::link::Link;
-use super::watch::{Events, Watching};
+use super::watch::{Events, WatchReader};
 
 /// How long a call waits for a watch before it hedges.
 const HEDGE_DELAY: Duration = Duration::from_millis(250);
@@ -86,7 +86,7 @@ impl WatchStart {
     /// Opens the watch in a task, with the runtime and the connections of `client`.
     fn attempt(self: &Arc<Self>, client: &Client, first_node: Option<Arc<Link>>) {
         let opener = client.with_deadline(self.owner.deadline);
-        let watching = Watching::new(opener, self.namespace.clone(), self.request.clone(), first_node);
+        let watching = WatchReader::new(opener, self.namespace.clone(), self.request.clone(), first_node);
         let start = Arc::clone(self);
         client.inner.known_nodes.runtime().spawn(async move {
             tokio::select! {

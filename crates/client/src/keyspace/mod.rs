@@ -3,15 +3,15 @@
 //! | file | contents |
 //! | --- | --- |
 //! | `remote` | the keyspace of a client |
-//! | `held` | a view that a node holds |
+//! | `snapshot_view` | a view for which a node holds a snapshot |
 //! | `paged_read` | one read on a view, page by page |
-//! | `retained` | a view that no node holds, for nodes without held views |
+//! | `retained` | a view that is read from the retained history, for nodes too old to hold snapshots |
 //! | `watch` | watches and the batch log |
 
-mod held;
 mod paged_read;
 mod remote;
 mod retained;
+mod snapshot_view;
 mod watch;
 
 pub(crate) use remote::Remote;

@@ -28,14 +28,16 @@ pub(super) struct PagedRead {
     client: Client,
     consistency: Consistency,
     pub(super) request: ViewRequest,
-    /// The lookups without a complete entry.
+    /// The lookups whose entries have not arrived completely.
     lookups: VecDeque<ViewLookup>,
+    /// The id under which a node holds the state of this read between its pages.
     pub(super) hold: Hold,
-    /// The hold of the view, if that was taken before this read.
-    view: Option<Arc<Hold>>,
+    /// The hold of the view, if the view was opened before this read.
+    view_hold: Option<Arc<Hold>>,
+    /// The entries of the last page that have not been returned yet.
     entries: std::vec::IntoIter<ViewEntry>,
     has_more: bool,
-    /// The pieces so far of a long value. They outlast a failed call.
+    /// The pieces of a long value that have arrived so far. They outlast a failed call.
     partial: Vec<u8>,
 }
 
@@ -45,28 +47,27 @@ impl PagedRead {
         let hold = Hold::new(client);
         let request =
             ViewRequest { id: hold.id, namespace: name.to_owned(), kind: Some(kind), ..Default::default() };
-        let (lookups, view, entries, partial) = Default::default();
         Self {
             client: client.clone(),
             consistency,
             request,
-            lookups,
+            lookups: VecDeque::new(),
             hold,
-            view,
-            entries,
+            view_hold: None,
+            entries: std::vec::IntoIter::default(),
             has_more: true,
-            partial,
+            partial: Vec::new(),
         }
     }
 
-    /// The same read of a held view.
+    /// Directs the read to the view that nodes keep under `hold`, instead of the present state.
     pub(super) fn in_view(mut self, sequence: u64, time: u64, hold: &Arc<Hold>) -> Self {
         self.request.view = Some(ViewName { sequence, time_ns: Some(time), holder: hold.id });
-        Self { view: Some(Arc::clone(hold)), ..self }
+        Self { view_hold: Some(Arc::clone(hold)), ..self }
     }
 
     /// Sets the lookups of a read whose kind is [`lookups`].
-    pub(super) fn of(self, lookups: &[Lookup<'_>]) -> Self {
+    pub(super) fn with_lookups(self, lookups: &[Lookup<'_>]) -> Self {
         let by = |lookup: &Lookup<'_>| match *lookup {
             Lookup::Key(key) => By::Key(Bytes::copy_from_slice(key)),
             Lookup::KeyOrHash(key) => By::KeyOrHash(Bytes::copy_from_slice(key)),
@@ -79,22 +80,27 @@ impl PagedRead {
     pub(super) async fn fetch(&mut self) -> Result<ViewResponse> {
         let mut request = self.request.clone();
         if let Some(Kind::Lookups(ViewLookups { lookups, .. })) = &mut request.kind {
-            let (count, mut bytes) = (if request.skip_bytes > 0 { 1 } else { LOOKUPS_MAX }, 0);
-            let fits = |lookup: &&ViewLookup| {
+            // `skip_bytes` continues the value of the first lookup, which is then requested alone.
+            let count_max = if request.skip_bytes > 0 { 1 } else { LOOKUPS_MAX };
+            let mut bytes = 0;
+            for lookup in self.lookups.iter().take(count_max) {
+                if bytes >= PAGE_BYTES_MAX {
+                    break;
+                }
                 bytes += lookup.encoded_len();
-                bytes - lookup.encoded_len() < PAGE_BYTES_MAX
-            };
-            lookups.extend(self.lookups.iter().take(count).take_while(fits).cloned());
+                lookups.push(lookup.clone());
+            }
             request.hold = lookups.len() < self.lookups.len();
         }
-        let (consistency, stays) = (crate::Consistency::from(self.consistency).into(), request.hold);
+        let consistency = crate::Consistency::from(self.consistency).into();
+        let keeps_hold = request.hold;
         let kind = call::Kind::View(ViewCall { consistency, request: Some(request) });
-        let holds = Vec::from_iter(std::iter::once(&self.hold).chain(self.view.as_deref()));
+        let holds = Vec::from_iter(std::iter::once(&self.hold).chain(self.view_hold.as_deref()));
         let reply::Kind::View(mut page) = self.client.call_holding(kind, &holds).await? else {
             return Err(Failure::wrong_reply(false).into());
         };
-        if !page.has_more && !stays {
-            self.hold.ended();
+        if !page.has_more && !keeps_hold {
+            self.hold.record_end();
         }
         self.client.see(page.sequence);
         self.advance(&page)?;
@@ -102,9 +108,14 @@ impl PagedRead {
         Ok(page)
     }
 
-    /// Removes the entries of `page` from the request.
+    /// Removes the entries of `page` from the request, so that the request describes the work that remains.
+    ///
+    /// A page has some complete entries, and may end with a piece of a long value.
     fn advance(&mut self, page: &ViewResponse) -> Result<()> {
-        let whole = page.entries.iter().take_while(|entry| entry.missing_bytes == 0).count();
+        let complete = page.entries.iter().take_while(|entry| entry.missing_bytes == 0).count();
+        let piece = page.entries.get(complete).and_then(|entry| entry.value.as_ref());
+        let piece_bytes = piece.map_or(0, Bytes::len);
+
         let request = &mut self.request;
         request.page += 1;
         request.view.get_or_insert(ViewName {
@@ -112,23 +123,26 @@ impl PagedRead {
             time_ns: Some(page.time_ns),
             holder: 0,
         });
-        let piece = page.entries.get(whole).and_then(|entry| entry.value.as_ref()).map_or(0, Bytes::len);
-        request.skip_bytes = if whole == 0 { request.skip_bytes } else { 0 } + piece as u64;
+        if complete > 0 {
+            request.skip_bytes = 0;
+        }
+        request.skip_bytes += piece_bytes as u64;
         match &mut request.kind {
-            Some(Kind::Lookups(_)) => drop(self.lookups.drain(..whole.min(self.lookups.len()))),
-            Some(Kind::Scan(scan)) if whole > 0 => {
-                scan.after.clone_from(&page.entries[whole - 1].key);
-                scan.limit = scan.limit.saturating_sub(whole as u64);
+            Some(Kind::Lookups(_)) => drop(self.lookups.drain(..complete.min(self.lookups.len()))),
+            Some(Kind::Scan(scan)) if complete > 0 => {
+                scan.after.clone_from(&page.entries[complete - 1].key);
+                scan.limit = scan.limit.saturating_sub(complete as u64);
             }
-            Some(Kind::NewestFirst(ages)) => ages.skip += whole as u64,
+            Some(Kind::NewestFirst(ages)) => ages.skip += complete as u64,
             _ => {}
         }
+
         self.has_more = match request.kind {
             Some(Kind::Lookups(_)) => !self.lookups.is_empty(),
-            Some(Kind::LastValue(_)) => piece > 0,
+            Some(Kind::LastValue(_)) => piece_bytes > 0,
             _ => page.has_more,
         };
-        if self.has_more && whole == 0 && piece == 0 {
+        if self.has_more && complete == 0 && piece_bytes == 0 {
             return Err(malformed("a page has no entry, and is not the last one"));
         }
         Ok(())
@@ -176,31 +190,53 @@ impl PagedRead {
 
     /// The remaining entries. The stream tries again after a call without an answer, and ends after other errors.
     pub(super) fn entries(self) -> Items<ViewEntry> {
-        self.into_stream(false)
+        self.into_stream(LongValues::Whole)
     }
 
-    /// The same, with long entries in pieces.
+    /// Like [`PagedRead::entries`], but a long value arrives as several entries, one for each piece.
     pub(super) fn pieces(self) -> Items<ViewEntry> {
-        self.into_stream(true)
+        self.into_stream(LongValues::InPieces)
     }
 
-    fn into_stream(self, in_pieces: bool) -> Items<ViewEntry> {
+    fn into_stream(self, long_values: LongValues) -> Items<ViewEntry> {
         let items = stream::unfold(Some((self, 0)), move |state| async move {
-            let (mut reading, failures) = state?;
-            let item = if in_pieces { reading.piece().await } else { reading.entry().await }.transpose()?;
+            let (mut read, failures) = state?;
+            let next = match long_values {
+                LongValues::Whole => read.entry().await,
+                LongValues::InPieces => read.piece().await,
+            };
+            let item = next.transpose()?;
             let failures = match &item {
                 Ok(_) => 0,
                 Err(error) if error.kind() == ErrorKind::Unavailable => failures + 1,
                 Err(_) => FAILURES_MAX,
             };
-            Some((item, (failures < FAILURES_MAX).then_some((reading, failures))))
+            let next_state = (failures < FAILURES_MAX).then_some((read, failures));
+            Some((item, next_state))
         });
         items.fuse().boxed()
     }
 }
 
-/// The kind of a read of entries; [`PagedRead::of`] names them.
-pub(super) fn lookups(values: bool, infos: bool) -> Kind {
+/// How a stream returns a value that spans several pages.
+#[derive(Clone, Copy)]
+enum LongValues {
+    Whole,
+    InPieces,
+}
+
+/// The parts of an entry that a lookup returns.
+#[derive(Clone, Copy)]
+pub(super) enum Fetch {
+    ValueOnly,
+    InfoOnly,
+    ValueAndInfo,
+}
+
+/// The request for single entries. [`PagedRead::with_lookups`] names the entries.
+pub(super) fn lookups(fetch: Fetch) -> Kind {
+    let values = matches!(fetch, Fetch::ValueOnly | Fetch::ValueAndInfo);
+    let infos = matches!(fetch, Fetch::InfoOnly | Fetch::ValueAndInfo);
     Kind::Lookups(ViewLookups { lookups: Vec::new(), values, infos })
 }
 

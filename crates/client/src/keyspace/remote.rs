@@ -14,9 +14,9 @@ use pentad_protocol::keyspace::turn::OwnTurns;
 use pentad_protocol::keyspace::{calls, write};
 use pentad_protocol::wire::complete::{Nothing, view_request::Kind};
 
-use super::held::{Held, info_of, or_older, rows, scan_of};
-use super::paged_read::{PagedRead, lookups};
-use super::retained::{Retained, describe, key_of, keys_of, too_old};
+use super::paged_read::{Fetch, PagedRead, lookups};
+use super::retained::{HistoryView, describe, key_of, keys_of, too_old};
+use super::snapshot_view::{SnapshotView, fall_back_if_unsupported, info_of, rows, scan_request};
 use super::watch::{self, RemoteWatch};
 use crate::{Caller as _, Client, FailureKind, Keys, Within};
 
@@ -24,7 +24,7 @@ use crate::{Caller as _, Client, FailureKind, Keys, Within};
 pub(crate) struct Remote {
     /// The client of the user.
     origin: Client,
-    /// The client that makes the calls.
+    /// The client that makes the calls: `origin`, or its twin on a private runtime, which starts with the first call.
     calling: OnceLock<Client>,
     name: String,
     turns: Arc<OwnTurns>,
@@ -48,7 +48,7 @@ impl Remote {
         Self { calling: client.clone().into(), ..Self::detached(client) }
     }
 
-    /// The same keyspace, which refuses writes whatever its token permits.
+    /// Makes the keyspace refuse writes, whatever its token permits.
     pub(crate) fn read_only(self) -> Self {
         Self { is_read_only: true, ..self }
     }
@@ -68,16 +68,16 @@ impl Remote {
         Ok(self.client()?.keys().reading(consistency.into()).in_namespace(&self.name))
     }
 
-    fn reading(&self, consistency: Consistency, kind: Kind) -> Result<PagedRead> {
+    fn paged_read(&self, consistency: Consistency, kind: Kind) -> Result<PagedRead> {
         Ok(PagedRead::new(self.client()?, &self.name, consistency, kind))
     }
 
     /// A read of values in pieces. Nobody compares its replies with the writes of the client, so it must not lag.
-    fn reading_values(&self, mut consistency: Consistency) -> Result<PagedRead> {
+    fn paged_values(&self, mut consistency: Consistency) -> Result<PagedRead> {
         if consistency == Consistency::Eventual && self.origin.last_write() > 0 {
             consistency = Consistency::Linearizable;
         }
-        self.reading(consistency, lookups(true, false))
+        self.paged_read(consistency, lookups(Fetch::ValueOnly))
     }
 
     fn client(&self) -> Result<&Client> {
@@ -89,18 +89,19 @@ impl Remote {
     }
 }
 
-/// Reads values in one message, as all nodes can, unless they are too long for it or are found by hash.
-async fn either<T>(
+/// Chooses between two ways to read values. `whole` reads them in one message, which all nodes can do.
+/// `in_pieces` is needed if a lookup may name a hash, or if the values turn out too long for one message.
+async fn read_whole_or_in_pieces<T>(
     lookups: &[Lookup<'_>],
     whole: impl Future<Output = Result<T>>,
     in_pieces: impl Future<Output = Result<T>>,
 ) -> Result<T> {
     if !lookups.iter().all(|lookup| matches!(lookup, Lookup::Key(_))) {
-        return or_older(Box::pin(in_pieces).await, whole).await;
+        return fall_back_if_unsupported(Box::pin(in_pieces).await, whole).await;
     }
     match whole.await {
         Err(error) if error.kind() == ErrorKind::InvalidInput => {
-            or_older(Box::pin(in_pieces).await, async { Err(error) }).await
+            fall_back_if_unsupported(Box::pin(in_pieces).await, async { Err(error) }).await
         }
         values => values,
     }
@@ -125,7 +126,7 @@ impl Keyspace for Remote {
     }
 
     async fn view(&self, at: At) -> Result<Arc<dyn View>> {
-        let view = Held::open(self.client()?, &self.name, at).await?;
+        let view = SnapshotView::open(self.client()?, &self.name, at).await?;
         self.origin.see(view.sequence());
         Ok(view)
     }
@@ -134,46 +135,53 @@ impl Keyspace for Remote {
         let keys = self.keys(consistency)?;
         let whole = async { Ok(keys.get(key_of(lookup)?).await?) };
         let in_pieces = async {
-            Ok(self.reading_values(consistency)?.of(&[lookup]).entry().await?.and_then(|entry| entry.value))
+            let entry = self.paged_values(consistency)?.with_lookups(&[lookup]).entry().await?;
+            Ok(entry.and_then(|entry| entry.value))
         };
-        either(&[lookup], whole, in_pieces).await
+        read_whole_or_in_pieces(&[lookup], whole, in_pieces).await
     }
 
     async fn get_many(&self, wanted: &[Lookup<'_>], consistency: Consistency) -> Result<Vec<Option<Bytes>>> {
         let keys = self.keys(consistency)?;
         let whole = async { Ok(keys.get_many(keys_of(wanted)?).await?) };
-        let in_pieces = async { self.reading_values(consistency)?.of(wanted).values().await };
-        either(wanted, whole, in_pieces).await
+        let in_pieces = async { self.paged_values(consistency)?.with_lookups(wanted).values().await };
+        read_whole_or_in_pieces(wanted, whole, in_pieces).await
     }
 
     async fn info(&self, lookup: Lookup<'_>, consistency: Consistency) -> Result<Option<Info>> {
-        let entry = self.reading(consistency, lookups(false, true))?.of(&[lookup]).entry().await;
-        let older = async { describe(self.keys(consistency)?, lookup).await };
-        or_older(entry.map(|entry| info_of(&entry?)), older).await
+        let entry =
+            self.paged_read(consistency, lookups(Fetch::InfoOnly))?.with_lookups(&[lookup]).entry().await;
+        let fallback = async { describe(self.keys(consistency)?, lookup).await };
+        fall_back_if_unsupported(entry.map(|entry| info_of(&entry?)), fallback).await
     }
 
     async fn scan(&self, scan: Scan, consistency: Consistency) -> Result<(u64, Items<Row>)> {
         let client = self.client()?;
-        let mut reading = self.reading(consistency, scan_of(&scan))?;
-        let listed = reading.fetch().await.map(|page| {
-            let (client, name) = (client.clone(), self.name.clone());
-            let base = Retained { client, name, consistency, sequence: page.sequence, time: page.time_ns };
-            (page.sequence, rows(reading, base, scan.clone()))
+        let mut read = self.paged_read(consistency, scan_request(&scan))?;
+        let listed = read.fetch().await.map(|page| {
+            let fallback = HistoryView {
+                client: client.clone(),
+                name: self.name.clone(),
+                consistency,
+                sequence: page.sequence,
+                time: page.time_ns,
+            };
+            (page.sequence, rows(read, fallback, scan.clone()))
         });
-        let older = async {
-            let view = Retained::open(client, &self.name, At::Now(consistency)).await?;
+        let fallback = async {
+            let view = HistoryView::open(client, &self.name, At::Now(consistency)).await?;
             Ok((view.sequence, view.scan(scan)))
         };
-        or_older(listed, older).await
+        fall_back_if_unsupported(listed, fallback).await
     }
 
     async fn last_value(&self) -> Result<Option<Bytes>> {
-        let entry = self.reading(Consistency::Linearizable, Kind::LastValue(Nothing {}))?.entry().await;
-        let older = async {
-            let view = Retained::open(self.client()?, &self.name, At::NOW).await?;
+        let entry = self.paged_read(Consistency::Linearizable, Kind::LastValue(Nothing {}))?.entry().await;
+        let fallback = async {
+            let view = HistoryView::open(self.client()?, &self.name, At::NOW).await?;
             Ok(view.newest_first(Values::All, 1).try_next().await?.and_then(|entry| entry.value))
         };
-        or_older(entry.map(|entry| entry?.value), older).await
+        fall_back_if_unsupported(entry.map(|entry| entry?.value), fallback).await
     }
 
     async fn commit(&self, batch: Batch) -> Result<Outcome> {
@@ -213,8 +221,8 @@ impl Keyspace for Remote {
             Err(failure) if failure.kind() == FailureKind::InvalidInput => {}
             pairs => return Ok(pairs?),
         }
-        let commit =
-            self.commits(sequence).await?.try_next().await?.filter(|commit| commit.sequence == sequence);
+        let first = self.commits(sequence).await?.try_next().await?;
+        let commit = first.filter(|commit| commit.sequence == sequence);
         let pair = |change: Change| Some((change.key, change.value?));
         Ok(commit.map(|commit| commit.changes.into_iter().filter_map(pair).collect()))
     }
@@ -234,8 +242,8 @@ impl Keyspace for Remote {
     }
 
     async fn stored_bytes(&self) -> Result<u64> {
-        let page = self.reading(Consistency::Linearizable, Kind::StoredBytes(Nothing {}))?.fetch().await;
-        or_older(page.map(|page| page.bytes), async { Err(too_old("report its size")) }).await
+        let page = self.paged_read(Consistency::Linearizable, Kind::StoredBytes(Nothing {}))?.fetch().await;
+        fall_back_if_unsupported(page.map(|page| page.bytes), async { Err(too_old("report its size")) }).await
     }
 
     async fn namespace(&self, name: &str, create: bool) -> Result<Option<Arc<dyn Keyspace>>> {

@@ -1,4 +1,5 @@
-//! `Retained`: a view that no node holds. It needs only calls that all nodes know.
+//! `HistoryView`: a view that is read from the retained history. No node holds a snapshot for it, so it needs
+//! only calls that all nodes know.
 //!
 //! Invariant: reads name the sequence and the time of the view, and fail when no node retains that commit.
 
@@ -16,7 +17,7 @@ use pentad_protocol::wire::NewestFirstRequest;
 use crate::{Client, Keys, PageRequest, Within};
 
 #[derive(Clone, Debug)]
-pub(super) struct Retained {
+pub(super) struct HistoryView {
     pub(super) client: Client,
     pub(super) name: String,
     pub(super) consistency: Consistency,
@@ -24,7 +25,7 @@ pub(super) struct Retained {
     pub(super) time: u64,
 }
 
-impl Retained {
+impl HistoryView {
     pub(super) async fn open(client: &Client, name: &str, at: At) -> Result<Self> {
         let keys = client.keys().in_namespace(name);
         let (consistency, sequence, time) = match at {
@@ -34,6 +35,7 @@ impl Retained {
             }
             At::Commit(sequence) => {
                 let keys = keys.at(sequence);
+                // An empty read checks that a node retains the commit.
                 keys.get_many(Vec::new()).await?;
                 // Only the metadata of a key has the time of the commit, and a token may not cover this key.
                 let time = match keys.describe_at_commit(Bytes::new()).await.map_err(Error::from) {
@@ -46,7 +48,7 @@ impl Retained {
         Ok(Self { client: client.clone(), name: name.to_owned(), consistency, sequence, time })
     }
 
-    /// `None` for the empty store, which older nodes do not read by its sequence.
+    /// The calls that read this view. `None` for the empty store, which older nodes do not read by its sequence.
     fn keys(&self) -> Option<Keys<Within<'_, &Client>>> {
         let keys = self.client.keys().reading(self.consistency.into()).in_namespace(&self.name);
         (self.sequence > 0).then(|| keys.in_view(crate::View::new(self.sequence, self.time)))
@@ -83,7 +85,7 @@ pub(super) fn too_old(action: &str) -> Error {
 }
 
 #[async_trait]
-impl View for Retained {
+impl View for HistoryView {
     fn sequence(&self) -> u64 {
         self.sequence
     }
@@ -113,7 +115,10 @@ impl View for Retained {
         let request = PageRequest { descending, keys_only, deadlines, ..PageRequest::new(range.into()) };
         let pages =
             stream::try_unfold((self.clone(), request, limit), move |(view, request, left)| async move {
-                let Some(keys) = view.keys().filter(|_| left > 0) else { return Ok::<_, Error>(None) };
+                if left == 0 {
+                    return Ok::<_, Error>(None);
+                }
+                let Some(keys) = view.keys() else { return Ok(None) };
                 let limit = u32::try_from(left).unwrap_or(u32::MAX);
                 let page = keys.page(PageRequest { limit, ..request.clone() }).await?;
                 let left = if page.next.is_some() { left.saturating_sub(page.rows.len()) } else { 0 };
@@ -124,7 +129,8 @@ impl View for Retained {
                         deadline: row.deadline_ns,
                     })
                 });
-                Ok(Some((stream::iter(rows), (view, PageRequest { token: page.next, ..request }, left))))
+                let next_request = PageRequest { token: page.next, ..request };
+                Ok(Some((stream::iter(rows), (view, next_request, left))))
             });
         pages.try_flatten().boxed()
     }
@@ -142,9 +148,14 @@ impl View for Retained {
 
     /// An older node lists its present entries, so the listing lacks those that were replaced after this view.
     fn newest_first(&self, values: Values, limit: usize) -> Items<Aged> {
-        let (keys_only, sequence) = (values == Values::None, self.sequence);
-        let (namespace, consistency) = (self.name.clone(), crate::Consistency::from(self.consistency).into());
-        let request = NewestFirstRequest { namespace, consistency, limit: 0, keys_only };
+        let keys_only = values == Values::None;
+        let sequence = self.sequence;
+        let request = NewestFirstRequest {
+            namespace: self.name.clone(),
+            consistency: crate::Consistency::from(self.consistency).into(),
+            limit: 0,
+            keys_only,
+        };
         let rows =
             stream::try_unfold((self.client.clone(), request, None), |(client, request, open)| async move {
                 let mut open = match open {
@@ -154,11 +165,11 @@ impl View for Retained {
                 let row = client.drive(open.next()).await?;
                 Ok::<_, Error>(row.map(|row| (row, (client, request, Some(open)))))
             });
-        let entries =
-            rows.try_filter(move |row| std::future::ready(row.sequence <= sequence)).map_ok(move |row| {
-                let value = (!keys_only).then_some(row.value);
-                Aged { key: row.key, hash: row.key_hash, value, sequence: row.sequence }
-            });
+        let rows_in_view = rows.try_filter(move |row| std::future::ready(row.sequence <= sequence));
+        let entries = rows_in_view.map_ok(move |row| {
+            let value = (!keys_only).then_some(row.value);
+            Aged { key: row.key, hash: row.key_hash, value, sequence: row.sequence }
+        });
         entries.take(limit).boxed()
     }
 

@@ -30,9 +30,10 @@ impl RemoteWatch {
             WatchFilter::Key(key) => crate::WatchFilter::Key(key),
             WatchFilter::Prefix(prefix) => crate::WatchFilter::Prefix(prefix),
         };
+        // A start that a node has refused as pruned. The loop tries again, but not twice from the same start.
         let mut refused = None;
         loop {
-            let (oldest, coming) = ends(&client.keys().in_namespace(name).extent().await?);
+            let LogEnds { oldest, coming } = LogEnds::of(&client.keys().in_namespace(name).extent().await?);
             let wanted = from.unwrap_or(coming).max(1);
             if wanted > coming {
                 let text = format!("commit {wanted} does not exist yet; the next one will be {coming}");
@@ -48,8 +49,14 @@ impl RemoteWatch {
                 }
                 Some(Err(_)) => refused = Some(next),
                 Some(Ok(_)) | None => {
-                    let (client, began_late) = (client.clone(), next != wanted);
-                    return Ok(Self { client, watch: Some(watch), next, skip_lost, began_late });
+                    let began_late = next != wanted;
+                    return Ok(Self {
+                        client: client.clone(),
+                        watch: Some(watch),
+                        next,
+                        skip_lost,
+                        began_late,
+                    });
                 }
             }
         }
@@ -94,12 +101,15 @@ impl pentad_keyspace::Watch for RemoteWatch {
     }
 }
 
+/// Streams the retained commits from `from` up to the present, for
 /// [`Keyspace::commits`](pentad_keyspace::Keyspace::commits).
 pub(super) async fn commits(client: &Client, name: &str, from: u64) -> Result<Items<Commit>> {
-    let (oldest, coming) = ends(&client.keys().in_namespace(name).extent().await?);
-    let (client, name) = (client.clone(), name.to_owned());
+    let LogEnds { oldest, coming } = LogEnds::of(&client.keys().in_namespace(name).extent().await?);
+    let client = client.clone();
+    let name = name.to_owned();
     let commits = stream::try_unfold((from.max(oldest), None), move |(next, mut open)| {
-        let (client, name) = (client.clone(), name.clone());
+        let client = client.clone();
+        let name = name.clone();
         async move {
             let mut position = next;
             while position < coming {
@@ -114,8 +124,11 @@ pub(super) async fn commits(client: &Client, name: &str, from: u64) -> Result<It
                     Some(WatchEvent::Commit(_)) => break,
                     Some(WatchEvent::Lost(oldest)) => return Err(lost(position, oldest)),
                     Some(WatchEvent::Watching(_) | WatchEvent::Expired(_)) => {}
-                    // The node lags behind, so the next one continues.
-                    None => (position, open) = (watch.resume_at().unwrap_or(position), None),
+                    // The node lags behind, so a new watch continues at the next node.
+                    None => {
+                        position = watch.resume_at().unwrap_or(position);
+                        open = None;
+                    }
                 }
             }
             Ok(None)
@@ -124,10 +137,19 @@ pub(super) async fn commits(client: &Client, name: &str, from: u64) -> Result<It
     Ok(commits.boxed())
 }
 
-/// The oldest retained commit, and the next one.
-fn ends(extent: &ExtentResponse) -> (u64, u64) {
-    let coming = extent.sequence + 1;
-    (extent.oldest_batch.unwrap_or(coming), coming)
+/// The two ends of the batch log.
+struct LogEnds {
+    /// The oldest retained commit, or `coming` if the log is empty.
+    oldest: u64,
+    /// The sequence that the next commit will get.
+    coming: u64,
+}
+
+impl LogEnds {
+    fn of(extent: &ExtentResponse) -> Self {
+        let coming = extent.sequence + 1;
+        Self { oldest: extent.oldest_batch.unwrap_or(coming), coming }
+    }
 }
 
 fn lost(next: u64, oldest: u64) -> Error {
