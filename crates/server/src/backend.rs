@@ -168,11 +168,12 @@ pub trait Backend: Send + Sync + 'static {
 
     /// The record of a token. Every call asks for it.
     fn token(&self, id: &str) -> Result<Option<Bytes>> {
-        let (main, eventual) = (self.current()?.keyspace, Consistency::Eventual);
-        let Some(tokens) = wait(main.find_namespace(TOKENS, eventual)).map_err(failure_of)? else {
+        let main = self.current()?.keyspace;
+        let Some(tokens) = wait(main.find_namespace(TOKENS, Consistency::Eventual)).map_err(failure_of)?
+        else {
             return Ok(None);
         };
-        wait(tokens.get(Lookup::Key(id.as_bytes()), eventual)).map_err(failure_of)
+        wait(tokens.get(Lookup::Key(id.as_bytes()), Consistency::Eventual)).map_err(failure_of)
     }
 
     /// Waits until this server knows every acknowledged commit, tokens included.
@@ -239,7 +240,7 @@ pub trait Backend: Send + Sync + 'static {
         self.current()?.lend_backup().await
     }
 
-    /// The same for a round of the continuous backup `name`, which has the log up to the segment `copied`.
+    /// The files for one round of the continuous backup `name`, which has the log up to the segment `copied`.
     async fn backup_round(&self, name: &str, copied: u64) -> Result<Arc<dyn BackupFiles>> {
         self.current()?.files()?.hold_log(name, copied);
         self.backup().await
@@ -301,7 +302,8 @@ pub fn offset_of_commits(last: u64) -> u64 {
 
 /// The status of a server that has no data yet.
 pub fn empty_status(me: wire::NodeIdentity) -> wire::StatusResponse {
-    let (version, protocol_versions) = (env!("CARGO_PKG_VERSION").to_owned(), VERSIONS.to_vec());
+    let version = env!("CARGO_PKG_VERSION").to_owned();
+    let protocol_versions = VERSIONS.to_vec();
     wire::StatusResponse { node: Some(me), version, protocol_versions, ..Default::default() }
 }
 
@@ -326,7 +328,7 @@ pub(crate) fn plain_status(
     }
 }
 
-/// The same for a list of such servers, with the status of each.
+/// The members of a group of servers without a Raft log. `statuses` has the answer of each member, in order.
 pub(crate) fn plain_members(
     cluster_id: Bytes,
     mut members: Vec<wire::Member>,
@@ -334,8 +336,8 @@ pub(crate) fn plain_members(
 ) -> Members {
     let mut health = Vec::new();
     for (member, status) in members.iter_mut().zip(&statuses) {
-        (member.reachable, member.applied_index) =
-            (status.is_some(), status.as_ref().and_then(|it| it.applied_index));
+        member.reachable = status.is_some();
+        member.applied_index = status.as_ref().and_then(|status| status.applied_index);
         let version = status.as_ref().map(|it| it.version.clone()).unwrap_or_default();
         health.push(wire::MemberHealth { id: member.id, version, ..Default::default() });
     }
@@ -362,7 +364,8 @@ mod tests {
             (60_000, Duration::from_secs(60)),
             (u32::MAX, TIMEOUT_MAX),
         ] {
-            let (kind, mut given) = (Some(call::Kind::Get(Default::default())), None);
+            let kind = Some(call::Kind::Get(Default::default()));
+            let mut given = None;
             wait(reply_to(wire::Call { number: 0, timeout_ms, kind }, |_, limit| {
                 given = Some(limit);
                 async { Err(timed_out(false)) }

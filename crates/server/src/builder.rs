@@ -18,7 +18,7 @@ use crate::guest::Guest;
 use crate::host::{Host, spawn};
 use crate::limits::Limits;
 use crate::peers::{Peers, check_address};
-use crate::server::{Server, Threads};
+use crate::server::{BoundAddresses, Server, Threads};
 use crate::standalone::Standalone;
 use crate::transport::{addresses_of, bind};
 use crate::{grpc, monitoring};
@@ -55,8 +55,14 @@ impl Server {
     /// The options of a new server.
     pub fn builder() -> ServerBuilder {
         let threads = std::thread::available_parallelism().map_or(2, usize::from).clamp(2, 8);
-        let (listen, limits, http, advertise, security) = Default::default();
-        ServerBuilder { listen, limits, http, advertise, security, threads }
+        ServerBuilder {
+            listen: None,
+            limits: Limits::default(),
+            http: None,
+            advertise: None,
+            security: Security::default(),
+            threads,
+        }
     }
 }
 
@@ -200,20 +206,27 @@ impl ServerBuilder {
         let credentials = Credentials::load(&self.security, Role::Node).map_err(Failure::invalid)?;
         let addresses =
             self.listen.as_deref().map(|it| addresses_of(it, credentials.is_some())).transpose()?;
-        self.advertise.as_deref().map(check_address).transpose().map_err(Failure::invalid)?;
+        if let Some(advertise) = &self.advertise {
+            check_address(advertise).map_err(Failure::invalid)?;
+        }
         let lock = lock()?;
         let listener = addresses.as_deref().map(bind).transpose()?;
         let http = self.http.as_deref().map(monitoring::bind).transpose()?;
         let address = self.address(listener.as_ref())?;
-        if let Some(credentials) = credentials.as_ref().filter(|_| !address.is_empty()) {
+        if let Some(credentials) = &credentials
+            && !address.is_empty()
+        {
             // Others would refuse such a certificate.
             security::check_address(&credentials.directory().join(NODE), &address)
                 .map_err(Failure::invalid)?;
         }
-        let bound = [&listener, &http].map(|listener| listener.as_ref()?.local_addr().ok());
+        let bound = BoundAddresses {
+            protocol: listener.as_ref().and_then(|listener| listener.local_addr().ok()),
+            http: http.as_ref().and_then(|listener| listener.local_addr().ok()),
+        };
         let (mut threads, runtime) = Threads::start(self.threads)?;
-        let host =
-            Host::new(runtime.clone(), Peers::new(credentials, bound[0].map(|it| it.ip())), self.limits);
+        let peers = Peers::new(credentials, bound.protocol.map(|address| address.ip()));
+        let host = Host::new(runtime.clone(), peers, self.limits);
         let serve = || {
             let _entered = runtime.enter();
             let (backend, last_step) = open(Arc::clone(&host), address, &lock)?;
@@ -221,8 +234,12 @@ impl ServerBuilder {
             spawn(Arc::clone(&host.accounts).sweep());
             spawn(monitoring::monitor_size(Arc::clone(&owner.service)));
             // HTTP comes first, because it also reports why a server is not ready yet.
-            http.map(|listener| monitoring::start(&owner.service, listener)).transpose()?;
-            listener.map(|listener| grpc::serve(&owner.service, listener)).transpose()?;
+            if let Some(listener) = http {
+                monitoring::start(&owner.service, listener)?;
+            }
+            if let Some(listener) = listener {
+                grpc::serve(&owner.service, listener)?;
+            }
             if let Some(step) = last_step {
                 wait(tokio::task::unconstrained(spawn(step))).map_err(|_| stopped())??;
             }

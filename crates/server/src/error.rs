@@ -10,8 +10,9 @@ pub type Result<T, E = Failure> = std::result::Result<T, E>;
 
 /// A failure with the pause that its kind asks of a client.
 pub fn failure(kind: FailureKind, text: impl Into<String>) -> Failure {
-    let passes = matches!(kind, FailureKind::NotLeader | FailureKind::Unavailable | FailureKind::Overloaded);
-    Failure { retry_after_ms: passes.then_some(100), ..Failure::new(kind, text) }
+    let is_transient =
+        matches!(kind, FailureKind::NotLeader | FailureKind::Unavailable | FailureKind::Overloaded);
+    Failure { retry_after_ms: is_transient.then_some(100), ..Failure::new(kind, text) }
 }
 
 /// An error of the operating system, which occurred while `doing` something.

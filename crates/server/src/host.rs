@@ -64,7 +64,9 @@ impl Host {
     /// Ends the service. Operators get the first failure.
     pub fn fail(&self, error: Failure) {
         tracing::error!(%error, "the node has failed");
-        self.failed.send_modify(|failed| _ = failed.get_or_insert(error));
+        self.failed.send_modify(|failed| {
+            failed.get_or_insert(error);
+        });
     }
 
     pub fn check_not_failed(&self) -> Result<()> {
@@ -73,8 +75,11 @@ impl Host {
 
     /// Waits for the first failure.
     pub async fn failed(&self) -> Failure {
-        let failed = self.failed.subscribe().wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
-        failed.unwrap_or_else(stopped)
+        let mut receiver = self.failed.subscribe();
+        match receiver.wait_for(Option::is_some).await {
+            Ok(failed) => failed.clone().unwrap_or_else(stopped),
+            Err(_) => stopped(),
+        }
     }
 
     /// Stops accepting calls.

@@ -25,11 +25,13 @@ impl Relays {
 
     pub(crate) fn find_or_add<R: Relay>(&self, name: &'static str, new: impl FnOnce() -> R) -> Arc<R> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = all.get(name).and_then(Weak::upgrade).map(|known| known as Arc<dyn Any + Send + Sync>);
-        known.and_then(|known| known.downcast().ok()).unwrap_or_else(|| {
-            let receiver = Arc::new(new());
-            all.insert(name, Arc::<R>::downgrade(&receiver));
-            receiver
-        })
+        if let Some(known) = all.get(name).and_then(Weak::upgrade)
+            && let Ok(receiver) = (known as Arc<dyn Any + Send + Sync>).downcast()
+        {
+            return receiver;
+        }
+        let receiver = Arc::new(new());
+        all.insert(name, Arc::<R>::downgrade(&receiver));
+        receiver
     }
 }

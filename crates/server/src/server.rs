@@ -32,25 +32,31 @@ pub struct Server(Arc<Running>);
 #[derive(Debug)]
 struct Running {
     owner: Guest,
-    /// The addresses of the wire protocol and of HTTP.
-    bound: [Option<SocketAddr>; 2],
+    bound: BoundAddresses,
     /// Taken by the call that ends the server.
     threads: Mutex<Option<Threads>>,
 }
 
+/// The addresses on which a server listens.
+#[derive(Debug)]
+pub(crate) struct BoundAddresses {
+    pub(crate) protocol: Option<SocketAddr>,
+    pub(crate) http: Option<SocketAddr>,
+}
+
 impl Server {
-    pub(crate) fn new(owner: Guest, threads: Threads, bound: [Option<SocketAddr>; 2]) -> Self {
+    pub(crate) fn new(owner: Guest, threads: Threads, bound: BoundAddresses) -> Self {
         Self(Arc::new(Running { owner, bound, threads: Mutex::new(Some(threads)) }))
     }
 
     /// The address that the server listens on; `None` without [`listen`](crate::ServerBuilder::listen).
     pub fn address(&self) -> Option<SocketAddr> {
-        self.0.bound[0]
+        self.0.bound.protocol
     }
 
     /// The address of its HTTP pages; `None` without [`http`](crate::ServerBuilder::http).
     pub fn http_address(&self) -> Option<SocketAddr> {
-        self.0.bound[1]
+        self.0.bound.http
     }
 
     /// The keys as a client with all rights has them, without a network. The keyspace keeps the server running.
@@ -195,6 +201,8 @@ fn wait_until_idle(runtime: &Runtime) {
 
 impl Drop for Threads {
     fn drop(&mut self) {
-        self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
     }
 }

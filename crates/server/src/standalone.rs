@@ -24,7 +24,7 @@ pub(crate) struct Standalone {
     host: Arc<Host>,
     me: wire::NodeIdentity,
     writer: Arc<Writer>,
-    /// The same writer, if this process has the files of the store.
+    /// A second handle of `writer`, if this process has the files of the store.
     local_writer: Option<Arc<dyn LocalWriter>>,
 }
 
@@ -151,7 +151,8 @@ impl Backend for Standalone {
     }
 
     async fn members(&self) -> Result<Members> {
-        let (role, status) = (Role::Leader.into(), wire::MemberStatus::Active.into());
+        let role = Role::Leader.into();
+        let status = wire::MemberStatus::Active.into();
         let me = wire::Member { id: 1, address: self.me.address.clone(), role, status, ..Default::default() };
         Ok(plain_members(self.me.cluster_id.clone(), vec![me], vec![Some(self.status())]))
     }

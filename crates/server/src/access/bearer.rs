@@ -79,14 +79,13 @@ impl Bearer {
         Self { id: certificate_id(name), secret_hash: None, store, rate: None, prepares_writes: false }
     }
 
+    /// The record of this token, if the record exists and the secret matches it.
     fn find(&self) -> Result<Option<TokenRecord>, Failure> {
-        Ok(self
-            .store
-            .find(&self.id)?
-            .filter(|record| self.secret_hash.as_ref().is_none_or(|hash| record.fits(hash))))
+        let record = self.store.find(&self.id)?;
+        Ok(record.filter(|record| self.secret_hash.as_ref().is_none_or(|hash| record.fits(hash))))
     }
 
-    /// The same token with the rate that it has on this node. Only for a valid token.
+    /// Attaches the rate limit that the token has on this node. Call this only for a valid token.
     pub(crate) fn limited_by(mut self, rates: &Rates) -> Self {
         self.rate = rates.of(&self.id);
         self
@@ -168,8 +167,8 @@ impl Access {
         bearer.check(&bearer.rights()?, call)
     }
 
-    /// The same for a call that may write. A token with a prefix covers no entry without a key, so its deletes
-    /// first become deletes by key alone.
+    /// Refuses a call that may write, unless the token permits it. A token with a prefix covers no entry without
+    /// a key, so its deletes first become deletes by key alone.
     #[inline]
     pub(crate) fn narrow_and_check(&self, call: &mut dyn Effects) -> Result<(), Failure> {
         let Self::Limited(bearer) = self else { return Ok(()) };
@@ -180,7 +179,7 @@ impl Access {
         bearer.check(&rights, call)
     }
 
-    /// The same rights, and access to the metadata of the keys that the token may write.
+    /// Extends these rights to the metadata of the keys that the token may write.
     pub(crate) fn preparing_writes(&self) -> Self {
         match self {
             Self::Full => Self::Full,
@@ -188,7 +187,7 @@ impl Access {
         }
     }
 
-    /// The same rights without the rate, for the parts of a call that was counted.
+    /// A copy of these rights without the rate limit, for the parts of a call that has already been counted.
     pub(crate) fn uncounted(&self) -> Self {
         match self {
             Self::Full => Self::Full,
@@ -263,7 +262,7 @@ pub(crate) fn denied(why: String) -> Failure {
 }
 
 /// The refusal of a request without a token.
-pub(crate) fn unnamed() -> Status {
+pub(crate) fn missing_token() -> Status {
     refuse(Code::Unauthenticated, denied("this node serves no client without a token".to_owned()))
 }
 

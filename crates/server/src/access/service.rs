@@ -14,7 +14,7 @@ use pentad_protocol::security::{Identity, Token, TokenRecord};
 use prost::Message as _;
 use tonic::{Code, Status};
 
-use super::bearer::{Access, Bearer, TokenStore, denied, refuse, unnamed};
+use super::bearer::{Access, Bearer, TokenStore, denied, missing_token, refuse};
 use super::rate::Rates;
 use crate::backend::Backend;
 use crate::error::{Failure, FailureKind, Result};
@@ -94,7 +94,7 @@ impl Service {
             }
             (None, None) => {
                 records.refused(Reason::NoToken, NO_TOKEN);
-                return Err(unnamed());
+                return Err(missing_token());
             }
         };
         if !bearer.is_known()? {
@@ -115,14 +115,12 @@ struct Records {
 
 impl TokenStore for Records {
     fn find(&self, id: &str) -> Result<Option<TokenRecord>> {
-        self.service.backend.token(id)?.map(|record| TokenRecord::decode(&record[..])).transpose().map_err(
-            |_| {
-                Failure::new(
-                    FailureKind::Damaged,
-                    format!("the record of the token {id} cannot be read; revoke it"),
-                )
-            },
-        )
+        let Some(record) = self.service.backend.token(id)? else { return Ok(None) };
+        let record = TokenRecord::decode(&record[..]).map_err(|_| {
+            let text = format!("the record of the token {id} cannot be read; revoke it");
+            Failure::new(FailureKind::Damaged, text)
+        })?;
+        Ok(Some(record))
     }
 
     fn now_ns(&self) -> Result<u64> {

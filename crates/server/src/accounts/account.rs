@@ -44,6 +44,7 @@ pub struct Account {
     pub(crate) sent_bytes: AtomicU64,
     is_closed: AtomicBool,
     closing: Notify,
+    /// Wakes the task that reads and writes the socket when the account is closed.
     transport: AtomicWaker,
 }
 
@@ -185,7 +186,7 @@ impl Account {
             from = self.peer().map(tracing::field::display),
             protocol,
             token = user.filter(|user| !user.is_empty()),
-            name = Some(name).filter(|name| !name.is_empty()),
+            name = (!name.is_empty()).then_some(name),
             total,
             "a call was slow"
         );

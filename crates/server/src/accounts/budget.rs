@@ -59,11 +59,13 @@ impl Budget {
         Self { bytes_max: bytes_max.max(MESSAGE_BYTES_MAX), ..Self::default() }
     }
 
+    /// Adds `bytes` to the used bytes, unless the sum would exceed `limit`. Returns whether they were added.
     fn take(&self, bytes: usize, limit: usize) -> bool {
         let sum = |used: usize| used.checked_add(bytes).filter(|sum| *sum <= limit);
         self.used.try_update(SeqCst, SeqCst, sum).is_ok()
     }
 
+    /// The part of the budget that large calls may fill.
     fn large_bytes_max(&self) -> usize {
         self.bytes_max / 4 * 3
     }
@@ -108,7 +110,7 @@ impl Account {
         }
     }
 
-    /// The same for unread messages that the budget counts once for all their receivers.
+    /// An empty reservation for unread messages that the budget counts once for all their receivers.
     pub fn shared_reservation(self: &Arc<Self>) -> Reservation {
         Reservation {
             account: Arc::clone(self),
@@ -165,6 +167,7 @@ impl Reservation {
         match self.source {
             Source::Budget => adjust(&budget.used, self.bytes, bytes),
             Source::Overdraft if shrinks => {
+                // The overdraft ends as soon as the remaining bytes fit into the budget.
                 let limit = if bytes <= ALLOWANCE_BYTES { usize::MAX } else { budget.large_bytes_max() };
                 if budget.take(bytes, limit) {
                     self.source = Source::Budget;
@@ -181,11 +184,11 @@ impl Reservation {
 
     /// Sets the size, if that needs no wait.
     pub fn try_resize(&mut self, bytes: usize) -> bool {
-        if self.try_before_queue(bytes) {
+        if self.try_skipping_queue(bytes) {
             return true;
         }
         let has_waiters = self.account.all.budget.queue.try_lock().is_err();
-        !has_waiters && self.try_as_first(bytes)
+        !has_waiters && self.try_at_head_of_queue(bytes)
     }
 
     /// Waits until the budget allows this size. Fails with `Overloaded` if that takes too long.
@@ -206,17 +209,17 @@ impl Reservation {
         let all = Arc::clone(&self.account.all);
         let deadline = Instant::now() + WAIT_MAX;
         let mut queued = pin!(all.budget.queue.lock());
-        let mut first = None;
+        let mut queue_lock = None;
         while Instant::now() < deadline {
             tokio::select! {
-                lock = &mut queued, if first.is_none() => first = Some(lock),
-                () = all.budget.released.notified(), if first.is_some() => {}
+                lock = &mut queued, if queue_lock.is_none() => queue_lock = Some(lock),
+                () = all.budget.released.notified(), if queue_lock.is_some() => {}
                 () = sleep(RECHECK_INTERVAL) => {}
             }
-            if self.try_before_queue(bytes) {
+            if self.try_skipping_queue(bytes) {
                 return Ok(());
             }
-            if first.is_some() && self.try_as_first(bytes) {
+            if queue_lock.is_some() && self.try_at_head_of_queue(bytes) {
                 return Ok(());
             }
             all.budget.was_short.store(true, SeqCst);
@@ -224,7 +227,9 @@ impl Reservation {
         Err(self.account.refuse_for_memory())
     }
 
-    fn try_before_queue(&mut self, bytes: usize) -> bool {
+    /// Grows the reservation ahead of the waiting calls. Only small calls, connections that hold little, and urgent
+    /// replies may do so. Shrinking always succeeds, and so does a reservation that lies outside of the budget.
+    fn try_skipping_queue(&mut self, bytes: usize) -> bool {
         let budget = &self.account.all.budget;
         let more = bytes.saturating_sub(self.bytes);
         let held = self.account.held_bytes().saturating_add(more);
@@ -244,7 +249,9 @@ impl Reservation {
         true
     }
 
-    fn try_as_first(&mut self, bytes: usize) -> bool {
+    /// Grows the reservation of a call that has no waiting call ahead of it. If the budget has no room, the reservation
+    /// becomes the overdraft, unless another reservation is the overdraft already.
+    fn try_at_head_of_queue(&mut self, bytes: usize) -> bool {
         let budget = &self.account.all.budget;
         if !budget.take(bytes - self.bytes, budget.large_bytes_max()) {
             if budget.overdrawn_by.compare_exchange(0, self.account.id(), SeqCst, SeqCst).is_err() {

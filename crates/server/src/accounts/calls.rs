@@ -39,6 +39,7 @@ pub(crate) struct Arrival {
 pub(crate) struct Arrivals {
     account: Arc<Account>,
     reader: Reader,
+    /// Until this time, a message that lacks memory is refused without a wait; see [`DRAIN_TIME`].
     drains_until: Instant,
     /// How long the current message has waited for memory.
     waited: Duration,
@@ -71,7 +72,8 @@ impl Arrivals {
         let mut bytes = Vec::new();
         reservation.fill(&mut self.reader, &mut bytes).await?;
         let bytes = Bytes::from(bytes);
-        let cost = length + off_workers(|| length > LONG_BYTES_MIN, async { CALLS.estimate(&bytes) }).await;
+        let decoded_bytes = off_workers(|| length > LONG_BYTES_MIN, async { CALLS.estimate(&bytes) }).await;
+        let cost = length + decoded_bytes;
         if let Err(failure) = self.reserve(&mut reservation, cost).await {
             return refuse(&mut Reader::of_message(bytes), failure).await;
         }

@@ -6,7 +6,7 @@ use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_f
 
 /// The memory for one operation or condition of a write, beside its key and its value.
 const OPERATION_BYTES: usize = 512;
-/// The same for a call, a key of a read, or a range of a turn.
+/// The memory for one call, one key of a read or one range of a turn, beside its encoded bytes.
 const ITEM_BYTES: usize = 256;
 
 /// The memory for a type of message, beside its encoded bytes.
@@ -58,6 +58,7 @@ impl Cost {
         bytes
     }
 
+    /// Removes the next field from `message`, and returns its cost. `None` if the field is malformed.
     fn take_field(&self, message: &mut &[u8]) -> Option<usize> {
         let (number, wire_type) = decode_key(message).ok()?;
         match self.fields.iter().find(|(listed, _)| *listed == number) {

@@ -57,8 +57,11 @@ impl Reader {
         self.read(self.unread, |bytes| message.extend_from_slice(bytes)).await
     }
 
-    /// Discards the current message, and returns its *outline*: the same message, in which each item of the field `list`
-    /// has only numbers and the short fields of `kept`. `None` if the outline is too long.
+    /// Discards the current message, and returns its *outline*, or `None` if the outline is too long.
+    ///
+    /// The outline is a copy of the message without its bulk. Each item of the repeated field with the number `list`
+    /// keeps only its varints, and those short fields whose numbers are in `kept`. For example, the outline of
+    /// `Calls` has the number of each call, but not its keys and values.
     pub(super) async fn outline(&mut self, list: u64, kept: &[u64]) -> Result<Option<Vec<u8>>, Status> {
         let mut outline = Vec::new();
         while self.unread > 0 {
@@ -109,11 +112,12 @@ impl Reader {
         self.read(skipped, |_| {}).await
     }
 
+    /// Reads the length of a field, which must not exceed the rest of the message.
     async fn length(&mut self) -> Result<usize, Status> {
-        usize::try_from(self.varint().await?)
-            .ok()
-            .filter(|length| *length <= self.unread)
-            .ok_or_else(malformed)
+        match usize::try_from(self.varint().await?) {
+            Ok(length) if length <= self.unread => Ok(length),
+            _ => Err(malformed()),
+        }
     }
 
     async fn varint(&mut self) -> Result<u64, Status> {

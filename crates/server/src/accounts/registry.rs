@@ -36,7 +36,9 @@ pub struct Accounts {
 
 /// Lists an account until its connection ends.
 #[derive(Debug)]
-pub(crate) struct Registration(pub(crate) Arc<Account>);
+pub(crate) struct Registration {
+    pub(crate) account: Arc<Account>,
+}
 
 /// The last progress of a client for which the server waits.
 struct Progress {
@@ -62,7 +64,7 @@ impl Accounts {
         let id = self.next_id();
         let account = Arc::new(Account::new(Arc::clone(self), id, protocol, Some((peer, local))));
         locked(&self.open).insert(id, Arc::clone(&account));
-        Registration(account)
+        Registration { account }
     }
 
     /// An account for memory that belongs to no single connection.
@@ -91,7 +93,7 @@ impl Accounts {
         self.slow_calls.load(SeqCst)
     }
 
-    /// Returns the new total if the call should be logged.
+    /// Counts a slow call. Returns the new total if the call should be logged.
     pub(super) fn count_slow_call(&self, now: Instant) -> Option<u64> {
         let total = self.slow_calls.fetch_add(1, SeqCst) + 1;
         let mut logged = locked(&self.slow_call_logged);
@@ -140,7 +142,8 @@ impl Accounts {
         stalled
     }
 
-    /// Spares the smallest clients, up to an eighth of the budget, because their memory would help nobody.
+    /// Disconnects stalled clients. The smallest ones are spared, up to an eighth of the budget in all, because
+    /// their memory would help nobody.
     fn evict(&self, mut stalled: Vec<(usize, Arc<Account>)>) {
         stalled.sort_by_key(|(bytes, _)| *bytes);
         let mut sum = 0;
@@ -163,7 +166,7 @@ impl Accounts {
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        locked(&self.0.all.open).remove(&self.0.id());
+        locked(&self.account.all.open).remove(&self.account.id());
     }
 }
 

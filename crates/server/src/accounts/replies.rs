@@ -100,6 +100,7 @@ impl Account {
         priority: Priority,
         messages: BoxStream<'static, Result<T, Status>>,
     ) -> tonic::Response<BoxStream<'static, Result<T, Status>>> {
+        // The status `Ok` follows the last message, and becomes the trailers like any error.
         let messages = messages.chain(stream::iter([Err(Status::ok(""))])).boxed().peekable();
         let frames =
             stream::unfold((Arc::clone(self), messages), move |(account, mut messages)| async move {
@@ -177,7 +178,8 @@ impl HttpBody for CountedBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         while self.must_pause() {
-            ready!(self.pause.get_or_insert_with(|| Box::pin(sleep(RECHECK_INTERVAL))).poll_unpin(context));
+            let pause = self.pause.get_or_insert_with(|| Box::pin(sleep(RECHECK_INTERVAL)));
+            ready!(pause.poll_unpin(context));
             self.pause = None;
         }
         let is_long = self.reserved.as_ref().is_some_and(|reserved| reserved.bytes() > LONG_BYTES_MIN);

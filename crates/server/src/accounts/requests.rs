@@ -113,6 +113,7 @@ impl Account {
         let admission = (!self.is_authenticated()).then(|| admission(&head.headers));
         let cost = Cost::of_method(uri.path());
         let messages = Messages { account: Arc::clone(self), reader: Reader::new(body), cost, admission };
+        // The reservation of the latest message. The body fills it in, and it is released when this function returns.
         let held = Arc::new(Mutex::new(self.reservation()));
         let frames =
             stream::try_unfold((messages, Arc::downgrade(&held)), |(mut messages, held)| async move {

@@ -25,7 +25,7 @@ fn connect<const N: usize>() -> (Arc<Accounts>, [Registration; N]) {
 }
 
 fn hold(client: &Registration, bytes: usize) -> Reservation {
-    let mut reservation = client.0.reservation();
+    let mut reservation = client.account.reservation();
     assert!(reservation.try_resize(bytes));
     reservation
 }
@@ -35,21 +35,23 @@ async fn f35_a_full_budget_refuses_large_calls_and_passes_small_ones() {
     let (accounts, [busy, other, light @ ..]) = connect::<6>();
     let large = [hold(&busy, 48 * MIB), hold(&busy, 100 * MIB)];
     let light = light.each_ref().map(|client| hold(client, 4 * MIB));
-    let refusal = other.0.reservation().resize(MIB).await.unwrap_err();
+    let refusal = other.account.reservation().resize(MIB).await.unwrap_err();
     assert_eq!((refusal.kind(), refusal.outcome_unknown), (FailureKind::Overloaded, false));
-    assert!(!busy.0.is_closed(), "it waits for the server");
+    assert!(!busy.account.is_closed(), "it waits for the server");
     drop((hold(&other, 64 << 10), hold(&busy, 100), large, light));
-    assert_eq!((accounts.used_bytes(), busy.0.held_bytes()), (0, 0));
+    assert_eq!((accounts.used_bytes(), busy.account.held_bytes()), (0, 0));
 }
 
 #[tokio::test(start_paused = true)]
 async fn f35_growing_requests_do_not_deadlock() {
     let (_accounts, clients) = connect::<32>();
     let requests = clients.iter().map(async |client| {
-        let mut reservation = client.0.reservation();
+        let mut reservation = client.account.reservation();
         for size in 1..=60 {
             reservation.resize(size * MIB).await.unwrap();
-            assert!(clients.iter().map(|client| client.0.held_bytes()).sum::<usize>() <= (64 + 60) * MIB);
+            assert!(
+                clients.iter().map(|client| client.account.held_bytes()).sum::<usize>() <= (64 + 60) * MIB
+            );
             tokio::task::yield_now().await;
         }
     });
@@ -63,31 +65,32 @@ async fn f35_a_stalled_client_is_disconnected_only_when_its_memory_is_needed() {
     let unread = hold(&stalled, 40 * MIB).attach(Bytes::new());
     let _running = hold(&busy, 40 * MIB);
     sleep(Duration::from_secs(60)).await;
-    assert!(!stalled.0.is_closed());
-    let account = Arc::clone(&stalled.0);
+    assert!(!stalled.account.is_closed());
+    let account = Arc::clone(&stalled.account);
     tokio::spawn(async move { account.closed().map(|()| drop(unread)).await });
-    other.0.reservation().resize(40 * MIB).await.unwrap();
-    assert!(!small.0.is_closed() && !busy.0.is_closed());
+    other.account.reservation().resize(40 * MIB).await.unwrap();
+    assert!(!small.account.is_closed() && !busy.account.is_closed());
 }
 
 #[tokio::test(start_paused = true)]
 async fn f35_a_stranger_gets_no_budget_and_is_disconnected() {
     let (accounts, [stranger, known]) = connect();
-    stranger.0.require_authentication();
-    known.0.require_authentication();
-    known.0.authenticate("id");
+    stranger.account.require_authentication();
+    known.account.require_authentication();
+    known.account.authenticate("id");
     for client in [&stranger, &known] {
         let prefix = Ok::<_, Status>(Frame::data(Bytes::from_static(&[0, 0, 16, 0, 0])));
         let body = Body::new(StreamBody::new(stream::iter([prefix]).chain(stream::pending())));
         let refuse = |_: &_| async { Err(Status::unauthenticated("")) }.boxed();
-        let mut call = Box::pin(client.0.serve_grpc(http::Request::new(body), refuse, |it| it.collect()));
+        let mut call =
+            Box::pin(client.account.serve_grpc(http::Request::new(body), refuse, |it| it.collect()));
         let refusal = (&mut call).now_or_never().map(|result| result.unwrap_err().code());
         let expected =
-            if client.0.is_authenticated() { (None, MIB) } else { (Some(Code::Unauthenticated), 0) };
-        assert_eq!((refusal, client.0.held_bytes()), expected);
+            if client.account.is_authenticated() { (None, MIB) } else { (Some(Code::Unauthenticated), 0) };
+        assert_eq!((refusal, client.account.held_bytes()), expected);
     }
     sleep(Duration::from_secs(11)).await;
-    assert_eq!(Vec::from_iter(accounts.list().iter().map(|it| it.id())), [known.0.id()]);
+    assert_eq!(Vec::from_iter(accounts.list().iter().map(|it| it.id())), [known.account.id()]);
 }
 
 #[tokio::test]

@@ -79,6 +79,7 @@ pub(crate) fn start(
 }
 
 impl BucketServer {
+    /// Forwards a call to the writer, or executes it here if no other server is known as the writer.
     async fn attempt(&self, kind: call::Kind, limit: Duration) -> Result<reply::Kind> {
         let Some(leader) = self.leader().filter(|leader| leader.id != self.me.node_id) else {
             return self.as_writer(kind, limit).await;
@@ -91,9 +92,7 @@ impl BucketServer {
         let writer = self
             .writer()
             .ok_or_else(|| failure(FailureKind::NotLeader, "the bucket has no writer at the moment"))?;
-        let is_token =
-            |kind: &Kind| matches!(kind, Kind::Within(it) | Kind::DropNamespace(it) if it.name == TOKENS);
-        let changes_tokens = matches!(&kind, call::Kind::Write(it) if it.write.iter().flat_map(wire::Write::kinds).any(is_token));
+        let changes_tokens = changes_tokens(&kind);
         let reply = writer.answer(kind, limit).await?;
         if changes_tokens {
             let reloaded = within(Some(limit), self.reload(Consistency::Eventual).map_err(failure_of)).await;
@@ -107,12 +106,15 @@ impl BucketServer {
             return Some(self.status());
         }
         let mut client = ClusterClient::new(self.host.peers.channel(&member.address).ok()?);
-        Some(timeout(STATUS_MAX, client.status(wire::StatusRequest {})).await.ok()?.ok()?.into_inner())
+        let answer = timeout(STATUS_MAX, client.status(wire::StatusRequest {})).await.ok()?;
+        Some(answer.ok()?.into_inner())
     }
 
     fn check_sender(&self, header: Option<&wire::PeerHeader>) -> Result<()> {
-        let ours = header.and_then(|it| it.from.as_ref()).filter(|it| it.cluster_id == self.me.cluster_id);
-        ours.map(drop).ok_or_else(|| failure(FailureKind::Mismatch, "this server serves another store"))
+        match header.and_then(|header| header.from.as_ref()) {
+            Some(sender) if sender.cluster_id == self.me.cluster_id => Ok(()),
+            _ => Err(failure(FailureKind::Mismatch, "this server serves another store")),
+        }
     }
 
     async fn forwarded(&self, request: wire::ForwardRequest) -> Result<wire::Reply> {
@@ -124,6 +126,16 @@ impl BucketServer {
         self.check_sender(request.header.as_ref())?;
         self.host.receive(request).await
     }
+}
+
+/// Whether a call writes to the namespace of the tokens, or drops it.
+fn changes_tokens(kind: &call::Kind) -> bool {
+    let call::Kind::Write(request) = kind else { return false };
+    let mut operations = request.write.iter().flat_map(wire::Write::kinds);
+    operations.any(|operation| match operation {
+        Kind::Within(namespace) | Kind::DropNamespace(namespace) => namespace.name == TOKENS,
+        _ => false,
+    })
 }
 
 #[async_trait]
@@ -158,7 +170,8 @@ impl Backend for BucketServer {
             return Err(failure(FailureKind::NotLeader, format!("this server is read-only; {writer}"))
                 .with_leader(leader));
         }
-        let (open, deadline) = (self.request_ids.begin(), Instant::now() + limit);
+        let open = self.request_ids.begin();
+        let deadline = Instant::now() + limit;
         if let call::Kind::Write(write) = &mut kind {
             write.request.get_or_insert_with(|| open.id.clone());
         }
@@ -170,11 +183,11 @@ impl Backend for BucketServer {
                 answer => return answer.map_err(|_| timed_out(kind.is_write()))?,
             };
             outcome_unknown |= failure.outcome_unknown;
-            let passes = matches!(
+            let is_transient = matches!(
                 failure.kind(),
                 FailureKind::NotLeader | FailureKind::Unavailable | FailureKind::Stopped
             );
-            if !passes || self.host.is_closing() || Instant::now() + AGAIN >= deadline {
+            if !is_transient || self.host.is_closing() || Instant::now() + AGAIN >= deadline {
                 return Err(Failure { outcome_unknown, ..failure });
             }
             sleep(AGAIN).await;

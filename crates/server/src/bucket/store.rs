@@ -26,20 +26,24 @@ pub(crate) const LEASE: Duration = Duration::from_secs(3);
 
 /// The start of a check that found no newer claim. The wall clock also counts the time of a suspend.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Lease(Instant, SystemTime);
+pub(crate) struct Lease {
+    monotonic_start: Instant,
+    wall_start: SystemTime,
+}
 
 impl Lease {
     pub(crate) fn from_now() -> Self {
-        Self(Instant::now(), SystemTime::now())
+        Self { monotonic_start: Instant::now(), wall_start: SystemTime::now() }
     }
 
     fn is_valid(&self) -> bool {
-        self.0.elapsed().max(self.1.elapsed().unwrap_or_default()) < LEASE
+        let age = self.monotonic_start.elapsed().max(self.wall_start.elapsed().unwrap_or_default());
+        age < LEASE
     }
 }
 
 #[derive(Clone)]
-struct Open {
+struct OpenStore {
     store: Arc<Writer>,
     /// `None` in a reader.
     lease: Option<Lease>,
@@ -53,7 +57,7 @@ pub(crate) struct BucketServer {
     pub(crate) is_read_only: bool,
     /// The last failure of the bucket, until it has a writer again.
     pub(crate) fault: ArcSwapOption<String>,
-    open: watch::Sender<Option<Open>>,
+    open: watch::Sender<Option<OpenStore>>,
     /// The running servers, as the writer has last listed them.
     pub(crate) members: ArcSwap<Vec<wire::Member>>,
     /// The sequence and the key count at the last [`Self::reload`].
@@ -74,7 +78,6 @@ impl BucketServer {
         url: String,
         is_read_only: bool,
     ) -> Result<Self> {
-        let (open, members, status, tokens, reloading, has_ended) = Default::default();
         let request_ids = RequestIds::new(random_id()?);
         Ok(Self {
             host,
@@ -83,24 +86,24 @@ impl BucketServer {
             url,
             is_read_only,
             fault: ArcSwapOption::empty(),
-            open,
-            members,
-            status,
-            tokens,
-            reloading,
+            open: watch::Sender::default(),
+            members: ArcSwap::default(),
+            status: ArcSwap::default(),
+            tokens: ArcSwap::default(),
+            reloading: Mutex::default(),
             request_ids,
-            has_ended,
+            has_ended: watch::Sender::default(),
         })
     }
 
     /// Serves a reader, or a writer with a lease. Views of the replaced keyspace keep it open.
     pub(crate) fn serve(&self, store: Arc<Writer>, lease: Option<Lease>) {
-        self.open.send_replace(Some(Open { store, lease }));
+        self.open.send_replace(Some(OpenStore { store, lease }));
     }
 
     /// Stops serving, and closes the store.
     pub(crate) async fn close(&self) -> Result<()> {
-        let Some(Open { store, .. }) = self.open.send_replace(None) else { return Ok(()) };
+        let Some(OpenStore { store, .. }) = self.open.send_replace(None) else { return Ok(()) };
         blocking(move || store.keyspace.close()).await
     }
 
@@ -110,11 +113,9 @@ impl BucketServer {
 
     /// The store, if this server is the writer and has its lease.
     pub(crate) fn writer(&self) -> Option<Arc<Writer>> {
-        self.open
-            .borrow()
-            .clone()
-            .filter(|open| open.lease.is_some_and(|lease| lease.is_valid()))
-            .map(|open| open.store)
+        let open = self.open.borrow();
+        let OpenStore { store, lease } = open.as_ref()?;
+        lease.is_some_and(|lease| lease.is_valid()).then(|| Arc::clone(store))
     }
 
     pub(crate) fn leader(&self) -> Option<wire::LeaderHint> {
@@ -124,21 +125,20 @@ impl BucketServer {
     }
 
     pub(crate) fn newest_sequence(&self) -> u64 {
-        self.open
-            .borrow()
-            .as_ref()
-            .map_or(0, |open| open.store.keyspace.sequence_seen())
-            .max(self.status.load().sequence)
+        let open = self.open.borrow();
+        let seen = open.as_ref().map_or(0, |open| open.store.keyspace.sequence_seen());
+        seen.max(self.status.load().sequence)
     }
 
     /// The main keyspace, unless a writer needs its lease for `consistency` and has lost it.
     pub(crate) fn main(&self, consistency: Consistency) -> Result<Arc<dyn Keyspace>> {
-        let is_current = |open: &Open| {
+        let is_current = |open: &OpenStore| {
             consistency == Consistency::Eventual || open.lease.is_none_or(|lease| lease.is_valid())
         };
         let open = self.open.borrow().clone().filter(is_current);
         let text = "this server has lost its contact with the bucket, and opens the store again";
-        Ok(Arc::clone(&open.ok_or_else(|| Error::new(ErrorKind::Unavailable, text))?.store.keyspace))
+        let open = open.ok_or_else(|| Error::new(ErrorKind::Unavailable, text))?;
+        Ok(Arc::clone(&open.store.keyspace))
     }
 
     /// A keyspace whose eventual reads now satisfy `consistency`.
@@ -153,17 +153,18 @@ impl BucketServer {
         Ok(found.ok_or_else(|| no_namespace(name))?)
     }
 
-    /// The same for reads of `key` alone. The writer then does not wait for a running commit of other keys.
+    /// A keyspace whose eventual reads of `key` now satisfy `consistency`. Unlike [`Self::keyspace`], this does not
+    /// make the writer wait for a running commit of other keys.
     pub(crate) async fn keyspace_for_key(
         &self,
         name: &str,
         key: &[u8],
         consistency: Consistency,
     ) -> Result<Arc<dyn Keyspace>> {
-        let Some(main) = self.writer().filter(|_| consistency != Consistency::Eventual) else {
-            return self.keyspace(name, consistency).await;
-        };
+        let writer = if consistency == Consistency::Eventual { None } else { self.writer() };
+        let Some(main) = writer else { return self.keyspace(name, consistency).await };
         let keyspace = main.keyspace.namespace(name, false).await?.ok_or_else(|| no_namespace(name))?;
+        // This read waits for a running commit of the key.
         keyspace.info(Lookup::Key(key), consistency).await?;
         Ok(keyspace)
     }

@@ -98,7 +98,9 @@ impl Roster {
     fn publish(&self, sender: Option<wire::Member>) -> Vec<wire::Member> {
         let mut heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
         let leader = wire::Member { role: Role::Leader.into(), ..self.me.clone() };
-        heard.extend(sender.into_iter().chain([leader]).map(|member| (member.id, (member, Instant::now()))));
+        for member in sender.into_iter().chain([leader]) {
+            heard.insert(member.id, (member, Instant::now()));
+        }
         heard.retain(|_, (_, at)| at.elapsed() < SILENT_MAX);
         let members = Vec::from_iter(heard.values().map(|(member, _)| member.clone()));
         self.server.members.store(Arc::new(members.clone()));
@@ -120,17 +122,19 @@ impl Relay for Roster {
                 return Err(Failure::new(FailureKind::NotLeader, "this server is not the writer"));
             }
             let sender = Message::decode(message).map_err(|error| Failure::invalid(error.to_string()))?;
-            Ok(wire::MembersResponse { members: self.publish(Some(sender)), ..Default::default() }
-                .encode_to_vec()
-                .into())
+            let members = self.publish(Some(sender));
+            Ok(wire::MembersResponse { members, ..Default::default() }.encode_to_vec().into())
         })
     }
 }
 
+/// The part of this server in the choice of the writer.
 struct Candidate {
     server: Arc<BucketServer>,
     roster: Arc<Roster>,
+    /// The newest claim that this server has seen.
     claim: Claim,
+    /// The rounds in a row in which the writer of that claim has not answered.
     missed: u32,
 }
 
@@ -201,27 +205,19 @@ impl Candidate {
         blocking(move || work(&*bucket))
     }
 
+    /// One round: follows the writer while it answers, and otherwise tries to take its place.
     async fn step(&mut self) -> Result<()> {
         if !self.server.is_open() {
-            self.server.serve(Writer::new(self.on_bucket(|bucket| bucket.open_reader()).await?).into(), None);
+            let reader = self.on_bucket(|bucket| bucket.open_reader()).await?;
+            self.server.serve(Writer::new(reader).into(), None);
         }
-        let (me, address) = (self.server.me.clone(), self.claim.writer.address.clone());
+        let me = self.server.me.clone();
+        let address = self.claim.writer.address.clone();
         let is_vacant = address.is_empty();
         if !is_vacant && address != me.address {
-            match self.heartbeat(&address).await {
-                Ok(members) => {
-                    self.server.members.store(Arc::new(members));
-                    self.server.fault.store(None);
-                    self.missed = 0;
-                    return Ok(());
-                }
-                Err(why) if self.missed + 1 == MISSED_MAX => self
-                    .server
-                    .host
-                    .telemetry
-                    .events
-                    .warn(format!("the writer at {address} does not answer: {why}")),
-                Err(_) => {}
+            let has_answered = self.follow_writer(&address).await;
+            if has_answered {
+                return Ok(());
             }
         }
         self.missed = self.missed.saturating_add(1);
@@ -229,7 +225,8 @@ impl Candidate {
         let is_standby = |member: &wire::Member| member.role() == Role::Follower && member.id != me.node_id;
         let makes_way = self.claim.writer == me && self.server.members.load().iter().any(is_standby);
         let missed_max = if makes_way { 5 * MISSED_MAX } else { MISSED_MAX };
-        if self.has_newer_claim().await? || (self.missed < missed_max && !is_vacant) {
+        let has_newer_claim = self.adopt_newer_claim().await?;
+        if has_newer_claim || (self.missed < missed_max && !is_vacant) {
             return Ok(());
         }
         self.roster.forget_leader();
@@ -239,7 +236,8 @@ impl Candidate {
         }
         self.add_claim(&me).await?;
         // The claim decides, because the answer to a repeated put does not say whose claim it is.
-        if !self.has_newer_claim().await? || self.claim.writer != me {
+        let has_newer_claim = self.adopt_newer_claim().await?;
+        if !has_newer_claim || self.claim.writer != me {
             return Ok(());
         }
         self.roster.is_opening.store(true, Ordering::SeqCst);
@@ -251,34 +249,54 @@ impl Candidate {
         self.server.close().await
     }
 
+    /// Sends a heartbeat to the writer, and adopts its list of members. Returns whether the writer has answered.
+    async fn follow_writer(&mut self, address: &str) -> bool {
+        match self.heartbeat(address).await {
+            Ok(members) => {
+                self.server.members.store(Arc::new(members));
+                self.server.fault.store(None);
+                self.missed = 0;
+                true
+            }
+            Err(why) => {
+                if self.missed + 1 == MISSED_MAX {
+                    let events = &self.server.host.telemetry.events;
+                    events.warn(format!("the writer at {address} does not answer: {why}"));
+                }
+                false
+            }
+        }
+    }
+
     async fn heartbeat(&self, address: &str) -> Result<Vec<wire::Member>, Failure> {
-        let (header, payload) = (
-            peers::header(self.server.me.clone(), self.claim.writer.node_id),
-            self.roster.me.encode_to_vec().into(),
-        );
+        let request = wire::RelayRequest {
+            header: peers::header(self.server.me.clone(), self.claim.writer.node_id),
+            protocol: PROTOCOL.to_owned(),
+            payload: self.roster.me.encode_to_vec().into(),
+        };
         let mut client = self.server.host.peers.client(address)?;
-        let answer = timeout(
-            ANSWER_MAX,
-            client.relay(wire::RelayRequest { header, protocol: PROTOCOL.to_owned(), payload }),
-        )
-        .await;
+        let Ok(answer) = timeout(ANSWER_MAX, client.relay(request)).await else {
+            return Err(Failure::new(FailureKind::TimedOut, "the heartbeat timed out"));
+        };
         let answer =
-            answer.map_err(|_| Failure::new(FailureKind::TimedOut, "the heartbeat timed out"))??.into_inner();
-        let answer = answer.payload.and_then(|payload| wire::MembersResponse::decode(payload).ok());
+            answer?.into_inner().payload.and_then(|payload| wire::MembersResponse::decode(payload).ok());
         Ok(answer.ok_or_else(|| Failure::malformed("it lists no members"))?.members)
     }
 
-    async fn has_newer_claim(&mut self) -> Result<bool> {
+    /// Reads the newest claim of the bucket, and adopts it if it is new. Returns whether it was new.
+    async fn adopt_newer_claim(&mut self) -> Result<bool> {
         let after = self.claim.number;
         let Some(claim) = self.on_bucket(move |bucket| Claim::newest(bucket, after)).await? else {
             return Ok(false);
         };
-        (self.claim, self.missed) = (claim, 0);
+        self.claim = claim;
+        self.missed = 0;
         Ok(true)
     }
 
     async fn add_claim(&self, writer: &wire::NodeIdentity) -> Result<()> {
-        let (number, contents) = (self.claim.number + 1, writer.encode_to_vec().into());
+        let number = self.claim.number + 1;
+        let contents = writer.encode_to_vec().into();
         self.on_bucket(move |bucket| bucket.claim(number, contents)).await
     }
 
@@ -288,7 +306,8 @@ impl Candidate {
             // The margin covers clocks that run at different rates.
             sleep(LEASE + LEASE / 4).await;
         }
-        let writer = Arc::new(Writer::new(self.on_bucket(|bucket| bucket.open_writer()).await?));
+        let keyspace = self.on_bucket(|bucket| bucket.open_writer()).await?;
+        let writer = Arc::new(Writer::new(keyspace));
         self.renew(&writer).await?;
         self.roster.is_opening.store(false, Ordering::SeqCst);
         self.server.host.telemetry.events.info("this server is the writer now");
@@ -313,9 +332,10 @@ impl Candidate {
         }
     }
 
+    /// Renews the lease of the writer. Fails if the bucket has a newer claim.
     async fn renew(&mut self, writer: &Arc<Writer>) -> Result<()> {
         let lease = Lease::from_now();
-        if self.has_newer_claim().await? {
+        if self.adopt_newer_claim().await? {
             return Err(Error::new(ErrorKind::Closed, "another server has taken over"));
         }
         self.server.serve(Arc::clone(writer), Some(lease));

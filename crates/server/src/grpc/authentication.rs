@@ -14,8 +14,11 @@ use crate::transport::{ConnectionInfo, Side};
 
 /// Refuses a client on a connection that is reserved for nodes.
 pub(super) fn check_client(host: &Host, info: &ConnectionInfo) -> Result<(), Status> {
-    let refusals = &host.telemetry.refusals;
-    info.check().inspect_err(|it| refusals.record(Reason::ConnectionLimit, Some(info.peer()), it.message()))
+    if let Err(status) = info.check() {
+        host.telemetry.refusals.record(Reason::ConnectionLimit, Some(info.peer()), status.message());
+        return Err(status);
+    }
+    Ok(())
 }
 
 /// Refuses a client that calls the service of the nodes.

@@ -53,7 +53,7 @@ pub(super) async fn send(
     let (failed, failure) = mpsc::channel(1);
     spawn(async move {
         let sent = tokio::select! {
-            sent = Sending { files, pieces }.run(requests, service.backend.identity().cluster_id) => sent,
+            sent = BackupSender { files, pieces }.run(requests, service.backend.identity().cluster_id) => sent,
             () = service.host.closing() => Err(stopped()),
         };
         if let Err(error) = sent {
@@ -75,12 +75,12 @@ async fn next(requests: &mut Streaming<wire::BackupRequest>) -> Result<Option<wi
     }
 }
 
-struct Sending {
+struct BackupSender {
     files: Arc<dyn BackupFiles>,
     pieces: mpsc::Sender<Result<wire::BackupResponse, Status>>,
 }
 
-impl Sending {
+impl BackupSender {
     async fn run(self, mut requests: Streaming<wire::BackupRequest>, cluster_id: Bytes) -> Result<()> {
         let record = self.files.record();
         for piece in record.chunks(PIECE_BYTES) {
@@ -101,17 +101,24 @@ impl Sending {
             if start > end || self.files.length(&segment) < Some(end) {
                 return Err(Failure::invalid("the backup has no such part"));
             }
-            for at in (start..end).step_by(PIECE_BYTES) {
-                let (files, segment) = (Arc::clone(&self.files), segment.clone());
-                let mut bytes = vec![0; usize::try_from(end - at).unwrap_or(PIECE_BYTES).min(PIECE_BYTES)];
-                let read =
-                    blocking(move || files.read(&segment, at, &mut bytes).map(|()| Bytes::from(bytes)));
-                let bytes = read.await.map_err(failure_of)?;
-                let checksum = crc32fast::hash(&bytes);
-                self.put(Piece::Data(wire::BackupData { part, bytes, checksum })).await?;
-            }
+            self.send_part(part, &segment, start..end).await?;
             part += 1;
         }
+    }
+
+    /// Sends a range of a segment in pieces, each with the number `part` and its checksum.
+    async fn send_part(&self, part: u32, segment: &str, range: std::ops::Range<u64>) -> Result<()> {
+        let end = range.end;
+        for at in range.step_by(PIECE_BYTES) {
+            let files = Arc::clone(&self.files);
+            let segment = segment.to_owned();
+            let mut bytes = vec![0; usize::try_from(end - at).unwrap_or(PIECE_BYTES).min(PIECE_BYTES)];
+            let read = blocking(move || files.read(&segment, at, &mut bytes).map(|()| Bytes::from(bytes)));
+            let bytes = read.await.map_err(failure_of)?;
+            let checksum = crc32fast::hash(&bytes);
+            self.put(Piece::Data(wire::BackupData { part, bytes, checksum })).await?;
+        }
+        Ok(())
     }
 
     async fn put(&self, piece: Piece) -> Result<()> {

@@ -15,7 +15,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// How long before its expiry a certificate is reported.
 const SOON_SECONDS: u64 = 30 * 86_400;
 /// The pause between two reports.
-const REMIND: Duration = Duration::from_secs(86_400);
+const REMINDER_INTERVAL: Duration = Duration::from_secs(86_400);
 
 /// Loads new files and checks the certificates as long as the node runs.
 pub(super) fn keep(host: Arc<Host>, credentials: Arc<Credentials>) {
@@ -25,7 +25,8 @@ pub(super) fn keep(host: Arc<Host>, credentials: Arc<Credentials>) {
     }
     check(&host, &credentials);
     spawn(async move {
-        let (mut reminded, mut reminded_at) = (Vec::new(), Instant::now());
+        let mut reminded = Vec::new();
+        let mut reminded_at = Instant::now();
         loop {
             let checked = Arc::clone(&credentials);
             // The disk with the files may hang.
@@ -41,9 +42,12 @@ pub(super) fn keep(host: Arc<Host>, credentials: Arc<Credentials>) {
             }
             check(&host, &credentials);
             let due = reminders(&credentials);
-            if due != reminded || reminded_at.elapsed() > REMIND {
-                due.iter().for_each(|text| host.telemetry.events.warn(text));
-                (reminded, reminded_at) = (due, Instant::now());
+            if due != reminded || reminded_at.elapsed() > REMINDER_INTERVAL {
+                for text in &due {
+                    host.telemetry.events.warn(text);
+                }
+                reminded = due;
+                reminded_at = Instant::now();
             }
             tokio::time::sleep(CHECK_EVERY).await;
         }
@@ -90,7 +94,8 @@ mod tests {
 
     #[test]
     fn a_certificate_causes_a_warning_a_month_before_it_expires() {
-        let (path, end) = (Path::new("certs/node.crt"), 1_829_122_201);
+        let path = Path::new("certs/node.crt");
+        let end = 1_829_122_201;
         assert_eq!(reminder(path, end, end - SOON_SECONDS), None);
         let soon = reminder(path, end, end - SOON_SECONDS + 1).unwrap();
         assert!(soon.starts_with("certs/node.crt expires on 2027-12-18"), "{soon}");

@@ -36,7 +36,9 @@ pub async fn answer_cluster(guest: Guest, request: http::Request<Body>) -> http:
     match request.uri().path().trim_start_matches("/pentad.v1.Cluster/") {
         "Status" => unary(request, |_: StatusRequest| async { Ok::<_, Failure>(status(&guest)) }).await,
         "Members" => {
-            unary(request, |_: MembersRequest| async { backend.members().await.map(|it| it.0) }).await
+            let members =
+                |_: MembersRequest| async { backend.members().await.map(|(members, _statuses)| members) };
+            unary(request, members).await
         }
         "Backup" => {
             let send = Once(Some(|requests| backup::send(guest.service, requests)));

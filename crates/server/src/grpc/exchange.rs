@@ -34,8 +34,8 @@ const CALLS_MAX: usize = 4_096;
 /// After starting this many calls, a stream lets the other streams run.
 const STARTS_PER_YIELD: usize = 64;
 
-/// The same for failures. A lock may turn thousands of writes away at once, and its holder's pings and renewals must
-/// get through meanwhile.
+/// After sending this many failures, a stream lets the other streams run. A lock may turn thousands of writes away
+/// at once, and its holder's pings and renewals must get through meanwhile.
 const FAILURES_PER_YIELD: usize = 32;
 
 /// Maximum bytes of replies in one message, if it has more than one reply.
@@ -63,14 +63,14 @@ type Outgoing = mpsc::Sender<Result<Replies, Status>>;
 type Running = FuturesUnordered<BoxFuture<'static, Reply>>;
 
 /// The state of a stream.
-struct Work {
+struct StreamState {
     handler: Box<dyn Handler>,
     /// `None` after the last message.
     incoming: Option<Incoming>,
-    /// The remaining calls of the present message in reverse order, and the reservation that all of its calls
-    /// share.
+    /// The calls of the present message that have not started, in reverse order.
     waiting: Vec<Call>,
-    held: Option<Arc<Reservation>>,
+    /// The memory of the present message. Each of its calls keeps a reference until it has its reply.
+    reservation: Option<Arc<Reservation>>,
     reads: Running,
     writes: Running,
     /// Requests for turns, and the commits that end them. They run first, because the queue skips a turn that is
@@ -86,11 +86,11 @@ struct Work {
 /// Starts the task of a stream. Call this within a Tokio runtime.
 pub(super) fn exchange(handler: Box<dyn Handler>, incoming: Incoming) -> Exchange {
     let (outgoing, replies) = mpsc::channel(1);
-    let work = Work {
+    let state = StreamState {
         handler,
         incoming: Some(incoming),
         waiting: Vec::new(),
-        held: None,
+        reservation: None,
         reads: Running::new(),
         writes: Running::new(),
         turns: Running::new(),
@@ -102,7 +102,7 @@ pub(super) fn exchange(handler: Box<dyn Handler>, incoming: Incoming) -> Exchang
         let end = tokio::select! {
             biased;
             () = outgoing.closed() => None,
-            end = work.serve(&outgoing) => end,
+            end = state.serve(&outgoing) => end,
         };
         if let Some(status) = end {
             // This fails only if the client has left.
@@ -112,7 +112,7 @@ pub(super) fn exchange(handler: Box<dyn Handler>, incoming: Incoming) -> Exchang
     ReceiverStream::new(replies)
 }
 
-impl Work {
+impl StreamState {
     /// Answers all calls. Returns the final status of the stream.
     async fn serve(mut self, outgoing: &Outgoing) -> Option<Status> {
         loop {
@@ -144,20 +144,20 @@ impl Work {
     }
 
     /// Starts calls as long as there are any and the limits allow it.
-    fn begin(&mut self, context: &mut Context<'_>) {
+    fn start_calls(&mut self, context: &mut Context<'_>) {
         for _ in 0..STARTS_PER_YIELD {
             if self.calls() >= CALLS_MAX {
                 return;
             }
             if let Some(call) = self.waiting.pop() {
-                self.run(call);
+                self.start_call(call);
                 continue;
             }
-            self.held = None;
+            self.reservation = None;
             let Some(incoming) = &mut self.incoming else { return };
             match incoming.poll_next_unpin(context) {
                 Poll::Pending => return,
-                Poll::Ready(Some(Ok(arrival))) => self.take(arrival),
+                Poll::Ready(Some(Ok(arrival))) => self.receive(arrival),
                 Poll::Ready(Some(Err(status))) => self.end(Some(status)),
                 Poll::Ready(None) => self.end(None),
             }
@@ -166,7 +166,7 @@ impl Work {
         let _pending = std::pin::pin!(tokio::task::yield_now()).poll(context);
     }
 
-    fn run(&mut self, call: Call) {
+    fn start_call(&mut self, call: Call) {
         let is_write = call.kind.as_ref().is_some_and(call::Kind::is_write);
         let running = match &call.kind {
             Some(call::Kind::Turn(_)) => &self.turns,
@@ -175,23 +175,23 @@ impl Work {
             _ => &self.reads,
         };
         let answer = within_task_budget(self.handler.call(call));
-        let held = self.held.clone();
+        let reservation = self.reservation.clone();
         running.push(Box::pin(async move {
             let reply = fit_into_message(answer.await, is_write);
-            drop(held);
+            drop(reservation);
             reply
         }));
     }
 
-    fn take(&mut self, Arrival { message, memory }: Arrival) {
-        if std::mem::take(&mut self.is_first)
-            && let Err(failure) = self.handler.check(&message)
-        {
+    /// Queues the calls of a message. If the message got no memory, its refused calls get their failure at once.
+    fn receive(&mut self, Arrival { message, memory }: Arrival) {
+        let is_first = std::mem::take(&mut self.is_first);
+        if is_first && let Err(failure) = self.handler.check(&message) {
             return self.end(Some(failure.into()));
         }
         self.waiting = message.calls;
         match memory {
-            Ok(reservation) => self.held = Some(Arc::new(reservation)),
+            Ok(reservation) => self.reservation = Some(Arc::new(reservation)),
             Err(failure) => {
                 for Call { number, .. } in self.waiting.extract_if(.., |call| call.kind.is_none()) {
                     self.finished
@@ -208,8 +208,9 @@ impl Work {
     }
 
     /// The replies that are ready now.
-    fn ready(&mut self, context: &mut Context<'_>) -> Vec<Reply> {
-        let (mut replies, mut bytes) = (Vec::new(), 0);
+    fn ready_replies(&mut self, context: &mut Context<'_>) -> Vec<Reply> {
+        let mut replies = Vec::new();
+        let mut bytes = 0;
         let mut failures = 0;
         while bytes < SEND_BYTES_MAX && failures < FAILURES_PER_YIELD {
             let Some(reply) = self.next_reply(context) else { break };
@@ -244,8 +245,8 @@ impl Work {
 
     /// The next message; `None` after the last one.
     fn poll_message(&mut self, context: &mut Context<'_>) -> Poll<Option<Replies>> {
-        self.begin(context);
-        let replies = self.ready(context);
+        self.start_calls(context);
+        let replies = self.ready_replies(context);
         if !replies.is_empty() {
             return Poll::Ready(Some(Replies { replies }));
         }

@@ -47,11 +47,15 @@ fn guest_of<T>(request: &Request<T>) -> Guest {
 }
 
 /// A client, and the views and the turns that it holds on one stream.
-struct Session(Arc<Guest>, HeldViews, Arc<HeldTurns>);
+struct Session {
+    guest: Arc<Guest>,
+    views: HeldViews,
+    turns: Arc<HeldTurns>,
+}
 
 impl Handler for Session {
     fn check(&self, Calls { cluster_id, group_id, .. }: &Calls) -> Result<(), Failure> {
-        let me = self.0.service.backend.identity();
+        let me = self.guest.service.backend.identity();
         if me.cluster_id.is_empty() {
             let text = format!("the node at {} belongs to no cluster yet; ask another one", me.address);
             return Err(failure(FailureKind::Unavailable, text));
@@ -66,7 +70,7 @@ impl Handler for Session {
 
     fn call(&self, call: Call) -> BoxFuture<'static, Reply> {
         let name = call.kind.as_ref().map_or("", name_of);
-        let account = Arc::clone(self.0.account());
+        let account = Arc::clone(self.guest.account());
         let reply = self.answer(call);
         Box::pin(async move {
             let _call = account.begin_call(name, 1);
@@ -82,30 +86,38 @@ impl Session {
         let call = Call { kind: call.kind.filter(|kind| !matches!(kind, call::Kind::View(_))), ..call };
         let (number, view) = match call {
             Call { number, kind: Some(call::Kind::View(view)), .. } => (number, view),
-            Call { kind: Some(call::Kind::Turn(_)), .. } => return Arc::clone(&self.2).answer(call).boxed(),
+            Call { kind: Some(call::Kind::Turn(_)), .. } => {
+                return Arc::clone(&self.turns).answer(call).boxed();
+            }
             call => {
-                let guest = Arc::clone(&self.0);
+                let guest = Arc::clone(&self.guest);
                 return async move { guest.answer(call).await }.boxed();
             }
         };
-        let page = self
-            .1
-            .answer(&self.0, view)
-            .map(|page| page.map_or_else(reply::Kind::Failure, reply::Kind::View));
-        page.map(move |kind| Reply { number, kind: Some(kind) }).boxed()
+        let page = self.views.answer(&self.guest, view);
+        let reply = page.map(move |page| {
+            let kind = page.map_or_else(reply::Kind::Failure, reply::Kind::View);
+            Reply { number, kind: Some(kind) }
+        });
+        reply.boxed()
     }
 }
 
 impl KeysService {
     pub(super) fn new(limits: Limits) -> Self {
-        let [watches, listings] = [limits.watches, LISTINGS_MAX].map(Semaphore::new).map(Arc::new);
+        let watches = Arc::new(Semaphore::new(limits.watches));
+        let listings = Arc::new(Semaphore::new(LISTINGS_MAX));
         let views = ViewLimits::new(Arc::clone(&listings));
         Self { watches_max: limits.watches, watches, listings, views }
     }
 
     fn session<T>(&self, request: &Request<T>) -> Box<Session> {
         let guest = Arc::new(guest_of(request));
-        Box::new(Session(Arc::clone(&guest), HeldViews::new(self.views.clone()), HeldTurns::new(guest)))
+        Box::new(Session {
+            guest: Arc::clone(&guest),
+            views: HeldViews::new(self.views.clone()),
+            turns: HeldTurns::new(guest),
+        })
     }
 
     /// Executes a read, and reserves the memory for its response.
@@ -115,7 +127,8 @@ impl KeysService {
         kind: fn(T) -> call::Kind,
         response_of: fn(reply::Kind) -> Option<R>,
     ) -> Result<Response<R>, Status> {
-        let (guest, timeout_ms) = (guest_of(&request), timeout_ms(&request));
+        let guest = guest_of(&request);
+        let timeout_ms = timeout_ms(&request);
         let read = || async {
             let reply = answer(&guest, kind(request.get_ref().clone()), timeout_ms).await?;
             response_of(reply).map(Response::new).ok_or_else(wrong_reply_kind)
@@ -140,7 +153,8 @@ impl KeysService {
         request: Request<T>,
         parts: impl FnOnce(T) -> WriteRequest,
     ) -> Result<Response<WriteResult>, Status> {
-        let (guest, timeout_ms) = (guest_of(&request), timeout_ms(&request));
+        let guest = guest_of(&request);
+        let timeout_ms = timeout_ms(&request);
         match answer(&guest, call::Kind::Write(parts(request.into_inner())), timeout_ms).await? {
             reply::Kind::Write(result) => Ok(Response::new(result)),
             _ => Err(wrong_reply_kind()),
@@ -254,7 +268,7 @@ impl Keys for KeysService {
         match reply.kind {
             Some(reply::Kind::Failure(failure)) => Err(failure.into()),
             _ => {
-                let mut memory = handler.0.account().reservation();
+                let mut memory = handler.guest.account().reservation();
                 let reserved = memory.resize(reply.encoded_len()).await;
                 reserved.map_err(|failure| Failure { outcome_unknown: is_write, ..failure })?;
                 Ok(memory.cover(Response::new(reply)))
@@ -313,15 +327,14 @@ fn respond<T: Message + 'static>(
     stream: impl Stream<Item = Result<T, Failure>> + Send + 'static,
     permit: OwnedSemaphorePermit,
 ) -> Response<Responses<T>> {
-    guest.account().stream(
-        Priority::Normal,
-        Box::pin(stream.map(move |message| {
-            let _held = &permit;
-            Ok(message?)
-        })),
-    )
+    let messages = stream.map(move |message| {
+        let _held = &permit;
+        Ok(message?)
+    });
+    guest.account().stream(Priority::Normal, Box::pin(messages))
 }
 
+/// A write of one operation, with at most one condition.
 fn operation(
     kind: operation::Kind,
     condition: Option<Condition>,

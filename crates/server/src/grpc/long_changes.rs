@@ -21,9 +21,11 @@ pub(super) fn fit_into_messages(
         .try_flatten()
 }
 
-/// A long change is the only one in its message.
+/// Splits the message of a long change, which is always the only change in its message. The pieces of its values
+/// come first, in messages with the sequence 0. The change itself follows with empty values.
 fn split(mut message: WatchResponse, in_pieces: bool) -> Result<Vec<WatchResponse>, Failure> {
-    let (bytes, mut messages) = (message.encoded_len(), Vec::new());
+    let bytes = message.encoded_len();
+    let mut messages = Vec::new();
     if !in_pieces {
         check_answer("a change", bytes)?;
     } else if bytes > PAGE_BYTES_MAX
@@ -32,7 +34,8 @@ fn split(mut message: WatchResponse, in_pieces: bool) -> Result<Vec<WatchRespons
     {
         let piece = |rest: &mut Bytes| rest.split_to(rest.len().min(PAGE_BYTES_MAX));
         while [&change.value, &change.previous].into_iter().flatten().any(|rest| !rest.is_empty()) {
-            let (value, previous) = (change.value.as_mut().map(piece), change.previous.as_mut().map(piece));
+            let value = change.value.as_mut().map(piece);
+            let previous = change.previous.as_mut().map(piece);
             let changes = vec![Change { value, previous, ..Change::default() }];
             let pieces = WatchedCommit { sequence: 0, time_ns: 0, changes, is_continued: true };
             messages.push(WatchResponse { event: Some(Event::Commit(pieces)) });

@@ -57,7 +57,8 @@ impl MaintenanceService {
         let mut closing = Box::pin(self.service.host.closing());
         spawn(async move {
             let response = |event| Ok(MaintenanceResponse { event: Some(event) });
-            let (mut work, mut ticks) = (pin!(work), tokio::time::interval(REPORT_EVERY));
+            let mut work = pin!(work);
+            let mut ticks = tokio::time::interval(REPORT_EVERY);
             let result = loop {
                 tokio::select! {
                     result = &mut work => break result,
@@ -114,12 +115,9 @@ impl Job {
             service.backend.refresh(CATCH_UP_MAX).await?;
         }
         let report = self.compact_and_release().await?;
-        let (before, after) = (report.bytes_before, report.bytes_after);
-        service
-            .host
-            .telemetry
-            .events
-            .info(format!("a requested compaction has replaced {before} bytes by {after}"));
+        let Compacted { bytes_before, bytes_after, .. } = report;
+        let text = format!("a requested compaction has replaced {bytes_before} bytes by {bytes_after}");
+        service.host.telemetry.events.info(text);
         service.backend.after_compaction().await?;
         Ok(vec![Event::Compacted(compacted(report))])
     }
@@ -157,7 +155,8 @@ impl Job {
         let Verified { segments, frames, entries, bytes, damage } =
             self.run(|source, observer| source.files()?.verify(observer)).await?;
         if let Some(first) = damage.first() {
-            let (count, file) = (damage.len(), &first.file);
+            let count = damage.len();
+            let file = &first.file;
             let text =
                 format!("a requested verification has found damage in {file}; damaged places: {count}");
             service.host.telemetry.events.warn(text);
@@ -173,7 +172,8 @@ impl Job {
     ) -> Result<T> {
         let turn = self.turn.lock_owned().await;
         let worked = blocking(move || {
-            let (_turn, source) = (turn, self.service.backend.current()?);
+            let _turn = turn;
+            let source = self.service.backend.current()?;
             let is_replaced = || self.service.backend.is_replaced(&source.generation);
             let result = work(&source, &mut |done_bytes, total_bytes| {
                 let is_wanted = self.progress.send(Progress { done_bytes, total_bytes }).is_ok();

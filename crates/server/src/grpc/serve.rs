@@ -37,7 +37,8 @@ const HEADER_BYTES_MAX: u32 = 16 << 10;
 pub(crate) fn serve(service: &Arc<Service>, listener: TcpListener) -> Result<()> {
     let listener =
         tokio::net::TcpListener::from_std(listener).map_err(|error| io_failure("serve", &error))?;
-    let (host, limits) = (Arc::clone(&service.host), service.host.limits);
+    let host = Arc::clone(&service.host);
+    let limits = service.host.limits;
     warn_of_few_descriptors(limits.connections);
     let connections = incoming(listener, limits, host.peers.credentials.clone(), &host.accounts);
     if let Some(credentials) = host.peers.credentials.clone() {

@@ -29,7 +29,8 @@ impl Guest {
         reply_to(call, |kind, limit| self.execute(kind, Some(limit))).await
     }
 
-    /// The same for a caller that may have no runtime. A local read with the usual limit runs in the caller's task.
+    /// Executes a call for a caller that may have no runtime. A local read with the usual limit runs in the caller's
+    /// task, and every other call on the threads of the server.
     #[doc(hidden)]
     pub async fn call_within(&self, kind: call::Kind, limit: Duration) -> Result<reply::Kind, Failure> {
         if is_for_writer(&kind) {
@@ -58,7 +59,8 @@ impl Guest {
     }
 
     async fn dispatch(&self, kind: call::Kind, limit: Option<Duration>) -> Result<reply::Kind, Failure> {
-        let (backend, consistency) = (&self.service.backend, consistency_of(kind.consistency()));
+        let backend = &self.service.backend;
+        let consistency = consistency_of(kind.consistency());
         let unsupported = |text| Err(Failure::new(FailureKind::Unsupported, text));
         let (name, read) = match kind {
             call::Kind::Get(request) => (String::new(), Kind::Get(request)),
@@ -99,7 +101,7 @@ impl Guest {
         // Boxed, because the future of every call is as large as its largest path.
         let answer = Box::pin(reads::answer(&self.service.scan_threads, &keyspace, read, restriction))
             .map_err(failure_of);
-        within(limit.filter(|_| may_wait), answer).await
+        within(if may_wait { limit } else { None }, answer).await
     }
 
     async fn answer_namespaces(
@@ -127,8 +129,8 @@ impl Guest {
         let prefix = request.filter.as_ref().map_or(&b""[..], |(Filter::Key(key) | Filter::Prefix(key))| key);
         self.access.check(&Effect::new(Action::Read, namespace, Target::Prefix(prefix)))?;
         self.access.count()?;
-        let (backend, read) =
-            (&self.service.backend, Read { namespace, limit: Some(CALL_MAX), ..Read::default() });
+        let backend = &self.service.backend;
+        let read = Read { namespace, limit: Some(CALL_MAX), ..Read::default() };
         // A replica needs no leader for a watch, unless it has not applied the creation of the namespace.
         let source = match backend.source(Read { consistency: Consistency::Eventual, ..read }).await {
             Ok(source) if source.keyspace.files().is_some() => source,
@@ -172,11 +174,8 @@ impl Guest {
     ) -> pentad_keyspace::Result<T> {
         let timer = Timer::start(kind);
         let result = read.await;
-        self.service
-            .host
-            .telemetry
-            .calls
-            .finished(timer, result.as_ref().err().cloned().map(failure_of).as_ref());
+        let failure = result.as_ref().err().cloned().map(failure_of);
+        self.service.host.telemetry.calls.finished(timer, failure.as_ref());
         result
     }
 }

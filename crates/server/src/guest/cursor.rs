@@ -26,47 +26,59 @@ use tokio::sync::Semaphore;
 use super::view::GuestView;
 use crate::reads::{LANES, PageTimer, range_of};
 
-/// The rows and the bytes after which the first pages of a scan without a limit end.
-const FIRST_PAGES: [(usize, usize); 3] = [(16, 16 << 10), (256, 64 << 10), (4_096, 256 << 10)];
+/// The limits of the first pages of a scan that has no limit of its own.
+const FIRST_PAGES: [PageLimits; 3] = [
+    PageLimits { rows_max: 16, bytes_max: 16 << 10 },
+    PageLimits { rows_max: 256, bytes_max: 64 << 10 },
+    PageLimits { rows_max: 4_096, bytes_max: 256 << 10 },
+];
+
+/// The rows and the bytes after which a page ends.
+#[derive(Clone, Copy)]
+struct PageLimits {
+    rows_max: usize,
+    bytes_max: usize,
+}
 
 /// The position of a read between two pages.
 #[derive(Default)]
 pub(super) struct Cursor {
     /// The number of the next page.
     pub(super) page: u64,
-    /// The entry whose value is not complete.
-    long: Option<Found>,
+    /// The entry whose value has been sent only in part.
+    unfinished: Option<PendingEntry>,
     /// The rest of a listing by age, whose order is expensive.
-    listing: Option<Items<Found>>,
+    listing: Option<Items<PendingEntry>>,
     timer: PageTimer,
 }
 
-/// An entry. A long value is in `pieces`, and its length in `missing_bytes`.
-struct Found {
+/// An entry that waits to be sent. A long value is in `pieces`, and its unsent length in `entry.missing_bytes`.
+struct PendingEntry {
     entry: ViewEntry,
     pieces: Option<Items<Bytes>>,
 }
 
-impl Found {
+impl PendingEntry {
     /// An entry whose value is in place.
     fn new(mut entry: ViewEntry, values: Values) -> Self {
-        let long = entry
-            .value
-            .take_if(|value| value.len() as u64 > SHORT_BYTES_MAX)
-            .filter(|_| values == Values::All);
+        let long = entry.value.take_if(|value| value.len() as u64 > SHORT_BYTES_MAX);
+        // A long value is sent only if the caller has asked for all values.
+        let long = if values == Values::All { long } else { None };
         entry.missing_bytes = long.as_ref().map_or(0, |value| value.len() as u64);
         Self { entry, pieces: long.map(|value| stream::iter([Ok(value)]).boxed()) }
     }
 
     /// The entry with the next piece of its value, after `skip` bytes.
-    async fn take(&mut self, mut skip: u64) -> Result<ViewEntry> {
+    async fn next_piece(&mut self, mut skip: u64) -> Result<ViewEntry> {
         loop {
             let Some(pieces) = &mut self.pieces else { return Ok(std::mem::take(&mut self.entry)) };
             let beyond = || Failure::invalid("the request skips more bytes than the value has");
-            let mut piece = pieces.try_next().await?.ok_or_else(beyond)?;
-            let skipped = piece.len().min(usize::try_from(skip).unwrap_or(usize::MAX));
-            let mut rest = piece.split_off(skipped);
-            piece = rest.split_to(rest.len().min(PAGE_BYTES_MAX));
+            let mut source = pieces.try_next().await?.ok_or_else(beyond)?;
+            // `source` divides into the skipped bytes, the piece for this page, and the rest for later pages.
+            let skipped = source.len().min(usize::try_from(skip).unwrap_or(usize::MAX));
+            let mut rest = source.split_off(skipped);
+            drop(source);
+            let piece = rest.split_to(rest.len().min(PAGE_BYTES_MAX));
             skip -= skipped as u64;
             self.entry.missing_bytes =
                 self.entry.missing_bytes.saturating_sub((skipped + piece.len()) as u64);
@@ -91,7 +103,7 @@ impl Cursor {
     ) -> Result<ViewResponse> {
         let mut page = ViewResponse { sequence: view.sequence(), time_ns: view.time(), ..Default::default() };
         self.page = request.page.saturating_add(1);
-        if let Some(long) = self.long.take() {
+        if let Some(long) = self.unfinished.take() {
             self.add(&mut page, long, 0).await?;
             page.has_more = true;
             return Ok(page);
@@ -100,23 +112,27 @@ impl Cursor {
         self.timer = PageTimer::start(&view.keyspace());
         match &request.kind {
             Some(Kind::Open(_)) => {}
-            Some(Kind::Lookups(wanted)) => {
-                _ = self.fill(&mut page, &mut lookups(view, wanted, skip)?, 0, PAGE_BYTES_MAX).await?
+            Some(Kind::Lookups(keys)) => {
+                self.fill(&mut page, &mut lookups(view, keys, skip)?, 0, PAGE_BYTES_MAX).await?;
             }
             Some(Kind::Scan(scan)) => {
-                let (rows_max, bytes_max) = page_limits(request, scan);
+                let PageLimits { rows_max, bytes_max } = page_limits(request, scan);
                 self.fill(&mut page, &mut rows(view, scan)?.take(rows_max).boxed(), skip, bytes_max).await?;
                 page.has_more |= page.entries.len() == rows_max;
             }
             Some(Kind::NewestFirst(ages)) => {
-                let mut listing = self.listing.take().map_or_else(|| by_age(view, ages, listings), Ok)?;
-                self.listing =
-                    self.fill(&mut page, &mut listing, skip, PAGE_BYTES_MAX).await?.then_some(listing);
+                let mut listing = match self.listing.take() {
+                    Some(listing) => listing,
+                    None => by_age(view, ages, listings)?,
+                };
+                let continues = self.fill(&mut page, &mut listing, skip, PAGE_BYTES_MAX).await?;
+                self.listing = continues.then_some(listing);
             }
             Some(Kind::Count(bounds)) => page.keys = view.count(range_of(Some(bounds))?).await?,
             Some(Kind::Estimate(bounds)) => {
-                Estimate { keys: page.keys, bytes: page.bytes } =
-                    view.estimate(range_of(Some(bounds))?).await?;
+                let Estimate { keys, bytes } = view.estimate(range_of(Some(bounds))?).await?;
+                page.keys = keys;
+                page.bytes = bytes;
             }
             Some(Kind::LastValue(_)) if skip > 0 => {
                 let text = "the node that sent the first pieces of the last value was lost; read it again";
@@ -124,8 +140,8 @@ impl Cursor {
             }
             Some(Kind::LastValue(_)) => {
                 let value = view.keyspace().last_value().await?;
-                self.add(&mut page, Found::new(ViewEntry { value, ..Default::default() }, Values::All), 0)
-                    .await?;
+                let entry = PendingEntry::new(ViewEntry { value, ..Default::default() }, Values::All);
+                self.add(&mut page, entry, 0).await?;
             }
             Some(Kind::StoredBytes(_)) => page.bytes = view.keyspace().stored_bytes().await?,
             Some(Kind::Release(_)) | None => {
@@ -141,7 +157,7 @@ impl Cursor {
     async fn fill(
         &mut self,
         page: &mut ViewResponse,
-        entries: &mut BoxStream<'_, Result<Found>>,
+        entries: &mut BoxStream<'_, Result<PendingEntry>>,
         mut skip: u64,
         bytes_max: usize,
     ) -> Result<bool> {
@@ -166,24 +182,25 @@ impl Cursor {
         Ok(true)
     }
 
-    /// Adds an entry or its next piece, and returns the length of that.
-    async fn add(&mut self, page: &mut ViewResponse, mut found: Found, skip: u64) -> Result<usize> {
-        let entry = found.take(skip).await?;
+    /// Adds an entry or its next piece to the page, and returns the bytes that it takes there.
+    async fn add(&mut self, page: &mut ViewResponse, mut found: PendingEntry, skip: u64) -> Result<usize> {
+        let entry = found.next_piece(skip).await?;
         // An empty entry takes memory too.
         let length = entry.encoded_len() + 16;
         page.has_more = entry.missing_bytes > 0;
-        self.long = page.has_more.then_some(found);
+        self.unfinished = page.has_more.then_some(found);
         page.entries.push(entry);
         Ok(length)
     }
 }
 
-/// If the first value is long, it lacks its first `skip` bytes.
+/// Streams the entries that `request` names, in its order. If the first value is long, the stream leaves out its
+/// first `skip` bytes. The stream ends early when its values fill a page.
 fn lookups<'r>(
     view: &GuestView,
-    wanted: &'r ViewLookups,
+    request: &'r ViewLookups,
     mut skip: u64,
-) -> Result<BoxStream<'r, Result<Found>>> {
+) -> Result<BoxStream<'r, Result<PendingEntry>>> {
     let lookup_of = |lookup: &'r ViewLookup| match &lookup.by {
         Some(By::Key(key)) => Ok(Lookup::Key(key)),
         Some(By::KeyOrHash(key)) => Ok(Lookup::KeyOrHash(key)),
@@ -192,23 +209,24 @@ fn lookups<'r>(
             Err(Failure::new(FailureKind::Unsupported, "a lookup is of a kind that this node does not know"))
         }
     };
-    let lookups = wanted.lookups.iter().map(lookup_of).collect::<Result<Vec<_>, _>>()?;
-    let (view, lookups) = view.admitted(&lookups, wanted.values)?;
+    let lookups = request.lookups.iter().map(lookup_of).collect::<Result<Vec<_>, _>>()?;
+    let (view, lookups) = view.admitted(&lookups, request.values)?;
     // In a bucket each lookup can take a request. Only the values that fit into the page are read.
     let view = Arc::new(view);
     let infos = stream::iter(0..lookups.len()).map(move |at| {
-        let (view, lookup) = (Arc::clone(&view), lookups[at]);
+        let view = Arc::clone(&view);
+        let lookup = lookups[at];
         async move { (view.info(lookup).await, view, lookup) }
     });
     let mut bytes = 0_u64;
     let infos = infos.buffered(LANES).take_while(move |(info, ..)| {
-        let fits = !wanted.values || bytes < PAGE_BYTES_MAX as u64;
+        let fits = !request.values || bytes < PAGE_BYTES_MAX as u64;
         bytes = bytes.saturating_add(info.iter().flatten().map(|info| info.length).sum());
         std::future::ready(fits)
     });
     let entries = infos.map(move |(info, view, lookup)| {
         let start = std::mem::take(&mut skip);
-        async move { look_up(&view, lookup, info?, wanted, start).await }
+        async move { look_up(&view, lookup, info?, request, start).await }
     });
     Ok(entries.buffered(LANES).boxed())
 }
@@ -217,26 +235,25 @@ async fn look_up(
     view: &GuestView,
     lookup: Lookup<'_>,
     info: Option<Info>,
-    wanted: &ViewLookups,
+    request: &ViewLookups,
     start: u64,
-) -> Result<Found> {
-    let mut found = Found { entry: ViewEntry::default(), pieces: None };
+) -> Result<PendingEntry> {
+    let mut found = PendingEntry { entry: ViewEntry::default(), pieces: None };
     let Some(info) = info else { return Ok(found) };
-    if wanted.infos {
-        let (created_sequence, versions, offset) = (info.created, info.versions, info.offset);
-        let rest = ViewInfo {
+    if request.infos {
+        found.entry.sequence = info.sequence;
+        found.entry.deadline_ns = info.deadline;
+        found.entry.info = Some(ViewInfo {
             value_bytes: info.length,
             checksum: info.checksum,
-            created_sequence,
-            versions,
-            offset,
-        };
-        (found.entry.sequence, found.entry.deadline_ns, found.entry.info) =
-            (info.sequence, info.deadline, Some(rest));
+            created_sequence: info.created,
+            versions: info.versions,
+            offset: info.offset,
+        });
     }
-    if wanted.values && info.length <= SHORT_BYTES_MAX {
+    if request.values && info.length <= SHORT_BYTES_MAX {
         found.entry.value = view.get(lookup).await?;
-    } else if wanted.values {
+    } else if request.values {
         found.entry.missing_bytes = info.length.saturating_sub(start);
         found.pieces = view.pieces_from(lookup, start).await?;
     }
@@ -244,50 +261,55 @@ async fn look_up(
 }
 
 /// The rows and the bytes after which this page of a scan ends.
-fn page_limits(request: &ViewRequest, scan: &ViewScan) -> (usize, usize) {
+fn page_limits(request: &ViewRequest, scan: &ViewScan) -> PageLimits {
     // The limit of an unlimited scan counts down from the client's `usize::MAX`.
-    let page = usize::try_from(request.page).ok().filter(|_| scan.limit > u64::from(u32::MAX / 2));
-    match page.and_then(|page| FIRST_PAGES.get(page)) {
-        Some(&limits) if request.view.is_some_and(|view| view.holder != 0) => limits,
+    let is_unlimited = scan.limit > u64::from(u32::MAX / 2);
+    let is_held = request.view.is_some_and(|view| view.holder != 0);
+    let first_page = usize::try_from(request.page).ok().and_then(|page| FIRST_PAGES.get(page));
+    match first_page {
+        Some(&limits) if is_unlimited && is_held => limits,
         // Callers without a view often collect all rows, so a short listing keeps its single round trip.
-        Some(&(_, bytes)) => (usize::MAX, bytes),
-        None => (usize::MAX, PAGE_BYTES_MAX),
+        Some(&limits) if is_unlimited => PageLimits { rows_max: usize::MAX, ..limits },
+        _ => PageLimits { rows_max: usize::MAX, bytes_max: PAGE_BYTES_MAX },
     }
 }
 
-fn rows(view: &GuestView, wanted: &ViewScan) -> Result<Items<Found>> {
-    let (mut range, values) = (range_of(wanted.bounds.as_ref())?, values_of(wanted.values()));
+fn rows(view: &GuestView, request: &ViewScan) -> Result<Items<PendingEntry>> {
+    let mut range = range_of(request.bounds.as_ref())?;
+    let values = values_of(request.values());
     let view = view.admitted_range(&range)?;
-    if let Some(after) = &wanted.after {
+    if let Some(after) = &request.after {
         if !range.holds(after) {
             return Err(
                 Failure::invalid("the last key of the previous page lies outside of the bounds").into()
             );
         }
-        range.pass(after.clone(), wanted.descending);
+        range.pass(after.clone(), request.descending);
     }
-    let limit = usize::try_from(wanted.limit).unwrap_or(usize::MAX);
+    let limit = usize::try_from(request.limit).unwrap_or(usize::MAX);
     let rows =
-        view.scan(Scan { range, reverse: wanted.descending, values, deadlines: wanted.deadlines, limit });
+        view.scan(Scan { range, reverse: request.descending, values, deadlines: request.deadlines, limit });
     let found = move |Row { key, value, deadline }| {
-        Found::new(ViewEntry { key: Some(key), value, deadline_ns: deadline, ..Default::default() }, values)
+        let entry = ViewEntry { key: Some(key), value, deadline_ns: deadline, ..Default::default() };
+        PendingEntry::new(entry, values)
     };
     Ok(rows.map_ok(found).boxed())
 }
 
-fn by_age(view: &GuestView, ages: &ViewAges, listings: &Arc<Semaphore>) -> Result<Items<Found>> {
+fn by_age(view: &GuestView, ages: &ViewAges, listings: &Arc<Semaphore>) -> Result<Items<PendingEntry>> {
     let view = view.admitted_range(&KeyRange::ALL)?;
     let text = "this node is at its limit of listings by age";
     let permit =
         Arc::clone(listings).try_acquire_owned().map_err(|_| Failure::new(FailureKind::Overloaded, text))?;
-    let [skip, limit] = [ages.skip, ages.limit].map(|count| usize::try_from(count).unwrap_or(usize::MAX));
+    let skip = usize::try_from(ages.skip).unwrap_or(usize::MAX);
+    let limit = usize::try_from(ages.limit).unwrap_or(usize::MAX);
     let values = values_of(ages.values());
     let entries = view.newest_first(values, limit).enumerate();
     // An error before the first entry must not be skipped.
     let entries = entries.filter(move |(at, entry)| std::future::ready(*at >= skip || entry.is_err()));
     let found = move |Aged { key, hash, value, sequence }| {
         let _held_by_the_listing = &permit;
-        Found::new(ViewEntry { key, hash, value, sequence, ..Default::default() }, values)
+        PendingEntry::new(ViewEntry { key, hash, value, sequence, ..Default::default() }, values)
     };
     Ok(entries.map(|(_, entry)| entry).map_ok(found).boxed())
 }
@@ -309,7 +331,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn f33_a_page_of_slow_rows_ends_before_the_deadline_of_its_call() {
         let rows = stream::iter(0..100).then(|_| tokio::time::sleep(Duration::from_millis(300)));
-        let mut rows = rows.map(|()| Ok(Found::new(ViewEntry::default(), Values::None))).boxed();
+        let mut rows = rows.map(|()| Ok(PendingEntry::new(ViewEntry::default(), Values::None))).boxed();
         let mut cursor = Cursor { timer: PageTimer(Some(tokio::time::Instant::now())), ..Cursor::default() };
         let mut page = ViewResponse::default();
         cursor.fill(&mut page, &mut rows, 0, PAGE_BYTES_MAX).await.unwrap();

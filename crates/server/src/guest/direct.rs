@@ -132,7 +132,8 @@ impl DirectKeyspace for GuestKeyspace {
         drafts.is_impatient = true;
         let keyspace = self.local_keyspace();
         let store = keyspace.as_ref().and_then(|keyspace| keyspace.direct());
-        let commit = store.ok_or_else(|| no_namespace(&self.name))?.submit_drafts(drafts);
+        let store = store.ok_or_else(|| no_namespace(&self.name))?;
+        let commit = store.submit_drafts(drafts);
         let commit = commit.map_err(|error| self.guest.access.restrict_failure(failure_of(error)))?;
         let guest = Arc::clone(&self.guest);
         Ok(async move { guest.run_write(CallKind::Write, commit).await }.boxed())

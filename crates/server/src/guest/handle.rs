@@ -78,7 +78,7 @@ impl Guest {
         Self { service: Arc::clone(&self.service), access, account: self.account.clone(), ..*self }
     }
 
-    /// The same client, for a protocol that has a [waiting room](crate::writes::WaitingRoom) of its own. A long lock
+    /// Adapts the client to a protocol that has a [waiting room](crate::writes::WaitingRoom) of its own. A long lock
     /// then fails its writes at once.
     #[doc(hidden)]
     #[must_use]
@@ -97,7 +97,7 @@ impl Guest {
         self.keyspace_of("")
     }
 
-    /// The same for a namespace that need not exist yet.
+    /// The keys of a namespace, as far as the token permits. The namespace need not exist yet.
     pub fn keyspace_of(&self, namespace: &str) -> Arc<dyn Keyspace> {
         Arc::new(GuestKeyspace::of(Arc::new(self.clone()), namespace))
     }
@@ -165,12 +165,12 @@ impl Guest {
     ///
     /// # Errors
     ///
-    /// It does not.
+    /// If the token does not permit the call.
     pub fn permits(&self, call: &call::Kind) -> Result<(), Failure> {
         self.access.check(&wire::call::Kind::from(call.clone()))
     }
 
-    /// The same client for a protocol that reads metadata of keys before it writes them, for example to count
+    /// A copy of this client for a protocol that reads metadata of keys before it writes them, for example to count
     /// the keys that a delete finds. The scope write then suffices for describing a key, and for conditions
     /// on its existence and its version. Values stay closed.
     ///
@@ -192,7 +192,7 @@ impl Guest {
         self.complete_status().into()
     }
 
-    /// The same with every field, for the other crates of Pentad.
+    /// As [`Guest::status`], with every field of this version, for the other crates of Pentad.
     #[doc(hidden)]
     pub fn complete_status(&self) -> wire::StatusResponse {
         self.access.restrict_status(self.service.backend.status())
@@ -207,8 +207,9 @@ impl Guest {
     #[doc(hidden)]
     pub async fn complete_members(&self) -> Result<wire::MembersResponse, Failure> {
         let backend = Arc::clone(&self.service.backend);
-        let members = self.service.host.run(async move { backend.members().await }).await;
-        Ok(members.ok_or_else(crate::error::stopped)??.0)
+        let answer = self.service.host.run(async move { backend.members().await }).await;
+        let (members, _statuses) = answer.ok_or_else(crate::error::stopped)??;
+        Ok(members)
     }
 
     /// Whether this server refuses puts for lack of space.
@@ -276,7 +277,9 @@ impl Guest {
         let ranges = Vec::from_iter(ranges);
         Ok(self.access.check(&|visitor: Visitor<'_>| {
             visitor(Effect::on_store(action));
-            ranges.iter().for_each(|range| visitor(Effect::new(action, namespace, range.into())));
+            for range in &ranges {
+                visitor(Effect::new(action, namespace, range.into()));
+            }
         })?)
     }
 

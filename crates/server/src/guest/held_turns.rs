@@ -43,6 +43,7 @@ impl HeldTurns {
         let Some(call::Kind::Turn(request)) = &call.kind else { return self.guest.answer(call).await };
         let TurnRequest { ticket, release, renew, .. } = *request;
         let others = request.others.iter().map(|other| &other.namespace);
+        // The namespaces that an exclusive transaction asks to lock.
         let locked = request
             .exclusive
             .then(|| Vec::from_iter([&request.namespace].into_iter().chain(others).cloned()));
@@ -51,7 +52,8 @@ impl HeldTurns {
         if let Some(reply::Kind::Turn(TurnResponse { id, is_waiting: false, is_held, .. })) = reply.kind {
             self.names().replace(release.or(ticket), id);
             let account = self.guest.account();
-            if let Some(ended) = release.or(renew.filter(|_| is_held == Some(false))) {
+            let failed_renewal = if is_held == Some(false) { renew } else { None };
+            if let Some(ended) = release.or(failed_renewal) {
                 account.remove_lock(ended);
             } else if let Some(renewed) = renew {
                 account.confirm_lock(renewed);
@@ -68,6 +70,7 @@ impl HeldTurns {
 }
 
 impl Names {
+    /// Forgets the name `old`, and records a use of the name `new`. From time to time this also forgets unused names.
     fn replace(&mut self, old: Option<u64>, new: Option<u64>) {
         let now = Instant::now();
         if now - self.swept_at > AGE_MAX {
@@ -77,7 +80,9 @@ impl Names {
         if let Some(old) = old {
             self.used_at.remove(&old);
         }
-        if let Some(new) = new.filter(|_| self.used_at.len() < TURNS_MAX) {
+        if let Some(new) = new
+            && self.used_at.len() < TURNS_MAX
+        {
             self.used_at.insert(new, now);
         }
     }

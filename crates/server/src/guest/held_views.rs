@@ -62,11 +62,13 @@ pub(crate) struct HeldViews {
     limits: ViewLimits,
 }
 
-type Slot = Mutex<Option<Holding>>;
+/// The room for one view under an id that the client has chosen. It is empty until a read has opened the view.
+type Slot = Mutex<Option<HeldView>>;
 
-struct Holding {
+struct HeldView {
     view: GuestView,
     cursor: Option<Cursor>,
+    /// One permit of the stream, and one of the node.
     _permits: (OwnedSemaphorePermit, OwnedSemaphorePermit),
 }
 
@@ -90,8 +92,10 @@ impl HeldViews {
         if let Err(failure) = guest.access.count() {
             return ready(Err(failure)).boxed();
         }
-        let (own, holder) = (self.slot(request.id), request.view.and_then(|view| self.slot(view.holder)));
-        let (views, guest) = (self.clone(), Arc::new(guest.with_access(guest.access.uncounted())));
+        let own = self.slot(request.id);
+        let holder = request.view.and_then(|view| self.slot(view.holder));
+        let views = self.clone();
+        let guest = Arc::new(guest.with_access(guest.access.uncounted()));
         let answering = async move {
             let page = views.page(&guest, &request, consistency, own.as_deref(), holder.as_deref());
             let page = guest.measured(measured_as(&request), page).await;
@@ -103,12 +107,14 @@ impl HeldViews {
         answering.boxed()
     }
 
+    /// The slot of `id`, which is added if it is new. `None` for the id 0, and if the stream has too many slots.
     fn slot(&self, id: u64) -> Option<Arc<Slot>> {
         let mut slots = locked(&self.slots);
         let has_capacity = id != 0 && (slots.len() < SLOTS_MAX || slots.contains_key(&id));
         has_capacity.then(|| Arc::clone(slots.entry(id).or_default()))
     }
 
+    /// Reads one page. `own` is the slot of this read, and `holder` is the slot of the view that the read names.
     async fn page(
         &self,
         guest: &Arc<Guest>,
@@ -124,8 +130,11 @@ impl HeldViews {
                 .view
                 .is_some_and(|named| named.sequence == view.sequence() && named.time_ns == Some(view.time()))
         };
-        let held = |slot: Option<&Slot>| Some(locked(slot?).as_ref()?.view.clone()).filter(is_named);
-        let view = match (held(own).or_else(|| held(holder)), request.view) {
+        let view_in = |slot: Option<&Slot>| {
+            let view = locked(slot?).as_ref()?.view.clone();
+            is_named(&view).then_some(view)
+        };
+        let view = match (view_in(own).or_else(|| view_in(holder)), request.view) {
             (Some(view), _) => view.in_namespace(name).await?,
             (None, None) => GuestView::open(guest, name, At::Now(consistency), None).await?,
             (None, Some(named)) => {
@@ -136,7 +145,10 @@ impl HeldViews {
         let cursor = own.and_then(|slot| locked(slot).as_mut()?.cursor.take());
         let mut cursor = cursor.filter(|cursor| cursor.page == request.page).unwrap_or_default();
         let page = cursor.next_page(&view, request, &self.limits.listings).await?;
-        let is_held = (page.has_more || request.hold) && self.keep(own, &view, Some(cursor));
+        if !page.has_more && !request.hold {
+            return Ok(page);
+        }
+        let is_held = self.keep(own, &view, Some(cursor));
         if !is_held && request.hold && matches!(request.kind, Some(Kind::Open(_))) {
             let text = format!(
                 "a node holds at most {STREAM_VIEWS_MAX} views for one client, and {NODE_VIEWS_MAX} for all; drop some"
@@ -150,11 +162,11 @@ impl HeldViews {
     fn keep(&self, slot: Option<&Slot>, view: &GuestView, cursor: Option<Cursor>) -> bool {
         let Some(mut slot) = slot.map(locked) else { return false };
         match &mut *slot {
-            Some(holding) => holding.cursor = cursor,
+            Some(held) => held.cursor = cursor,
             None => {
                 let take = |views: &Arc<Semaphore>| Arc::clone(views).try_acquire_owned().ok();
                 let permits = take(&self.own_views).zip(take(&self.limits.views));
-                *slot = permits.map(|_permits| Holding { view: view.clone(), cursor, _permits });
+                *slot = permits.map(|_permits| HeldView { view: view.clone(), cursor, _permits });
             }
         }
         slot.is_some()

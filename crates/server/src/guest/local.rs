@@ -56,6 +56,7 @@ impl Guest {
         commit: BoxFuture<'static, Result<T>>,
     ) -> Result<T> {
         let limited = async { tokio::time::timeout(CALL_MAX, commit).await };
+        // The outer error counts as a failure in the metrics. A conflict does not, so it travels as the inner error.
         let result = async {
             let failure = match self.service.host.run(limited).await {
                 Some(Ok(Ok(outcome))) => return Ok(Ok(outcome)),
@@ -79,7 +80,9 @@ impl Guest {
         let mut keys = KeySet::default();
         for (name, spans) in claim.namespaces() {
             self.may_write(name, spans.iter().cloned().map(KeyRange::of))?;
-            spans.iter().for_each(|span| keys.add(name, span.clone()));
+            for span in spans {
+                keys.add(name, span.clone());
+            }
         }
         self.admit_write()?;
         let served = Claim::new(keys, claim.length().min(Claim::SERVED_LENGTH_MAX), claim.is_lock())

@@ -21,9 +21,10 @@ impl Guest {
         let Some(account) = &self.account else { return view.get_many(lookups).await };
         let step = if self.service.backend.has_history() { LOCAL_STEP } else { BUCKET_STEP };
         let bytes_max = account.call_bytes_max();
-        let (mut values, mut bytes) = (Vec::with_capacity(lookups.len()), 0);
-        for some in lookups.chunks(step) {
-            let found = view.get_many(some).await?;
+        let mut values = Vec::with_capacity(lookups.len());
+        let mut bytes = 0;
+        for chunk in lookups.chunks(step) {
+            let found = view.get_many(chunk).await?;
             bytes += found.iter().flatten().map(Bytes::len).sum::<usize>();
             if bytes > bytes_max && lookups.len() > 1 {
                 let text = format!(

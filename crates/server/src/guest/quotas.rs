@@ -85,7 +85,8 @@ impl Guest {
         Ok(Some(reservation))
     }
 
-    /// The same for a call that creates these namespaces unless they exist. `limit` is that of a [`Read`].
+    /// Refuses a call that would create more of these namespaces than the quota permits. Keep the result until the
+    /// call has ended. `limit` is the time limit, as in a [`Read`].
     pub(super) async fn reserve_namespaces(
         &self,
         names: BTreeSet<&str>,
@@ -110,7 +111,8 @@ impl Guest {
 
     /// The size bound, if the quotas apply to this guest.
     fn bound_for_quotas(&self) -> Option<u64> {
-        self.service.backend.size().filter(|_| !self.access.covers_all_keys()).map(|size| size.bytes_max)
+        let size = self.service.backend.size()?;
+        if self.access.covers_all_keys() { None } else { Some(size.bytes_max) }
     }
 
     /// Counts only names that a client can choose, so that no tenant locks another one out of its own namespace.

@@ -48,12 +48,12 @@ impl Guest {
         Ok(lookups)
     }
 
-    /// The same for one value.
+    /// Admits a read of one value, and returns the lookup for it.
     pub(super) fn admit_value<'k>(&self, name: &str, lookup: Lookup<'k>) -> Result<Lookup<'k>, Failure> {
         Ok(self.admit_values(name, &[lookup])?[0])
     }
 
-    /// The same for the metadata of an entry.
+    /// Admits a read of the metadata of an entry, and returns the lookup for it.
     pub(super) fn admit_info<'k>(&self, name: &str, lookup: Lookup<'k>) -> Result<Lookup<'k>, Failure> {
         let lookup = self.narrow(name, &[lookup])?[0];
         self.check_info(name, lookup)?;
@@ -68,8 +68,8 @@ impl Guest {
         self.check_read(action, name, &[lookup])
     }
 
-    /// An entry without a key lies outside of every prefix, so a token with a prefix finds only keys. In the catalog,
-    /// the namespace of a token is a prefix too.
+    /// Turns each `KeyOrHash` into a `Key` if the token has a prefix, because an entry without a key lies outside of
+    /// every prefix. In the catalog, the namespace of a token is a prefix too.
     fn narrow<'l, 'k>(
         &self,
         name: &str,

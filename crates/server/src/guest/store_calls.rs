@@ -25,8 +25,9 @@ impl Guest {
         let name = name.to_owned();
         let status = async move {
             let keyspace = guest.source(&name, consistency).await?.keyspace;
-            let status = reads::status(&guest.service.scan_threads, &*keyspace, restriction).await;
-            Ok(status.map_err(failure_of)?.0)
+            let found = reads::status(&guest.service.scan_threads, &*keyspace, restriction).await;
+            let (status, _now_ns) = found.map_err(failure_of)?;
+            Ok(status)
         };
         self.run_read(CallKind::Extent, status.boxed()).await
     }
@@ -77,7 +78,10 @@ impl Guest {
     pub(super) async fn namespaces(&self, consistency: Consistency) -> Result<Namespaces> {
         self.access.check_valid()?;
         let guest = self.clone();
-        let list = async move { Ok(guest.list_namespaces(consistency, None).await?.0) };
+        let list = async move {
+            let (list, _sequence) = guest.list_namespaces(consistency, None).await?;
+            Ok(list)
+        };
         self.run_read(CallKind::Namespaces, list.boxed()).await
     }
 

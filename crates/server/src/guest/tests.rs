@@ -100,7 +100,8 @@ async fn f24_every_read_of_a_view_is_checked_against_the_token() {
 async fn f24_a_writer_sees_metadata_only_while_it_prepares_writes_and_reads_count_against_the_rate() {
     let (_dir, owner) = start().await;
     let view = async |guest: Guest| GuestKeyspace::new(guest, None).view(At::NOW).await.unwrap();
-    let (writer, key) = (shop(&owner, Scope::Write, 0).0, Lookup::Key(b"shop/a"));
+    let writer = shop(&owner, Scope::Write, 0).0;
+    let key = Lookup::Key(b"shop/a");
     assert_denied(view(writer.clone()).await.info(key).await);
     let preparing = view(Guest { access: writer.access.preparing_writes(), ..writer }).await;
     assert_eq!(preparing.info(key).await.unwrap().unwrap().length, 1);

@@ -55,10 +55,10 @@ impl GuestView {
                     (At::Commit(_), None) => source.keyspace.view(at).await,
                     (At::Commit(sequence), Some(time)) => retained(&*source.keyspace, sequence, time).await,
                 };
-                let (view, guest, name) = (view.map_err(failure_of)?, Arc::clone(guest), name.to_owned());
+                let view = view.map_err(failure_of)?;
                 Ok(Self {
-                    guest,
-                    name,
+                    guest: Arc::clone(guest),
+                    name: name.to_owned(),
                     time: view.time(),
                     view,
                     generation: source.generation,
@@ -73,14 +73,14 @@ impl GuestView {
         }
     }
 
-    /// The same view of the namespace `name`, without a check of the token.
+    /// The namespace `name` at the commit and the time of this view, without a check of the token.
     pub(super) async fn in_namespace(&self, name: &str) -> Result<Self, Failure> {
         if name == self.name {
             return Ok(self.clone());
         }
         let current = self.current()?.into_owned();
-        let view =
-            current.view.namespace(name).await.map_err(failure_of)?.ok_or_else(|| no_namespace(name))?;
+        let found = current.view.namespace(name).await.map_err(failure_of)?;
+        let view = found.ok_or_else(|| no_namespace(name))?;
         Ok(Self { name: name.to_owned(), view, ..current })
     }
 
@@ -102,7 +102,7 @@ impl GuestView {
         Ok((self.unchecked(), lookups))
     }
 
-    /// The same for the keys of a range.
+    /// Checks the token once for all keys of `range`. Returns a view that checks nothing.
     pub(super) fn admitted_range(&self, range: &KeyRange) -> Result<Self, Failure> {
         self.guest.admit_range(&self.name, range)?;
         Ok(self.unchecked())

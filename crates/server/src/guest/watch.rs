@@ -27,13 +27,29 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 
 pub(super) struct GuestWatch {
     guest: Arc<Guest>,
-    /// The store, the namespace, the request and the range of a watch that continues in a new store.
-    resume: Option<(Generation, String, WatchRequest, KeyRange)>,
+    /// `None` for a watch that ends with its store.
+    resume: Option<Resumption>,
     watch: Box<dyn Watch>,
     /// A timer on the threads of the node; `None` without progress reports.
     tick: Option<JoinHandle<()>>,
     is_over: bool,
     _open: OpenGuard,
+}
+
+/// Everything that a watch needs to continue in the store that replaces its own.
+struct Resumption {
+    /// The store that the watch reads at present.
+    generation: Generation,
+    namespace: String,
+    request: WatchRequest,
+    range: KeyRange,
+}
+
+/// How a watch reports a large commit.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LargeCommits {
+    Whole,
+    InParts,
 }
 
 impl Guest {
@@ -62,10 +78,10 @@ impl Guest {
         source: &Source,
         request: WatchRequest,
         range: KeyRange,
-        in_parts: bool,
+        large_commits: LargeCommits,
     ) -> Result<Box<dyn Watch>> {
         let Some(files) = source.keyspace.files() else { return source.keyspace.watch(request).await };
-        let watch = files.served_watch(request, range, in_parts)?;
+        let watch = files.served_watch(request, range, large_commits == LargeCommits::InParts)?;
         // A simulated node has no threads.
         if self.service.host.runtime.runtime_flavor() == RuntimeFlavor::CurrentThread {
             return Ok(watch);
@@ -90,7 +106,7 @@ impl GuestWatch {
         source: &Source,
         request: WatchRequest,
     ) -> Result<Box<dyn Watch>> {
-        let watch = guest.subscribe(source, request, KeyRange::ALL, true).await?;
+        let watch = guest.subscribe(source, request, KeyRange::ALL, LargeCommits::InParts).await?;
         Ok(Box::new(Self::new(Arc::new(guest.clone()), watch).with_progress()))
     }
 
@@ -107,36 +123,42 @@ impl GuestWatch {
         guest.access.check(&Effect::new(Action::Read, name, Target::Prefix(prefix)))?;
         guest.access.count()?;
         let source = guest.source(name, Consistency::Linearizable).await?;
-        let watch = Self::new(
-            Arc::clone(guest),
-            guest.subscribe(&source, request.clone(), range.clone(), false).await?,
-        );
-        Ok(Self { resume: Some((source.generation, name.to_owned(), request, range)), ..watch })
+        let watch = guest.subscribe(&source, request.clone(), range.clone(), LargeCommits::Whole).await?;
+        let resumption =
+            Resumption { generation: source.generation, namespace: name.to_owned(), request, range };
+        Ok(Self { resume: Some(resumption), ..Self::new(Arc::clone(guest), watch) })
+    }
+
+    /// Continues a watch that has ended because a snapshot has replaced its store. Returns whether that was the case.
+    fn resume_in_new_store(&mut self) -> Result<bool> {
+        let Some(Resumption { generation, namespace, request, range }) = &mut self.resume else {
+            return Ok(false);
+        };
+        let backend = &self.guest.service.backend;
+        let next = self.watch.resume_at();
+        if !backend.is_replaced(generation)? {
+            return Ok(false);
+        }
+        // Only local stores are replaced, and they answer at once.
+        let successor = wait(backend.current()?.namespace(namespace, Consistency::Eventual))?;
+        // The snapshot may have a new namespace of the same name.
+        if let Err(error) = successor.files()?.check_not_recreated(next.saturating_sub(1))
+            && error.kind() == ErrorKind::KeyNotFound
+        {
+            return Err(error);
+        }
+        let request = WatchRequest { from: Some(next), ..request.clone() };
+        self.watch = wait(self.guest.subscribe(&successor, request, range.clone(), LargeCommits::Whole))?;
+        *generation = successor.generation;
+        Ok(true)
     }
 
     fn poll_event(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Event>>> {
         let event = match self.watch.poll_next_unpin(context) {
             Poll::Ready(Some(Ok(event))) => Some(event),
             Poll::Ready(end) => {
-                let Some((generation, name, request, range)) = &mut self.resume else {
-                    return Poll::Ready(end.transpose());
-                };
-                let (backend, next) = (&self.guest.service.backend, self.watch.resume_at());
-                if !backend.is_replaced(generation)? {
-                    return Poll::Ready(end.transpose());
-                }
-                // Only local stores are replaced, and they answer at once.
-                let successor = wait(backend.current()?.namespace(name, Consistency::Eventual))?;
-                // The snapshot may have a new namespace of the same name.
-                if let Err(error) = successor.files()?.check_not_recreated(next.saturating_sub(1))
-                    && error.kind() == ErrorKind::KeyNotFound
-                {
-                    return Poll::Ready(Err(error));
-                }
-                let request = WatchRequest { from: Some(next), ..request.clone() };
-                self.watch = wait(self.guest.subscribe(&successor, request, range.clone(), false))?;
-                *generation = successor.generation;
-                return self.poll_event(context);
+                let is_resumed = self.resume_in_new_store()?;
+                return if is_resumed { self.poll_event(context) } else { Poll::Ready(end.transpose()) };
             }
             Poll::Pending => {
                 let Some(timer) = &mut self.tick else { return Poll::Pending };

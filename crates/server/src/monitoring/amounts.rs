@@ -8,9 +8,11 @@ pub(super) fn bytes(bytes: u64) -> String {
     if bytes < 1_024 {
         return format!("{bytes} B");
     }
-    let (mut unit, mut scaled) = (0, as_float(bytes) / 1_024.0);
+    let mut unit = 0;
+    let mut scaled = as_float(bytes) / 1_024.0;
     while scaled >= 999.5 && unit + 1 < UNITS.len() {
-        (unit, scaled) = (unit + 1, scaled / 1_024.0);
+        unit += 1;
+        scaled /= 1_024.0;
     }
     let digits = if scaled < 9.995 { 2 } else { usize::from(scaled < 99.95) };
     format!("{scaled:.digits$} {}", UNITS[unit])

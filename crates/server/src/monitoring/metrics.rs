@@ -78,7 +78,7 @@ fn refusals(out: &mut Exposition, host: &Host) {
     }
 }
 
-/// A node without certificates has no samples of these.
+/// Adds the metrics of the certificates. A node without certificates has no samples of them.
 fn certificates(out: &mut Exposition, host: &Host) {
     let credentials = &host.peers.credentials;
     let mut family = out.gauges(
@@ -95,7 +95,7 @@ fn certificates(out: &mut Exposition, host: &Host) {
     }
 }
 
-/// A server without a backup has no samples of these.
+/// Adds the metrics of the continuous backup. A server without such a backup has no samples of them.
 fn backup(out: &mut Exposition, host: &Host) {
     let state = host.telemetry.backup.get().map(|monitor| monitor.state());
     let mut family = out.gauges("pentad_backup_is_active", "Whether this node keeps the continuous backup.");

@@ -70,8 +70,11 @@ fn size_warning(data: &PageData) -> Option<String> {
 
 fn writes(page: &mut Markup, data: &PageData) {
     let Writability { is_writable, why_not, warning } = &data.writability;
-    let warnings = size_warning(data).into_iter().chain((!warning.is_empty()).then(|| warning.clone()));
-    let warning = Vec::from_iter(warnings).join("; ");
+    let mut warnings = Vec::from_iter(size_warning(data));
+    if !warning.is_empty() {
+        warnings.push(warning.clone());
+    }
+    let warning = warnings.join("; ");
     page.raw(match (is_writable, warning.is_empty()) {
         (true, true) => "<p class=\"verdict well\"><strong>",
         (true, false) => "<p class=\"verdict warned\"><strong>",
@@ -104,44 +107,48 @@ fn members(page: &mut Markup, data: &PageData) {
     page.raw("<section>\n<h2>Members</h2>\n<div class=\"wide\"><table>\n<thead><tr><th scope=\"col\">Node<th scope=\"col\">Address");
     page.raw("<th scope=\"col\">Role<th scope=\"col\">State<th scope=\"col\" class=\"n\">Entries behind");
     page.raw("<th scope=\"col\" class=\"n\">Free on disk<th scope=\"col\">Version</tr></thead>\n<tbody>\n");
-    for Member { member, status, health } in &data.members {
-        let role = match member.role() {
-            Role::Leader => "leader",
-            Role::Follower => "follower",
-            Role::Candidate => "candidate",
-            Role::Learner => "learner",
-            Role::Unspecified => "unknown",
-        };
-        let differs = data.differing.contains(&member.id);
-        page.raw(if status.is_some() && !differs && health.problem.is_empty() {
-            "<tr>"
-        } else {
-            "<tr class=\"ill\">"
-        });
-        page.raw("<th scope=\"row\">").text(&member.id.to_string());
-        page.raw(if member.id == data.me.node_id { " <small>this node</small>" } else { "" });
-        page.raw("<td>").text(&member.address);
-        match status {
-            None => {
-                // Its last known role may be outdated.
-                page.raw("<td>–<td>does not answer<td class=\"n\">–<td class=\"n\">–");
-            }
-            Some(status) => {
-                let behind = data.last_log.saturating_sub(status.applied_index.unwrap_or(0));
-                let free = status.disk_free_bytes.map_or_else(|| "unknown".to_owned(), bytes);
-                let condition = match health.problem.as_str() {
-                    _ if differs => "differs from the other replicas",
-                    "" => "answers",
-                    problem => problem,
-                };
-                page.raw("<td>").text(role).raw("<td>").text(condition);
-                page.raw("<td class=\"n\">").text(&count(behind));
-                page.raw("<td class=\"n\">").text(&free);
-            }
-        }
-        page.raw("<td>").text(if health.version.is_empty() { "–" } else { &health.version }).raw("</tr>\n");
+    for member in &data.members {
+        member_row(page, data, member);
     }
     page.raw("</tbody>\n</table></div>\n</section>\n");
+}
+
+fn member_row(page: &mut Markup, data: &PageData, Member { member, status, health }: &Member) {
+    let role = match member.role() {
+        Role::Leader => "leader",
+        Role::Follower => "follower",
+        Role::Candidate => "candidate",
+        Role::Learner => "learner",
+        Role::Unspecified => "unknown",
+    };
+    let differs = data.differing.contains(&member.id);
+    page.raw(if status.is_some() && !differs && health.problem.is_empty() {
+        "<tr>"
+    } else {
+        "<tr class=\"ill\">"
+    });
+    page.raw("<th scope=\"row\">").text(&member.id.to_string());
+    page.raw(if member.id == data.me.node_id { " <small>this node</small>" } else { "" });
+    page.raw("<td>").text(&member.address);
+    match status {
+        None => {
+            // Its last known role may be outdated.
+            page.raw("<td>–<td>does not answer<td class=\"n\">–<td class=\"n\">–");
+        }
+        Some(status) => {
+            let behind = data.last_log.saturating_sub(status.applied_index.unwrap_or(0));
+            let free = status.disk_free_bytes.map_or_else(|| "unknown".to_owned(), bytes);
+            let condition = match health.problem.as_str() {
+                _ if differs => "differs from the other replicas",
+                "" => "answers",
+                problem => problem,
+            };
+            page.raw("<td>").text(role).raw("<td>").text(condition);
+            page.raw("<td class=\"n\">").text(&count(behind));
+            page.raw("<td class=\"n\">").text(&free);
+        }
+    }
+    page.raw("<td>").text(if health.version.is_empty() { "–" } else { &health.version }).raw("</tr>\n");
 }
 
 fn calls(page: &mut Markup, data: &PageData) {

@@ -26,7 +26,8 @@ pub(crate) fn serve(service: Arc<Service>, address: &str, protocol: impl Protoco
     let host = named.rsplit_once(':').map_or("localhost", |(host, _)| host);
     let address = format!("{host}:{}", bound.port()).into();
     let account = Arc::clone(&service.host.own_account);
-    let (protocol, gateway) = (Arc::new(protocol), Gateway { service, account, identity: None, address });
+    let protocol = Arc::new(protocol);
+    let gateway = Gateway { service, account, identity: None, address };
     spawn(accept(listener, Arc::clone(&protocol), gateway.clone()));
     spawn(async move { protocol.work(gateway).await });
     Ok(bound)
@@ -45,8 +46,9 @@ async fn accept<P: Protocol>(listener: TcpListener, protocol: Arc<P>, gateway: G
     loop {
         let Accepted { stream, peer, local, permit, .. } = listener.accept().await;
         let registration = gateway.service.host.accounts.register(P::NAME, peer, local);
-        let account = Arc::clone(&registration.0);
-        let (protocol, handshakes) = (Arc::clone(&protocol), handshakes.clone());
+        let account = Arc::clone(&registration.account);
+        let protocol = Arc::clone(&protocol);
+        let handshakes = handshakes.clone();
         let mut gateway = Gateway { account: Arc::clone(&account), ..gateway.clone() };
         spawn(async move {
             let Some(socket) = encrypted(stream, handshakes, &mut gateway).await else { return };
@@ -70,7 +72,7 @@ async fn encrypted(
     gateway: &mut Gateway,
 ) -> Option<Socket> {
     let Some(handshakes) = handshakes else { return Some(Socket::Plain(stream)) };
-    let (stream, _) = tokio::time::timeout(HANDSHAKE_MAX, handshakes.greet(stream)).await.ok()??;
+    let (stream, _side) = tokio::time::timeout(HANDSHAKE_MAX, handshakes.greet(stream)).await.ok()??;
     gateway.identity = handshakes.identify(&stream);
     Some(Socket::Encrypted(Box::new(stream)))
 }

@@ -37,8 +37,8 @@ impl Gateway {
     ///
     /// The member is unreachable, or has refused the message.
     pub async fn relay(&self, member: u32, protocol: &str, payload: Bytes) -> Result<Option<Bytes>, Failure> {
-        let Some((_, address)) = self.service.backend.addresses()?.into_iter().find(|(id, _)| *id == member)
-        else {
+        let addresses = self.service.backend.addresses()?;
+        let Some((_, address)) = addresses.into_iter().find(|(id, _)| *id == member) else {
             return Ok(None);
         };
         let header = peers::header(self.service.backend.identity(), member);

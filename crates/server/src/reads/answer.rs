@@ -14,6 +14,8 @@ use super::threads::ReadThreads;
 /// The most concurrent lookups of one call.
 pub(crate) const LANES: usize = 32;
 
+/// Answers one read from `source`.
+///
 /// `restriction` is the prefix of a token that does not cover all keys. Counts and sizes then depend on no other key.
 pub(crate) async fn answer(
     threads: &ReadThreads,
@@ -40,8 +42,9 @@ pub(crate) async fn answer(
                 applied_sequence: view.sequence(),
                 ..Default::default()
             };
-            Reply::Describe(view.info(Lookup::Key(&request.key)).await?.map_or(absent, |info| {
-                wire::DescribeResponse {
+            Reply::Describe(match view.info(Lookup::Key(&request.key)).await? {
+                None => absent,
+                Some(info) => wire::DescribeResponse {
                     found: true,
                     value_bytes: info.length,
                     modified_sequence: info.sequence,
@@ -50,8 +53,8 @@ pub(crate) async fn answer(
                     checksum: info.checksum,
                     deadline_ns: info.deadline,
                     ..absent
-                }
-            }))
+                },
+            })
         }
         Read::Range(request) => {
             Reply::Range(Box::pin(page(threads, keyspace, &request, restriction.is_some())).await?)
@@ -63,14 +66,15 @@ pub(crate) async fn answer(
                 oldest_batch: status.oldest_commit,
                 live_keys: status.entries,
                 now_ns,
-                oldest_readable: status.oldest_view.filter(|_| status.sequence > 0),
+                oldest_readable: if status.sequence > 0 { status.oldest_view } else { None },
                 namespaces_fault: keyspace.files().and_then(|files| files.report().namespaces_fault),
             })
         }
         Read::Batch(request) => {
             let pairs = keyspace.pairs(request.sequence).await?;
             let row = |(key, value)| wire::Row { key, value, deadline_ns: None };
-            let (found, pairs) = (pairs.is_some(), Vec::from_iter(pairs.into_iter().flatten().map(row)));
+            let found = pairs.is_some();
+            let pairs = Vec::from_iter(pairs.into_iter().flatten().map(row));
             check_answer("a commit", pairs.iter().map(bytes_of).sum())?;
             Reply::Batch(wire::BatchResponse { found, pairs })
         }
@@ -94,11 +98,13 @@ pub(crate) async fn status(
     Ok((status, view.time()))
 }
 
+/// The value of a key, and the commit that the read reflects.
 async fn get(keyspace: &dyn Keyspace, request: &wire::GetRequest) -> Result<(Option<Bytes>, u64)> {
     let lookup = Lookup::Key(&request.key);
     if request.at_sequence.is_none() && keyspace.files().is_some() {
         // If no commit happened during the lookup, its sequence is known without a view.
-        let (before, value) = (keyspace.sequence_seen(), keyspace.get(lookup, Consistency::Eventual).await?);
+        let before = keyspace.sequence_seen();
+        let value = keyspace.get(lookup, Consistency::Eventual).await?;
         if keyspace.sequence_seen() == before {
             return Ok((value, before));
         }
@@ -107,9 +113,11 @@ async fn get(keyspace: &dyn Keyspace, request: &wire::GetRequest) -> Result<(Opt
     Ok((view.get(lookup).await?, view.sequence()))
 }
 
-/// Stops at the limit of a message. Remote values are read concurrently, so their lengths come first.
+/// Reads the values of `keys`, and fails as soon as they exceed a message. The values of a bucket are read
+/// concurrently, so their lengths are checked first.
 async fn values_of(view: &dyn View, keys: &[Bytes], is_local: bool) -> Result<Vec<wire::Previous>> {
-    let (mut values, mut bytes) = (Vec::with_capacity(keys.len()), 0);
+    let mut values = Vec::with_capacity(keys.len());
+    let mut bytes = 0;
     let mut add = |value| {
         bytes += bytes_of(values.push_mut(wire::Previous { value }));
         check_answer("an answer", bytes)
@@ -126,7 +134,9 @@ async fn values_of(view: &dyn View, keys: &[Bytes], is_local: bool) -> Result<Ve
         let infos = view.info_many(&lookups).await?;
         let length: u64 = infos.iter().flatten().map(|info| info.length).sum();
         check_answer("an answer", usize::try_from(length).unwrap_or(usize::MAX))?;
-        view.get_many(&lookups).await?.into_iter().try_for_each(&mut add)?;
+        for value in view.get_many(&lookups).await? {
+            add(value)?;
+        }
     }
     Ok(values)
 }

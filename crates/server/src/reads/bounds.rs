@@ -4,7 +4,7 @@ use pentad_keyspace::KeyRange;
 use pentad_protocol::Failure;
 use pentad_protocol::wire::Bounds;
 
-/// `None` means all keys.
+/// The range of keys within `bounds`. `None` means all keys.
 pub fn range_of(bounds: Option<&Bounds>) -> Result<KeyRange, Failure> {
     let Some(bounds) = bounds else { return Ok(KeyRange::ALL) };
     if bounds.prefix {

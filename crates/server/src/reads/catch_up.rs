@@ -37,14 +37,14 @@ pub(crate) struct CatchUpWatch {
 }
 
 enum State {
-    Here(Box<dyn Watch>),
+    InTask(Box<dyn Watch>),
     OnThread(LongRead<(Box<dyn Watch>, Events)>),
     Failed,
 }
 
 impl CatchUpWatch {
     pub(crate) fn new(threads: Arc<ReadThreads>, watch: Box<dyn Watch>) -> Self {
-        Self { threads, batch_start: watch.resume_at(), state: State::Here(watch), events: Events::new() }
+        Self { threads, batch_start: watch.resume_at(), state: State::InTask(watch), events: Events::new() }
     }
 }
 
@@ -56,11 +56,12 @@ impl Stream for CatchUpWatch {
             if let Some((_, event)) = self.events.pop_front() {
                 return Poll::Ready(Some(event));
             }
+            // The state stays `Failed` if one of the arms returns an error.
             match std::mem::replace(&mut self.state, State::Failed) {
-                State::Here(mut watch) => {
+                State::InTask(mut watch) => {
                     if !watch.is_far_behind() {
                         let event = watch.poll_next_unpin(context);
-                        self.state = State::Here(watch);
+                        self.state = State::InTask(watch);
                         return event;
                     }
                     self.batch_start = watch.resume_at();
@@ -74,7 +75,7 @@ impl Stream for CatchUpWatch {
                         self.state = State::OnThread(read);
                         return Poll::Pending;
                     };
-                    self.state = State::Here(watch);
+                    self.state = State::InTask(watch);
                     self.events = events;
                 }
                 State::Failed => return Poll::Ready(None),
@@ -87,7 +88,7 @@ impl Watch for CatchUpWatch {
     fn resume_at(&self) -> u64 {
         match (self.events.front(), &self.state) {
             (Some((position, _)), _) => *position,
-            (None, State::Here(watch)) => watch.resume_at(),
+            (None, State::InTask(watch)) => watch.resume_at(),
             (None, State::OnThread(_) | State::Failed) => self.batch_start,
         }
     }

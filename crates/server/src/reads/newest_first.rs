@@ -26,10 +26,12 @@ pub(crate) async fn newest_first(
         value: value.unwrap_or_default(),
         sequence,
     };
-    let (applied_sequence, is_local) = (view.sequence(), keyspace.files().is_some());
+    let applied_sequence = view.sequence();
+    let is_local = keyspace.files().is_some();
     let messages = stream::try_unfold(entries.map_ok(row).peekable(), move |mut all| async move {
         let Some(first) = all.try_next().await? else { return Ok(None) };
-        let (mut bytes, mut rows) = (bytes_of(&first), vec![first]);
+        let mut bytes = bytes_of(&first);
+        let mut rows = vec![first];
         check_answer("a row", bytes)?;
         // A remote row can take a request, and the client should not wait for a page of them.
         while is_local && let Some(Ok(next)) = Pin::new(&mut all).peek().await {

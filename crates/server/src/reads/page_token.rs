@@ -58,7 +58,8 @@ mod tests {
         let golden: [(bool, _, &'static [u8]); 2] = [(false, None, b"\x0a\x06shop/b\x21\x24\x96\x43\xe3\x60\x8c\x63\x8d"),
 (true, Some((3, 1_798_315_397_556_998_824)), b"\x0a\x06shop/b\x10\x03\x18\xa8\xa5\x80\x8c\xb8\xca\xb9\xfa\x18\x21\xbd\x12\xa8\x9d\xf2\xbd\x7f\x07"),];
         for (descending, view, bytes) in golden {
-            let (token, request) = (PageToken { key: "shop/b".into(), view }, request(descending));
+            let token = PageToken { key: "shop/b".into(), view };
+            let request = request(descending);
             assert_eq!(encode(&token, &request), bytes);
             let request = RangeRequest { token: bytes.into(), ..request };
             assert_eq!(decode(&request, &KeyRange::prefix("shop/")).unwrap(), Some(token));

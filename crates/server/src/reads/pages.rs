@@ -49,11 +49,16 @@ pub(crate) async fn retained(keyspace: &dyn Keyspace, sequence: u64, time: u64) 
     }
     // The store may have the commit only at a later time, when more entries have expired.
     let view = view(keyspace, Some(sequence)).await?;
-    view.later(time).filter(|_| view.time() <= time || sequence == 0).ok_or_else(|| {
-        let text = format!("the store as of commit {sequence} is not kept at the time of the view, usually because its server has \
-             restarted; begin a new snapshot or transaction");
-        Error::new(ErrorKind::NotRetained, text)
-    })
+    match view.later(time) {
+        Some(later) if view.time() <= time || sequence == 0 => Ok(later),
+        _ => {
+            let text = format!(
+                "the store as of commit {sequence} is not kept at the time of the view, usually because its server has \
+             restarted; begin a new snapshot or transaction"
+            );
+            Err(Error::new(ErrorKind::NotRetained, text))
+        }
+    }
 }
 
 /// An estimate that depends on no key outside of `range`.
@@ -70,6 +75,26 @@ pub(crate) async fn sampled_estimate(
     Ok(Estimate { keys, bytes })
 }
 
+/// The view that a page reads: the view of the first page if `token` names one, or else the requested commit.
+async fn view_of_page(
+    keyspace: &dyn Keyspace,
+    request: &wire::RangeRequest,
+    token: Option<&PageToken>,
+) -> Result<Arc<dyn View>> {
+    let Some((sequence, time)) = token.and_then(|token| token.view) else {
+        return view(keyspace, request.at_sequence).await;
+    };
+    let at = if keyspace.capabilities().history { Some(sequence) } else { request.at_sequence };
+    let view = view(keyspace, at).await?;
+    if view.sequence() != sequence {
+        let text =
+            "the bucket has changed since the first page, and keeps no older states; hold a view instead";
+        return Err(Error::new(ErrorKind::NotRetained, text));
+    }
+    Ok(view.later(time).unwrap_or(view))
+}
+
+/// Answers a request for a range: with its count, its estimate, or one page of its rows.
 pub(super) async fn page(
     threads: &ReadThreads,
     keyspace: &dyn Keyspace,
@@ -78,15 +103,7 @@ pub(super) async fn page(
 ) -> Result<wire::RangeResponse> {
     let mut range = range_of(request.bounds.as_ref())?;
     let token = page_token::decode(request, &range)?;
-    let (sequence, time) = token.as_ref().and_then(|token| token.view).unzip();
-    let view =
-        view(keyspace, sequence.filter(|_| keyspace.capabilities().history).or(request.at_sequence)).await?;
-    if sequence.is_some_and(|sequence| sequence != view.sequence()) {
-        let text =
-            "the bucket has changed since the first page, and keeps no older states; hold a view instead";
-        return Err(Error::new(ErrorKind::NotRetained, text));
-    }
-    let view = time.and_then(|time| view.later(time)).unwrap_or(view);
+    let view = view_of_page(keyspace, request, token.as_ref()).await?;
     let mut page = wire::RangeResponse { applied_sequence: view.sequence(), ..Default::default() };
     if request.count_only {
         return Ok(wire::RangeResponse { count: threads.count(&view, range).await?, ..page });
@@ -114,14 +131,15 @@ pub(super) async fn page(
     let mut rows = yielding(rows, |_| 0);
     let mut bytes = 0;
     // A caller with a limit may read one page only. The next page of one view fails after any commit.
-    let (timer, may_end) = (PageTimer::start(keyspace), request.limit == 0 && !request.one_view);
+    let may_end_early = request.limit == 0 && !request.one_view;
+    let timer = PageTimer::start(keyspace);
     while let Some(Row { key, value, deadline }) = rows.try_next().await? {
         let row = wire::Row { key, value: value.unwrap_or_default(), deadline_ns: deadline };
         bytes += bytes_of(&row);
         if let Some(last) = page.rows.last()
             && (bytes > PAGE_BYTES_MAX
                 || page.rows.len() == request.limit as usize
-                || (may_end && timer.is_over()))
+                || (may_end_early && timer.is_over()))
         {
             let view = request.one_view.then(|| (view.sequence(), view.time()));
             page.token = page_token::encode(&PageToken { key: last.key.clone(), view }, request);

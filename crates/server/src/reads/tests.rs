@@ -113,7 +113,9 @@ async fn entries_come_by_age_in_messages_that_end_in_time() {
 async fn f35_long_reads_leave_the_thread_of_their_caller() {
     let store = pentad_engine::Options::new().open_in_memory().unwrap();
     let mut batch = pentad_engine::Batch::new();
-    (0..6_000).for_each(|number| _ = batch.put(format!("{number:04}"), ""));
+    for number in 0..6_000 {
+        batch.put(format!("{number:04}"), "");
+    }
     store.commit(batch).unwrap();
     let view = owner_of(&store).keyspace().view(At::NOW).await.unwrap();
     pentad_engine::env::sim::steps::take();

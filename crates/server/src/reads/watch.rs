@@ -25,7 +25,7 @@ use super::sizes::bytes_of;
 /// The delete of a larger range reaches a client in events of this many changes.
 const EVENT_CHANGES_MAX: usize = 1 << 20;
 
-/// `open` opens a watch of the keyspace that reports its progress.
+/// Streams the messages for a watch request. `open` opens a watch of the keyspace that reports its progress.
 pub(crate) async fn watch<F: Future<Output = Result<Box<dyn Watch>>>>(
     keyspace: Arc<dyn Keyspace>,
     wire::WatchRequest { filter, from, previous, until_now, whole_log }: wire::WatchRequest,
@@ -41,7 +41,7 @@ pub(crate) async fn watch<F: Future<Output = Result<Box<dyn Watch>>>>(
         Some(Filter::Key(key)) => WatchFilter::Key(key),
         Some(Filter::Prefix(prefix)) => WatchFilter::Prefix(prefix),
     };
-    let (oldest, end) = extent(&*keyspace).await?;
+    let LogEnds { oldest, end } = log_ends(&*keyspace).await?;
     let first = from.unwrap_or(end).max(1);
     let request = WatchRequest { filter: filter.clone(), from: Some(first), previous, skip_lost: false };
     if !(oldest.min(end)..=end).contains(&first) {
@@ -51,16 +51,7 @@ pub(crate) async fn watch<F: Future<Output = Result<Box<dyn Watch>>>>(
         return Err(Error::new(ErrorKind::NotRetained, text));
     }
     let messages = if until_now && !previous && (whole_log || !has_history) {
-        let events = yielding(logged(keyspace, first, end).await?, |event| match event {
-            Event::Commit(commit) => commit.changes.len(),
-            _ => 0,
-        });
-        let events = events.try_filter_map(move |mut event| {
-            let Event::Commit(commit) = &mut event else { return ready(Ok(Some(event))) };
-            commit.changes.retain(|change| filter.matches(&change.key));
-            ready(Ok((whole_log || !commit.changes.is_empty()).then_some(event)))
-        });
-        events.map_ok(|event| messages_of(event, false)).boxed()
+        messages_from_log(logged(keyspace, first, end).await?, filter, whole_log)
     } else {
         let watch = open(WatchRequest { skip_lost: true, ..request }).await?;
         watched(watch, if until_now { end } else { u64::MAX })
@@ -70,12 +61,35 @@ pub(crate) async fn watch<F: Future<Output = Result<Box<dyn Watch>>>>(
     Ok(messages.map_ok(|event| wire::WatchResponse { event: Some(event) }).boxed())
 }
 
-/// The oldest retained commit, and the next one to come.
-async fn extent(keyspace: &dyn Keyspace) -> Result<(u64, u64)> {
+/// The messages for each event of the log that matches `filter`. With `whole_log`, a commit is reported even if
+/// none of its changes match.
+fn messages_from_log(events: Items<Event>, filter: WatchFilter, whole_log: bool) -> Items<Vec<Message>> {
+    let events = yielding(events, |event| match event {
+        Event::Commit(commit) => commit.changes.len(),
+        _ => 0,
+    });
+    let events = events.try_filter_map(move |mut event| {
+        let Event::Commit(commit) = &mut event else { return ready(Ok(Some(event))) };
+        commit.changes.retain(|change| filter.matches(&change.key));
+        let is_reported = whole_log || !commit.changes.is_empty();
+        ready(Ok(is_reported.then_some(event)))
+    });
+    events.map_ok(|event| messages_of(event, false)).boxed()
+}
+
+struct LogEnds {
+    /// The oldest retained commit, or `end` if the log is empty.
+    oldest: u64,
+    /// The sequence that the next commit will get.
+    end: u64,
+}
+
+async fn log_ends(keyspace: &dyn Keyspace) -> Result<LogEnds> {
     // A namespace would count its keys.
     let main = keyspace.find_namespace("", Consistency::Eventual).await?;
     let status = main.as_deref().unwrap_or(keyspace).status(Consistency::Eventual).await?;
-    Ok((status.oldest_commit.unwrap_or(status.sequence + 1), status.sequence + 1))
+    let end = status.sequence + 1;
+    Ok(LogEnds { oldest: status.oldest_commit.unwrap_or(end), end })
 }
 
 /// The messages for each event of a watch, until it has reached `end` and would have to wait.
@@ -116,18 +130,25 @@ async fn logged(keyspace: Arc<dyn Keyspace>, first: u64, end: u64) -> Result<Ite
     let start = Some((keyspace.commits(first).await?, keyspace, first));
     let events = stream::try_unfold(start, move |state| async move {
         let Some((mut commits, keyspace, next)) = state else { return Ok(None) };
-        let oldest = match if next < end { commits.next().await } else { None } {
+        let item = if next < end { commits.next().await } else { None };
+        // Unless the log continues with the commit `next`, it has lost the commits before `oldest`.
+        let oldest = match item {
             None => return Ok(Some((Event::Progress(next.max(end)), None))),
             Some(Ok(commit)) if commit.sequence <= next => {
                 return Ok(Some((Event::Commit(commit), Some((commits, keyspace, next + 1)))));
             }
             Some(Ok(commit)) => commit.sequence,
             Some(Err(error)) if error.kind() == ErrorKind::NotRetained => {
-                Some(extent(&*keyspace).await?.0).filter(|oldest| *oldest > next).ok_or(error)?
+                let LogEnds { oldest, .. } = log_ends(&*keyspace).await?;
+                if oldest <= next {
+                    return Err(error);
+                }
+                oldest
             }
             Some(Err(error)) => return Err(error),
         };
-        Ok(Some((Event::Lost(oldest), Some((keyspace.commits(oldest).await?, keyspace, oldest)))))
+        let remaining = keyspace.commits(oldest).await?;
+        Ok(Some((Event::Lost(oldest), Some((remaining, keyspace, oldest)))))
     });
     Ok(events.boxed())
 }
@@ -160,7 +181,9 @@ fn in_parts(
 ) -> Vec<Message> {
     let part =
         |changes, is_continued| Message::Commit(WatchedCommit { sequence, time_ns, changes, is_continued });
-    let (mut parts, mut changes, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let mut parts = Vec::new();
+    let mut changes = Vec::new();
+    let mut bytes = 0;
     for change in all {
         let length = bytes_of(&change);
         if !changes.is_empty() && bytes + length > PAGE_BYTES_MAX {

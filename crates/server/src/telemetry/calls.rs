@@ -23,7 +23,7 @@ pub(crate) const CALLS: [&str; 11] = [
     "turn",
 ];
 
-/// The same kinds, in the same order.
+/// The kinds of calls, in the order of their names in [`CALLS`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum CallKind {
     Get,

@@ -21,22 +21,22 @@ pub struct Telemetry {
     /// Why clients refuse the certificate of this node, as of the last check.
     pub(crate) certificate_fault: ArcSwapOption<String>,
     /// Open change streams of clients.
-    pub(crate) watches: Open,
+    pub(crate) watches: OpenCounter,
 }
 
 /// The number of open things of one kind, such as watches.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Open(Arc<AtomicU64>);
+pub(crate) struct OpenCounter(Arc<AtomicU64>);
 
 /// Counts as one open thing until it is dropped.
 #[derive(Debug)]
-pub(crate) struct OpenGuard(Open);
+pub(crate) struct OpenGuard(Arc<AtomicU64>);
 
-impl Open {
+impl OpenCounter {
     /// Counts one more.
     pub(crate) fn one(&self) -> OpenGuard {
         self.0.fetch_add(1, Ordering::Relaxed);
-        OpenGuard(self.clone())
+        OpenGuard(Arc::clone(&self.0))
     }
 
     /// The present count.
@@ -47,6 +47,6 @@ impl Open {
 
 impl Drop for OpenGuard {
     fn drop(&mut self) {
-        self.0.0.fetch_sub(1, Ordering::Relaxed);
+        self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }

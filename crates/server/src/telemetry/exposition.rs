@@ -72,7 +72,8 @@ impl Family<'_> {
 
     /// Adds all series of a histogram with these labels.
     pub fn histogram(&mut self, labels: &[(&str, &str)], counted: &Counted) {
-        let (name, mut sum) = (self.name, 0);
+        let name = self.name;
+        let mut sum = 0;
         for (bound, count) in counted.buckets() {
             sum += count;
             let bound = if bound.is_finite() { bound.to_string() } else { "+Inf".to_owned() };

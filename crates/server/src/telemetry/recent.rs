@@ -8,11 +8,11 @@ use super::calls::{CALLS, Calls};
 use super::durations::Counted;
 
 /// The interval between samples.
-const EVERY: Duration = Duration::from_secs(2);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 /// The number of samples: a minute's worth.
 const SAMPLES: usize = 31;
 /// The period for a rate: short enough to show changes, long enough to be steady.
-const RATE: Duration = Duration::from_secs(10);
+const RATE_PERIOD: Duration = Duration::from_secs(10);
 
 /// Regular samples of the counters.
 #[derive(Debug, Default)]
@@ -41,7 +41,7 @@ impl Recent {
     pub(crate) fn sample(&self, calls: &Calls, applied: u64) {
         let now = Instant::now();
         let mut samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
-        if samples.back().is_some_and(|last| now - last.at < EVERY) {
+        if samples.back().is_some_and(|last| now - last.at < SAMPLE_INTERVAL) {
             return;
         }
         if samples.len() == SAMPLES {
@@ -75,7 +75,7 @@ impl Recent {
 
 /// The newest sample that is old enough for a rate, or else the oldest one.
 fn baseline(samples: &VecDeque<Sample>) -> Option<&Sample> {
-    samples.iter().rev().find(|sample| sample.at.elapsed() >= RATE).or(samples.front())
+    samples.iter().rev().find(|sample| sample.at.elapsed() >= RATE_PERIOD).or(samples.front())
 }
 
 #[expect(clippy::cast_precision_loss, reason = "people read it")]

@@ -85,7 +85,8 @@ impl Refusals {
     pub(crate) fn record(&self, reason: Reason, from: Option<SocketAddr>, why: &str) {
         let what = if Reason::OF_CLIENTS.contains(&reason) { "a client" } else { "a connection" };
         let (total, warns) = self.counter(reason).add(Instant::now());
-        let (reason, from) = (reason.label(), from.map(tracing::field::display));
+        let reason = reason.label();
+        let from = from.map(tracing::field::display);
         match warns {
             true => tracing::warn!(reason, from, total, "{what} was refused: {why}"),
             false => tracing::debug!(reason, from, total, "{what} was refused: {why}"),
@@ -125,7 +126,8 @@ mod tests {
 
     #[test]
     fn f24_every_refusal_counts_and_one_a_minute_warns() {
-        let (mut counter, start) = (Counter::default(), Instant::now());
+        let mut counter = Counter::default();
+        let start = Instant::now();
         let added = [0, 1, 59, 60, 61].map(|seconds| counter.add(start + Duration::from_secs(seconds)));
         assert_eq!(added, [(1, true), (2, false), (3, false), (4, true), (5, false)]);
     }

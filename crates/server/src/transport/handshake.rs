@@ -61,7 +61,7 @@ impl Handshakes {
         Self { credentials, refusal: REFUSAL, warnings: Warnings::default(), refusals }
     }
 
-    /// The same, with this response to clients without TLS.
+    /// Sets the response to clients without TLS.
     pub(crate) fn refusing_with(self, refusal: &'static [u8]) -> Self {
         Self { refusal, ..self }
     }

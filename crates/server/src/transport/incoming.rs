@@ -132,8 +132,8 @@ impl ConnectionInfo {
 #[derive(Debug)]
 pub(crate) struct Connection {
     stream: Transport,
-    /// The missing bytes of the preface, and its deadline.
-    beginning: Option<(usize, Pin<Box<Sleep>>)>,
+    /// `None` once the preface has arrived and, on a reserved connection, a node has sent a request.
+    preface: Option<Preface>,
     info: ConnectionInfo,
     _permit: OwnedSemaphorePermit,
 }
@@ -142,10 +142,10 @@ impl Connection {
     fn new(Accepted { stream, peer, local, purpose, permit }: Accepted, accounts: &Arc<Accounts>) -> Self {
         let reserved = (purpose == Purpose::Nodes).then(Arc::default);
         let registration = accounts.register("pentad", peer, local);
-        let account = Arc::clone(&registration.0);
+        let account = Arc::clone(&registration.account);
         let info = ConnectionInfo { reserved, side: Side::default(), identity: None, peer, account };
         let stream = Transport { socket: Socket::Plain(stream), registration };
-        Self { stream, beginning: Some(beginning()), info, _permit: permit }
+        Self { stream, preface: Some(Preface::expected()), info, _permit: permit }
     }
 
     /// Adds TLS to the connection; `None` if the handshake fails.
@@ -158,14 +158,22 @@ impl Connection {
             self.info.account.require_authentication();
         }
         self.stream.socket = Socket::Encrypted(Box::new(stream));
-        self.beginning = Some(beginning());
+        self.preface = Some(Preface::expected());
         Some(self)
     }
 }
 
-/// The length of the preface, and the deadline for it.
-fn beginning() -> (usize, Pin<Box<Sleep>>) {
-    (PREFACE_BYTES, Box::pin(tokio::time::sleep(SILENT_MAX)))
+/// The wait for the HTTP/2 preface of a new connection.
+#[derive(Debug)]
+struct Preface {
+    missing_bytes: usize,
+    deadline: Pin<Box<Sleep>>,
+}
+
+impl Preface {
+    fn expected() -> Self {
+        Self { missing_bytes: PREFACE_BYTES, deadline: Box::pin(tokio::time::sleep(SILENT_MAX)) }
+    }
 }
 
 impl Connected for Connection {
@@ -189,12 +197,12 @@ impl AsyncRead for Connection {
         let before = buffer.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(cx, buffer);
         let awaits_node = self.info.awaits_node();
-        let Some((missing, deadline)) = &mut self.beginning else {
+        let Some(Preface { missing_bytes, deadline }) = &mut self.preface else {
             return read;
         };
-        *missing = missing.saturating_sub(buffer.filled().len() - before);
-        if *missing == 0 && !awaits_node {
-            self.beginning = None;
+        *missing_bytes = missing_bytes.saturating_sub(buffer.filled().len() - before);
+        if *missing_bytes == 0 && !awaits_node {
+            self.preface = None;
             return read;
         }
         if deadline.as_mut().poll(cx).is_ready() {
@@ -276,7 +284,8 @@ mod tests {
             of_nodes.push((client, connection));
         }
         let mut beyond = TcpStream::connect(address).await.unwrap();
-        let (mut byte, turned_away) = ([0], tokio::time::sleep(Duration::from_secs(5)));
+        let mut byte = [0];
+        let turned_away = tokio::time::sleep(Duration::from_secs(5));
         tokio::select! {
             read = beyond.read(&mut byte) => assert!(matches!(read, Ok(0) | Err(_)), "it is closed"),
             _ = connections.next() => panic!("it is let in"),
@@ -340,7 +349,8 @@ mod tests {
             connection.read_exact(&mut [0; PREFACE_BYTES]).await.unwrap();
             (client, connection)
         };
-        let ((mut node, mut used), (_client, mut idle)) = (open().await, open().await);
+        let (mut node, mut used) = open().await;
+        let (_client, mut idle) = open().await;
         used.connect_info().note_node();
         let read = tokio::time::timeout(SILENT_MAX * 6, idle.read_u8()).await.expect("it is closed");
         assert_eq!(read.unwrap_err().kind(), io::ErrorKind::TimedOut);

@@ -102,7 +102,8 @@ impl Listener {
 
     fn admit(&self, stream: TcpStream) -> Option<Accepted> {
         // Both fail only if the connection has ended already.
-        let (peer, local) = (stream.peer_addr().ok()?, stream.local_addr().ok()?);
+        let peer = stream.peer_addr().ok()?;
+        let local = stream.local_addr().ok()?;
         let limit = descriptors_max();
         let descriptor = cfg_select! {
             unix => u64::from(std::os::fd::AsRawFd::as_raw_fd(&stream).cast_unsigned()),

@@ -26,12 +26,12 @@ pub(crate) enum Socket {
 
 impl Transport {
     fn open_socket(&mut self, context: &Context<'_>) -> io::Result<&mut Socket> {
-        self.registration.0.check_open(context)?;
+        self.registration.account.check_open(context)?;
         Ok(&mut self.socket)
     }
 
     fn count_sent(&self, bytes: usize) -> usize {
-        self.registration.0.sent_bytes.fetch_add(bytes as u64, Relaxed);
+        self.registration.account.sent_bytes.fetch_add(bytes as u64, Relaxed);
         bytes
     }
 }
@@ -47,7 +47,7 @@ impl AsyncRead for Transport {
             Socket::Plain(stream) => Pin::new(stream).poll_read(context, buffer),
             Socket::Encrypted(stream) => Pin::new(stream).poll_read(context, buffer),
         };
-        self.registration.0.received_bytes.fetch_add((buffer.filled().len() - before) as u64, Relaxed);
+        self.registration.account.received_bytes.fetch_add((buffer.filled().len() - before) as u64, Relaxed);
         read
     }
 }

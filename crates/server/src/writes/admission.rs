@@ -106,7 +106,8 @@ mod tests {
 
     /// Admits writes of `client` until one is refused.
     fn fill(admission: &Admission, client: u8) -> Vec<Admitted<'_>> {
-        let (write, id) = (Write::default(), RequestId { client: vec![client].into(), ..Default::default() });
+        let write = Write::default();
+        let id = RequestId { client: vec![client].into(), ..Default::default() };
         let admit = || match admission.admit(&write, Some(&id), ready(())).now_or_never().unwrap() {
             Ok(admitted) => Some(admitted),
             Err(failure) => {
@@ -133,7 +134,8 @@ mod tests {
 
     #[test]
     fn f35_a_busy_client_leaves_slots_for_others_and_a_refusal_has_a_known_outcome() {
-        let (admission, write) = (Admission::default(), Write::default());
+        let admission = Admission::default();
+        let write = Write::default();
         let mut clients = Vec::from_iter((1..=16).map(|client| fill(&admission, client)));
         assert_eq!(Vec::from_iter(clients.iter().map(Vec::len)), [256; 16]);
         assert!(fill(&admission, 17).is_empty());

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use pentad_keyspace::{Batch, Content, Error, ErrorKind, Expect, Expiry, Result, Step};
 use pentad_protocol::decode_part;
 use pentad_protocol::wire::complete::{
-    self as wire, condition::Expect as Wanted, expiry::When, operation::Kind,
+    self as wire, condition::Expect as WireExpect, expiry::When, operation::Kind,
 };
 
 use super::check::join_parts;
@@ -20,6 +20,7 @@ pub(super) struct Plan {
     pub(super) new_namespaces: Vec<String>,
     /// The uploads that the commit ends.
     pub(super) used_up: Vec<Bytes>,
+    /// The error to report unless an earlier attempt has applied the write; see [`Plan::refused`].
     pub(super) refusal: Option<Error>,
 }
 
@@ -37,15 +38,17 @@ impl Plan {
         plan.batch.merges_hashes = write.merges_hashes;
         if let [wire::Operation { kind: Some(Kind::StagedWrite(staged)) }] = &write.operations[..] {
             plan.used_up.push(staged.upload.clone());
-            let mut whole =
-                join_parts(uploads.parts(staged)?.iter().map(decode_part))?.ok_or_else(missing)?;
+            let joined = join_parts(uploads.parts(staged)?.iter().map(decode_part))?;
+            let mut whole = joined.ok_or_else(missing)?;
             // The fence comes with the last step. It fails in any namespace, unless the store lifts it.
             whole.conditions.append(&mut write.conditions);
             write = whole;
         }
         let batch = &mut plan.batch;
         batch.steps.reserve(write.conditions.len() + write.operations.len());
-        (batch.previous, batch.always, batch.keys_max) = (write.previous, write.always, write.keys_max);
+        batch.previous = write.previous;
+        batch.always = write.always;
+        batch.keys_max = write.keys_max;
         for condition in write.conditions {
             batch.push(condition_of(condition)?);
         }
@@ -60,9 +63,12 @@ impl Plan {
         Ok(plan)
     }
 
+    /// Converts one operation. Returns `None` for an operation that changes the plan instead of adding a step.
     fn step_of(&mut self, kind: Kind, uploads: &Uploads) -> Result<Option<Step>> {
         let mut uploaded = |staged: wire::Staged| {
-            self.used_up.extend((!staged.keep).then(|| staged.upload.clone()));
+            if !staged.keep {
+                self.used_up.push(staged.upload.clone());
+            }
             uploads.value(&staged).map(Content::from)
         };
         Ok(Some(match kind {
@@ -101,15 +107,15 @@ impl Plan {
 
 fn condition_of(wire::Condition { key, expect }: wire::Condition) -> Result<Step> {
     let expect = match expect {
-        Some(Wanted::Within(namespace)) => return Ok(Step::InNamespace(namespace.name)),
-        Some(Wanted::Range(wire::RangeUnchanged { bounds, keys, since })) => {
+        Some(WireExpect::Within(namespace)) => return Ok(Step::InNamespace(namespace.name)),
+        Some(WireExpect::Range(wire::RangeUnchanged { bounds, keys, since })) => {
             return Ok(Step::WhenRange { range: range_of(bounds.as_ref())?, keys, since });
         }
-        Some(Wanted::Absent(_)) => Expect::Absent,
-        Some(Wanted::Present(_)) => Expect::Present,
-        Some(Wanted::Value(value)) => Expect::Value(value),
-        Some(Wanted::UnmodifiedSince(sequence)) => Expect::Unmodified(sequence),
-        Some(Wanted::StagedValue(_)) | None => {
+        Some(WireExpect::Absent(_)) => Expect::Absent,
+        Some(WireExpect::Present(_)) => Expect::Present,
+        Some(WireExpect::Value(value)) => Expect::Value(value),
+        Some(WireExpect::UnmodifiedSince(sequence)) => Expect::Unmodified(sequence),
+        Some(WireExpect::StagedValue(_)) | None => {
             let text = "a server without a cluster cannot compare an uploaded value; compare the key's version instead";
             return Err(Error::new(ErrorKind::LimitExceeded, text));
         }

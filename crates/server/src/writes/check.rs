@@ -18,43 +18,46 @@ pub fn check_write(write: &wire::Write) -> Result<()> {
             range_of(range.bounds.as_ref())?;
         }
     }
-    let is_alone = || {
-        let wire::Write { conditions, operations, previous, always, keys_max, merges_hashes: _ } = write;
-        // The leader removes either a fence or the operation.
-        let mut unfenced = wire::Write { conditions: conditions.clone(), ..wire::Write::default() };
-        unfenced.take_fences();
-        unfenced.conditions.is_empty() && operations.len() == 1 && !previous && !always && keys_max.is_none()
-    };
-    write.operations.iter().try_for_each(|operation| {
-        match operation.kind.as_ref().ok_or_else(|| unknown("operation"))? {
-            Kind::Put(wire::Put { expiry, .. })
-            | Kind::PutStaged(wire::PutStaged { expiry, .. })
-            | Kind::SetExpiry(wire::SetExpiry { expiry, .. }) => {
-                if expiry.is_some_and(|expiry| expiry.when.is_none()) {
-                    Err(unknown("expiry"))
-                } else {
-                    Ok(())
-                }
-            }
-            Kind::DeleteRange(range) => range_of(range.bounds.as_ref()).map(drop),
-            Kind::PutHashed(put) if put.staged.is_some() && !put.value.is_empty() => {
-                Err(Failure::invalid("a put has both a value and an upload"))
-            }
-            Kind::Stage(_) | Kind::StagedWrite(_) if !is_alone() => Err(not_alone()),
-            Kind::Stage(stage) => check_stage(stage),
-            Kind::Delete(_)
-            | Kind::Increment(_)
-            | Kind::Rename(_)
-            | Kind::Within(_)
-            | Kind::MakeNamespace(_)
-            | Kind::DropNamespace(_)
-            | Kind::PutHashed(_)
-            | Kind::DeleteWithHashed(_)
-            | Kind::DeleteHashed(_)
-            | Kind::StagedWrite(_)
-            | Kind::Tail(_) => Ok(()),
+    for operation in &write.operations {
+        check_operation(operation.kind.as_ref().ok_or_else(|| unknown("operation"))?, write)?;
+    }
+    Ok(())
+}
+
+fn check_operation(kind: &Kind, write: &wire::Write) -> Result<()> {
+    match kind {
+        Kind::Put(wire::Put { expiry, .. })
+        | Kind::PutStaged(wire::PutStaged { expiry, .. })
+        | Kind::SetExpiry(wire::SetExpiry { expiry, .. }) => {
+            if expiry.is_some_and(|expiry| expiry.when.is_none()) { Err(unknown("expiry")) } else { Ok(()) }
         }
-    })
+        Kind::DeleteRange(range) => range_of(range.bounds.as_ref()).map(drop),
+        Kind::PutHashed(put) if put.staged.is_some() && !put.value.is_empty() => {
+            Err(Failure::invalid("a put has both a value and an upload"))
+        }
+        Kind::Stage(_) | Kind::StagedWrite(_) if !is_lone_operation(write) => Err(not_alone()),
+        Kind::Stage(stage) => check_stage(stage),
+        Kind::Delete(_)
+        | Kind::Increment(_)
+        | Kind::Rename(_)
+        | Kind::Within(_)
+        | Kind::MakeNamespace(_)
+        | Kind::DropNamespace(_)
+        | Kind::PutHashed(_)
+        | Kind::DeleteWithHashed(_)
+        | Kind::DeleteHashed(_)
+        | Kind::StagedWrite(_)
+        | Kind::Tail(_) => Ok(()),
+    }
+}
+
+/// Whether a write has exactly one operation, no condition other than fences, and no flag that affects its result.
+fn is_lone_operation(write: &wire::Write) -> bool {
+    let wire::Write { conditions, operations, previous, always, keys_max, merges_hashes: _ } = write;
+    // The leader removes either a fence or the operation.
+    let mut unfenced = wire::Write { conditions: conditions.clone(), ..wire::Write::default() };
+    unfenced.take_fences();
+    unfenced.conditions.is_empty() && operations.len() == 1 && !previous && !always && keys_max.is_none()
 }
 
 fn check_stage(stage: &wire::Stage) -> Result<()> {
@@ -80,6 +83,7 @@ pub fn join_parts<E: From<Failure>>(
         if flags(&part) != flags(&whole) {
             return Err(Failure::invalid("the parts of a staged write differ in their flags").into());
         }
+        // Each part begins in the main keyspace, whichever namespace the previous part has ended in.
         let default = wire::Namespace::default;
         whole.conditions.push(wire::Condition { key: Bytes::new(), expect: Some(Expect::Within(default())) });
         whole.conditions.extend(part.conditions);

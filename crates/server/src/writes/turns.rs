@@ -37,7 +37,7 @@ pub struct Turns<T> {
 /// Protects a turn from the writes that this queue cannot see: those of other processes, and of callers that gave up.
 #[derive(Debug, Default)]
 pub struct Protection {
-    /// The same turn in the store.
+    /// The turn on the same keys in the queue of the store.
     pub store_turn: Option<Turn>,
     /// Without a lock, the commit keeps all its conditions.
     pub is_lock: bool,
@@ -148,11 +148,14 @@ impl<T: Timers> Turns<T> {
         Ok(*turn.response.get_or_init(grant).await)
     }
 
-    /// Returns whether the exclusive turn still holds.
+    /// Renews an exclusive turn, unless its holder `is_idle`. Returns whether the turn still holds.
     async fn renew(&self, id: u64, is_idle: bool, epoch: u64) -> bool {
         let turn = {
             let open = self.open();
-            open.granted.get(&id).filter(|_| open.epoch == epoch).map(|grant| Arc::clone(&grant.turn))
+            if open.epoch != epoch {
+                return false;
+            }
+            open.granted.get(&id).map(|grant| Arc::clone(&grant.turn))
         };
         let Some(OpenTurn { ticket, lease: Some(lease), .. }) = turn.as_deref() else { return false };
         if is_idle {
@@ -197,6 +200,7 @@ impl<T: Timers> Turns<T> {
         self.queue.write(None, false, || written_keys(write))
     }
 
+    /// The turn with this name, or a new one for `claim`. A new epoch first ends all turns of the earlier one.
     /// `None` if the queue is full, or the epoch is over.
     fn find_or_add(&self, name: Option<u64>, claim: &Claim, epoch: u64) -> Option<Arc<OpenTurn>> {
         let mut open = self.open();
@@ -230,8 +234,8 @@ impl<T: Timers> Turns<T> {
     fn grant(&self, turn: &Arc<OpenTurn>, Protection { store_turn, is_lock }: Protection) -> TurnResponse {
         let id = turn.ticket.id();
         let is_lock = is_lock && turn.ticket.is_intact();
-        let lease = turn.lease.as_ref().filter(|lease| store_turn.is_none() || lease.is_honoured());
-        let is_held = lease.map(|_| is_lock);
+        let has_lease = turn.lease.as_ref().is_some_and(|lease| store_turn.is_none() || lease.is_honoured());
+        let is_held = has_lease.then_some(is_lock);
         let mut open = self.open();
         if !turn.ticket.is_over() {
             open.granted.insert(id, Grant { turn: Arc::clone(turn), store_turn: store_turn.map(Arc::new) });
@@ -265,7 +269,9 @@ impl<T: Timers> Turns<T> {
     pub(super) fn enter_store(&self, write: &Write, turn: Option<u64>) -> (Ticket, Option<Arc<Turn>>) {
         let store_turn = turn.and_then(|id| self.open().granted.get(&id)?.store_turn.clone());
         let ticket = self.queue.write(turn, write.has_fence(), || written_keys(write));
-        if let Some(id) = turn.filter(|_| !ticket.is_ready()) {
+        if let Some(id) = turn
+            && !ticket.is_ready()
+        {
             // A write that waits has lost its turn, and must not keep those keys in the store.
             self.open().release(id);
             return (ticket, None);
@@ -294,7 +300,9 @@ impl<T: Timers> Turns<T> {
         result()?;
         // The overtaken turns end in the store too.
         for grant in self.open().granted.values_mut() {
-            grant.store_turn.take_if(|_| !grant.turn.ticket.is_intact());
+            if grant.store_turn.is_some() && !grant.turn.ticket.is_intact() {
+                grant.store_turn = None;
+            }
         }
         Ok(())
     }
@@ -348,7 +356,8 @@ mod tests {
 
     #[tokio::test]
     async fn f32_a_repeated_request_keeps_its_first_turn_in_the_store() {
-        let (turns, deadline) = (Turns::<TokioTimers>::new(None), Instant::now() + pentad_testkit::PATIENCE);
+        let turns = Turns::<TokioTimers>::new(None);
+        let deadline = Instant::now() + pentad_testkit::PATIENCE;
         let request = TurnRequest { ticket: Some(7), lock: true, length_ms: 7_000, ..TurnRequest::default() };
         for id in [1, 2] {
             let store_turn = Some(Turn { id, guard: Box::new(()) });

@@ -20,7 +20,7 @@ enum Contents {
     Parts(Vec<Bytes>),
 }
 
-struct Unfinished {
+struct OpenUpload {
     contents: Contents,
     length: u64,
     used: Instant,
@@ -28,10 +28,10 @@ struct Unfinished {
 
 /// The uploads by id. All methods block.
 #[derive(Default)]
-pub(super) struct Uploads(Mutex<HashMap<Bytes, Unfinished>>);
+pub(super) struct Uploads(Mutex<HashMap<Bytes, OpenUpload>>);
 
 impl Uploads {
-    fn all(&self) -> MutexGuard<'_, HashMap<Bytes, Unfinished>> {
+    fn all(&self) -> MutexGuard<'_, HashMap<Bytes, OpenUpload>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -44,14 +44,18 @@ impl Uploads {
         self.all().values().map(|upload| upload.length).sum()
     }
 
+    /// Appends a piece of a value or a part of a write to an upload, or discards the upload.
     pub(super) fn step(
         &self,
         keyspace: &Arc<dyn Keyspace>,
         wire::Stage { upload: id, offset, step }: wire::Stage,
     ) -> Result<()> {
         let mut all = self.all();
-        let part_bytes: u64 =
-            all.values().filter(|it| matches!(it.contents, Contents::Parts(_))).map(|it| it.length).sum();
+        let part_bytes: u64 = all
+            .values()
+            .filter(|upload| matches!(upload.contents, Contents::Parts(_)))
+            .map(|upload| upload.length)
+            .sum();
         // After an error the upload stays removed.
         let found = all.remove(&id);
         let (bytes, is_part) = match step {
@@ -80,26 +84,27 @@ impl Uploads {
             }
             length += bytes.len() as u64;
         }
-        all.insert(id, Unfinished { contents, length, used: Instant::now() });
+        all.insert(id, OpenUpload { contents, length, used: Instant::now() });
         Ok(())
     }
 
+    /// Finishes an upload of pieces, and returns its value. The upload stays, so that a repeated write finds it.
     pub(super) fn value(&self, staged: &wire::Staged) -> Result<Staged> {
         let mut all = self.all();
-        let upload =
-            all.remove(&staged.upload).filter(|upload| upload.length == staged.length).ok_or_else(missing)?;
+        let removed = all.remove(&staged.upload);
+        let upload = removed.filter(|upload| upload.length == staged.length).ok_or_else(missing)?;
         let value = match upload.contents {
             Contents::Pieces(pieces) => pieces.finish()?,
             Contents::Value(value) => value,
             Contents::Parts(_) => return Err(missing()),
         };
-        all.insert(staged.upload.clone(), Unfinished { contents: Contents::Value(value.clone()), ..upload });
+        all.insert(staged.upload.clone(), OpenUpload { contents: Contents::Value(value.clone()), ..upload });
         Ok(value)
     }
 
     pub(super) fn parts(&self, staged: &wire::Staged) -> Result<Vec<Bytes>> {
         match self.all().get(&staged.upload) {
-            Some(Unfinished { contents: Contents::Parts(parts), length, .. }) if *length == staged.length => {
+            Some(OpenUpload { contents: Contents::Parts(parts), length, .. }) if *length == staged.length => {
                 Ok(parts.clone())
             }
             _ => Err(missing()),

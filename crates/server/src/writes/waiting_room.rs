@@ -6,7 +6,8 @@
 //! the others follow when it passes. After such a lock, the next exclusive transaction on its keys waits for
 //! 200 ms, so these writes get their chance.
 //!
-//! Invariant: they hold no slot, and only a small part of the memory budget. Further writes fail with a known outcome.
+//! Invariant: the waiting writes hold no slot, and only a small part of the memory budget. Further writes fail with
+//! a known outcome.
 
 use pentad_keyspace::effects::Effects;
 use pentad_protocol::keyspace::lock_waiters::{LockWaiter, LockWaiters};
@@ -16,7 +17,7 @@ use tokio::time::Instant;
 use super::admission::key_bytes;
 use super::timers::Timers;
 
-/// A larger write waits alone.
+/// The memory of all waiting writes. A larger write waits alone.
 const BYTES_MAX: u32 = 32 << 20;
 /// The memory for an operation or a condition, beside its key and its value.
 const EFFECT_BYTES: usize = 512;

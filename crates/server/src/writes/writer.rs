@@ -36,7 +36,14 @@ pub(crate) struct Writer {
     admission: Admission,
     waiting_room: WaitingRoom,
     /// The newest commit whose tail a client has asked for, and that tail.
-    tail: Mutex<Option<(u64, u64)>>,
+    tail: Mutex<Option<Tail>>,
+}
+
+/// A commit, and the offset in the log behind it. Tails compare by their commit first.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Tail {
+    sequence: u64,
+    offset: u64,
 }
 
 impl Writer {
@@ -63,7 +70,8 @@ impl Writer {
     }
 
     pub(crate) async fn answer(&self, kind: call::Kind, limit: Duration) -> Result<reply::Kind, Failure> {
-        let (deadline, is_write) = (Instant::now() + limit, kind.is_write());
+        let deadline = Instant::now() + limit;
+        let is_write = kind.is_write();
         timeout_at(deadline, self.execute(kind, deadline))
             .await
             .map_err(|_| timed_out(is_write))?
@@ -74,12 +82,12 @@ impl Writer {
         Ok(match kind {
             call::Kind::Write(mut request) => {
                 check_write(request.write.get_or_insert_default())?;
-                let result = match request.write.as_ref().filter(|_| !request.waits_for_locks) {
-                    Some(write) => {
+                let result = match &request.write {
+                    Some(write) if !request.waits_for_locks => {
                         Box::pin(self.after_locks(write, deadline, || self.write(request.clone(), deadline)))
                             .await
                     }
-                    None => self.write(request, deadline).await,
+                    _ => self.write(request, deadline).await,
                 };
                 let reply = reply::Kind::Write(result?);
                 check_answer("the write was committed, but its answer", reply.encoded_len())
@@ -117,6 +125,7 @@ impl Writer {
         }
     }
 
+    /// Waits for the turns on the keys of a write, and then commits it.
     async fn write(&self, mut request: wire::WriteRequest, deadline: Instant) -> Result<wire::WriteResult> {
         let _call = request.turn.and_then(|id| self.turns.begin_call(id));
         let (ticket, turn) = self.turns.enter_store(request.write.get_or_insert_default(), request.turn);
@@ -127,6 +136,7 @@ impl Writer {
         self.commit(request, deadline).await
     }
 
+    /// Commits the batch of a caller in this process. Returns the last commit too, if the batch asks for the tail.
     async fn write_batch(&self, mut batch: Batch, deadline: Instant) -> Result<(Outcome, u64)> {
         let ticket = batch.turn.is_none().then(|| self.turns.enter_local(&batch));
         if let Some(ticket) = ticket.as_ref().filter(|ticket| !ticket.is_ready()) {
@@ -142,12 +152,11 @@ impl Writer {
         let wants_tail = batch.tail;
         let is_long = batch.steps.len() > SHORT_ITEMS_MAX;
         let outcome = off_workers(|| is_long, self.commit_in_store(batch)).await?;
-        let (last_sequence, tail) =
-            if wants_tail { self.tail_after(outcome.sequence, outcome.tail) } else { (0, 0) };
-        Ok((Outcome { tail, ..outcome }, last_sequence))
+        let tail = if wants_tail { self.tail_after(outcome.sequence, outcome.tail) } else { Tail::default() };
+        Ok((Outcome { tail: tail.offset, ..outcome }, tail.sequence))
     }
 
-    /// The batch holds slots, so it must not wait long for the lock of a local program.
+    /// Commits a batch as an impatient one. It holds slots, so it must not wait long for the lock of a local program.
     async fn commit_in_store(&self, mut batch: Batch) -> Result<Outcome> {
         batch.is_impatient = true;
         match self.keyspace.commit(batch).await {
@@ -158,15 +167,19 @@ impl Writer {
 
     /// Takes a turn in the store. If the store has failed, the commit reports it.
     async fn protect(&self, claim: &Claim) -> Protection {
-        let (store_turn, is_lock) = self.keyspace.claim(claim).await.ok().flatten().unzip();
-        Protection { store_turn, is_lock: is_lock == Some(true) }
+        match self.keyspace.claim(claim).await {
+            Ok(Some((turn, is_lock))) => Protection { store_turn: Some(turn), is_lock },
+            Ok(None) | Err(_) => Protection::default(),
+        }
     }
 
     async fn commit(&self, request: wire::WriteRequest, deadline: Instant) -> Result<wire::WriteResult> {
         let keyspace = &self.keyspace;
-        let (write, uploads) = (request.write.unwrap_or_default(), Arc::clone(&self.uploads));
+        let write = request.write.unwrap_or_default();
+        let uploads = Arc::clone(&self.uploads);
         if let [wire::Operation { kind: Some(Kind::Stage(stage)) }] = &write.operations[..] {
-            let (keyspace, stage) = (Arc::clone(keyspace), stage.clone());
+            let keyspace = Arc::clone(keyspace);
+            let stage = stage.clone();
             blocking(move || uploads.step(&keyspace, stage)).await?;
             return Ok(wire::WriteResult { applied: true, ..Default::default() });
         }
@@ -188,32 +201,36 @@ impl Writer {
         for name in &plan.new_namespaces {
             keyspace.namespace(name, true).await?;
         }
-        (plan.batch.request, plan.batch.turn, plan.batch.durability) =
-            (id, request.turn, Durability::Durable);
+        plan.batch.request = id;
+        plan.batch.turn = request.turn;
+        plan.batch.durability = Durability::Durable;
         let wants_tail = plan.batch.tail || plan.refusal.is_some();
         let Outcome { applied, sequence, tail, deleted, renewed, counter, previous } =
             self.commit_in_store(plan.batch).await?;
-        if let Some(refusal) = plan.refusal.filter(|_| !applied) {
+        if !applied && let Some(refusal) = plan.refusal {
             return Err(refusal);
         }
         if applied && !plan.used_up.is_empty() {
             tokio::task::spawn_blocking(move || uploads.remove(&plan.used_up));
         }
         let previous = previous.into_iter().map(|value| wire::Previous { value }).collect();
-        let (last_sequence, tail) = match sequence {
+        let Tail { sequence: last_sequence, offset: tail } = match sequence {
             _ if wants_tail => self.tail_after(sequence, tail),
-            Some(_) => (0, 0),
-            None => (self.keyspace.sequence_seen(), 0),
+            Some(_) => Tail::default(),
+            None => Tail { sequence: self.keyspace.sequence_seen(), offset: 0 },
         };
         Ok(wire::WriteResult { applied, sequence, deleted, counter, renewed, previous, tail, last_sequence })
     }
 
     /// The last commit and its tail. A write that changes nothing must not move the tail, although its receipt
     /// goes into the log.
-    fn tail_after(&self, commit: Option<u64>, tail: u64) -> (u64, u64) {
-        let reached = (commit.unwrap_or_else(|| self.keyspace.sequence_seen()), tail);
+    fn tail_after(&self, commit: Option<u64>, offset: u64) -> Tail {
+        let reached = Tail { sequence: commit.unwrap_or_else(|| self.keyspace.sequence_seen()), offset };
         let mut newest = self.tail.lock().unwrap_or_else(PoisonError::into_inner);
-        let answer = newest.filter(|newest| commit.is_none() && newest.0 >= reached.0).unwrap_or(reached);
+        let answer = match *newest {
+            Some(newest) if commit.is_none() && newest.sequence >= reached.sequence => newest,
+            _ => reached,
+        };
         *newest = Some(answer).max(*newest);
         answer
     }

@@ -57,8 +57,10 @@ fn bounds(start: &'static str, end: &'static str) -> Bounds {
 
 #[test]
 fn reading_and_writing_are_two_scopes() {
-    let (reader, writer) = (token(&[Scope::Read], None, ""), token(&[Scope::Write], None, ""));
-    let (read, put) = (call::Kind::Get(get("a")), write(|batch| batch.put("a", "1")));
+    let reader = token(&[Scope::Read], None, "");
+    let writer = token(&[Scope::Write], None, "");
+    let read = call::Kind::Get(get("a"));
+    let put = write(|batch| batch.put("a", "1"));
     assert!(allows(&reader, &read).is_ok() && allows(&writer, &put).is_ok());
     assert_eq!(allows(&writer, &read).unwrap_err(), "lacks the scope read");
     assert_eq!(allows(&reader, &put).unwrap_err(), "lacks the scope write");
@@ -237,7 +239,8 @@ fn a_token_with_a_prefix_reaches_no_other_key_by_a_hash_a_range_or_a_part() {
         }))
     };
     let both = [Scope::Read, Scope::Write];
-    let (whole, prefixed) = (token(&both, Some(""), ""), token(&both, None, "app/"));
+    let whole = token(&both, Some(""), "");
+    let prefixed = token(&both, None, "app/");
     for (write, is_inside) in [
         (counting("app/"), true),
         (staged("app/k"), true),

@@ -105,7 +105,7 @@ async fn f35_a_full_budget_refuses_single_calls_early_and_their_stream_goes_on()
     let accounts = Accounts::new(0, Arc::default());
     let address = "127.0.0.1:1".parse().unwrap();
     let [busy, client] = [(); 2].map(|()| accounts.register("test", address, address));
-    let [mut budget, mut overdraft] = [(); 2].map(|()| busy.0.reservation());
+    let [mut budget, mut overdraft] = [(); 2].map(|()| busy.account.reservation());
     budget.set(MESSAGE_BYTES_MAX);
     assert!(overdraft.try_resize(MESSAGE));
 
@@ -121,7 +121,7 @@ async fn f35_a_full_budget_refuses_single_calls_early_and_their_stream_goes_on()
     }
     let frames = bytes.chunks(7).map(|chunk| Ok::<_, Status>(Frame::data(Bytes::copy_from_slice(chunk))));
     let body = Body::new(StreamBody::new(stream::iter(Vec::from_iter(frames))));
-    let arrivals = Arrivals::new(Arc::clone(&client.0), body).into_stream();
+    let arrivals = Arrivals::new(Arc::clone(&client.account), body).into_stream();
     let replies = exchange(Box::new(Delayed(Arc::default())), arrivals.boxed());
     let replies = replies.map(|message| message.unwrap().replies).concat();
     let replies = tokio::time::timeout(7 * SECOND, replies).await.unwrap();
@@ -137,7 +137,7 @@ async fn f35_a_full_budget_refuses_single_calls_early_and_their_stream_goes_on()
         Vec::from_iter(outcomes),
         [(300, refused), (301, refused), (302, refused), (1, None), (2, None)]
     );
-    assert_eq!(client.0.held_bytes(), 0);
+    assert_eq!(client.account.held_bytes(), 0);
 }
 
 #[test]

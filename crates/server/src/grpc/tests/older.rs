@@ -10,7 +10,8 @@ use super::server::Server;
 async fn an_older_node_reads_a_view_from_its_history() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(&directory.path().join("store"), Behavior::default()).await;
-    let (store, keyspace) = (&server.local.store, server.client().await.keyspace());
+    let store = &server.local.store;
+    let keyspace = server.client().await.keyspace();
     let empty = keyspace.view(At::NOW).await.unwrap();
     for key in ["a", "b", "c"] {
         store.put(key, vec![0; 60_000]).unwrap();

@@ -48,8 +48,8 @@ impl Server {
 
     /// Blocks the only thread of the server, like a stopped process, until the result is dropped.
     pub(super) async fn pause(&self) -> std::sync::mpsc::Sender<()> {
-        let ((resume, resumed), (pause, paused)) =
-            (std::sync::mpsc::channel(), tokio::sync::oneshot::channel());
+        let (resume, resumed) = std::sync::mpsc::channel();
+        let (pause, paused) = tokio::sync::oneshot::channel();
         self.running.owner().service.host.runtime.spawn(async move { (pause.send(()), resumed.recv()) });
         paused.await.unwrap();
         resume
@@ -64,7 +64,8 @@ impl Server {
     pub(super) async fn restart(mut self) -> Self {
         self.kill();
         self.local.store.close().expect("the store closes");
-        let (path, address) = (self.local.store.path().to_owned(), self.address.clone());
+        let path = self.local.store.path().to_owned();
+        let address = self.address.clone();
         drop(self);
         Self::serve(&path, Behavior::default(), address)
     }

@@ -80,7 +80,8 @@ async fn f24_a_batch_has_the_rights_and_the_outcome_of_its_message() {
         grant(&both, Some(""), ""),
         grant(&[Scope::Admin], None, ""),
     ];
-    let ((_dir, local), (_other_dir, remote)) = (start().await, start().await);
+    let (_dir, local) = start().await;
+    let (_other_dir, remote) = start().await;
     for owner in [&local, &remote] {
         owner.keyspace().namespace("orders", true).await.unwrap();
     }
@@ -128,7 +129,9 @@ async fn f24_the_direct_path_of_a_transaction_is_checked_against_the_token() {
     assert_eq!(transaction.commit().await.unwrap().deleted, 1);
 
     let mut batch = Batch::new();
-    (0..1_000).for_each(|number| _ = batch.put(format!("shop/{number}"), "1"));
+    for number in 0..1_000 {
+        batch.put(format!("shop/{number}"), "1");
+    }
     guest.keyspace().commit(batch).await.unwrap();
     let mut writing = begin(&guest).await;
     let rows = begin(&guest).await.scan(Scan::new(KeyRange::prefix("shop/")));

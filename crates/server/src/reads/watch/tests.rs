@@ -188,7 +188,8 @@ impl Wake for WakeCount {
 
 /// The sequences of the commits that a watch has ready.
 fn drain(watch: &mut Box<dyn Watch>, wakes: &Arc<WakeCount>) -> Vec<u64> {
-    let (waker, mut sequences) = (Arc::clone(wakes).into(), Vec::new());
+    let waker = Arc::clone(wakes).into();
+    let mut sequences = Vec::new();
     while let Poll::Ready(event) = watch.poll_next_unpin(&mut Context::from_waker(&waker)) {
         let Some(Ok(keyspace::Event::Commit(commit))) = event else { panic!("{event:?}") };
         sequences.push(commit.sequence);
@@ -202,7 +203,8 @@ async fn f33_a_commit_wakes_only_the_watches_of_its_keys() {
     // Without threads, a commit has woken its watches when it returns.
     let environment = Environment { background: false, ..Environment::real() };
     let store = Options::new().environment(environment).retention(Retention::All).open_in_memory().unwrap();
-    let (guest, mut watches) = (owner_of(&store), Vec::new());
+    let guest = owner_of(&store);
+    let mut watches = Vec::new();
     let keys = ["a", "aa", "aab", "ab", "abc", "b", "ba"];
     for key in keys {
         for (filter, range) in [
@@ -260,7 +262,9 @@ async fn f35_a_watch_catches_up_on_other_threads() {
 async fn f35_a_paused_watch_holds_only_a_part_of_a_commit() {
     let (_directory, store) = store();
     let mut batch = Batch::new();
-    (0..9_000_u32).for_each(|number| _ = batch.put(number.to_be_bytes(), ""));
+    for number in 0..9_000_u32 {
+        batch.put(number.to_be_bytes(), "");
+    }
     store.commit(batch).unwrap();
     let next_part = async |watching: &mut Watching| loop {
         if let Some(Event::Commit(part)) = watching.next().await.unwrap().map_err(|it| it.kind())?.event {
