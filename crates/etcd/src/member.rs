@@ -66,7 +66,8 @@ impl Member {
     }
 
     pub(crate) fn id(&self) -> u32 {
-        self.trusted.node_and_term().0.node_id
+        let (node, _term) = self.trusted.node_and_term();
+        node.node_id
     }
 
     pub(crate) fn url(&self, address: &str) -> String {

@@ -38,7 +38,7 @@ pub(crate) async fn row(view: &dyn View, key: &Bytes) -> Result<Option<KeyValue>
     Ok(Some(complete(view, key.clone(), value, info, attachments.as_deref()).await?))
 }
 
-/// The same with an empty value, which saves a lookup.
+/// The row of one key with an empty value, which saves a lookup.
 pub(crate) async fn row_without_value(view: &dyn View, key: &Bytes) -> Result<Option<KeyValue>, Status> {
     let Some(info) = view.info(Lookup::Key(key)).await.map_err(errors::of)? else { return Ok(None) };
     let attachments = view.namespace(leases::NAMESPACE).await.map_err(errors::of)?;
@@ -52,12 +52,18 @@ pub(crate) fn stream_rows(view: Arc<dyn View>, scan: Scan) -> Rows {
     let rows = async move {
         if let Some(key) = single_key(&scan.range) {
             let mut found = row(&*view, key).await?;
-            found.iter_mut().filter(|_| scan.values == Values::None).for_each(|row| row.value.clear());
+            if scan.values == Values::None
+                && let Some(row) = &mut found
+            {
+                row.value.clear();
+            }
             return Ok(stream::iter(found).map(Ok).boxed());
         }
         let attachments = view.namespace(leases::NAMESPACE).await.map_err(errors::of)?;
         let rows = view.scan(scan).map_err(errors::of).try_filter_map(move |row| {
-            let ((key, value), view, attachments) = (row.into_pair(), Arc::clone(&view), attachments.clone());
+            let (key, value) = row.into_pair();
+            let view = Arc::clone(&view);
+            let attachments = attachments.clone();
             async move {
                 tokio::task::coop::consume_budget().await;
                 let Some(info) = view.info(Lookup::Key(&key)).await.map_err(errors::of)? else {
@@ -87,6 +93,7 @@ pub(crate) fn count_bytes(bytes: &mut u32, row: &KeyValue) -> Result<(), Status>
     Ok(())
 }
 
+/// Builds the row of an entry: converts its sequences to revisions, and looks up its lease in `attachments`.
 async fn complete(
     view: &dyn View,
     key: Bytes,

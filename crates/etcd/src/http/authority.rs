@@ -14,7 +14,13 @@ use loona_hpack::{Decoder, encoder::encode_integer};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+/// The head of a frame: three bytes of length, the type, the flags, and four bytes with the id of the stream.
 const HEAD_BYTES: usize = 9;
+const TYPE_AT: usize = 3;
+const FLAGS_AT: usize = 4;
+const STREAM_ID_AT: usize = 5;
+/// The bytes that the flag `PRIORITY` puts before a header block.
+const PRIORITY_BYTES: usize = 5;
 /// The server's limit on a frame, and on a header block.
 const PAYLOAD_BYTES_MAX: usize = 16_384;
 const TABLE_BYTES_MAX: usize = 4_096;
@@ -58,7 +64,7 @@ impl<S> AnyAuthority<S> {
             State::Preface if PREFACE.starts_with(&self.input) => 0,
             State::Preface | State::Passing => return Ok(self.pass()),
             State::FirstRequest | State::Rewriting => match frame(&self.input)? {
-                Some(frame) if frame[3] == HEADERS => return self.headers(),
+                Some(frame) if frame[TYPE_AT] == HEADERS => return self.headers(),
                 frame => frame.map_or(0, <[u8]>::len),
             },
         };
@@ -70,13 +76,17 @@ impl<S> AnyAuthority<S> {
         std::mem::take(&mut self.input)
     }
 
+    /// Takes the header block at the start of the input, and returns one HEADERS frame without `:authority`. If the
+    /// first request has a valid authority, this returns the input unchanged instead.
     fn headers(&mut self) -> io::Result<BytesMut> {
         let Some((block, length)) = header_block(&self.input)? else { return Ok(BytesMut::new()) };
-        let (mut literals, mut is_valid) = (Vec::new(), true);
+        let mut literals = Vec::new();
+        let mut is_valid = true;
         let decoded = self.decoder.decode_with_cb(&block, |name, value| {
             if *name == *b":authority" {
                 is_valid &= Authority::try_from(&*value).is_ok();
             } else if literals.len() <= PAYLOAD_BYTES_MAX {
+                // HPACK's literal without indexing: a zero byte, then the name and the value, each after its length.
                 literals.push(0);
                 for text in [name, value] {
                     literals.extend(encode_integer(text.len(), 7).iter().chain(&*text));
@@ -90,12 +100,14 @@ impl<S> AnyAuthority<S> {
             return Err(malformed());
         }
         self.state = State::Rewriting;
-        let (old, mut new) = (self.input.split_to(length), BytesMut::new());
-        new.put_uint(literals.len() as u64, 3);
-        new.put_slice(&[HEADERS, old[4] & END_STREAM | END_HEADERS]);
-        new.put_slice(&old[5..HEAD_BYTES]);
-        new.put_slice(&literals);
-        Ok(new)
+        let original = self.input.split_to(length);
+        let flags = (original[FLAGS_AT] & END_STREAM) | END_HEADERS;
+        let mut rewritten = BytesMut::new();
+        rewritten.put_uint(literals.len() as u64, 3);
+        rewritten.put_slice(&[HEADERS, flags]);
+        rewritten.put_slice(&original[STREAM_ID_AT..HEAD_BYTES]);
+        rewritten.put_slice(&literals);
+        Ok(rewritten)
     }
 }
 
@@ -108,15 +120,18 @@ fn frame(bytes: &[u8]) -> io::Result<Option<&[u8]>> {
 
 /// The block in a HEADERS frame and its continuations, and the length of those frames.
 fn header_block(bytes: &[u8]) -> io::Result<Option<(Vec<u8>, usize)>> {
-    let (mut block, mut length) = (Vec::new(), 0);
+    let mut block = Vec::new();
+    let mut length = 0;
     while let Some(frame) = frame(&bytes[length..])? {
-        let (flags, mut payload) = (frame[4], &frame[HEAD_BYTES..]);
+        let flags = frame[FLAGS_AT];
+        let mut payload = &frame[HEAD_BYTES..];
         if length == 0 {
             let padding =
                 if flags & PADDED == 0 { 0 } else { *payload.split_off_first().ok_or_else(malformed)? };
             let end = payload.len().checked_sub(padding.into()).ok_or_else(malformed)?;
-            payload = payload.get(if flags & PRIORITY == 0 { 0 } else { 5 }..end).ok_or_else(malformed)?;
-        } else if frame[3] != CONTINUATION || length > 2 * PAYLOAD_BYTES_MAX {
+            let start = if flags & PRIORITY == 0 { 0 } else { PRIORITY_BYTES };
+            payload = payload.get(start..end).ok_or_else(malformed)?;
+        } else if frame[TYPE_AT] != CONTINUATION || length > 2 * PAYLOAD_BYTES_MAX {
             return Err(malformed());
         }
         block.extend_from_slice(payload);
@@ -144,6 +159,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for AnyAuthority<S> {
             }
             self.output = self.next_part()?;
             if self.output.is_empty() {
+                // The caller's buffer serves as scratch space for the next bytes of the input.
                 let before = buffer.filled().len();
                 ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
                 if buffer.filled().len() == before {
@@ -185,7 +201,8 @@ mod tests {
 
     /// Two requests, each with padding and a continuation. The second refers to the table of the first.
     fn requests(authority: &str) -> Vec<u8> {
-        let (mut encoder, mut bytes) = (loona_hpack::Encoder::new(), PREFACE.to_vec());
+        let mut encoder = loona_hpack::Encoder::new();
+        let mut bytes = PREFACE.to_vec();
         for stream in [1, 3] {
             let block = encoder.encode([(&b":authority"[..], authority.as_bytes()), (b"token", b"t")]);
             bytes.extend([0, 0, 3, HEADERS, PADDED, 0, 0, 0, stream, 1, block[0], 0]);
@@ -228,7 +245,8 @@ mod tests {
 
     #[tokio::test]
     async fn damaged_frames_end_in_an_error_and_never_in_a_panic() {
-        let (input, mut errors) = (requests("#"), 0);
+        let input = requests("#");
+        let mut errors = 0;
         for (at, byte) in (PREFACE.len()..input.len()).flat_map(|at| (0..=255).map(move |byte| (at, byte))) {
             let mut damaged = input.clone();
             damaged[at] = byte;

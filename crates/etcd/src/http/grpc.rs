@@ -29,7 +29,8 @@ const BATCH_MAX: usize = 64;
 
 pub(super) async fn call(session: Session, request: Request<Body>) -> Response<Body> {
     let admission = |headers: &http::HeaderMap| {
-        let (session, metadata) = (session.clone(), MetadataMap::from_headers(headers.clone()));
+        let session = session.clone();
+        let metadata = MetadataMap::from_headers(headers.clone());
         async move { session.admit(&metadata).await.map(drop) }.boxed()
     };
     session.gateway.account().serve_grpc(request, admission, |request| route(session.clone(), request)).await
@@ -53,14 +54,23 @@ async fn route(session: Session, request: Request<Body>) -> Response<Body> {
     response
 }
 
-/// Tonic would copy every value into its message.
+/// Serves a stream of watches, and encodes its responses itself. Tonic would copy every value into its message.
 async fn watch(session: Session, request: Request<Body>) -> Result<Response<Body>, Status> {
     let request = request.map(|body| Streaming::new_request(ProstDecoder::default(), body, None, None));
     let responses = session.watch(tonic::Request::from_http(request)).await?.into_inner();
     let batches = responses.chain(stream::once(ready(Err(Status::ok(""))))).ready_chunks(BATCH_MAX);
     let frames = batches.flat_map(|batch| {
         let mut pieces = Pieces::default();
-        let end = batch.into_iter().try_for_each(|next| next.map(|it| pieces.add_watch_response(it))).err();
+        let mut end = None;
+        for next in batch {
+            match next {
+                Ok(response) => pieces.add_watch_response(response),
+                Err(status) => {
+                    end = Some(status);
+                    break;
+                }
+            }
+        }
         // The trailers end the body.
         let trailers = end.map(|status| {
             let mut trailers = http::HeaderMap::new();

@@ -65,7 +65,8 @@ pub(super) async fn call(session: Session, request: Request<Incoming>) -> Respon
 }
 
 fn refusal(http_status: StatusCode, status: &Status) -> Response<Body> {
-    let (code, text) = (i32::from(status.code()), status.message());
+    let code = i32::from(status.code());
+    let text = status.message();
     response(http_status, &json!({ "error": text, "message": text, "code": code }))
 }
 
@@ -90,7 +91,8 @@ async fn translate(session: Session, request: Request<Incoming>) -> Result<Respo
         let lines = stream::once(ready(Ok(first))).chain(messages).map(|message| match message {
             Ok(message) => json!({ "result": message }),
             Err(status) => {
-                let (code, http_code) = (i32::from(status.code()), http_status(status.code()).as_u16());
+                let code = i32::from(status.code());
+                let http_code = http_status(status.code()).as_u16();
                 json!({ "error": { "grpc_code": code, "http_code": http_code, "message": status.message() } })
             }
         });
@@ -110,8 +112,8 @@ async fn to_grpc(
     let (head, body) = request.into_parts();
     let text = receive(session, head.headers.get(AUTHORIZATION), body).await?;
     let messages = json_request::messages(method, &text).map_err(Status::invalid_argument)?;
-    let messages =
-        messages.iter().map(|message| grpc::framed(&message.encode_to_vec(), 0)).collect::<Vec<_>>().concat();
+    let framed: Vec<_> = messages.iter().map(|message| grpc::framed(&message.encode_to_vec(), 0)).collect();
+    let messages = framed.concat();
     let mut request = Request::post(format!("/{}/{}", method.parent_service().full_name(), method.name()));
     // The translation needs a whole message in memory.
     request = request.extension(ValueBytesMax(pentad_protocol::VALUE_BYTES_MAX));
@@ -176,15 +178,20 @@ impl Decoder for ToJson {
     }
 }
 
+/// Streams the JSON object for a long range.
+///
 /// The rows come first, and then the fields of the object `rest`, which has at least a header.
 fn long_range(rest: &Value, range: &LongRange) -> Response<Body> {
     let row = ToJson(DESCRIPTORS.get_message_by_name("etcdserverpb.KeyValue").expect("the protocol has it"));
     let rows = range.parts().enumerate().map(move |(index, part)| {
         let texts = part?.into_iter().map(|kv| Ok(row.convert(&kv.encode_to_vec()[..])?.to_string()));
         let texts = texts.collect::<Result<Vec<_>, Status>>()?;
-        Ok(format!("{}{}", if index == 0 { r#"{"kvs":["# } else { "," }, texts.join(",")))
+        let lead = if index == 0 { r#"{"kvs":["# } else { "," };
+        Ok(format!("{lead}{}", texts.join(",")))
     });
-    streamed(rows.chain(stream::once(ready(Ok(format!("],{}", &rest.to_string()[1..]))))))
+    // This closes the list of rows, and continues with the fields of `rest` behind its opening brace.
+    let end = format!("],{}", &rest.to_string()[1..]);
+    streamed(rows.chain(stream::once(ready(Ok(end)))))
 }
 
 pub(super) fn response(status: StatusCode, value: &Value) -> Response<Body> {

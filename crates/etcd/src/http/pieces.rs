@@ -30,7 +30,9 @@ impl Pieces {
     /// Rows as fields of the response to a range.
     pub(super) fn of_range(rows: Vec<KeyValue>) -> Vec<Bytes> {
         let mut pieces = Self::default();
-        rows.into_iter().for_each(|row| pieces.add_row(RANGE_KVS, row));
+        for row in rows {
+            pieces.add_row(RANGE_KVS, row);
+        }
         pieces.finish()
     }
 
@@ -43,10 +45,15 @@ impl Pieces {
         self.add_fields(&response);
         for mut event in events {
             self.begin_field(WATCH_EVENTS, event.encoded_len());
-            let (row, previous) = (event.kv.take(), event.prev_kv.take());
+            let row = event.kv.take();
+            let previous = event.prev_kv.take();
             self.add_fields(&event);
-            row.into_iter().for_each(|row| self.add_row(EVENT_KV, row));
-            previous.into_iter().for_each(|row| self.add_row(EVENT_PREV_KV, row));
+            if let Some(row) = row {
+                self.add_row(EVENT_KV, row);
+            }
+            if let Some(previous) = previous {
+                self.add_row(EVENT_PREV_KV, previous);
+            }
         }
     }
 
@@ -91,7 +98,8 @@ mod tests {
         let response = WatchResponse { watch_id: 3, events: events.into(), ..Default::default() };
         let mut pieces = Pieces::default();
         pieces.add_watch_response(response.clone());
-        let (pieces, long) = (pieces.finish(), &response.events[2]);
+        let pieces = pieces.finish();
+        let long = &response.events[2];
         assert_eq!(WatchResponse::decode(&pieces.concat()[5..]).unwrap(), response);
         for row in long.kv.iter().chain(&long.prev_kv) {
             assert!(pieces.iter().any(|piece| piece.as_ptr() == row.value.as_ptr()));

@@ -52,11 +52,8 @@ pub(crate) async fn serve(connection: Connection, session: Session) {
 }
 
 async fn answer(session: Session, request: Request<Incoming>) -> Response<Body> {
-    if request
-        .headers()
-        .get(CONTENT_TYPE)
-        .is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
-    {
+    let content_type = request.headers().get(CONTENT_TYPE);
+    if content_type.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
         return grpc::with_long_range(grpc::call(session, request.map(Body::new)).await);
     }
     let has_parameter =

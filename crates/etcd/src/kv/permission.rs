@@ -31,23 +31,28 @@ fn check_keys(caller: &Guest, request: &TxnRequest) -> Result<(), Status> {
     for compare in &request.compare {
         caller.may_read("", [range_of(&compare.key, &compare.range_end)?]).map_err(errors::of)?;
     }
-    let write =
-        |range, reads| if reads { caller.may_update("", [range]) } else { caller.may_write("", [range]) };
     for operation in request.success.iter().chain(&request.failure) {
-        match &operation.request {
-            Some(Op::RequestPut(put)) => write(
-                KeyRange::only(put.key.clone()),
-                put.prev_kv || put.lease != 0 || put.ignore_value || put.ignore_lease,
-            ),
-            Some(Op::RequestDeleteRange(delete)) => {
-                write(range_of(&delete.key, &delete.range_end)?, delete.prev_kv)
-            }
-            Some(Op::RequestRange(range)) => caller.may_read("", [range_of(&range.key, &range.range_end)?]),
-            Some(Op::RequestTxn(inner)) => Ok(check_keys(caller, inner)?),
-            // The transaction refuses an operation of an unknown kind.
-            None => Ok(()),
+        // The transaction refuses an operation of an unknown kind.
+        if let Some(operation) = &operation.request {
+            check_operation(caller, operation)?;
         }
-        .map_err(errors::of)?;
     }
     Ok(())
+}
+
+fn check_operation(caller: &Guest, operation: &Op) -> Result<(), Status> {
+    let permitted = match operation {
+        Op::RequestPut(put) => {
+            let keys = [KeyRange::only(put.key.clone())];
+            let also_reads = put.prev_kv || put.lease != 0 || put.ignore_value || put.ignore_lease;
+            if also_reads { caller.may_update("", keys) } else { caller.may_write("", keys) }
+        }
+        Op::RequestDeleteRange(delete) => {
+            let keys = [range_of(&delete.key, &delete.range_end)?];
+            if delete.prev_kv { caller.may_update("", keys) } else { caller.may_write("", keys) }
+        }
+        Op::RequestRange(range) => caller.may_read("", [range_of(&range.key, &range.range_end)?]),
+        Op::RequestTxn(inner) => return check_keys(caller, inner),
+    };
+    permitted.map_err(errors::of)
 }

@@ -29,7 +29,8 @@ pub(crate) struct LongRange {
 impl LongRange {
     pub(crate) fn parts(&self) -> impl Stream<Item = Result<Vec<KeyValue>, Status>> + use<> {
         stream::try_unfold((self.rows)().fuse(), |mut rows| async move {
-            let (mut part, mut bytes) = (Vec::new(), 0);
+            let mut part = Vec::new();
+            let mut bytes = 0;
             while bytes < PART_BYTES
                 && let Some(row) = rows.try_next().await?
             {
@@ -41,35 +42,23 @@ impl LongRange {
     }
 }
 
+/// Answers a range request from `view`. The rows of a long answer are a [`LongRange`] in the extensions.
 pub(super) async fn answer(
     view: Arc<dyn View>,
     range: KeyRange,
     request: RangeRequest,
 ) -> Result<Response<RangeResponse>, Status> {
-    let (scan, limit) = (scan_of(&request, range.clone()), limit_of(&request));
+    let scan = scan_of(&request, range.clone());
+    let limit = limit_of(&request);
     let count = match request.count_only || request.limit > 0 || is_filtered(&request) {
         true => Some(view.count(range).await.map_err(errors::of)?),
         false => None,
     };
-    let list: Box<dyn Fn() -> Rows + Send + Sync> = if request.count_only {
-        Box::new(|| stream::empty().boxed())
-    } else if request.sort_target() == SortTarget::Key {
-        let scan = Scan { reverse: request.sort_order() == SortOrder::Descend, ..scan };
-        Box::new(move || {
-            let request = request.clone();
-            stream_rows(Arc::clone(&view), scan.clone())
-                .try_filter(move |row| ready(passes(&request, row)))
-                .boxed()
-        })
-    } else {
-        let sorted = select(
-            &RangeRequest { limit: request.limit.saturating_add(request.limit.signum()), ..request },
-            rows(&view, scan).await?,
-        )
-        .kvs;
-        Box::new(move || stream::iter(sorted.clone()).map(Ok).boxed())
-    };
-    let (mut found, mut response, mut listed, mut bytes) = (list(), RangeResponse::default(), 0, 0);
+    let list = listing(view, scan, request).await?;
+    let mut found = list();
+    let mut response = RangeResponse::default();
+    let mut listed = 0;
+    let mut bytes = 0;
     while let Some(row) = found.try_next().await? {
         if listed == limit {
             response.more = true;
@@ -82,11 +71,35 @@ pub(super) async fn answer(
     response.count = count.unwrap_or(listed as u64).cast_signed();
     let mut response = Response::new(response);
     if bytes > PART_BYTES {
-        response
-            .extensions_mut()
-            .insert(LongRange { bytes, rows: Arc::new(move || list().take(limit).boxed()) });
+        let rows = Arc::new(move || list().take(limit).boxed());
+        response.extensions_mut().insert(LongRange { bytes, rows });
     }
     Ok(response)
+}
+
+/// A function that streams the rows of the answer in their order, as often as it is called. The stream may go on
+/// beyond the limit of the request, which shows that there are more rows.
+async fn listing(
+    view: Arc<dyn View>,
+    scan: Scan,
+    request: RangeRequest,
+) -> Result<Box<dyn Fn() -> Rows + Send + Sync>, Status> {
+    if request.count_only {
+        return Ok(Box::new(|| stream::empty().boxed()));
+    }
+    if request.sort_target() == SortTarget::Key {
+        let scan = Scan { reverse: request.sort_order() == SortOrder::Descend, ..scan };
+        return Ok(Box::new(move || {
+            let request = request.clone();
+            let rows = stream_rows(Arc::clone(&view), scan.clone());
+            rows.try_filter(move |row| ready(passes(&request, row))).boxed()
+        }));
+    }
+    // Any other order needs all rows in memory. A limit grows by one row, and 0 still means no limit.
+    let limit = request.limit.saturating_add(request.limit.signum());
+    let all_rows = rows(&view, scan).await?;
+    let sorted = select(&RangeRequest { limit, ..request }, all_rows).kvs;
+    Ok(Box::new(move || stream::iter(sorted.clone()).map(Ok).boxed()))
 }
 
 /// The scan for a request. It has values only if the answer or its order needs them.
@@ -134,7 +147,9 @@ pub(super) fn select(request: &RangeRequest, mut rows: Vec<KeyValue>) -> RangeRe
     let more = rows.len() > limit_of(request);
     rows.truncate(limit_of(request));
     if request.keys_only {
-        rows.iter_mut().for_each(|row| row.value.clear());
+        for row in &mut rows {
+            row.value.clear();
+        }
     }
     RangeResponse { header: None, kvs: rows, more, count }
 }

@@ -30,7 +30,7 @@ impl Kv for Session {
         if is_plain(request.get_ref()) {
             return self.put_plain(request).await;
         }
-        match self.one(request, Op::RequestPut).await? {
+        match self.perform_one(request, Op::RequestPut).await? {
             (Answer::ResponsePut(response), memory) => Ok(memory.cover(Response::new(response))),
             _ => Err(unexpected_response()),
         }
@@ -40,7 +40,7 @@ impl Kv for Session {
         &self,
         request: Request<DeleteRangeRequest>,
     ) -> Result<Response<DeleteRangeResponse>, Status> {
-        match self.one(request, Op::RequestDeleteRange).await? {
+        match self.perform_one(request, Op::RequestDeleteRange).await? {
             (Answer::ResponseDeleteRange(response), memory) => Ok(memory.cover(Response::new(response))),
             _ => Err(unexpected_response()),
         }
@@ -82,8 +82,8 @@ impl Session {
         // Clients watch from the revision after that of the header, so it must not be newer than the rows.
         let header = header(caller, revision_of(&*present));
         let is_single = single_key(&range).is_some();
-        let answering =
-            answer(view_at(&*self.member.keys, &present, request.revision).await?, range, request);
+        let view = view_at(&*self.member.keys, &present, request.revision).await?;
+        let answering = answer(view, range, request);
         let mut response = match is_single {
             true => answering.await?,
             false => tokio::task::spawn_blocking(|| wait(answering))
@@ -108,7 +108,7 @@ impl Session {
     }
 
     /// Executes one operation as a transaction.
-    async fn one<T>(
+    async fn perform_one<T>(
         &self,
         request: Request<T>,
         operation: impl FnOnce(T) -> Op,

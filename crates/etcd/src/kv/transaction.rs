@@ -31,8 +31,9 @@ use crate::wire::{
 };
 use crate::{errors, leases};
 
-/// The revision of this transaction, until it is known. It sorts after all others.
-const OWN: i64 = i64::MAX;
+/// Stands for the revision of this transaction, or for its count of deleted keys, until the commit has decided them.
+/// As a revision, it sorts after all others.
+const UNKNOWN_YET: i64 = i64::MAX;
 
 /// Executes a transaction. It commits only once the memory budget covers its answer.
 pub(crate) async fn perform(
@@ -45,47 +46,55 @@ pub(crate) async fn perform(
     let consistency = if is_blind(request) { Consistency::Eventual } else { Consistency::Linearizable };
     let begin = || Transaction::begin_with(Arc::clone(keyspace), consistency);
     let mut transaction = begin().await.map_err(errors::of)?;
-    let (mut has_range_conditions, mut is_first) = (true, true);
+    let mut has_range_conditions = true;
+    let mut has_conflicted = false;
     let mut memory = caller.account().reservation();
     loop {
         let view = Arc::clone(transaction.view());
         let mut path = Vec::new();
-        choose(&mut transaction, request, has_range_conditions, &mut path).await?;
-        let mut work = Branches::new(&**keyspace, &view, request);
-        work.answer_bytes_max = work.answer_bytes_max.min(caller.account().call_bytes_max());
-        let mut response = work.run(request, &mut path.iter()).await?;
-        let answer_bytes = work.answer_bytes;
+        choose_branches(&mut transaction, request, has_range_conditions, &mut path).await?;
+        let mut branches = Branches::new(&**keyspace, &view, request);
+        branches.answer_bytes_max = branches.answer_bytes_max.min(caller.account().call_bytes_max());
+        let mut response = branches.run(request, &mut path.iter()).await?;
+        let answer_bytes = branches.answer_bytes;
         let fits = memory.try_resize(answer_bytes);
         if !fits {
             // A waiting transaction holds neither rows nor a turn.
-            drop((response, work, transaction));
+            drop((response, branches, transaction));
             memory.resize(answer_bytes).await.map_err(errors::of)?;
             transaction = begin().await.map_err(errors::of)?;
             continue;
         }
-        if !work.has_writes {
-            settle(&mut response, caller, revision_of(&*view), 0);
+        if !branches.has_writes {
+            fill_in_commit(&mut response, caller, revision_of(&*view), 0);
             return Ok((response, memory));
         }
-        for key in &work.kept {
+        // Reading a key through the transaction makes the commit depend on it.
+        for key in &branches.kept {
             transaction.info(key).await.map_err(errors::of)?;
         }
-        leases::attach(caller, &*view, &mut work.batch, &work.leased).await?;
-        let next = match transaction.commit_with(work.batch).await {
+        leases::attach(caller, &*view, &mut branches.batch, &branches.leased).await?;
+        let next = match transaction.commit_with(branches.batch).await {
             // Other commits have deleted the rows first, so the answer has no revision.
             Ok(outcome) if outcome.sequence.is_none() => begin().await,
             Ok(outcome) => {
                 let sequence = outcome.sequence.unwrap_or(view.sequence());
-                if work.has_reports && sequence > view.sequence() + 1 {
-                    response = report(&**keyspace, request, &path, sequence - 1)
+                if branches.has_reports && sequence > view.sequence() + 1 {
+                    response = answer_as_of(&**keyspace, request, &path, sequence - 1)
                         .await
                         .map_err(errors::answer_lost)?;
                 }
-                settle(&mut response, caller, Revisions::of_view(&*view).revision(sequence), outcome.deleted);
+                fill_in_commit(
+                    &mut response,
+                    caller,
+                    Revisions::of_view(&*view).revision(sequence),
+                    outcome.deleted,
+                );
                 return Ok((response, memory));
             }
             // After a conflict the comparison mostly fails, and the transaction needs no turn then.
-            Err(error) if error.kind() == ErrorKind::Conflict && std::mem::take(&mut is_first) => {
+            Err(error) if error.kind() == ErrorKind::Conflict && !has_conflicted => {
+                has_conflicted = true;
                 begin().await
             }
             Err(error) if error.kind() == ErrorKind::Conflict => transaction.again().await,
@@ -93,8 +102,9 @@ pub(crate) async fn perform(
             Err(error)
                 if error.kind() == ErrorKind::Unsupported
                     && !error.is_outcome_unknown()
-                    && std::mem::take(&mut has_range_conditions) =>
+                    && has_range_conditions =>
             {
+                has_range_conditions = false;
                 begin().await
             }
             Err(error) => Err(error),
@@ -111,7 +121,7 @@ fn is_blind(request: &TxnRequest) -> bool {
 
 /// Adds the outcome of the comparisons to `path`, then those of the nested transactions. As in etcd, no comparison
 /// sees a write of the same request.
-async fn choose(
+async fn choose_branches(
     transaction: &mut Transaction,
     request: &TxnRequest,
     has_range_conditions: bool,
@@ -122,6 +132,7 @@ async fn choose(
         let range = range_of(&compare.key, &compare.range_end)?;
         let scan = if compare.target() == compare::CompareTarget::Value { Scan::new } else { Scan::keys };
         let found = rows(transaction.view(), scan(range.clone())).await?;
+        // These reads make the commit depend on the whole range, or else on its single keys.
         if single_key(&range).is_none() && has_range_conditions {
             drop(transaction.scan(Scan::keys(range)));
         } else {
@@ -138,14 +149,14 @@ async fn choose(
     path.push(succeeded);
     for operation in if succeeded { &request.success } else { &request.failure } {
         if let Some(Op::RequestTxn(inner)) = &operation.request {
-            Box::pin(choose(transaction, inner, has_range_conditions, path)).await?;
+            Box::pin(choose_branches(transaction, inner, has_range_conditions, path)).await?;
         }
     }
     Ok(())
 }
 
 /// The answer of a transaction whose commit follows the commit `before`.
-async fn report(
+async fn answer_as_of(
     keyspace: &dyn Keyspace,
     request: &TxnRequest,
     path: &[bool],
@@ -176,15 +187,14 @@ struct Branches<'a> {
 
 impl<'a> Branches<'a> {
     fn new(keyspace: &'a dyn Keyspace, view: &'a Arc<dyn View>, request: &'a TxnRequest) -> Self {
-        let (batch, leased, kept, changed) = Default::default();
         Self {
             keyspace,
             view,
             request,
-            batch,
-            leased,
-            kept,
-            changed,
+            batch: Batch::default(),
+            leased: Vec::new(),
+            kept: Vec::new(),
+            changed: BTreeMap::new(),
             answer_bytes: 0,
             answer_bytes_max: i32::MAX as usize,
             has_writes: false,
@@ -226,8 +236,10 @@ impl<'a> Branches<'a> {
                 Some(Op::RequestTxn(inner)) => Answer::ResponseTxn(Box::pin(self.run(inner, path)).await?),
                 None => return Err(Status::invalid_argument("etcdserver: unknown operation")),
             };
-            self.answer_bytes +=
-                if matches!(answer, Answer::ResponseTxn(_)) { 0 } else { answer.encoded_len() };
+            // A nested transaction has counted its own operations.
+            if !matches!(answer, Answer::ResponseTxn(_)) {
+                self.answer_bytes += answer.encoded_len();
+            }
             if self.answer_bytes > self.answer_bytes_max {
                 return Err(errors::response_too_large());
             }
@@ -239,11 +251,9 @@ impl<'a> Branches<'a> {
     /// Rows for the answer, with the changes so far.
     async fn rows(&mut self, scan: Scan) -> Result<Vec<KeyValue>, Status> {
         let range = scan.range.clone();
-        self.has_reports |= !self
-            .request
-            .compare
-            .iter()
-            .any(|it| single_key(&range) == Some(&it.key) && it.range_end.is_empty());
+        let is_compared =
+            |compare: &Compare| single_key(&range) == Some(&compare.key) && compare.range_end.is_empty();
+        self.has_reports |= !self.request.compare.iter().any(is_compared);
         let found = rows(self.view, scan).await?.into_iter().map(|row| (row.key.clone(), Some(row)));
         let changed = self.changed.iter().filter(|(key, _)| range.holds(key));
         let merged = BTreeMap::from_iter(found.chain(changed.map(|(key, row)| (key.clone(), row.clone()))));
@@ -258,24 +268,35 @@ impl<'a> Branches<'a> {
             None if self.is_single() && !keeps => None,
             None => row(&**self.view, &put.key).await?,
         };
-        let (mut value, mut lease) = (put.value.clone(), put.lease);
+        let mut value = put.value.clone();
+        let mut lease = put.lease;
         if keeps {
             let before = before.as_ref().ok_or_else(errors::key_not_found)?;
-            value = if put.ignore_value { before.value.clone() } else { value };
-            lease = if put.ignore_lease { before.lease } else { lease };
+            if put.ignore_value {
+                value = before.value.clone();
+            }
+            if put.ignore_lease {
+                lease = before.lease;
+            }
             self.kept.push(put.key.clone());
         }
         if lease != 0 {
             self.leased.push((put.key.clone(), lease));
         }
         let (create_revision, version) =
-            before.as_ref().map_or((OWN, 1), |row| (row.create_revision, row.version + 1));
+            before.as_ref().map_or((UNKNOWN_YET, 1), |row| (row.create_revision, row.version + 1));
         self.batch.put_content(&put.key, value.clone(), Expiry::Never);
         self.has_writes = true;
-        let row =
-            KeyValue { key: put.key.clone(), value, create_revision, mod_revision: OWN, version, lease };
+        let row = KeyValue {
+            key: put.key.clone(),
+            value,
+            create_revision,
+            mod_revision: UNKNOWN_YET,
+            version,
+            lease,
+        };
         self.changed.insert(put.key.clone(), Some(row));
-        Ok(PutResponse { header: None, prev_kv: before.filter(|_| put.prev_kv) })
+        Ok(PutResponse { header: None, prev_kv: if put.prev_kv { before } else { None } })
     }
 
     async fn delete(&mut self, delete: &DeleteRangeRequest) -> Result<DeleteRangeResponse, Status> {
@@ -288,7 +309,7 @@ impl<'a> Branches<'a> {
             // The commit counts them, however many there are.
             self.has_writes =
                 stream_rows(Arc::clone(self.view), Scan::keys(range)).try_next().await?.is_some();
-            return Ok(DeleteRangeResponse { header: None, deleted: OWN, prev_kvs: Vec::new() });
+            return Ok(DeleteRangeResponse { header: None, deleted: UNKNOWN_YET, prev_kvs: Vec::new() });
         }
         let rows = self.rows(if delete.prev_kv { Scan::new(range) } else { Scan::keys(range) }).await?;
         self.changed.extend(rows.iter().map(|row| (row.key.clone(), None)));
@@ -302,32 +323,20 @@ impl<'a> Branches<'a> {
     }
 }
 
+/// Whether a comparison holds for a row. An operand that does not fit the target counts as 0 or as empty.
 fn holds(compare: &Compare, row: &KeyValue) -> bool {
-    use compare::{CompareTarget as Target, TargetUnion as Given};
-    let number = |given: Option<i64>, actual: i64| actual.cmp(&given.unwrap_or(0));
-    let given = compare.target_union.as_ref();
-    let order = match compare.target() {
-        Target::Version => number(
-            given.and_then(|given| if let Given::Version(it) = given { Some(*it) } else { None }),
-            row.version,
-        ),
-        Target::Create => number(
-            given.and_then(|given| if let Given::CreateRevision(it) = given { Some(*it) } else { None }),
-            row.create_revision,
-        ),
-        Target::Mod => number(
-            given.and_then(|given| if let Given::ModRevision(it) = given { Some(*it) } else { None }),
-            row.mod_revision,
-        ),
-        Target::Lease => number(
-            given.and_then(|given| if let Given::Lease(it) = given { Some(*it) } else { None }),
-            row.lease,
-        ),
-        Target::Value => {
-            let value =
-                given.and_then(|given| if let Given::Value(it) = given { Some(&it[..]) } else { None });
-            row.value[..].cmp(value.unwrap_or_default())
-        }
+    use compare::{CompareTarget as Target, TargetUnion as Operand};
+    let order = match (compare.target(), &compare.target_union) {
+        (Target::Version, Some(Operand::Version(version))) => row.version.cmp(version),
+        (Target::Version, _) => row.version.cmp(&0),
+        (Target::Create, Some(Operand::CreateRevision(revision))) => row.create_revision.cmp(revision),
+        (Target::Create, _) => row.create_revision.cmp(&0),
+        (Target::Mod, Some(Operand::ModRevision(revision))) => row.mod_revision.cmp(revision),
+        (Target::Mod, _) => row.mod_revision.cmp(&0),
+        (Target::Lease, Some(Operand::Lease(lease))) => row.lease.cmp(lease),
+        (Target::Lease, _) => row.lease.cmp(&0),
+        (Target::Value, Some(Operand::Value(value))) => row.value[..].cmp(&value[..]),
+        (Target::Value, _) => row.value[..].cmp(&[]),
     };
     match compare.result() {
         compare::CompareResult::Equal => order.is_eq(),
@@ -337,14 +346,16 @@ fn holds(compare: &Compare, row: &KeyValue) -> bool {
     }
 }
 
-/// Fills in the revision and the count of the commit.
-fn settle(response: &mut TxnResponse, caller: &Guest, committed: i64, deleted: u64) {
+/// Sets the headers, and replaces each [`UNKNOWN_YET`] by the revision `committed` or by the count `deleted`.
+fn fill_in_commit(response: &mut TxnResponse, caller: &Guest, committed: i64, deleted: u64) {
     let header = header(caller, committed);
     response.header.clone_from(&header);
-    let known = |row: &mut KeyValue| {
-        for revision in [&mut row.create_revision, &mut row.mod_revision] {
-            if *revision == OWN {
-                *revision = committed;
+    let fill_in_revisions = |rows: &mut [KeyValue]| {
+        for row in rows {
+            for revision in [&mut row.create_revision, &mut row.mod_revision] {
+                if *revision == UNKNOWN_YET {
+                    *revision = committed;
+                }
             }
         }
     };
@@ -352,20 +363,20 @@ fn settle(response: &mut TxnResponse, caller: &Guest, committed: i64, deleted: u
         match &mut operation.response {
             Some(Answer::ResponseRange(range)) => {
                 range.header.clone_from(&header);
-                range.kvs.iter_mut().for_each(known);
+                fill_in_revisions(&mut range.kvs);
             }
             Some(Answer::ResponsePut(put)) => {
                 put.header.clone_from(&header);
-                put.prev_kv.iter_mut().for_each(known);
+                fill_in_revisions(put.prev_kv.as_mut_slice());
             }
             Some(Answer::ResponseDeleteRange(delete)) => {
                 delete.header.clone_from(&header);
-                if delete.deleted == OWN {
+                if delete.deleted == UNKNOWN_YET {
                     delete.deleted = i64::try_from(deleted).unwrap_or(i64::MAX);
                 }
-                delete.prev_kvs.iter_mut().for_each(known);
+                fill_in_revisions(&mut delete.prev_kvs);
             }
-            Some(Answer::ResponseTxn(inner)) => settle(inner, caller, committed, deleted),
+            Some(Answer::ResponseTxn(inner)) => fill_in_commit(inner, caller, committed, deleted),
             None => {}
         }
     }

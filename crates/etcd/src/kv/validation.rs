@@ -21,23 +21,29 @@ fn check_parts(request: &TxnRequest, operations_max: usize) -> Result<(), Status
     let longest = request.compare.len().max(request.success.len()).max(request.failure.len());
     let left = operations_max.checked_sub(longest).ok_or_else(errors::too_many_operations)?;
     let has_key = |key: &Bytes| if key.is_empty() { Err(errors::no_key()) } else { Ok(()) };
-    request.compare.iter().try_for_each(|compare| {
+    for compare in &request.compare {
         has_key(&compare.key)?;
         check_enum::<CompareResult>("result", compare.result)?;
-        check_enum::<CompareTarget>("target", compare.target)
-    })?;
-    request.success.iter().chain(&request.failure).try_for_each(|operation| match &operation.request {
-        Some(Op::RequestRange(range)) => has_key(&range.key),
-        Some(Op::RequestDeleteRange(delete)) => has_key(&delete.key),
-        Some(Op::RequestPut(put)) if put.key.is_empty() => Err(errors::no_key()),
-        Some(Op::RequestPut(put)) if put.ignore_value && !put.value.is_empty() => {
-            Err(errors::value_provided())
+        check_enum::<CompareTarget>("target", compare.target)?;
+    }
+    for operation in request.success.iter().chain(&request.failure) {
+        match &operation.request {
+            Some(Op::RequestRange(range)) => has_key(&range.key)?,
+            Some(Op::RequestDeleteRange(delete)) => has_key(&delete.key)?,
+            Some(Op::RequestPut(put)) => {
+                has_key(&put.key)?;
+                if put.ignore_value && !put.value.is_empty() {
+                    return Err(errors::value_provided());
+                }
+                if put.ignore_lease && put.lease != 0 {
+                    return Err(errors::lease_provided());
+                }
+            }
+            Some(Op::RequestTxn(inner)) => check_parts(inner, left)?,
+            None => return Err(errors::key_not_found()),
         }
-        Some(Op::RequestPut(put)) if put.ignore_lease && put.lease != 0 => Err(errors::lease_provided()),
-        Some(Op::RequestPut(_)) => Ok(()),
-        Some(Op::RequestTxn(inner)) => check_parts(inner, left),
-        None => Err(errors::key_not_found()),
-    })
+    }
+    Ok(())
 }
 
 /// etcd accepts an unknown number and then compares nothing, so the condition would guard no write.
@@ -55,17 +61,22 @@ struct Writes<'r> {
 }
 
 impl<'r> Writes<'r> {
-    /// Only one of the two branches runs, so they may write the same keys.
+    /// The writes of both branches of a transaction. Only one branch runs, so they may write the same keys.
     fn of_either(request: &'r TxnRequest) -> Result<Self, Status> {
-        let (mut writes, other) = (Self::of(&request.success)?, Self::of(&request.failure)?);
+        let mut writes = Self::of(&request.success)?;
+        let other = Self::of(&request.failure)?;
         writes.puts.extend(other.puts);
         writes.deletes.extend(other.deletes);
         Ok(writes)
     }
 
+    /// The writes of one branch. Fails if the branch puts a key twice, or both puts and deletes it.
+    ///
     /// etcd compares the puts of a nested transaction with the deletes of earlier siblings only.
     fn of(branch: &'r [RequestOp]) -> Result<Self, Status> {
-        let (mut writes, mut nested, mut puts) = (Self::default(), Vec::new(), Vec::new());
+        let mut writes = Self::default();
+        let mut nested = Vec::new();
+        let mut puts = Vec::new();
         for operation in branch.iter().filter_map(|operation| operation.request.as_ref()) {
             match operation {
                 Op::RequestDeleteRange(delete) => writes.deletes.push(delete),
@@ -75,10 +86,14 @@ impl<'r> Writes<'r> {
             }
         }
         for inner in nested {
-            inner.puts.into_iter().try_for_each(|key| writes.put(key))?;
+            for key in inner.puts {
+                writes.put(key)?;
+            }
             writes.deletes.extend(inner.deletes);
         }
-        puts.into_iter().try_for_each(|key| writes.put(key))?;
+        for key in puts {
+            writes.put(key)?;
+        }
         Ok(writes)
     }
 
@@ -87,6 +102,10 @@ impl<'r> Writes<'r> {
             true => delete.key == key,
             false => (&delete.key..&delete.range_end).contains(&key),
         });
-        if is_deleted || !self.puts.insert(key) { Err(errors::duplicate_key()) } else { Ok(()) }
+        if is_deleted {
+            return Err(errors::duplicate_key());
+        }
+        let is_new = self.puts.insert(key);
+        if is_new { Ok(()) } else { Err(errors::duplicate_key()) }
     }
 }

@@ -51,6 +51,10 @@ pub(super) struct Deadlines {
     expiries: JoinSet<(i64, Lease, Result<()>)>,
 }
 
+fn no_longer_lessor() -> Error {
+    Error::new(ErrorKind::Conflict, "this node is no longer the lessor")
+}
+
 impl Deadlines {
     /// Makes this node the lessor, unless another node has replaced the record with the version `seen`.
     pub(super) async fn take_over(records: Arc<dyn Keyspace>, node: u32, seen: Option<u64>) -> Result<Self> {
@@ -63,8 +67,16 @@ impl Deadlines {
             .put(LESSOR, i64::from(node).to_be_bytes());
         let epoch = records.commit(batch).await?.sequence;
         let view = records.view(At::NOW).await?;
-        let (changed, leases, by_deadline, ending, expiries) = Default::default();
-        let mut deadlines = Self { records, epoch, changes, changed, leases, by_deadline, ending, expiries };
+        let mut deadlines = Self {
+            records,
+            epoch,
+            changes,
+            changed: HashMap::new(),
+            leases: HashMap::new(),
+            by_deadline: BTreeSet::new(),
+            ending: HashSet::new(),
+            expiries: JoinSet::new(),
+        };
         deadlines.load(&*view, ids(&*view, LEASES).await?).await?;
         // Version 0.1.0 lets the record of a lease expire before its keys.
         for id in ids(&*view, LISTINGS).await? {
@@ -76,12 +88,11 @@ impl Deadlines {
 
     /// Learns the grants and revocations up to a view. Fails if this node is no longer the lessor.
     pub(super) async fn follow(&mut self, view: &dyn View) -> Result<()> {
-        let replaced = || Error::new(ErrorKind::Conflict, "this node is no longer the lessor");
         if written(view, LESSOR).await? != self.epoch {
-            return Err(replaced());
+            return Err(no_longer_lessor());
         }
-        while let Some(event) = self.next_change(view.sequence()).await {
-            match event.ok_or_else(replaced)?? {
+        while let Some(event) = self.next_change(view.sequence()).await? {
+            match event {
                 Event::Commit(commit) => {
                     let ids = commit.changes.iter().filter_map(|change| id(&change.key[1..]));
                     self.changed.extend(ids.map(|id| (id, commit.sequence)));
@@ -100,15 +111,18 @@ impl Deadlines {
         self.load(view, ids).await
     }
 
-    /// The next item of the watch. `None` if it has passed the commit `last`, and has no item at hand.
-    async fn next_change(&mut self, last: u64) -> Option<Option<Result<Event>>> {
+    /// The next event of the watch. `None` if the watch has passed the commit `last`, and has no event at hand.
+    async fn next_change(&mut self, last: u64) -> Result<Option<Event>> {
         poll_fn(|context| match self.changes.poll_next_unpin(context) {
-            Poll::Pending if self.changes.resume_at() > last => Poll::Ready(None),
-            item => item.map(Some),
+            Poll::Pending if self.changes.resume_at() > last => Poll::Ready(Ok(None)),
+            Poll::Pending => Poll::Pending,
+            Poll::Ready(None) => Poll::Ready(Err(no_longer_lessor())),
+            Poll::Ready(Some(event)) => Poll::Ready(event.map(Some)),
         })
         .await
     }
 
+    /// Reads the records of these leases. Each lease that exists gets its whole time to live.
     async fn load(&mut self, view: &dyn View, ids: Vec<i64>) -> Result<()> {
         let mut persist = Batch::new();
         for id in ids {
@@ -123,14 +137,8 @@ impl Deadlines {
                 persist.set_expiry(record(id), Expiry::Never);
             }
             let time_to_live = Duration::from_secs(Granted::decode(&value).seconds);
-            self.set(
-                id,
-                Some(Lease {
-                    time_to_live,
-                    deadline: Instant::now() + time_to_live,
-                    sequence: Some(info.sequence),
-                }),
-            );
+            let deadline = Instant::now() + time_to_live;
+            self.set(id, Some(Lease { time_to_live, deadline, sequence: Some(info.sequence) }));
         }
         if !persist.is_empty() {
             self.records.commit(persist).await?;
@@ -140,20 +148,21 @@ impl Deadlines {
 
     fn expire_if_unknown(&mut self, id: i64) {
         if !self.leases.contains_key(&id) {
-            self.set(
-                id,
-                Some(Lease { time_to_live: Duration::ZERO, deadline: Instant::now(), sequence: None }),
-            );
+            let due_now = Lease { time_to_live: Duration::ZERO, deadline: Instant::now(), sequence: None };
+            self.set(id, Some(due_now));
         }
     }
 
+    /// Replaces a lease, or forgets it with `None`, and keeps `by_deadline` in step.
     fn set(&mut self, id: i64, lease: Option<Lease>) {
         if let Some(old) = self.leases.remove(&id) {
             self.by_deadline.remove(&(old.deadline, id));
         }
-        let living = lease.filter(|lease| !self.ending.contains(&(id, lease.sequence)));
-        self.by_deadline.extend(living.map(|lease| (lease.deadline, id)));
-        self.leases.extend(lease.map(|lease| (id, lease)));
+        let Some(lease) = lease else { return };
+        if !self.ending.contains(&(id, lease.sequence)) {
+            self.by_deadline.insert((lease.deadline, id));
+        }
+        self.leases.insert(id, lease);
     }
 
     /// Gives every lease its whole time to live after an outage.
@@ -161,7 +170,9 @@ impl Deadlines {
         self.extend(|lease| lease.time_to_live);
     }
 
-    /// The same after a pause of the lessor. If the commit of a large expiry may have caused it, the clients have
+    /// Extends every lease after a pause of the lessor, normally by its whole time to live.
+    ///
+    /// If the commit of a large expiry may have caused the pause, the clients have
     /// kept their connections, and only their waiting renewals need time.
     pub(super) fn extend_after_stall(&mut self) {
         if self.ending.is_empty() { self.extend_all() } else { self.extend(|_| Duration::ZERO) }
@@ -176,8 +187,8 @@ impl Deadlines {
 
     /// The remaining seconds of a lease, after a renewal if `renews`; `None` if there is no such lease.
     pub(super) fn remaining(&mut self, id: i64, renews: bool) -> Option<u64> {
-        let (mut lease, now) =
-            (*self.leases.get(&id).filter(|lease| lease.sequence.is_some())?, Instant::now());
+        let mut lease = *self.leases.get(&id).filter(|lease| lease.sequence.is_some())?;
+        let now = Instant::now();
         if self.ending.contains(&(id, lease.sequence)) {
             return Some(0);
         }
@@ -198,7 +209,8 @@ impl Deadlines {
         while self.is_any_due(now)
             && let Some((_, id)) = self.by_deadline.pop_first()
         {
-            let (lease, records) = (self.leases[&id], Arc::clone(&self.records));
+            let lease = self.leases[&id];
+            let records = Arc::clone(&self.records);
             let expected = [(LESSOR.into(), self.epoch), (record(id), lease.sequence)];
             self.ending.insert((id, lease.sequence));
             self.expiries.spawn(async move { (id, lease, revoke(&records, id, &expected).await) });

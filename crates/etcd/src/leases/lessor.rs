@@ -42,13 +42,13 @@ pub(crate) struct Remaining {
     pub(super) seconds: Vec<i64>,
 }
 
-type Waiting = (Query, oneshot::Sender<Remaining>);
+type WaitingQuery = (Query, oneshot::Sender<Remaining>);
 
 /// The queue of queries for this node.
 #[derive(Debug)]
 pub(crate) struct Lessor {
-    sender: mpsc::Sender<Waiting>,
-    receiver: Mutex<mpsc::Receiver<Waiting>>,
+    sender: mpsc::Sender<WaitingQuery>,
+    receiver: Mutex<mpsc::Receiver<WaitingQuery>>,
 }
 
 impl Lessor {
@@ -69,13 +69,12 @@ impl Lessor {
 pub(super) async fn ask(member: &Member, query: Query) -> std::result::Result<Remaining, Status> {
     let asking = async {
         while !query.ids.is_empty() {
-            let answer = match recorded(member).await.map_err(errors::of)?.and_then(|(node, _)| node) {
-                Some(node) if node != member.id() => member
-                    .ask(node, Some(query.clone()))
-                    .await
-                    .ok()
-                    .flatten()
-                    .and_then(|answer| answer.leases),
+            let lessor = recorded(member).await.map_err(errors::of)?.and_then(|record| record.node);
+            let answer = match lessor {
+                Some(node) if node != member.id() => match member.ask(node, Some(query.clone())).await {
+                    Ok(Some(answer)) => answer.leases,
+                    Ok(None) | Err(_) => None,
+                },
                 _ => member.lessor.answer(query.clone()).await,
             };
             match answer {
@@ -88,11 +87,19 @@ pub(super) async fn ask(member: &Member, query: Query) -> std::result::Result<Re
     timeout(QUERY_MAX, asking).await.map_err(|_| errors::timed_out())?
 }
 
-/// The lessor and the version of its record, as far as this node knows; `None` before the first lease.
-async fn recorded(member: &Member) -> Result<Option<(Option<u32>, Option<u64>)>> {
+/// The record that names the lessor. Both fields are `None` until the first node takes over.
+struct LessorRecord {
+    node: Option<u32>,
+    /// The commit that wrote the record.
+    version: Option<u64>,
+}
+
+/// The record of the lessor, as far as this node knows it; `None` before the first lease.
+async fn recorded(member: &Member) -> Result<Option<LessorRecord>> {
     let Some(leases) = present(&*member.keys, Consistency::Eventual).await? else { return Ok(None) };
     let (value, info) = leases.entry(Lookup::Key(LESSOR)).await?.unzip();
-    Ok(Some((value.and_then(|value| id(&value)?.try_into().ok()), info.map(|info| info.sequence))))
+    let node = value.and_then(|value| id(&value)?.try_into().ok());
+    Ok(Some(LessorRecord { node, version: info.map(|info| info.sequence) }))
 }
 
 /// Runs as long as the node.
@@ -108,9 +115,11 @@ pub(crate) async fn run(member: &Member) {
     }
 }
 
-async fn serve_if_needed(member: &Member, queries: &mut mpsc::Receiver<Waiting>) -> Result<()> {
-    let Some((lessor, seen)) = recorded(member).await? else { return Ok(()) };
-    let (me, Some(leader)) = (member.id(), member.trusted.complete_status().leader_id) else { return Ok(()) };
+/// Becomes the lessor if this node leads, or if the leader does not serve etcd and no other lessor answers.
+async fn serve_if_needed(member: &Member, queries: &mut mpsc::Receiver<WaitingQuery>) -> Result<()> {
+    let Some(LessorRecord { node: lessor, version }) = recorded(member).await? else { return Ok(()) };
+    let me = member.id();
+    let Some(leader) = member.trusted.complete_status().leader_id else { return Ok(()) };
     if leader != me {
         if !matches!(member.ask(leader, None).await, Ok(None)) {
             return Ok(());
@@ -121,16 +130,20 @@ async fn serve_if_needed(member: &Member, queries: &mut mpsc::Receiver<Waiting>)
             return Ok(());
         }
     }
-    serve(member, Deadlines::take_over(member.trusted.keyspace_of(NAMESPACE), me, seen).await?, queries).await
+    let deadlines = Deadlines::take_over(member.trusted.keyspace_of(NAMESPACE), me, version).await?;
+    serve(member, deadlines, queries).await
 }
 
+/// Answers queries and expires leases, until an error ends the time of this node as the lessor.
 async fn serve(
     member: &Member,
     mut deadlines: Deadlines,
-    queries: &mut mpsc::Receiver<Waiting>,
+    queries: &mut mpsc::Receiver<WaitingQuery>,
 ) -> Result<()> {
-    let (records, mut has_leader) = (member.trusted.keyspace_of(NAMESPACE), member.has_leader.subscribe());
-    let (mut term, mut waiting) = (member.trusted.complete_status().term, Vec::new());
+    let records = member.trusted.keyspace_of(NAMESPACE);
+    let mut has_leader = member.has_leader.subscribe();
+    let mut term = member.trusted.complete_status().term;
+    let mut waiting = Vec::new();
     // The set ends its task when this node is no longer the lessor.
     let mut sweeper = JoinSet::new();
     sweeper.spawn(sweep(member.trusted.keyspace_of(NAMESPACE)));
@@ -149,7 +162,9 @@ async fn serve(
         let view = records.view(At::Now(consistency)).await?;
         deadlines.follow(&*view).await?;
         let had_outage = has_leader.borrow_and_update().has_changed();
-        if std::mem::replace(&mut term, member.trusted.complete_status().term) != term || had_outage {
+        let previous_term = term;
+        term = member.trusted.complete_status().term;
+        if term != previous_term || had_outage {
             deadlines.extend_all();
         } else if now.elapsed() > STALL_MAX {
             deadlines.extend_after_stall();

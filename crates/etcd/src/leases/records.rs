@@ -23,6 +23,8 @@ pub const NAMESPACE: &str = "etcd-leases";
 pub(super) const LEASES: &str = "l";
 pub(super) const LISTINGS: &str = "a";
 pub(super) const LESSOR: &[u8] = b"n";
+/// The bytes of a letter and an id, with which the key of a lease or of a listing begins.
+const ID_END: usize = 9;
 /// Each key counts this many bytes more against the limit of a listing.
 const KEY_OVERHEAD: usize = 32;
 
@@ -125,11 +127,12 @@ pub(super) async fn attachments(
     listings: KeyRange,
     bytes_max: usize,
 ) -> Result<(Vec<Attachment>, bool)> {
-    let (mut found, mut bytes) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut bytes = 0;
     let keys = leases.namespace("").await?.expect("every store has a main keyspace");
     let mut rows = leases.scan(Scan::keys(listings));
     while let Some(row) = rows.try_next().await? {
-        let key = row.key.slice(row.key.len().min(9)..);
+        let key = row.key.slice(row.key.len().min(ID_END)..);
         bytes += key.len() + KEY_OVERHEAD;
         if bytes > bytes_max {
             return Ok((found, false));
@@ -144,10 +147,14 @@ pub(super) async fn attachments(
 
 /// The ids in the records with this first letter, each once.
 pub(super) async fn ids(leases: &dyn View, letter: &str) -> Result<Vec<i64>> {
-    let (mut ids, mut range) = (Vec::new(), KeyRange::prefix(letter));
+    let mut ids = Vec::new();
+    let mut range = KeyRange::prefix(letter);
     while let Some(row) = leases.scan(Scan { limit: 1, ..Scan::keys(range.clone()) }).try_next().await? {
-        ids.extend(row.key.get(1..9).and_then(id));
-        let Bound::Excluded(next) = KeyRange::prefix(&row.key[..row.key.len().min(9)]).end else { break };
+        ids.extend(row.key.get(1..ID_END).and_then(id));
+        // Skip the other records with this id.
+        let Bound::Excluded(next) = KeyRange::prefix(&row.key[..row.key.len().min(ID_END)]).end else {
+            break;
+        };
         range.start = Bound::Included(next);
         tokio::task::coop::consume_budget().await;
     }

@@ -15,7 +15,8 @@ use super::records::{Attachment, LISTINGS, attachment_key, attachments, listing,
 
 /// The most bytes of keys that disappear together with their lease.
 const REVOKED_BYTES_MAX: usize = 4 << 20;
-/// The same for a commit that need not be atomic. Other writes wait only briefly for it. The longest key fits.
+/// The most bytes of keys in a commit that need not be atomic. Other writes wait only briefly for such a commit.
+/// The longest key fits.
 const PAGE_BYTES_MAX: usize = 128 << 10;
 /// The pause between two sweeps, and after each attachment that a sweep keeps. So a sweep takes a small and
 /// constant share of a processor, beyond its deletes.
@@ -27,8 +28,11 @@ type Expected<'e> = &'e [(Bytes, Option<u64>)];
 
 /// Deletes a lease and its keys.
 pub(super) async fn revoke(records: &Arc<dyn Keyspace>, id: i64, expected: Expected<'_>) -> Result<()> {
-    let (begin, listings) = (|| Transaction::begin(Arc::clone(records)), KeyRange::prefix(listing(id, b"")));
-    let (mut transaction, mut has_range_conditions, mut is_swept) = (begin().await?, true, false);
+    let begin = || Transaction::begin(Arc::clone(records));
+    let listings = KeyRange::prefix(listing(id, b""));
+    let mut transaction = begin().await?;
+    let mut has_range_conditions = true;
+    let mut next_removal = Removal::StaleAttachments;
     loop {
         let leases = Arc::clone(transaction.view());
         let (found, is_complete) = attachments(&*leases, listings.clone(), REVOKED_BYTES_MAX).await?;
@@ -36,9 +40,10 @@ pub(super) async fn revoke(records: &Arc<dyn Keyspace>, id: i64, expected: Expec
         let Some(batch) = deletion(&*leases, deleted, expected).await? else { return Ok(()) };
         if !is_complete {
             // The keys may fit into one commit once the stale attachments are gone.
-            let (mut rest, with_keys) = (listings.clone(), std::mem::replace(&mut is_swept, true));
+            let mut rest = listings.clone();
             drop((transaction, leases));
-            while delete_page(records, &mut rest, with_keys, expected).await?.has_more {}
+            while delete_page(records, &mut rest, next_removal, expected).await?.has_more {}
+            next_removal = Removal::AllWithKeys;
             transaction = begin().await?;
             continue;
         }
@@ -54,8 +59,9 @@ pub(super) async fn revoke(records: &Arc<dyn Keyspace>, id: i64, expected: Expec
             Err(error)
                 if error.kind() == ErrorKind::Unsupported
                     && !error.is_outcome_unknown()
-                    && std::mem::take(&mut has_range_conditions) =>
+                    && has_range_conditions =>
             {
+                has_range_conditions = false;
                 begin().await?
             }
             Err(error) => return Err(error),
@@ -68,11 +74,14 @@ pub(super) async fn sweep(records: Arc<dyn Keyspace>) {
     let mut swept = None;
     loop {
         sleep(SWEEP_PAUSE).await;
-        let (mut rest, newest) = (KeyRange::prefix(LISTINGS), Some(records.sequence_seen()));
+        let mut rest = KeyRange::prefix(LISTINGS);
+        let newest = Some(records.sequence_seen());
         while swept != newest {
-            match delete_page(&records, &mut rest, false, &[]).await {
+            match delete_page(&records, &mut rest, Removal::StaleAttachments, &[]).await {
                 Ok(page) => {
-                    swept = if page.has_more { swept } else { newest };
+                    if !page.has_more {
+                        swept = newest;
+                    }
                     sleep(SWEEP_PAUSE_PER_KEY * page.kept).await;
                 }
                 // The lessor reports an outage itself.
@@ -86,6 +95,15 @@ pub(super) async fn sweep(records: Arc<dyn Keyspace>) {
     }
 }
 
+/// The records that [`delete_page`] deletes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Removal {
+    /// The attachments of keys that have left their lease.
+    StaleAttachments,
+    /// All attachments, and the keys that they hold.
+    AllWithKeys,
+}
+
 #[derive(Default)]
 struct Page {
     /// The attachments that stay.
@@ -93,11 +111,11 @@ struct Page {
     has_more: bool,
 }
 
-/// Deletes the stale attachments at the start of `rest`, or all of them with their keys, and moves the start.
+/// Deletes one page of attachments at the start of `rest`, and moves the start behind that page.
 async fn delete_page(
     records: &Arc<dyn Keyspace>,
     rest: &mut KeyRange,
-    with_keys: bool,
+    removal: Removal,
     expected: Expected<'_>,
 ) -> Result<Page> {
     let mut transaction = Transaction::begin_with(Arc::clone(records), Consistency::Eventual).await?;
@@ -105,9 +123,12 @@ async fn delete_page(
         let leases = Arc::clone(transaction.view());
         let (mut found, is_complete) = attachments(&*leases, rest.clone(), PAGE_BYTES_MAX).await?;
         let Some(last) = found.last().map(|it| it.listing.clone()) else { return Ok(Page::default()) };
-        let kept = found.extract_if(.., |it| it.is_held && !with_keys).map(|_| 1).sum();
+        let stays = |attachment: &mut Attachment| attachment.is_held && removal == Removal::StaleAttachments;
+        let kept = found.extract_if(.., stays).map(|_| 1).sum();
         let Some(batch) = deletion(&*leases, &found, expected).await? else { return Ok(Page::default()) };
-        match if found.is_empty() { Ok(()) } else { transaction.commit_with(batch).await.map(drop) } {
+        let committed =
+            if found.is_empty() { Ok(()) } else { transaction.commit_with(batch).await.map(drop) };
+        match committed {
             Ok(()) => {
                 rest.pass(last, false);
                 return Ok(Page { kept, has_more: !is_complete });

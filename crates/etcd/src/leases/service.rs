@@ -23,18 +23,29 @@ use crate::wire::{
 /// The most renewals of a stream in one query.
 const RENEWALS_MAX: usize = 4_096;
 
-/// The prefix of the client's keys. Refuses a client that may not read them, or not write them if it `writes`.
-fn prefix_of(caller: &Guest, writes: bool) -> Result<Bytes, Status> {
+/// The right that a call needs on all keys of its client.
+#[derive(Clone, Copy)]
+enum Right {
+    Read,
+    ReadAndWrite,
+}
+
+/// The prefix of the client's keys. Refuses a client that lacks `right` on them.
+fn prefix_of(caller: &Guest, right: Right) -> Result<Bytes, Status> {
     let prefix = caller.readable_prefix("").map_err(errors::of)?.unwrap_or_default();
     let keys = [KeyRange::prefix(&prefix)];
-    if writes { caller.may_update("", keys) } else { caller.may_read("", keys) }.map_err(errors::of)?;
+    let permitted = match right {
+        Right::Read => caller.may_read("", keys),
+        Right::ReadAndWrite => caller.may_update("", keys),
+    };
+    permitted.map_err(errors::of)?;
     Ok(prefix)
 }
 
-/// The same for a call of this service, which counts against the token's rate.
-fn admit(caller: &Guest, writes: bool) -> Result<Bytes, Status> {
+/// Counts a call of this service against the token's rate, checks `right`, and returns the prefix of the client.
+fn admit(caller: &Guest, right: Right) -> Result<Bytes, Status> {
     caller.may_call().map_err(errors::of)?;
-    prefix_of(caller, writes)
+    prefix_of(caller, right)
 }
 
 /// A lease, if a client with this prefix may find it.
@@ -42,6 +53,12 @@ async fn find(leases: Option<&dyn View>, prefix: &[u8], id: i64) -> Result<Optio
     let Some(leases) = leases else { return Ok(None) };
     let value = leases.get(Lookup::Key(&record(id))).await.map_err(errors::of)?;
     Ok(value.as_ref().map(Granted::decode).filter(|lease| lease.prefix.starts_with(prefix)))
+}
+
+/// A random positive id for a lease.
+fn random_id() -> Result<i64, Status> {
+    let random = getrandom::u64().map_err(|error| Status::internal(error.to_string()))?;
+    Ok((random >> 1).max(1).cast_signed())
 }
 
 /// Attaches keys to leases in the commit that writes them.
@@ -53,7 +70,8 @@ pub(crate) async fn attach(
 ) -> Result<(), Status> {
     for (key, id) in leased {
         let leases = view.namespace(NAMESPACE).await.map_err(errors::of)?;
-        find(leases.as_deref(), &prefix_of(caller, true)?, *id).await?.ok_or_else(errors::lease_not_found)?;
+        let prefix = prefix_of(caller, Right::ReadAndWrite)?;
+        find(leases.as_deref(), &prefix, *id).await?.ok_or_else(errors::lease_not_found)?;
         records::attach(batch, key, *id);
     }
     Ok(())
@@ -67,23 +85,20 @@ impl Lease for Session {
     ) -> Result<Response<LeaseGrantResponse>, Status> {
         let caller = self.caller(&request).await?;
         let LeaseGrantRequest { ttl, id: wanted } = request.into_inner();
-        let granted = Granted { seconds: ttl.max(1).cast_unsigned(), prefix: admit(&caller, true)? };
+        let granted =
+            Granted { seconds: ttl.max(1).cast_unsigned(), prefix: admit(&caller, Right::ReadAndWrite)? };
         if granted.seconds > SECONDS_MAX {
             return Err(errors::lease_too_long());
         }
         let keys = &self.member.keys;
         keys.namespace(NAMESPACE, true).await.map_err(errors::of)?;
         loop {
-            let id = match wanted {
-                0 => (getrandom::u64().map_err(|error| Status::internal(error.to_string()))? >> 1)
-                    .max(1)
-                    .cast_signed(),
-                id => id,
-            };
+            let id = if wanted == 0 { random_id()? } else { wanted };
             let mut batch = Batch::new();
             batch.in_namespace(NAMESPACE).when(record(id), Expect::Absent).put(record(id), granted.encode());
             if keys.commit(batch).await.map_err(errors::of)?.applied {
-                let (header, ttl) = (header_now(&caller), granted.seconds.cast_signed());
+                let header = header_now(&caller);
+                let ttl = granted.seconds.cast_signed();
                 return Ok(Response::new(LeaseGrantResponse { header, id, ttl, error: String::new() }));
             }
             if wanted != 0 {
@@ -97,7 +112,8 @@ impl Lease for Session {
         request: Request<LeaseRevokeRequest>,
     ) -> Result<Response<LeaseRevokeResponse>, Status> {
         let caller = self.caller(&request).await?;
-        let (id, prefix) = (request.get_ref().id, admit(&caller, true)?);
+        let id = request.get_ref().id;
+        let prefix = admit(&caller, Right::ReadAndWrite)?;
         find(self.leases().await?.as_deref(), &prefix, id).await?.ok_or_else(errors::lease_not_found)?;
         revoke(&self.member.trusted.keyspace_of(NAMESPACE), id, &[]).await.map_err(errors::of)?;
         Ok(Response::new(LeaseRevokeResponse { header: header_now(&caller) }))
@@ -110,9 +126,11 @@ impl Lease for Session {
         request: Request<Streaming<LeaseKeepAliveRequest>>,
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
         let (metadata, _, requests) = request.into_parts();
-        let (caller, session) = (self.admit(&metadata).await?, self.clone());
+        let caller = self.admit(&metadata).await?;
+        let session = self.clone();
         let answers = requests.map_ok(|request| request.id).ready_chunks(RENEWALS_MAX).then(move |ids| {
-            let (caller, session) = (caller.clone(), session.clone());
+            let caller = caller.clone();
+            let session = session.clone();
             async move { session.renew(&caller, Result::from_iter(ids)?).await }
         });
         self.stream(&metadata, answers.map_ok(|answers| stream::iter(answers).map(Ok)).try_flatten().boxed())
@@ -124,21 +142,25 @@ impl Lease for Session {
     ) -> Result<Response<LeaseTimeToLiveResponse>, Status> {
         let caller = self.caller(&request).await?;
         let LeaseTimeToLiveRequest { id, keys: with_keys } = request.into_inner();
-        let (prefix, leases) = (admit(&caller, false)?, self.leases().await?);
+        let prefix = admit(&caller, Right::Read)?;
+        let leases = self.leases().await?;
         let mut response =
             LeaseTimeToLiveResponse { header: header_now(&caller), id, ttl: -1, ..Default::default() };
         if let Some(granted) = find(leases.as_deref(), &prefix, id).await?
             && let [ttl @ 0..=i64::MAX] =
                 ask(&self.member, Query { ids: vec![id], renews: false }).await?.seconds[..]
         {
-            (response.ttl, response.granted_ttl) = (ttl, granted.seconds.cast_signed());
-            if let Some(leases) = leases.filter(|_| with_keys) {
+            response.ttl = ttl;
+            response.granted_ttl = granted.seconds.cast_signed();
+            if with_keys && let Some(leases) = leases {
                 let listings = KeyRange::prefix(records::listing(id, b""));
                 let (found, _) =
                     records::attachments(&*leases, listings, usize::MAX).await.map_err(errors::of)?;
-                response.keys.extend(
-                    found.into_iter().filter(|it| it.is_held && it.key.starts_with(&prefix)).map(|it| it.key),
-                );
+                for attachment in found {
+                    if attachment.is_held && attachment.key.starts_with(&prefix) {
+                        response.keys.push(attachment.key);
+                    }
+                }
             }
         }
         Ok(Response::new(response))
@@ -149,10 +171,13 @@ impl Lease for Session {
         request: Request<LeaseLeasesRequest>,
     ) -> Result<Response<LeaseLeasesResponse>, Status> {
         let caller = self.caller(&request).await?;
-        let (prefix, mut leases) = (admit(&caller, false)?, Vec::new());
+        let prefix = admit(&caller, Right::Read)?;
+        let mut leases = Vec::new();
         if let Some(view) = self.leases().await? {
             for id in records::ids(&*view, LEASES).await.map_err(errors::of)? {
-                leases.extend(find(Some(&*view), &prefix, id).await?.map(|_| LeaseStatus { id }));
+                if find(Some(&*view), &prefix, id).await?.is_some() {
+                    leases.push(LeaseStatus { id });
+                }
             }
         }
         Ok(Response::new(LeaseLeasesResponse { header: header_now(&caller), leases }))
@@ -164,14 +189,19 @@ impl Session {
         present(&*self.member.keys, Consistency::Linearizable).await.map_err(errors::of)
     }
 
-    /// A time to live of 0 in an answer means that the lease is gone.
+    /// Renews the leases `asked`, and answers for each in order. A time to live of 0 means that the lease is gone.
     async fn renew(&self, caller: &Guest, asked: Vec<i64>) -> Result<Vec<LeaseKeepAliveResponse>, Status> {
-        let (prefix, leases, mut ids) = (admit(caller, true)?, self.leases().await?, Vec::new());
+        let prefix = admit(caller, Right::ReadAndWrite)?;
+        let leases = self.leases().await?;
+        let mut ids = Vec::new();
         for id in &asked {
-            ids.extend(find(leases.as_deref(), &prefix, *id).await?.map(|_| *id));
+            if find(leases.as_deref(), &prefix, *id).await?.is_some() {
+                ids.push(*id);
+            }
         }
         let remaining = ask(&self.member, Query { ids: ids.clone(), renews: true }).await?;
-        let (mut renewed, header) = (ids.into_iter().zip(remaining.seconds).peekable(), header_now(caller));
+        let mut renewed = ids.into_iter().zip(remaining.seconds).peekable();
+        let header = header_now(caller);
         let answers = asked.into_iter().map(|id| {
             let ttl = renewed.next_if(|(found, _)| *found == id).map_or(0, |(_, ttl)| ttl.max(0));
             LeaseKeepAliveResponse { header, id, ttl }

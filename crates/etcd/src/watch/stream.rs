@@ -25,8 +25,7 @@ use crate::ranges::range_of;
 use crate::revisions::Revisions;
 use crate::session::{Session, header};
 use crate::wire::{
-    KeyValue, WatchCreateRequest, WatchRequest, WatchResponse, watch_request::RequestUnion,
-    watch_server::Watch,
+    Event, WatchCreateRequest, WatchRequest, WatchResponse, watch_request::RequestUnion, watch_server::Watch,
 };
 
 /// The capacity of the queue of responses to the client.
@@ -56,8 +55,10 @@ impl Watch for Session {
     ) -> Result<Response<Self::WatchStream>, Status> {
         let (metadata, extensions, requests) = request.into_parts();
         let value_bytes_max = extensions.get::<ValueBytesMax>().map_or(usize::MAX, |limit| limit.0);
-        let (caller, keys) = (self.admit(&metadata).await?, Arc::clone(&self.member.keys));
-        let ((responses, sent), (queue, ready)) = (mpsc::channel(WAITING_MAX), mpsc::unbounded_channel());
+        let caller = self.admit(&metadata).await?;
+        let keys = Arc::clone(&self.member.keys);
+        let (responses, sent) = mpsc::channel(WAITING_MAX);
+        let (queue, ready) = mpsc::unbounded_channel();
         let mut stream =
             Watches { caller, keys, responses, queue, watchers: HashMap::new(), next_id: 0, value_bytes_max };
         tokio::spawn(async move {
@@ -75,10 +76,12 @@ impl Watch for Session {
     }
 }
 
+/// The watches of one stream.
 struct Watches {
     caller: Guest,
     keys: Arc<dyn Keyspace>,
     responses: mpsc::Sender<Result<WatchResponse, Status>>,
+    /// Takes the ids of the watches that may have new events.
     queue: mpsc::UnboundedSender<i64>,
     watchers: HashMap<i64, Watcher>,
     next_id: i64,
@@ -143,7 +146,8 @@ impl Watches {
             id => id,
         };
         let next_id = if request.watch_id == 0 { id + 1 } else { self.next_id };
-        let (range, now) = (range_of(&request.key, &request.range_end)?, self.now());
+        let range = range_of(&request.key, &request.range_end)?;
+        let now = self.now();
         let readiness = Readiness { id, is_queued: false.into(), queue: self.queue.clone() };
         let opened = match Watcher::open(&self.caller, request, range, now, readiness).await {
             Err(status) if !errors::is_compacted(&status) => return self.refuse(reason(status)?).await,
@@ -182,8 +186,8 @@ impl Watches {
         let mut response = WatchResponse { canceled: true, ..Default::default() };
         if errors::is_compacted(&status) {
             let log = self.keys.status(Consistency::Eventual).await.map_err(errors::of)?;
-            response.compact_revision = Revisions::of_node(&self.caller)
-                .revision(log.oldest_commit.max(log.oldest_view).unwrap_or(log.sequence));
+            let oldest = log.oldest_commit.max(log.oldest_view).unwrap_or(log.sequence);
+            response.compact_revision = Revisions::of_node(&self.caller).revision(oldest);
         } else {
             response.cancel_reason = reason(status)?;
         }
@@ -205,33 +209,49 @@ impl Watches {
     /// Sends the events of a watch up to the revision `last`.
     async fn report(&mut self, id: i64, last: i64) -> Result<(), Status> {
         while let Some(watcher) = self.watchers.get_mut(&id) {
-            let bytes_max = if watcher.request.fragment { FRAGMENT_BYTES_MAX } else { usize::MAX };
-            let (at, all) = match watcher.next(&self.caller, &*self.keys, last).await {
+            let may_fragment = watcher.request.fragment;
+            let (at, events) = match watcher.next(&self.caller, &*self.keys, last).await {
                 Ok(Some(next)) => next,
                 Ok(None) => break,
                 Err(status) => return self.fail(id, status).await,
             };
-            let lengths = all.iter().map(|event| prost::encoding::message::encoded_len(11, event));
-            let longest = if watcher.request.fragment { lengths.max().unwrap_or(0) } else { lengths.sum() };
-            let is_too_long = |row: &KeyValue| row.value.len() > self.value_bytes_max;
-            if longest > EVENTS_BYTES_MAX
-                || all.iter().any(|it| it.kv.iter().chain(&it.prev_kv).any(is_too_long))
-            {
+            if !self.can_send(&events, may_fragment) {
                 return self.fail(id, errors::events_too_large(at)).await;
             }
-            let (mut events, mut bytes) = (Vec::new(), 0);
-            for event in all {
-                bytes += event.encoded_len();
-                if bytes > bytes_max && !events.is_empty() {
-                    let events = std::mem::take(&mut events);
-                    self.send(id, at, WatchResponse { events, fragment: true, ..Default::default() }).await?;
-                    bytes = event.encoded_len();
-                }
-                events.push(event);
-            }
-            self.send(id, at, WatchResponse { events, ..Default::default() }).await?;
+            let bytes_max = if may_fragment { FRAGMENT_BYTES_MAX } else { usize::MAX };
+            self.send_in_fragments(id, at, events, bytes_max).await?;
         }
         Ok(())
+    }
+
+    /// Whether the events of one revision fit into messages, and none of their values is too long for this stream.
+    fn can_send(&self, events: &[Event], may_fragment: bool) -> bool {
+        let lengths = events.iter().map(|event| prost::encoding::message::encoded_len(11, event));
+        let longest_message = if may_fragment { lengths.max().unwrap_or(0) } else { lengths.sum() };
+        let mut rows = events.iter().flat_map(|event| event.kv.iter().chain(&event.prev_kv));
+        longest_message <= EVENTS_BYTES_MAX && rows.all(|row| row.value.len() <= self.value_bytes_max)
+    }
+
+    /// Sends the events of the revision `at`, in responses of up to `bytes_max` bytes or a single longer event.
+    async fn send_in_fragments(
+        &mut self,
+        id: i64,
+        at: i64,
+        all: Vec<Event>,
+        bytes_max: usize,
+    ) -> Result<(), Status> {
+        let mut events = Vec::new();
+        let mut bytes = 0;
+        for event in all {
+            bytes += event.encoded_len();
+            if bytes > bytes_max && !events.is_empty() {
+                let events = std::mem::take(&mut events);
+                self.send(id, at, WatchResponse { events, fragment: true, ..Default::default() }).await?;
+                bytes = event.encoded_len();
+            }
+            events.push(event);
+        }
+        self.send(id, at, WatchResponse { events, ..Default::default() }).await
     }
 
     async fn send(&mut self, watch_id: i64, at: i64, response: WatchResponse) -> Result<(), Status> {

@@ -52,7 +52,7 @@ pub(super) struct Watcher {
 }
 
 impl Watcher {
-    /// `now` is the current revision.
+    /// Opens a watch of `range`. `now` is the current revision.
     pub(super) async fn open(
         caller: &Guest,
         request: WatchCreateRequest,
@@ -131,11 +131,13 @@ impl Watcher {
         .await
     }
 
+    /// The next event of the log, which is opened again if its store was replaced.
     /// `None` if the watch has read all revisions up to `last`, and has no further event at hand.
     async fn read(&mut self, caller: &Guest, last: i64) -> Result<Option<keyspace::Event>, Status> {
         while self.peeked.is_none() {
             let polled = self.poll_log(last).await;
-            let (next, start) = (self.log.resume_at(), self.revisions.sequence(self.request.start_revision));
+            let next = self.log.resume_at();
+            let start = self.revisions.sequence(self.request.start_revision);
             let can_reopen =
                 |kind| kind == ErrorKind::Closed || (kind == ErrorKind::NotRetained && next < start);
             match polled {
@@ -162,6 +164,7 @@ impl Watcher {
         self.range.holds(key) && !self.request.filters.contains(&refused.into())
     }
 
+    /// Turns the changes of the revision `at` into the events that this watch reports.
     async fn events(
         &mut self,
         keys: &dyn Keyspace,
@@ -184,7 +187,8 @@ impl Watcher {
             }
         }
         for change in changes {
-            let (r#type, Change { key, value, .. }) = (kind(&change).into(), change);
+            let r#type = kind(&change).into();
+            let Change { key, value, .. } = change;
             let prev_kv = if let Some(before) = &before { row(&**before, &key).await? } else { None };
             let kv = match value {
                 None => deleted(key, at),
@@ -194,10 +198,9 @@ impl Watcher {
                         _ => row_without_value(&*view_at(keys, &present, at).await?, &key).await?,
                     };
                     // The same commit may have deleted the key again.
-                    KeyValue {
-                        value,
-                        ..found.unwrap_or(KeyValue { create_revision: at, version: 1, ..deleted(key, at) })
-                    }
+                    let row =
+                        found.unwrap_or(KeyValue { create_revision: at, version: 1, ..deleted(key, at) });
+                    KeyValue { value, ..row }
                 }
             };
             events.push(Event { r#type, kv: Some(kv), prev_kv });
@@ -218,7 +221,8 @@ async fn open_log(
     if revisions.is_lost(watch.start_revision) {
         return Err(errors::compacted());
     }
-    let (keys, start) = (caller.keyspace(), revisions.sequence(watch.start_revision));
+    let keys = caller.keyspace();
+    let start = revisions.sequence(watch.start_revision);
     loop {
         let request =
             keyspace::WatchRequest { filter: filter_of(range), from: Some(from), ..Default::default() };
