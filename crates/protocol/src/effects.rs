@@ -21,7 +21,11 @@ impl Effects for call::Kind {
             Self::Write(WriteRequest { write: Some(write), .. }) => write.visit(visitor),
             Self::Write(WriteRequest { write: None, .. }) => visitor(Effect::on_store(Action::Write)),
             Self::Get(get) => visitor(read(Target::Key(&get.key))),
-            Self::GetMulti(get) => get.keys.iter().for_each(|key| visitor(read(Target::Key(key)))),
+            Self::GetMulti(get) => {
+                for key in &get.keys {
+                    visitor(read(Target::Key(key)));
+                }
+            }
             Self::Range(range) => visitor(read(target_of(range.bounds.as_ref()))),
             Self::Describe(describe) => visitor(Effect::new(Action::Inspect, "", Target::Key(&describe.key))),
             // Clients that only write need the extent too. The reply counts only the keys that the token covers.
@@ -50,7 +54,11 @@ impl Effects for WithinRequest {
         let mut add = |action, target| visitor(Effect::new(action, &self.namespace, target));
         match &self.kind {
             Some(Read::Get(get)) => add(Action::Read, Target::Key(&get.key)),
-            Some(Read::GetMulti(get)) => get.keys.iter().for_each(|key| add(Action::Read, Target::Key(key))),
+            Some(Read::GetMulti(get)) => {
+                for key in &get.keys {
+                    add(Action::Read, Target::Key(key));
+                }
+            }
             Some(Read::Range(range)) => add(Action::Read, target_of(range.bounds.as_ref())),
             Some(Read::Describe(describe)) => add(Action::Inspect, Target::Key(&describe.key)),
             Some(Read::Batch(_)) => add(Action::Read, Target::All),

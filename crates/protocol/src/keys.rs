@@ -223,9 +223,12 @@ impl<C: Caller> Keys<C> {
     ///
     /// As [`Keys::get`].
     pub async fn get_many(&self, keys: Vec<Bytes>) -> Result<Vec<Option<Bytes>>, Failure> {
-        match keys.first() {
-            Some(first) if self.may_have_expired(first.clone()).await? => {}
-            _ => return self.get_many_at_commit(keys).await,
+        let may_have_expired = match keys.first() {
+            Some(first) => self.may_have_expired(first.clone()).await?,
+            None => false,
+        };
+        if !may_have_expired {
+            return self.get_many_at_commit(keys).await;
         }
         let values = self.get_many_at_commit(keys.clone()).await?;
         let live = keys.into_iter().zip(values).map(|(key, value)| self.unless_expired(key, value));
@@ -285,7 +288,9 @@ impl<C: Caller> Keys<C> {
         if let Some(view) = self.view {
             answer.rows.retain(|row| view.is_live(row.deadline_ns));
             if !deadlines {
-                answer.rows.iter_mut().for_each(|row| row.deadline_ns = None);
+                for row in &mut answer.rows {
+                    row.deadline_ns = None;
+                }
             }
         }
         let next = (!answer.token.is_empty()).then_some(answer.token);
@@ -321,11 +326,16 @@ impl<C: Caller> Keys<C> {
     ) -> Result<ScanResult, Failure> {
         let mut request =
             PageRequest { keys_only, one_view: true, ..PageRequest::new(Bounds::prefix(prefix)) };
-        let (mut entries, mut bytes, mut attempts) = (Vec::new(), 0, 1);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
+        let mut attempts = 1;
         loop {
             let page = match self.page(request.clone()).await {
                 Err(failure) if failure.kind() == FailureKind::Pruned && attempts < SCAN_ATTEMPTS_MAX => {
-                    (entries, bytes, request.token) = Default::default();
+                    // The view is gone, so the scan starts over.
+                    entries = Vec::new();
+                    bytes = 0;
+                    request.token = None;
                     attempts += 1;
                     continue;
                 }

@@ -23,7 +23,7 @@ impl<'n, C> Within<'n, C> {
         Self { caller, namespace }
     }
 
-    /// The same call, directed at the namespace.
+    /// Directs a call at the namespace.
     fn in_namespace_call(&self, kind: call::Kind) -> call::Kind {
         use within_request::Kind;
         if self.namespace.is_empty() {

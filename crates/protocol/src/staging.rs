@@ -109,23 +109,22 @@ async fn write_staged(
             let conditions = write.take_fences();
             let merges_hashes = std::mem::take(&mut write.merges_hashes);
             let steps = write.into_parts().map(Step::Part);
-            write = Write {
-                conditions,
-                merges_hashes,
-                ..alone(Kind::StagedWrite(stage(caller, steps, &mut uploads).await?))
-            };
+            let staged = stage(caller, steps, &mut uploads).await?;
+            write = Write { conditions, merges_hashes, ..alone(Kind::StagedWrite(staged)) };
         }
         send(caller, WriteRequest { write: Some(write), ..request }).await
     };
     let written = written.await;
-    let is_left = match &written {
+    let should_discard = match &written {
         Ok(result) => !result.applied,
         Err(failure) => !matches!(failure.kind(), FailureKind::Unavailable | FailureKind::TimedOut),
     };
-    for upload in uploads.iter_mut().filter(|upload| is_left && upload.length > 0) {
-        // The leader discards the others when they expire.
-        if upload.discard(caller).await.is_err() {
-            break;
+    if should_discard {
+        for upload in uploads.iter_mut().filter(|upload| upload.length > 0) {
+            // The leader discards the others when they expire.
+            if upload.discard(caller).await.is_err() {
+                break;
+            }
         }
     }
     written
@@ -134,7 +133,9 @@ async fn write_staged(
 /// Refuses a write that a directory would refuse, before anything is sent.
 fn check_totals(write: &Write) -> Result<(), Failure> {
     write.check_operations()?;
-    let (mut longest, mut total, mut count) = (0, 0, 0);
+    let mut longest = 0;
+    let mut total = 0;
+    let mut count = 0;
     for kind in write.kinds() {
         let (key, value) = match kind {
             Kind::Put(put) => (put.key.len(), put.value.len()),
@@ -153,13 +154,17 @@ fn check_totals(write: &Write) -> Result<(), Failure> {
             | Kind::StagedWrite(_)
             | Kind::Tail(_) => continue,
         };
-        (longest, total, count) = (longest.max(value), total + key + value, count + 1);
+        longest = longest.max(value);
+        total += key + value;
+        count += 1;
     }
-    let (measure, actual) = match () {
-        () if longest > STAGED_BYTES_MAX => ("the value's length in bytes", longest),
+    let (measure, actual) = if longest > STAGED_BYTES_MAX {
+        ("the value's length in bytes", longest)
+    } else if count > 1 && total > STAGED_BYTES_MAX {
         // A single value of the greatest length is allowed, whatever the length of its key.
-        () if count > 1 && total > STAGED_BYTES_MAX => ("the batch's length in bytes", total),
-        () => return Ok(()),
+        ("the batch's length in bytes", total)
+    } else {
+        return Ok(());
     };
     Err(Failure::invalid(format!(
         "{measure} is {actual}, and the limit is {STAGED_BYTES_MAX}; nothing was written"
@@ -247,7 +252,8 @@ pub fn not_alone() -> Failure {
     Failure::invalid("a step of an upload and a staged write must each be a write of their own")
 }
 
-/// Each part begins in the default keyspace, so it repeats the last item that `selects` a namespace.
+/// Divides conditions or operations into parts of about [`PIECE_BYTES`]. Each part begins in the default keyspace, so
+/// it repeats the last item that `selects` a namespace.
 fn split<T: Message + Clone>(items: Vec<T>, selects: fn(&T) -> bool) -> impl Iterator<Item = Vec<T>> {
     let mut items = items.into_iter().map(|item| (item.encoded_len(), item)).peekable();
     let mut selection = None;

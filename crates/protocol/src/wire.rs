@@ -16,8 +16,8 @@ include!("../generated/pentad.v1.rs");
 /// The descriptors of all messages and services, for reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!("../generated/descriptors.bin");
 
-/// The same, with more fields, variants and calls. These types stay as they are too. Both forms of a message have
-/// the same encoding.
+/// The messages and services with more fields, variants and calls than their first released forms. These types stay
+/// as they are too. Both forms of a message have the same encoding.
 pub mod latest {
     pub use super::*;
 

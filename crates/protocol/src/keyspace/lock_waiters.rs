@@ -23,7 +23,7 @@ const BYTES_PER_PAUSE: usize = 1 << 20;
 /// If a probe is this late, another write takes over.
 const TAKEOVER_TIME: Duration = Duration::from_secs(1);
 
-/// Whether an error with this message asks for such a wait.
+/// Whether an error with this message says that an exclusive transaction has turned the write away.
 pub fn is_turned_away(message: &str) -> bool {
     message.contains(TURNED_AWAY)
 }
@@ -33,6 +33,7 @@ pub struct LockWaiters(Mutex<BTreeMap<BTreeSet<String>, Weak<Group>>>);
 
 #[derive(Debug, Default)]
 struct Group {
+    /// When the probing write will be sent again. The time also identifies that write; see `LockWaiter::own_probe`.
     next_probe: Mutex<Option<Instant>>,
     retry: Notify,
 }
@@ -53,12 +54,15 @@ impl LockWaiters {
             }
         });
         let mut groups = lock(&self.0);
-        let group = groups.get(&namespaces).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let group = Arc::default();
-            groups.retain(|_, group| group.strong_count() > 0);
-            groups.insert(namespaces, Arc::downgrade(&group));
-            group
-        });
+        let group = match groups.get(&namespaces).and_then(Weak::upgrade) {
+            Some(group) => group,
+            None => {
+                let group = Arc::default();
+                groups.retain(|_, group| group.strong_count() > 0);
+                groups.insert(namespaces, Arc::downgrade(&group));
+                group
+            }
+        };
         let pauses = u32::try_from(1 + bytes / BYTES_PER_PAUSE).unwrap_or(u32::MAX);
         LockWaiter { group, pause: TAKEOVER_TIME.min(PROBE_PAUSE * pauses), own_probe: None, is_sent: false }
     }
@@ -69,7 +73,9 @@ impl LockWaiters {
 pub struct LockWaiter {
     group: Arc<Group>,
     pause: Duration,
+    /// The time that this write has last stored in `Group::next_probe`. It probes as long as the two are equal.
     own_probe: Option<Instant>,
+    /// Whether the last wait has ended with a new attempt.
     is_sent: bool,
 }
 
@@ -94,6 +100,7 @@ impl LockWaiter {
         self.is_sent
     }
 
+    /// Makes this write the next probe if it was the last one, if the group has none, or if the probe is overdue.
     fn takes_next_probe(&mut self, now: Instant) -> bool {
         let mut next = lock(&self.group.next_probe);
         let probes = *next == self.own_probe || next.is_none_or(|due| now >= due + TAKEOVER_TIME);
@@ -113,6 +120,7 @@ impl Drop for LockWaiter {
         }
         *next = None;
         drop(next);
+        // After an attempt with a result, all others follow. Otherwise one of them takes over as the probe.
         if self.is_sent { self.group.retry.notify_waiters() } else { self.group.retry.notify_one() }
     }
 }

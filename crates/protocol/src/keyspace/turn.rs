@@ -51,7 +51,8 @@ impl OwnTurns {
         self.claim_with(runtime, claim, deadline, Box::pin(ask(caller, runtime, claim, deadline))).await
     }
 
-    /// The same with any way to `ask` for the turn. It is polled when the transaction is the first on its keys.
+    /// As [`OwnTurns::claim`], with any way to `ask` for the turn. The future `ask` is polled when the transaction is
+    /// the first on its keys.
     pub async fn claim_with(
         &self,
         runtime: &Handle,
@@ -63,7 +64,8 @@ impl OwnTurns {
             wait_until(runtime, began + deadline).await;
             Err(no_turn_within(deadline))
         };
-        let (began, unserved) = (Instant::now(), self.unserved.notified());
+        let began = Instant::now();
+        let unserved = self.unserved.notified();
         let give_up = async {
             unserved.await;
             time_out(began).await
@@ -85,7 +87,8 @@ impl OwnTurns {
 
 /// The result that comes first.
 async fn race<T>(one: impl Future<Output = T>, other: impl Future<Output = T>) -> T {
-    select(pin!(one), pin!(other)).await.factor_first().0
+    let (result, _slower) = select(pin!(one), pin!(other)).await.factor_first();
+    result
 }
 
 /// Sleeps in a task, because a timer panics if it is polled after its runtime has stopped.
@@ -139,10 +142,12 @@ async fn ask<C: CompleteCaller + Clone + 'static>(
             Ok(reply::Kind::Turn(TurnResponse { id: Some(id), is_lock, is_held, .. })) => {
                 // An older leader knows no tickets.
                 release.id = Some(id);
-                if let Some(mut renewals) = renewals.filter(|_| is_held == Some(true)) {
+                if is_held == Some(true)
+                    && let Some(mut renewals) = renewals
+                {
                     renewals.confirm();
-                    release.renewing =
-                        Some(runtime.spawn(renew(caller.clone(), id, renewals, deadline)).abort_handle());
+                    let task = runtime.spawn(renew(caller.clone(), id, renewals, deadline));
+                    release.renewing = Some(task.abort_handle());
                 }
                 return Ok(Some((Turn { id, guard: Box::new(release) }, is_lock)));
             }
@@ -174,7 +179,9 @@ async fn renew(caller: impl CompleteCaller, id: u64, mut renewals: Renewals, dea
                 renewals.confirm();
                 first_failure = None;
             }
-            Ok(_) | Err(_) => _ = first_failure.get_or_insert_with(Instant::now),
+            Ok(_) | Err(_) => {
+                first_failure.get_or_insert_with(Instant::now);
+            }
         }
     }
 }
@@ -189,9 +196,11 @@ struct Release<C: CompleteCaller + Clone + 'static> {
 
 impl<C: CompleteCaller + Clone + 'static> Drop for Release<C> {
     fn drop(&mut self) {
-        self.renewing.iter().for_each(AbortHandle::abort);
-        let (caller, request) =
-            (self.caller.clone(), TurnRequest { release: self.id, ..TurnRequest::default() });
+        if let Some(renewing) = &self.renewing {
+            renewing.abort();
+        }
+        let caller = self.caller.clone();
+        let request = TurnRequest { release: self.id, ..TurnRequest::default() };
         // If the release fails, the turn runs out.
         self.runtime.spawn(async move { drop(caller.call_complete(call::Kind::Turn(request)).await) });
     }

@@ -19,13 +19,15 @@ use crate::staging::{PIECE_BYTES, Staging};
 use crate::wire::complete::{self as wire, FailureKind, stage::Step};
 
 /// The pause between the steps that keep an upload from expiring.
-const RENEWAL: Duration = Duration::from_secs(60);
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(60);
 /// How long a drop waits for the cluster to discard an upload. The process may end right after it.
 const DISCARD_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// [`Keyspace::upload`] of `keyspace`. The futures of `caller` must need no runtime.
 pub fn upload(caller: impl CompleteCaller + 'static, keyspace: &dyn Keyspace) -> Result<Box<dyn Upload>> {
-    let (caller, staging, store_id) = (Arc::new(caller), Staging::new()?, keyspace.store_id());
+    let caller = Arc::new(caller);
+    let staging = Staging::new()?;
+    let store_id = keyspace.store_id();
     Ok(Box::new(Sender {
         caller,
         staging,
@@ -60,14 +62,12 @@ impl<C: CompleteCaller + 'static> Sender<C> {
         let sent = wait(self.staging.step(&*self.caller, Step::Piece(piece.clone())));
         match (sent, &self.state) {
             (Ok(()), State::Unsent) => {
-                self.state = State::Sending(Lease::start(
-                    Arc::clone(&self.caller),
-                    self.staging.clone(),
-                    self.discard_wait,
-                )?);
+                let lease = Lease::start(Arc::clone(&self.caller), self.staging.clone(), self.discard_wait)?;
+                self.state = State::Sending(lease);
             }
             (Err(failure), State::Unsent) if failure.kind() == FailureKind::Unsupported => {
-                (self.buffer, self.state) = (piece.into(), State::Unsupported(failure.into()));
+                self.buffer = piece.into();
+                self.state = State::Unsupported(failure.into());
             }
             (sent, _) => sent?,
         }
@@ -99,7 +99,11 @@ impl<C: CompleteCaller + 'static> Upload for Sender<C> {
     }
 
     fn write(&mut self, piece: &[u8]) -> Result<()> {
-        self.append(piece).inspect_err(|error| self.state = State::Failed(error.clone()))
+        let appended = self.append(piece);
+        if let Err(error) = &appended {
+            self.state = State::Failed(error.clone());
+        }
+        appended
     }
 
     fn discard_in_background(&mut self) {
@@ -149,11 +153,18 @@ impl Value {
 /// Keeps an upload from expiring, by a thread of its own. Dropping the lease discards the upload.
 pub(super) struct Lease {
     pub(super) id: Bytes,
-    /// The first message ends the thread, and says whether to discard the upload.
-    ending: mpsc::Sender<bool>,
+    /// The first message ends the thread.
+    ending: mpsc::Sender<Ending>,
     /// Closes when the thread ends.
     ended: Mutex<mpsc::Receiver<Infallible>>,
     discard_wait: Duration,
+}
+
+/// How a lease ends.
+enum Ending {
+    /// A commit has removed the upload.
+    Committed,
+    Discard,
 }
 
 impl Lease {
@@ -162,20 +173,22 @@ impl Lease {
         mut staging: Staging,
         discard_wait: Duration,
     ) -> Result<Self> {
-        let ((ending, end), (running, ended)) = (mpsc::channel(), mpsc::channel());
+        let (ending, end) = mpsc::channel();
+        let (running, ended) = mpsc::channel();
         let id = staging.reference(true).upload;
         // If a step fails here, the upload expires. Its next piece or its commit then reports that.
         std::thread::Builder::new().name("pentad-upload".to_owned()).spawn(move || {
             let _running = running;
             loop {
-                match end.recv_timeout(RENEWAL) {
+                match end.recv_timeout(RENEWAL_INTERVAL) {
                     Err(RecvTimeoutError::Timeout) => {
                         drop(wait(staging.step(&*caller, Step::Piece(Bytes::new()))))
                     }
-                    Ok(true) | Err(RecvTimeoutError::Disconnected) => {
-                        return drop(wait(staging.discard(&*caller)));
+                    Ok(Ending::Discard) | Err(RecvTimeoutError::Disconnected) => {
+                        drop(wait(staging.discard(&*caller)));
+                        return;
                     }
-                    Ok(false) => return,
+                    Ok(Ending::Committed) => return,
                 }
             }
         })?;
@@ -184,13 +197,13 @@ impl Lease {
 
     /// Ends the lease after a commit has removed the upload.
     pub(super) fn end(&self) {
-        _ = self.ending.send(false);
+        _ = self.ending.send(Ending::Committed);
     }
 }
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        _ = self.ending.send(true);
+        _ = self.ending.send(Ending::Discard);
         _ = self.ended.get_mut().unwrap_or_else(PoisonError::into_inner).recv_timeout(self.discard_wait);
     }
 }

@@ -33,7 +33,9 @@ pub async fn commit(caller: &impl CompleteCaller, keyspace: &dyn Keyspace, batch
     if !keyspace.name().is_empty() {
         conversion.select(keyspace.name().to_owned());
     }
-    steps.into_iter().try_for_each(|step| conversion.add(step))?;
+    for step in steps {
+        conversion.add(step)?;
+    }
     if tail {
         conversion.write.operations.push(Kind::Tail(wire::Nothing {}).into());
     }
@@ -41,19 +43,24 @@ pub async fn commit(caller: &impl CompleteCaller, keyspace: &dyn Keyspace, batch
     let WriteResult { applied, sequence, deleted, counter, renewed, previous, tail, .. } =
         send(caller, write, turn.or_else(turn_of_thread)).await?;
     if applied {
-        used_up.iter().for_each(|lease| lease.end());
+        for lease in &used_up {
+            lease.end();
+        }
     }
     let previous = previous.into_iter().map(|previous| previous.value).collect();
     Outcome { applied, sequence, tail, deleted, renewed, counter, previous }.ensured(is_ensured)
 }
 
-/// A cluster with an older member has taken no prehashed write, so deletes by key alone do the same there.
+/// Sends a write. If a member is too old for deletes that cover prehashed entries, this sends them as deletes by key
+/// alone. Such a cluster has taken no prehashed write, so both do the same there.
 async fn send(caller: &impl CompleteCaller, write: Write, turn: Option<u64>) -> Result<WriteResult, Failure> {
     let has_deletes = write.kinds().any(|kind| matches!(kind, Kind::DeleteWithHashed(_)));
-    let plain = has_deletes.then(|| write.clone()).and_then(|mut plain| {
-        plain.narrow_to_keys();
-        (plain.level() == 0).then_some(plain)
-    });
+    let mut plain = None;
+    if has_deletes {
+        let mut narrowed = write.clone();
+        narrowed.narrow_to_keys();
+        plain = (narrowed.level() == 0).then_some(narrowed);
+    }
     let request = |write| WriteRequest { write: Some(write), turn, ..WriteRequest::default() };
     match (staging::write(caller, request(write)).await, plain) {
         (Err(failure), Some(plain))
@@ -122,12 +129,11 @@ impl Conversion<'_> {
     }
 
     fn require(&mut self, key: Bytes, expect: condition::Expect) {
-        let within =
-            self.selection.take().map(|namespace| (Bytes::new(), condition::Expect::Within(namespace)));
-        let conditions = within.into_iter().chain([(key, expect)]);
-        self.write
-            .conditions
-            .extend(conditions.map(|(key, expect)| wire::Condition { key, expect: Some(expect) }));
+        if let Some(namespace) = self.selection.take() {
+            let within = Some(condition::Expect::Within(namespace));
+            self.write.conditions.push(wire::Condition { key: Bytes::new(), expect: within });
+        }
+        self.write.conditions.push(wire::Condition { key, expect: Some(expect) });
     }
 
     /// The bytes of a value, or its upload.

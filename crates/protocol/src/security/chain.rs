@@ -11,7 +11,7 @@ use rustls::server::ParsedCertificate;
 
 use super::credentials::{certificates, provider, roots};
 use super::fault::explain;
-use super::files::Read;
+use super::files::CertFile;
 
 /// Checks that the certificate in the file `certificate` is signed by the CA in the file `ca`, and valid
 /// today for `host`.
@@ -20,10 +20,10 @@ use super::files::Read;
 ///
 /// The invalid file and the cause.
 pub fn check_chain(ca: &Path, certificate: &Path, host: &str) -> Result<(), String> {
-    let roots = Arc::new(roots(&Read::of(ca.to_owned()))?);
+    let roots = Arc::new(roots(&CertFile::of(ca.to_owned()))?);
     let verifier = WebPkiServerVerifier::builder_with_provider(roots, provider()).build();
     let verifier = verifier.map_err(|error| format!("{}: {error}", ca.display()))?;
-    let chain = certificates(&Read::of(certificate.to_owned()))?;
+    let chain = certificates(&CertFile::of(certificate.to_owned()))?;
     let name =
         ServerName::try_from(host.to_owned()).map_err(|_| format!("{host:?} is not the name of a host"))?;
     let verified = verifier.verify_server_cert(&chain[0], &chain[1..], &name, &[], UnixTime::now());
@@ -42,7 +42,7 @@ pub fn check_chain(ca: &Path, certificate: &Path, host: &str) -> Result<(), Stri
 pub fn check_address(certificate: &Path, address: &str) -> Result<(), String> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
     let name = ServerName::try_from(host).map_err(|_| format!("{host:?} is not the name of a host"))?;
-    let chain = certificates(&Read::of(certificate.to_owned()))?;
+    let chain = certificates(&CertFile::of(certificate.to_owned()))?;
     let named = ParsedCertificate::try_from(&chain[0]).and_then(|parsed| verify_server_name(&parsed, &name));
     named.map_err(|error| {
         format!("{}: {}", certificate.display(), explain(&io::Error::other(error), "", None))

@@ -65,7 +65,8 @@ impl Service<Uri> for Connector {
 
     fn call(&mut self, uri: Uri) -> Self::Future {
         let host = uri.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
-        let (connecting, credentials) = (self.tcp.call(uri), Arc::clone(&self.credentials));
+        let connecting = self.tcp.call(uri);
+        let credentials = Arc::clone(&self.credentials);
         Box::pin(async move {
             let tcp = connecting.await?.into_inner();
             let name = ServerName::try_from(host)

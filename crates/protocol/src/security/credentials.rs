@@ -17,15 +17,15 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tonic::metadata::{Ascii, MetadataValue};
 
-use super::files::{Files, Read, open_to_all};
+use super::files::{CertFile, Files, open_to_all};
 use super::identity::{Identity, Issuers};
-use super::presented::Presented;
+use super::presented::PresentedCertificate;
 use super::secrets::redact;
 use super::settings::Security;
 use super::validity::not_after;
 
 /// The maximum age of the files' contents when a client connects.
-const FRESH: Duration = Duration::from_secs(1);
+const FILES_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// The role of the program that uses the files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,15 +47,20 @@ pub struct Credentials {
 struct State {
     /// The number of replacements.
     generation: u64,
-    current: Arc<Current>,
+    current: Arc<TlsConfigs>,
     files: Files,
-    /// The files that failed at the last read, and whether this was reported.
-    refused: Option<(Files, bool)>,
-    looked: Instant,
+    refused: Option<RefusedFiles>,
+    last_read: Instant,
+}
+
+/// The files that were invalid at the last read.
+struct RefusedFiles {
+    files: Files,
+    was_reported: bool,
 }
 
 /// The configurations made from one reading of the files.
-pub(super) struct Current {
+pub(super) struct TlsConfigs {
     /// For outgoing connections.
     pub(super) outgoing: Arc<ClientConfig>,
     /// For connections from clients; only in a node.
@@ -70,7 +75,7 @@ pub(super) struct Current {
     pub(super) shown: Option<String>,
     pub(super) bearer: Option<MetadataValue<Ascii>>,
     /// The certificates for clients and for nodes; only in a node.
-    presented: Option<[Presented; 2]>,
+    presented: Option<[PresentedCertificate; 2]>,
     /// The certificate files, each with the expiry of its first certificate.
     expires: Vec<(PathBuf, u64)>,
 }
@@ -100,9 +105,10 @@ impl Credentials {
             };
         };
         let files = Files::read(certs, security).map_err(|why| redact(&why))?;
-        let current = Arc::new(Current::of(&files, role).map_err(|why| redact(&why))?);
-        let state = State { generation: 0, current, files, refused: None, looked: Instant::now() };
-        let (certs, security) = (certs.to_owned(), security.clone());
+        let current = Arc::new(TlsConfigs::of(&files, role).map_err(|why| redact(&why))?);
+        let state = State { generation: 0, current, files, refused: None, last_read: Instant::now() };
+        let certs = certs.to_owned();
+        let security = security.clone();
         Ok(Some(Arc::new(Self { certs, security, role, state: Mutex::new(state) })))
     }
 
@@ -117,14 +123,14 @@ impl Credentials {
     pub fn refresh(&self) -> Option<News> {
         let read = Files::read(&self.certs, &self.security);
         let mut state = self.state();
-        state.looked = Instant::now();
+        state.last_read = Instant::now();
         // A token file that is missing for a moment does not invalidate the token.
         let files = read.ok()?;
         if files == state.files {
             state.refused = None;
             return None;
         }
-        match Current::of(&files, self.role).and_then(|new| new.in_place_of(&state.current)) {
+        match TlsConfigs::of(&files, self.role).and_then(|new| new.in_place_of(&state.current)) {
             Ok(current) => {
                 state.current = Arc::new(current);
                 state.generation += 1;
@@ -133,21 +139,21 @@ impl Credentials {
                 Some(News::Replaced)
             }
             Err(why) => {
-                let times = match &state.refused {
-                    Some((known, was_told)) if *known == files => Some(*was_told),
-                    _ => None,
-                };
-                state.refused = Some((files, times.is_some()));
-                (times == Some(false)).then_some(News::Refused(why))
+                // The first read of bad files reports nothing, the second one reports them, and later ones stay silent.
+                let earlier = state.refused.as_ref().filter(|refused| refused.files == files);
+                let is_repeated = earlier.is_some();
+                let is_news = earlier.is_some_and(|refused| !refused.was_reported);
+                state.refused = Some(RefusedFiles { files, was_reported: is_repeated });
+                is_news.then_some(News::Refused(why))
             }
         }
     }
 
     /// The configuration for a new connection.
-    pub(super) fn current(&self) -> Arc<Current> {
+    pub(super) fn current(&self) -> Arc<TlsConfigs> {
         let state = self.state();
         // Nodes refresh the files themselves and report errors.
-        if self.role == Role::Node || state.looked.elapsed() < FRESH {
+        if self.role == Role::Node || state.last_read.elapsed() < FILES_AGE_MAX {
             return Arc::clone(&state.current);
         }
         drop(state);
@@ -165,8 +171,10 @@ impl Credentials {
 
     /// The owner of the certificate that a client has presented in a completed handshake; `None` without one.
     pub fn identify(&self, connection: &rustls::ServerConnection) -> Option<Identity> {
-        let (own, chain) =
-            connection.peer_certificates().filter(|_| !connection.is_handshaking())?.split_first()?;
+        if connection.is_handshaking() {
+            return None;
+        }
+        let (own, chain) = connection.peer_certificates()?.split_first()?;
         Some(self.current().issuers.as_ref()?.identify(own, chain))
     }
 
@@ -218,7 +226,7 @@ impl fmt::Debug for Credentials {
     }
 }
 
-impl Current {
+impl TlsConfigs {
     fn of(files: &Files, role: Role) -> Result<Self, String> {
         let passes_for_node = role == Role::Node || (files.token.is_none() && files.node.is_there());
         let bearer = match (&files.token, role) {
@@ -226,47 +234,41 @@ impl Current {
             _ => None,
         };
         let mut expires = Vec::new();
-        let mut note = |read: &Read| -> Result<(), String> {
-            let first = certificates(read)?.into_iter().next();
-            expires.extend(first.and_then(|first| not_after(&first)).map(|end| (read.path.clone(), end)));
-            Ok(())
-        };
-        let (from_clients, from_nodes, issuers) = match role {
-            Role::Client => (None, None, None),
-            Role::Node => {
-                [&files.ca, &files.client_ca]
-                    .into_iter()
-                    .filter(|ca| ca.is_there())
-                    .try_for_each(&mut note)?;
-                note(&files.server)?;
-                let issuers = Arc::new(Issuers::of(files)?);
-                let protocols = [CLIENT_PROTOCOL, b"http/1.1"];
-                (
-                    Some(server_config(&files.server, &files.server_key, issuers.clone(), &protocols)?),
-                    Some(server_config(
-                        &files.node,
-                        &files.node_key,
-                        issuers.nodes.clone(),
-                        &[NODE_PROTOCOL],
-                    )?),
-                    Some(issuers),
-                )
+        let mut from_clients = None;
+        let mut from_nodes = None;
+        let mut issuers = None;
+        if role == Role::Node {
+            for ca in [&files.ca, &files.client_ca] {
+                if ca.is_there() {
+                    note_expiry(&mut expires, ca)?;
+                }
             }
-        };
+            note_expiry(&mut expires, &files.server)?;
+            let verifier = Arc::new(Issuers::of(files)?);
+            let protocols = [CLIENT_PROTOCOL, b"http/1.1"];
+            from_clients =
+                Some(server_config(&files.server, &files.server_key, verifier.clone(), &protocols)?);
+            from_nodes =
+                Some(server_config(&files.node, &files.node_key, verifier.nodes.clone(), &[NODE_PROTOCOL])?);
+            issuers = Some(verifier);
+        }
+
         let trusted = if passes_for_node { &files.node_ca } else { &files.ca };
-        note(trusted)?;
+        note_expiry(&mut expires, trusted)?;
         let builder = ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(VERSIONS)
             .map_err(|error| error.to_string())?
             .with_root_certificates(roots(trusted)?);
-        let shown = match passes_for_node {
-            true => Some((&files.node, &files.node_key)),
-            false => (files.token.is_none() && files.client.is_there())
-                .then_some((&files.client, &files.client_key)),
+        let shown = if passes_for_node {
+            Some((&files.node, &files.node_key))
+        } else if files.token.is_none() && files.client.is_there() {
+            Some((&files.client, &files.client_key))
+        } else {
+            None
         };
         let mut outgoing = match shown {
             Some((certificate, its_key)) => {
-                note(certificate)?;
+                note_expiry(&mut expires, certificate)?;
                 let own = builder.with_client_auth_cert(certificates(certificate)?, key(its_key)?);
                 own.map_err(|error| unfit(certificate, its_key, &error))?
             }
@@ -280,9 +282,10 @@ impl Current {
         outgoing.resumption = Resumption::disabled();
         let presented = match role {
             Role::Client => None,
-            Role::Node => {
-                Some([Presented::of(&files.server, &files.ca)?, Presented::of(&files.node, &files.node_ca)?])
-            }
+            Role::Node => Some([
+                PresentedCertificate::of(&files.server, &files.ca)?,
+                PresentedCertificate::of(&files.node, &files.node_ca)?,
+            ]),
         };
         Ok(Self {
             outgoing: Arc::new(outgoing),
@@ -300,10 +303,25 @@ impl Current {
     /// Refuses to replace a certificate that others accept by one that they would refuse.
     fn in_place_of(self, old: &Self) -> Result<Self, String> {
         let now = UnixTime::now();
-        let mut pairs = self.presented.iter().flatten().zip(old.presented.iter().flatten());
-        let fault = pairs.find_map(|(new, old)| new.fault(now).filter(|_| old.fault(now).is_none()));
-        fault.map_or(Ok(self), Err)
+        for (new, old) in self.presented.iter().flatten().zip(old.presented.iter().flatten()) {
+            if let Some(fault) = new.fault(now)
+                && old.fault(now).is_none()
+            {
+                return Err(fault);
+            }
+        }
+        Ok(self)
     }
+}
+
+/// Adds the expiry of the first certificate in `file` to `expires`.
+fn note_expiry(expires: &mut Vec<(PathBuf, u64)>, file: &CertFile) -> Result<(), String> {
+    if let Some(first) = certificates(file)?.first()
+        && let Some(end) = not_after(first)
+    {
+        expires.push((file.path.clone(), end));
+    }
+    Ok(())
 }
 
 /// The only TLS version in use; all TLS libraries have supported it for years.
@@ -317,8 +335,8 @@ pub(super) fn provider() -> Arc<CryptoProvider> {
 
 /// The configuration for incoming connections.
 fn server_config(
-    certificate: &Read,
-    its_key: &Read,
+    certificate: &CertFile,
+    its_key: &CertFile,
     verifier: Arc<dyn ClientCertVerifier>,
     protocols: &[&[u8]],
 ) -> Result<Arc<ServerConfig>, String> {
@@ -342,37 +360,38 @@ fn bearer(token: &str) -> Result<MetadataValue<Ascii>, String> {
 }
 
 /// The certificates in a PEM file: a single one, or a chain that starts with the node's own.
-pub(super) fn certificates(read: &Read) -> Result<Vec<CertificateDer<'static>>, String> {
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(read.bytes()?).collect();
-    let found = found.map_err(|error| format!("{} is not a PEM file: {error}", read.path.display()))?;
+pub(super) fn certificates(file: &CertFile) -> Result<Vec<CertificateDer<'static>>, String> {
+    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(file.bytes()?).collect();
+    let found = found.map_err(|error| format!("{} is not a PEM file: {error}", file.path.display()))?;
     match found.is_empty() {
-        true => Err(format!("there is no certificate in {}; it must be in PEM form", read.path.display())),
+        true => Err(format!("there is no certificate in {}; it must be in PEM form", file.path.display())),
         false => Ok(found),
     }
 }
 
-fn key(read: &Read) -> Result<PrivateKeyDer<'static>, String> {
-    let key = PrivateKeyDer::from_pem_slice(read.bytes()?);
+fn key(file: &CertFile) -> Result<PrivateKeyDer<'static>, String> {
+    let key = PrivateKeyDer::from_pem_slice(file.bytes()?);
     key.map_err(|error| {
         format!(
             "there is no key in {}; it must be in PEM form, without a password ({error})",
-            read.path.display()
+            file.path.display()
         )
     })
 }
 
-pub(super) fn roots(read: &Read) -> Result<RootCertStore, String> {
+pub(super) fn roots(file: &CertFile) -> Result<RootCertStore, String> {
     let mut roots = RootCertStore::empty();
-    for certificate in certificates(read)? {
+    for certificate in certificates(file)? {
         roots.add(certificate).map_err(|error| {
-            format!("{} holds a certificate that cannot be used as a CA: {error}", read.path.display())
+            format!("{} holds a certificate that cannot be used as a CA: {error}", file.path.display())
         })?;
     }
     Ok(roots)
 }
 
-fn unfit(certificate: &Read, key: &Read, error: &rustls::Error) -> String {
-    let (certificate, key) = (certificate.path.display(), key.path.display());
+fn unfit(certificate: &CertFile, key: &CertFile, error: &rustls::Error) -> String {
+    let certificate = certificate.path.display();
+    let key = key.path.display();
     match error {
         rustls::Error::InconsistentKeys(_) => format!("{key} is not the key of {certificate}"),
         error => format!("{certificate} and {key} cannot be used: {error}"),

@@ -36,26 +36,26 @@ pub const TOKEN: &str = "token";
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(super) struct Files {
     certs: PathBuf,
-    pub(super) ca: Read,
-    pub(super) server: Read,
-    pub(super) server_key: Read,
-    pub(super) node_ca: Read,
-    pub(super) node: Read,
-    pub(super) node_key: Read,
-    pub(super) client_ca: Read,
-    pub(super) client: Read,
-    pub(super) client_key: Read,
+    pub(super) ca: CertFile,
+    pub(super) server: CertFile,
+    pub(super) server_key: CertFile,
+    pub(super) node_ca: CertFile,
+    pub(super) node: CertFile,
+    pub(super) node_key: CertFile,
+    pub(super) client_ca: CertFile,
+    pub(super) client: CertFile,
+    pub(super) client_key: CertFile,
     pub(super) token: Option<String>,
 }
 
-/// The contents of a file, or the error of reading it.
+/// The contents of a file with certificates or with a key, or the error of reading it.
 #[derive(Clone, PartialEq, Eq)]
-pub(super) struct Read {
+pub(super) struct CertFile {
     pub(super) path: PathBuf,
     bytes: Result<Vec<u8>, (ErrorKind, String)>,
 }
 
-impl Default for Read {
+impl Default for CertFile {
     fn default() -> Self {
         Self { path: PathBuf::new(), bytes: Err((ErrorKind::NotFound, String::new())) }
     }
@@ -68,11 +68,11 @@ impl Files {
     ///
     /// If the given token file cannot be read.
     pub(super) fn read(certs: &Path, security: &Security) -> Result<Self, String> {
-        let read = |name: &str| Read::of(certs.join(name));
+        let read = |name: &str| CertFile::of(certs.join(name));
         let token = match security.token_source() {
             Some(TokenSource::Given(token)) => Some(token.trim().to_owned()),
             Some(TokenSource::File(path)) => {
-                Some(first_line(path).map_err(|why| unread_token(path, &why.1))?)
+                Some(first_line(path).map_err(|(_, why)| unread_token(path, &why))?)
             }
             None => match first_line(&certs.join(TOKEN)) {
                 Ok(token) => Some(token),
@@ -96,7 +96,7 @@ impl Files {
     }
 }
 
-impl Read {
+impl CertFile {
     pub(super) fn of(path: PathBuf) -> Self {
         let bytes = fs::read(&path).map_err(|error| (error.kind(), error.to_string()));
         Self { path, bytes }
@@ -132,7 +132,8 @@ fn unread(path: &Path, why: &str) -> String {
     format!("cannot read {}: {why}", path.display())
 }
 
-/// A bare word that names no file is more likely the secret itself, so the message does not repeat it.
+/// The message for a token file that cannot be read. A bare word that names no file is more likely the secret
+/// itself, so the message does not repeat it.
 fn unread_token(path: &Path, why: &str) -> String {
     let name = path.to_string_lossy();
     if path.exists() || (name.contains(['/', '.']) && redact(&name) == name) {
@@ -188,7 +189,8 @@ fn is_open_to_all(_: &Path) -> bool {
 mod tests {
     #[test]
     fn a_token_file_of_windows_is_read() {
-        let (file, text) = (tempfile::NamedTempFile::new().unwrap(), "\u{feff}token\r\n");
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let text = "\u{feff}token\r\n";
         for bytes in [text.as_bytes().to_vec(), text.encode_utf16().flat_map(u16::to_le_bytes).collect()] {
             std::fs::write(&file, bytes).unwrap();
             assert_eq!(super::first_line(file.path()).unwrap(), "token");

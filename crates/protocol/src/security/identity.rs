@@ -12,7 +12,7 @@ use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
 use super::credentials::{provider, roots};
-use super::files::{CA, CLIENT_CA, Files, Read};
+use super::files::{CA, CLIENT_CA, CertFile, Files};
 use super::validity::common_name;
 
 /// The owner of a certificate.
@@ -30,13 +30,13 @@ pub enum Identity {
 #[derive(Debug)]
 pub(super) struct Issuers {
     pub(super) nodes: Arc<dyn ClientCertVerifier>,
-    /// With the name of its file.
+    /// The verifier for the certificates of clients, and the name of its CA's file.
     clients: Option<(Arc<dyn ClientCertVerifier>, &'static str)>,
 }
 
 impl Issuers {
     pub(super) fn of(files: &Files) -> Result<Self, String> {
-        let verifier = |ca: &Read| {
+        let verifier = |ca: &CertFile| {
             let built = WebPkiClientVerifier::builder_with_provider(Arc::new(roots(ca)?), provider()).build();
             built.map_err(|error| format!("{}: {error}", ca.path.display()))
         };

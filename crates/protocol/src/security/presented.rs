@@ -1,4 +1,4 @@
-//! `Presented`: a certificate that a node presents, checked as the other side would check it.
+//! `PresentedCertificate`: a certificate that a node presents, checked as the other side would check it.
 //!
 //! Invariant: only defects that common TLS libraries refuse count as faults. A certificate that is merely
 //! unusual may work for the clients of this node.
@@ -13,11 +13,11 @@ use rustls::{CertificateError as Wrong, RootCertStore};
 
 use super::credentials::{certificates, provider};
 use super::fault::explain;
-use super::files::Read;
+use super::files::CertFile;
 use super::validity::{date, not_after};
 
 /// A certificate with its chain, and the CAs that should have signed it.
-pub(super) struct Presented {
+pub(super) struct PresentedCertificate {
     path: PathBuf,
     chain: Vec<CertificateDer<'static>>,
     ca: PathBuf,
@@ -25,8 +25,8 @@ pub(super) struct Presented {
     issuers: Vec<(CertificateDer<'static>, Option<u64>)>,
 }
 
-impl Presented {
-    pub(super) fn of(certificate: &Read, ca: &Read) -> Result<Self, String> {
+impl PresentedCertificate {
+    pub(super) fn of(certificate: &CertFile, ca: &CertFile) -> Result<Self, String> {
         let issuers = if ca.is_there() { certificates(ca)? } else { Vec::new() };
         let issuers = issuers.into_iter().map(|issuer| (issuer.clone(), not_after(&issuer))).collect();
         Ok(Self {

@@ -15,9 +15,11 @@ const DIGITS_MIN: usize = 8;
 /// assert_eq!(pentad_protocol::security::redact(text), "cannot read pentad_0123456789abcdef_[secret]");
 /// ```
 pub fn redact(text: &str) -> String {
-    let (mut redacted, mut rest) = (String::with_capacity(text.len()), text);
+    let mut redacted = String::with_capacity(text.len());
+    let mut rest = text;
     while let Some(first) = rest.chars().next() {
-        let (kept, hidden) = token_at(rest).or_else(|| key_at(rest)).unwrap_or((first.len_utf8(), 0));
+        let plain_letter = Split { kept: first.len_utf8(), hidden: 0 };
+        let Split { kept, hidden } = token_at(rest).or_else(|| key_at(rest)).unwrap_or(plain_letter);
         redacted.push_str(&rest[..kept]);
         if hidden > 0 {
             redacted.push_str(HIDDEN);
@@ -27,24 +29,33 @@ pub fn redact(text: &str) -> String {
     redacted
 }
 
-/// If `text` begins with a token or an encryption key: the lengths of its public and of its secret part.
-fn token_at(text: &str) -> Option<(usize, usize)> {
+/// Divides the start of a text: `kept` public bytes come first, and `hidden` secret bytes follow.
+struct Split {
+    kept: usize,
+    hidden: usize,
+}
+
+/// Finds a token (`pentad_ID_SECRET`) or an encryption key (`pentad_key_SECRET`) at the start of `text`.
+fn token_at(text: &str) -> Option<Split> {
     let digits = |text: &str| {
-        Some(text.bytes().take_while(u8::is_ascii_hexdigit).count()).filter(|count| *count >= DIGITS_MIN)
+        let count = text.bytes().take_while(u8::is_ascii_hexdigit).count();
+        (count >= DIGITS_MIN).then_some(count)
     };
     let id = text.strip_prefix("pentad_")?;
     let secret = id.strip_prefix("key_").or_else(|| id[digits(id)?..].strip_prefix('_'))?;
-    Some((text.len() - secret.len(), digits(secret)?))
+    Some(Split { kept: text.len() - secret.len(), hidden: digits(secret)? })
 }
 
-/// The same for a private key in PEM form. Without its last line, the key takes all of `text`.
-fn key_at(text: &str) -> Option<(usize, usize)> {
+/// Finds a private key in PEM form at the start of `text`. Without its last line, the key takes all of `text`.
+fn key_at(text: &str) -> Option<Split> {
     const LABEL_END: &str = "PRIVATE KEY-----";
     let label = text.strip_prefix("-----BEGIN ")?;
-    let body = label.get(label.find('-')?.checked_sub("PRIVATE KEY".len())?..)?.strip_prefix(LABEL_END)?;
+    // The label may name the kind of the key first, as in `RSA PRIVATE KEY`.
+    let kind_length = label.find('-')?.checked_sub("PRIVATE KEY".len())?;
+    let body = label.get(kind_length..)?.strip_prefix(LABEL_END)?;
     let last_line = body.split_once("-----END ").and_then(|(_, label)| label.split_once(LABEL_END));
     let after = last_line.map_or("", |(_, after)| after);
-    Some((0, text.len() - after.len()))
+    Some(Split { kept: 0, hidden: text.len() - after.len() })
 }
 
 #[cfg(test)]
@@ -55,7 +66,8 @@ mod tests {
     #[test]
     fn tokens_and_keys_are_hidden_wherever_they_stand() {
         let token = Token::draw().unwrap();
-        let (whole, public) = (token.reveal(), format!("pentad_{}_[secret]", token.id()));
+        let whole = token.reveal();
+        let public = format!("pentad_{}_[secret]", token.id());
         assert_eq!(
             redact(&format!("é {whole}/ca.crt '{}'", &whole[..40])),
             format!("é {public}/ca.crt '{public}'")

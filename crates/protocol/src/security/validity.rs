@@ -45,10 +45,13 @@ pub(super) fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
 
 /// The contents of the elements of `der` that have `tag`; `None` if any element is malformed.
 fn elements(der: &[u8], tag: Tag) -> Option<Vec<&[u8]>> {
-    let (mut reader, mut found) = (SliceReader::new(der).ok()?, Vec::new());
+    let mut reader = SliceReader::new(der).ok()?;
+    let mut found = Vec::new();
     while !reader.is_finished() {
         let element = AnyRef::decode(&mut reader).ok()?;
-        found.extend((element.tag() == tag).then(|| element.value()));
+        if element.tag() == tag {
+            found.push(element.value());
+        }
     }
     Some(found)
 }
@@ -73,7 +76,9 @@ mod tests {
         let issuer = rcgen::Issuer::new(params.clone(), KeyPair::generate().unwrap());
         params.not_after = date_time_ymd(year, 2, 29) + Duration::from_secs(34_201);
         params.distinguished_name = Default::default();
-        subject.iter().for_each(|kind| params.distinguished_name.push(kind.clone(), "shop"));
+        for kind in subject {
+            params.distinguished_name.push(kind.clone(), "shop");
+        }
         params.signed_by(issuer.key(), &issuer).unwrap().into()
     }
 
