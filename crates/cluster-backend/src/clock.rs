@@ -38,34 +38,34 @@ const BETWEEN_READINGS_NS: u64 = 10_000_000;
 
 /// Detects that the machine was suspended.
 #[derive(Debug)]
-pub(crate) struct Sleep {
-    noticed: Mutex<Noticed>,
+pub(crate) struct SuspensionDetector {
+    suspensions: Mutex<Suspensions>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Noticed {
+struct Suspensions {
     /// The total time of suspension at the last check.
     slept_ns: u64,
     /// When the last suspension was detected, by the clock that excludes suspension.
     woke_ns: Option<u64>,
 }
 
-impl Sleep {
+impl SuspensionDetector {
     /// Detects suspensions after `now`.
     pub(crate) fn new(now: Reading) -> Self {
         let slept_ns = now.running_ns.saturating_sub(now.awake_ns);
-        Self { noticed: Mutex::new(Noticed { slept_ns, woke_ns: None }) }
+        Self { suspensions: Mutex::new(Suspensions { slept_ns, woke_ns: None }) }
     }
 
     /// The time since the last suspension was detected, if there was one. Durations measured across that
     /// moment with the clock that excludes suspension are invalid.
     pub(crate) fn woke_ago(&self, now: Reading) -> Option<Duration> {
-        let mut noticed = self.noticed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut suspensions = self.suspensions.lock().unwrap_or_else(PoisonError::into_inner);
         let slept_ns = now.running_ns.saturating_sub(now.awake_ns);
-        if slept_ns > noticed.slept_ns.saturating_add(BETWEEN_READINGS_NS) {
-            *noticed = Noticed { slept_ns, woke_ns: Some(now.awake_ns) };
+        if slept_ns > suspensions.slept_ns.saturating_add(BETWEEN_READINGS_NS) {
+            *suspensions = Suspensions { slept_ns, woke_ns: Some(now.awake_ns) };
         }
-        let woke_ns = noticed.woke_ns?;
+        let woke_ns = suspensions.woke_ns?;
         Some(Duration::from_nanos(now.awake_ns.saturating_sub(woke_ns)))
     }
 }
@@ -84,18 +84,19 @@ mod tests {
     /// accepted writes.
     #[test]
     fn f21_a_suspension_is_detected_at_the_next_check() {
-        let sleep = Sleep::new(at(100 * SECOND, 7 * SECOND));
-        assert_eq!(sleep.woke_ago(at(200 * SECOND, 7 * SECOND)), None, "it slept before, and never since");
+        let detector = SuspensionDetector::new(at(100 * SECOND, 7 * SECOND));
+        assert_eq!(detector.woke_ago(at(200 * SECOND, 7 * SECOND)), None, "it slept before, and never since");
         let woken = at(201 * SECOND, 67 * SECOND);
-        assert_eq!(sleep.woke_ago(woken), Some(Duration::ZERO));
-        assert_eq!(sleep.woke_ago(at(203 * SECOND, 67 * SECOND)), Some(Duration::from_secs(2)));
+        assert_eq!(detector.woke_ago(woken), Some(Duration::ZERO));
+        assert_eq!(detector.woke_ago(at(203 * SECOND, 67 * SECOND)), Some(Duration::from_secs(2)));
     }
 
     #[test]
     fn the_clocks_of_the_machine_go_on() {
-        let (first, second) = (Reading::now(), Reading::now());
+        let first = Reading::now();
+        let second = Reading::now();
         assert!(first.running_ns > 0 && first.awake_ns > 0 && first.wall_ns > 0);
         assert!(second.running_ns >= first.running_ns && second.awake_ns >= first.awake_ns);
-        assert_eq!(Sleep::new(first).woke_ago(second), None);
+        assert_eq!(SuspensionDetector::new(first).woke_ago(second), None);
     }
 }

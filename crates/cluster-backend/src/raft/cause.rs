@@ -41,11 +41,11 @@ pub(super) fn kind_of(error: &(dyn StdError + 'static)) -> ErrorKind {
         if let Some(error) = error.downcast_ref::<pentad_engine::Error>() {
             return Error::from(error.clone()).kind();
         }
-        let Some(error_of_io) = error.downcast_ref::<io::Error>() else {
+        let Some(io_error) = error.downcast_ref::<io::Error>() else {
             next = error.source();
             continue;
         };
-        match (error_of_io.kind(), error_of_io.get_ref()) {
+        match (io_error.kind(), io_error.get_ref()) {
             (io::ErrorKind::InvalidData, _) => return ErrorKind::Damaged,
             (io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded, _) => return ErrorKind::DiskFull,
             // `source` skips the inner error itself and returns only its source, so continue with the inner

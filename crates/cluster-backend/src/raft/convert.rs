@@ -118,7 +118,7 @@ impl Wire for Entry {
         use wire::raft_entry::Payload;
         let payload = match &self.payload {
             EntryPayload::Blank => Payload::Blank(wire::Nothing {}),
-            EntryPayload::Normal(Command(command, _)) => Payload::Command(command.as_ref().clone()),
+            EntryPayload::Normal(Command { message, .. }) => Payload::Command(message.as_ref().clone()),
             EntryPayload::Membership(membership) => Payload::Membership(membership.to_wire()),
         };
         wire::RaftEntry { id: Some(self.log_id.to_wire()), payload: Some(payload) }

@@ -5,7 +5,9 @@
 //! - An entry is readable when `append` returns.
 //! - When the callback of an append is called, the entry and all earlier writes, including votes, are on
 //!   stable storage. Votes, appends, truncations and purges go through one queue and keep their order.
-//! - The vote is on stable storage when `save_vote` returns.
+//! - When `save_vote` returns, the term and the candidate of the vote are on stable storage. If the previous vote
+//!   named the same term and candidate, `save_vote` queues the record and does not wait for its sync. Such a
+//!   record adds only that the candidate has won, and a crash may lose that fact.
 //! - After the first failure every later write fails.
 //!
 //! No call blocks the tasks of a running group on the disk.
@@ -77,7 +79,7 @@ impl LogStore {
     ///
     /// # Errors
     ///
-    /// As [`RecordLogOptions::open`]. The kind [`Damaged`](pentad_engine::ErrorKind::Damaged) means that
+    /// The errors of [`RecordLogOptions::open`]. The kind [`Damaged`](pentad_engine::ErrorKind::Damaged) means that
     /// acknowledged data is lost, so the node must not take part in the group any more.
     pub(crate) fn open(path: &DiskPath, segment_bytes: u64) -> pentad_engine::Result<Self> {
         Self::open_with(path, &options(path, segment_bytes))
@@ -88,7 +90,7 @@ impl LogStore {
     ///
     /// # Errors
     ///
-    /// As [`LogStore::open`], and [`StoreNotFound`](pentad_engine::ErrorKind::StoreNotFound).
+    /// The errors of [`LogStore::open`], and [`StoreNotFound`](pentad_engine::ErrorKind::StoreNotFound).
     pub(crate) fn open_existing(path: &DiskPath, segment_bytes: u64) -> pentad_engine::Result<Self> {
         Self::open_with(path, &options(path, segment_bytes).create(false))
     }
@@ -159,7 +161,7 @@ impl LogStore {
         ids.chunks_exact(CLUSTER_ID_BYTES).map(|id| ids.slice_ref(id)).collect()
     }
 
-    /// Adds the unknown ones of `ids` to [`LogStore::former_clusters`]. They are durable before any later entry.
+    /// Adds the new ids among `ids` to [`LogStore::former_clusters`]. They are durable before any later entry.
     pub(super) fn add_former_clusters(&self, ids: &[Bytes]) -> io::Result<()> {
         for id in ids.iter().filter(|id| id.len() == CLUSTER_ID_BYTES) {
             let mut known = self.former_clusters();
@@ -222,9 +224,45 @@ impl LogStore {
         if self.writes.waiting_bytes() <= UNWRITTEN_BYTES_MAX {
             return Ok(());
         }
-        let (sender, outcome) = oneshot::channel();
-        self.queue().flush(move |result| drop(sender.send(result)))?;
-        callback_result(outcome.await)
+        self.sync().await
+    }
+}
+
+/// The entries of one append, in their stored form.
+struct EncodedEntries {
+    /// The index of the first entry; `None` if there are no entries.
+    first: Option<u64>,
+    records: Vec<Bytes>,
+    bytes: u64,
+    has_bundle: bool,
+    /// Whether a planted bug acknowledges the entries before their sync.
+    is_premature: bool,
+}
+
+impl EncodedEntries {
+    /// Encodes `entries`. Fails with a message unless their indexes are consecutive.
+    fn of(entries: impl IntoIterator<Item = Entry>) -> Result<Self, String> {
+        let mut first = None;
+        let mut records = Vec::new();
+        let mut bytes = 0;
+        let mut has_bundle = false;
+        let mut is_premature = planted(Bug::AcknowledgedBeforeSync);
+        for entry in entries {
+            is_premature |= planted(Bug::ChangeOvertaken) && matches!(entry.payload, Payload::Membership(_));
+            let next = *first.get_or_insert(entry.log_id.index) + records.len() as u64;
+            if entry.log_id.index != next {
+                return Err(format!(
+                    "entry {} of the Raft log cannot follow entry {}",
+                    entry.log_id,
+                    next - 1
+                ));
+            }
+            let record = stored_entry::encode(&entry);
+            bytes += record.len() as u64;
+            records.push(record);
+            has_bundle |= is_bundle(&entry);
+        }
+        Ok(Self { first, records, bytes, has_bundle, is_premature })
     }
 }
 
@@ -293,36 +331,30 @@ impl RaftLogStorage<Types> for LogStore {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let (mut first, mut records, mut bytes, mut has_bundle) = (None, Vec::new(), 0, false);
         #[cfg(test)]
         let entries = crate::simulation::observe_append(|| self.last_id(), entries);
-        let mut is_premature = planted(Bug::AcknowledgedBeforeSync);
-        for entry in entries {
-            is_premature |= planted(Bug::ChangeOvertaken) && matches!(entry.payload, Payload::Membership(_));
-            let next = *first.get_or_insert(entry.log_id.index) + records.len() as u64;
-            if entry.log_id.index != next {
-                let text = format!("entry {} of the Raft log cannot follow entry {}", entry.log_id, next - 1);
-                callback.io_completed(Err(io::Error::new(io::ErrorKind::InvalidInput, text.clone())));
-                return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
-            }
-            let record: Bytes = stored_entry::encode(&entry);
-            bytes += record.len() as u64;
-            records.push(record);
-            has_bundle |= is_bundle(&entry);
-        }
+        let EncodedEntries { first, records, bytes, has_bundle, is_premature } =
+            match EncodedEntries::of(entries) {
+                Ok(encoded) => encoded,
+                Err(text) => {
+                    callback.io_completed(Err(io::Error::new(io::ErrorKind::InvalidInput, text.clone())));
+                    return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
+                }
+            };
         self.wait_for_capacity().await?;
         let writes = Arc::clone(&self.writes);
         let is_idle = writes.begin(bytes);
         let is_lone = is_idle && records.len() == 1 && !has_bundle && bytes <= SHORT_BYTES_MAX;
-        let permit = self.permits.as_ref().filter(|_| is_lone).and_then(DiskPermits::try_take);
-        let (appends, begun) = (Arc::clone(&self.appends), Instant::now());
+        let permit = if is_lone { self.permits.as_ref().and_then(DiskPermits::try_take) } else { None };
+        let appends = Arc::clone(&self.appends);
+        let begun = Instant::now();
         let done = move |result: pentad_engine::Result<()>| {
             appends.record(begun.elapsed());
             writes.finish(bytes);
             callback.io_completed(result.map_err(io::Error::from));
         };
         let last = first.map(|first| first + records.len() as u64 - 1);
-        let asked = match first {
+        let queued = match first {
             Some(first) if is_premature => self.queue().append(first, records, drop).map(|()| done(Ok(()))),
             Some(first) if let Some(permit) = permit => {
                 let log = self.log.clone();
@@ -331,8 +363,10 @@ impl RaftLogStorage<Types> for LogStore {
             Some(first) => self.queue().append(first, records, done),
             None => self.queue().flush(done),
         };
-        last.inspect(|&last| self.pacing.appended(last));
-        asked.map_err(io::Error::from)
+        if let Some(last) = last {
+            self.pacing.appended(last);
+        }
+        queued.map_err(io::Error::from)
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {

@@ -39,11 +39,20 @@ pub(super) fn contradict(one: LogId, other: LogId) -> bool {
 #[derive(Debug)]
 pub(super) struct LostEntries {
     log: LogStore,
-    known: Mutex<Known>,
+    reports: Mutex<LeaderReports>,
+}
+
+/// A node's losses of acknowledged entries.
+pub(super) struct Losses {
+    /// The number of losses since the start.
+    pub(super) count: u64,
+    /// Whether the replica still lacks lost entries.
+    pub(super) is_set_back: bool,
 }
 
 #[derive(Debug)]
-struct Known {
+struct LeaderReports {
+    /// The highest entry that a leader has named as committed.
     committed: Option<LogId>,
     /// The end of the last loss.
     lost: Option<LogId>,
@@ -53,42 +62,42 @@ struct Known {
 
 impl LostEntries {
     pub(super) fn load(log: LogStore) -> io::Result<Self> {
-        let known = Known { committed: None, lost: log.lost()?, losses: 0 };
-        Ok(Self { log, known: Mutex::new(known) })
+        let reports = LeaderReports { committed: None, lost: log.lost()?, losses: 0 };
+        Ok(Self { log, reports: Mutex::new(reports) })
     }
 
     pub(super) fn note_commit(&self, committed: Option<LogId>) {
-        let mut known = self.known();
-        known.committed = known.committed.max(committed);
+        let mut reports = self.reports();
+        reports.committed = reports.committed.max(committed);
     }
 
     /// Records that the log lacks the entry `acknowledged`, although this node has acknowledged it to `leader`.
     pub(super) fn note_loss(&self, leader: LeaderId, acknowledged: LogId) -> io::Result<()> {
-        let mut known = self.known();
+        let mut reports = self.reports();
         // The node may have acknowledged more to earlier leaders. A log with any entry of this leader has all
         // of those that were committed.
         let lost = Some(acknowledged.max(LogId { leader_id: leader, index: 0 }));
-        if lost > known.lost {
-            known.lost = lost.max(known.committed);
-            known.losses += 1;
-            self.log.save_lost(known.lost)?;
+        if lost > reports.lost {
+            reports.lost = lost.max(reports.committed);
+            reports.losses += 1;
+            self.log.save_lost(reports.lost)?;
         }
         Ok(())
     }
 
     /// Whether this node may support a candidate whose log ends with `last`.
     pub(super) fn allow(&self, last: Option<LogId>) -> bool {
-        let known = self.known();
-        last >= known.committed.max(known.lost) || planted(Bug::VoteIgnoresLostEntries)
+        let reports = self.reports();
+        last >= reports.committed.max(reports.lost) || planted(Bug::VoteIgnoresLostEntries)
     }
 
-    /// The number of losses since the start, and whether a replica at `applied` still lacks lost entries.
-    pub(super) fn losses(&self, applied: Option<LogId>) -> (u64, bool) {
-        let known = self.known();
-        (known.losses, applied < known.lost)
+    /// The losses of this node, whose replica has reached the entry `applied`.
+    pub(super) fn losses(&self, applied: Option<LogId>) -> Losses {
+        let reports = self.reports();
+        Losses { count: reports.losses, is_set_back: applied < reports.lost }
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn reports(&self) -> MutexGuard<'_, LeaderReports> {
+        self.reports.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

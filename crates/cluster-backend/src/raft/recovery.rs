@@ -23,7 +23,7 @@ use super::types::{Entry, LeaderId, LogId, Membership, Vote};
 use crate::error::{Error, ErrorKind, Result};
 
 /// The number of entries read at a time.
-const ENTRIES: u64 = 1_000;
+const ENTRIES_PER_READ: u64 = 1_000;
 
 /// The log and the store of a group that is not running.
 #[derive(Debug)]
@@ -76,7 +76,7 @@ impl StoppedGroup {
         let mut next = self.applied.map_or(0, |applied| applied.index + 1);
         let end = self.last.map_or(0, |last| last.index + 1);
         while next < end {
-            let entries = self.log.entries(next..end.min(next + ENTRIES)).map_err(unreadable)?;
+            let entries = self.log.entries(next..end.min(next + ENTRIES_PER_READ)).map_err(unreadable)?;
             let Some(last) = entries.last() else { break };
             next = last.log_id.index + 1;
             for entry in entries {

@@ -47,28 +47,32 @@ pub(crate) struct Member {
 }
 
 /// The command of an entry. Shared, because the log, replication and the state machine hold it at the same
-/// time. The second field is the record of the log in which its values lie, if the store may refer to them there.
+/// time.
 #[derive(Debug, Clone)]
-pub(crate) struct Command(pub(crate) Arc<wire::Command>, pub(crate) Option<SharedRecord>);
+pub(crate) struct Command {
+    pub(crate) message: Arc<wire::Command>,
+    /// The record of the log that holds the command's values, if the store may refer to them there.
+    pub(crate) record: Option<SharedRecord>,
+}
 
 static PLACEHOLDER: LazyLock<Arc<wire::Command>> = LazyLock::new(Arc::default);
 
 impl Command {
     /// Stands for a command that stays in the log until it is applied. It has no kind, so no node would accept it.
     pub(super) fn placeholder() -> Self {
-        Self(Arc::clone(&PLACEHOLDER), None)
+        Self { message: Arc::clone(&PLACEHOLDER), record: None }
     }
 }
 
 impl PartialEq for Command {
     fn eq(&self, other: &Self) -> bool {
-        self.0 == other.0
+        self.message == other.message
     }
 }
 
 impl From<wire::Command> for Command {
     fn from(command: wire::Command) -> Self {
-        Self(Arc::new(command), None)
+        Self { message: Arc::new(command), record: None }
     }
 }
 
@@ -76,7 +80,7 @@ impl From<wire::Command> for Command {
 impl fmt::Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         use wire::command::Kind;
-        match &self.0.kind {
+        match &self.message.kind {
             Some(
                 Kind::Write(write)
                 | Kind::LargeWrite(write)
@@ -123,10 +127,11 @@ pub(crate) type Snapshot = openraft::Snapshot<LeaderId, Membership, SnapshotData
 
 /// Whether several writes share this entry.
 pub(super) fn is_bundle(entry: &Entry) -> bool {
-    matches!(&entry.payload, Payload::Normal(it) if matches!(it.0.kind, Some(wire::command::Kind::Commands(_))))
+    let Payload::Normal(command) = &entry.payload else { return false };
+    matches!(command.message.kind, Some(wire::command::Kind::Commands(_)))
 }
 
 /// Whether this entry holds [`Command::placeholder`].
 pub(super) fn is_placeholder(entry: &Entry) -> bool {
-    matches!(&entry.payload, Payload::Normal(command) if Arc::ptr_eq(&command.0, &PLACEHOLDER))
+    matches!(&entry.payload, Payload::Normal(command) if Arc::ptr_eq(&command.message, &PLACEHOLDER))
 }

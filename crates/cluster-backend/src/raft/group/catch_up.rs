@@ -2,7 +2,7 @@
 //!
 //! Without that log, the member would need the next snapshot as soon as it has installed one.
 //!
-//! Invariant: the kept log is at most as long as the snapshot, or as the usual limit if that is more. A longer one
+//! Invariant: the kept log is at most as long as the snapshot, or as the usual limit if that is more. A longer log
 //! would take longer to send than a new snapshot. A leader whose disk fills up keeps no such log.
 
 use std::time::Duration;
@@ -50,14 +50,16 @@ impl Group {
                 if member.matched >= state.purged && member.replication.lag <= PROMOTION_LAG_MAX {
                     self.followers.end_catch_up(member.info.id);
                 }
-            } else if member.is_responsive(self.timing.silent_max()) && self.outruns(state, &catch_up) {
+            } else if member.is_responsive(self.timing.silent_max())
+                && self.log_outruns_transfer(state, &catch_up)
+            {
                 self.followers.update_catch_up(member.info.id, |catch_up| catch_up.is_outrun = true);
             }
         }
     }
 
     /// Whether the log has grown by more bytes than a running transfer has sent.
-    fn outruns(&self, state: &State, catch_up: &CatchUp) -> bool {
+    fn log_outruns_transfer(&self, state: &State, catch_up: &CatchUp) -> bool {
         let is_running = catch_up.reused_bytes + catch_up.sent_bytes < catch_up.snapshot_bytes;
         if !is_running || env::now() - catch_up.begun < COMPARISON_TIME_MIN {
             return false;

@@ -22,7 +22,7 @@ use super::lifecycle::LogSettings;
 use super::membership::is_too_early;
 use super::proposal_queue::Proposals;
 use super::state::Stall;
-use crate::clock::Sleep;
+use crate::clock::SuspensionDetector;
 use crate::disk::DiskSpace;
 use crate::env::{DiskPermits, TaskSet};
 use crate::error::{Error, ErrorKind, Result};
@@ -72,8 +72,8 @@ pub(crate) struct Parts {
     pub(in crate::raft) directory: Arc<GroupDirectory>,
     pub(in crate::raft) me: Arc<LocalNode>,
     pub(in crate::raft) timing: Timing,
-    /// The node gives no vote before this time, because it may have promised a leader not to before it
-    /// stopped.
+    /// The node grants no vote before this time. Before its restart, it may have promised a leader to vote for no
+    /// other node.
     pub(in crate::raft) silent_until: Instant,
     pub(in crate::raft) time: Arc<ClusterTime>,
     pub(in crate::raft) warnings: Arc<Warnings>,
@@ -86,7 +86,7 @@ pub(crate) struct Parts {
     /// Set when the log of the leader contradicts the entries that this node has applied.
     pub(in crate::raft) contradiction: OnceLock<String>,
     pub(in crate::raft) addresses: Arc<Addresses>,
-    pub(super) sleep: Sleep,
+    pub(super) suspensions: SuspensionDetector,
 }
 
 impl Group {
@@ -101,12 +101,15 @@ impl Group {
 
     /// The time of the cluster as this node knows it. The time of the store advances only with entries.
     pub(crate) fn time_estimate(&self) -> u64 {
-        self.time_now().max(if self.is_leader() { 0 } else { self.time.estimate().0 })
+        let now = self.time_now();
+        if self.is_leader() { now } else { now.max(self.time.estimate().time_ns) }
     }
 
     /// Notes that a client reads, so that no worker waits for the disk for a while.
     pub(crate) fn note_read(&self) {
-        self.permits.iter().for_each(DiskPermits::note_read);
+        if let Some(permits) = &self.permits {
+            permits.note_read();
+        }
     }
 
     /// The disk space of this node.
@@ -155,11 +158,11 @@ impl Group {
                 self.not_leader(&forward).with_unknown_outcome()
             }
             RaftError::APIError(ClientWriteError::ChangeMembershipError(ref why)) => {
-                let (kind, then) = match is_too_early(&error) {
+                let (kind, advice) = match is_too_early(&error) {
                     true => (ErrorKind::Unavailable, "; try again in a moment"),
                     false => (ErrorKind::Refused, ""),
                 };
-                Error::new(kind, format!("the members cannot be changed now: {why}{then}"))
+                Error::new(kind, format!("the members cannot be changed now: {why}{advice}"))
             }
             RaftError::APIError(ClientWriteError::PreconditionFailed(error)) => {
                 Error::new(ErrorKind::Refused, format!("the members were changed meanwhile: {error}"))

@@ -46,7 +46,7 @@ impl Group {
         Ok(())
     }
 
-    /// Asks `to` once to become the leader. It stands for election if it has the whole log.
+    /// Asks `to` once to become the leader. That node stands for election if it has the whole log.
     pub(crate) fn request_takeover(&self, to: u32) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             self.yield_to_successor();

@@ -18,9 +18,22 @@ const SAMPLES_MAX: usize = 4_000;
 pub(super) struct Lag {
     term: u64,
     /// The last index of the log at some moments, oldest first. Holds only entries that a member still lacks.
-    samples: VecDeque<(u64, Instant)>,
-    /// The applied index of the leader, and the time since which it has that value.
-    applied: Option<(Option<u64>, Instant)>,
+    samples: VecDeque<Sample>,
+    applied: Option<AppliedSince>,
+}
+
+/// The end of the leader's log at one moment.
+#[derive(Debug)]
+struct Sample {
+    last_index: u64,
+    at: Instant,
+}
+
+/// The applied index of the leader, and the time since which the index has that value.
+#[derive(Clone, Copy, Debug)]
+struct AppliedSince {
+    index: Option<u64>,
+    since: Instant,
 }
 
 impl Lag {
@@ -29,12 +42,15 @@ impl Lag {
         if !state.is_leader() || state.term != self.term {
             *self = Self { term: state.term, ..Self::default() };
         }
-        let Some(last) = state.last_log.filter(|_| state.is_leader()) else { return };
-        if self.applied.is_none_or(|(applied, _)| applied != state.applied) {
-            self.applied = Some((state.applied, now));
+        if !state.is_leader() {
+            return;
         }
-        if self.samples.back().is_none_or(|(index, _)| *index < last) {
-            self.samples.push_back((last, now));
+        let Some(last_index) = state.last_log else { return };
+        if self.applied.is_none_or(|applied| applied.index != state.applied) {
+            self.applied = Some(AppliedSince { index: state.applied, since: now });
+        }
+        if self.samples.back().is_none_or(|newest| newest.last_index < last_index) {
+            self.samples.push_back(Sample { last_index, at: now });
         }
         let slowest =
             state.members.iter().map(|member| applied_by(member).min(member.matched)).min().flatten();
@@ -49,25 +65,31 @@ impl Lag {
         if !state.is_leader() || state.term != self.term {
             return;
         }
-        let age = |had| self.samples.get(self.first_after(had)).map_or(Duration::ZERO, |(_, at)| now - *at);
+        let age_after = |index| {
+            let sample = self.samples.get(self.first_after(index));
+            sample.map_or(Duration::ZERO, |sample| now - sample.at)
+        };
         for member in &mut state.members {
             // No member can apply an entry before its commit, so that wait is no lag.
-            member.replication.lag = age(applied_by(member)).saturating_sub(age(state.committed));
+            member.replication.lag = age_after(applied_by(member)).saturating_sub(age_after(state.committed));
             if member.matched < state.committed {
-                member.replication.log_lag = age(member.matched);
+                member.replication.log_lag = age_after(member.matched);
             }
         }
-        if let Some((_, since)) = self.applied.filter(|(applied, _)| *applied == state.applied) {
-            state.stalled = age(state.applied).min(now - since);
+        if let Some(applied) = self.applied
+            && applied.index == state.applied
+        {
+            state.stalled = age_after(state.applied).min(now - applied.since);
         }
     }
 
-    fn first_after(&self, had: Option<u64>) -> usize {
-        self.samples.partition_point(|(index, _)| Some(*index) <= had)
+    /// The position of the first sample that saw an entry after `index`.
+    fn first_after(&self, index: Option<u64>) -> usize {
+        self.samples.partition_point(|sample| Some(sample.last_index) <= index)
     }
 }
 
-/// Older versions do not report their applied index, so their log stands in for it.
+/// The applied index of a member. Older versions do not report it, so the end of their log stands in for it.
 fn applied_by(member: &MemberState) -> Option<u64> {
     member.replication.applied.or(member.matched)
 }
@@ -80,7 +102,8 @@ mod tests {
     /// The lag of a follower and the stall of its leader in seconds, after one sample per second. `at` returns
     /// the last, the committed and the follower's index for each second.
     fn measured(seconds: u64, at: fn(u64) -> (u64, u64, u64)) -> (u64, u64) {
-        let (mut lag, begun) = (Lag::default(), Instant::now());
+        let mut lag = Lag::default();
+        let begun = Instant::now();
         let mut state = State::default();
         for second in 0..=seconds {
             let (last, committed, followed) = at(second);

@@ -3,8 +3,8 @@
 //! openraft syncs the name of a new leader before it reports any further state. On a hung disk it therefore names
 //! the former leader for ever, which may be this node. The senders of appends show the truth.
 //!
-//! A waiting write or read index checks at each heartbeat whether the leader has changed. It then goes to the
-//! new one, a write under its request id.
+//! A waiting write or read index checks at each heartbeat whether the leader has changed. If so, the call goes to
+//! the new leader. A write is repeated there under its request id.
 
 use std::pin::Pin;
 
@@ -58,7 +58,7 @@ impl Group {
     ///
     /// # Errors
     ///
-    /// Those of the call, or [`ErrorKind::Unavailable`] if another node leads by now. The outcome of a write is
+    /// The errors of the call, or [`ErrorKind::Unavailable`] if another node leads by now. The outcome of a write is
     /// then unknown.
     pub(crate) async fn while_leader_stays<T>(
         &self,

@@ -31,7 +31,7 @@ pub(super) struct Bundling {
 }
 
 impl Bundling {
-    /// Asks whether writes may share an entry.
+    /// Returns whether writes may share an entry in `term`, and notes that bundles are wanted.
     pub(super) fn ask(&self, term: u64) -> bool {
         self.is_wanted.store(true, Relaxed);
         self.term.load(Relaxed) == term
@@ -50,11 +50,9 @@ impl Group {
         let reported = |member: &MemberState| member.replication.level;
         // A new leader has not heard from the members yet.
         let is_decided = |state: &State| {
+            let is_too_old = |member: &MemberState| reported(member).is_some_and(|reported| reported < level);
             !state.is_leader()
-                || state
-                    .members
-                    .iter()
-                    .any(|member| reported(member).is_some_and(|reported| reported < level))
+                || state.members.iter().any(is_too_old)
                 || state.members.iter().all(|member| level_of(member, known) >= Some(level))
         };
         let state = self.wait_for(self.timing.silent_max(), is_decided).await.unwrap_or_else(|| self.state());
@@ -63,6 +61,7 @@ impl Group {
             return Err(error.with_leader(state.leader_hint()));
         }
         let lacking = state.members.iter().filter(|member| level_of(member, known) < Some(level));
+        // The error names a member that is certainly too old before a member that is only silent.
         let Some(member) = lacking.min_by_key(|member| reported(member).is_none()) else { return Ok(()) };
         let node = format!(
             "node {} at {}",
@@ -85,28 +84,32 @@ impl Group {
         Ok(self.state().members.iter().all(|member| level_of(member, known) >= Some(level)))
     }
 
-    /// The record that the leader has to propose, if the present one is out of date.
+    /// The record of the members' level that the leader has to propose, if the stored record is out of date.
     pub(crate) fn level_to_record(&self, state: &State) -> Result<Option<KnownLevel>> {
         let known = known_level(&self.view.store())?;
         let level = state.members.iter().map(|member| level_of(member, known)).min().flatten();
         let highest_id = state.members.iter().map(|member| member.info.id).max().unwrap_or(0);
-        let is_new = |level: &u32| *level != known.level || (*level > 0 && highest_id > known.highest_id);
-        Ok(level
-            .filter(|level| state.members.len() > 1 && is_new(level))
-            .map(|level| KnownLevel { level, highest_id }))
+        let Some(level) = level else { return Ok(None) };
+        let is_new = level != known.level || (level > 0 && highest_id > known.highest_id);
+        Ok((state.members.len() > 1 && is_new).then_some(KnownLevel { level, highest_id }))
     }
 
-    /// Allows bundles if all members know them and the log has its first one. Returns whether that one is due.
+    /// Allows bundles if all members know them and the first bundle is applied. Returns whether the leader should
+    /// propose that first bundle now.
     pub(crate) fn review_bundles(&self) -> Result<bool> {
-        let (store, state) = (self.view.store(), self.state());
-        let (known, has_begun) = (known_level(&store)?, has_bundles(&store)?);
-        let are_known = state.members.iter().all(|member| level_of(member, known) >= Some(BUNDLES));
-        let are_known = are_known && state.is_leader();
-        self.bundling.term.store(if are_known && has_begun { state.term } else { 0 }, Relaxed);
+        let store = self.view.store();
+        let state = self.state();
+        let known = known_level(&store)?;
+        let has_begun = has_bundles(&store)?;
+        let all_know = state.members.iter().all(|member| level_of(member, known) >= Some(BUNDLES));
+        let are_possible = all_know && state.is_leader();
+        self.bundling.term.store(if are_possible && has_begun { state.term } else { 0 }, Relaxed);
         // An operator may have stopped a silent member to give it an older version.
-        let (me, silent_max) = (self.me.now().node_id, self.timing.election_min);
-        let all_answer = state.members.iter().all(|it| it.info.id == me || it.is_responsive(silent_max));
-        Ok(are_known
+        let me = self.me.now().node_id;
+        let silent_max = self.timing.election_min;
+        let all_answer =
+            state.members.iter().all(|member| member.info.id == me || member.is_responsive(silent_max));
+        Ok(are_possible
             && all_answer
             && !has_begun
             && !state.is_changing

@@ -16,10 +16,10 @@ use openraft::{AsyncRuntime as _, Raft};
 use pentad_protocol::wire::complete as wire;
 use pentad_server::telemetry::Durations;
 
-use super::handle::{Group, Parts, in_task_set, stopped};
+use super::handle::{Group, Parts, RaftHandle, WriteError, in_task_set, stopped};
 use super::levels::Bundling;
 use super::proposal_queue::Proposals;
-use crate::clock::{Reading, Sleep};
+use crate::clock::{Reading, SuspensionDetector};
 use crate::env::{self, DiskPermits, TaskSet};
 use crate::error::{Error, ErrorKind, Result};
 use crate::identity::LocalNode;
@@ -29,7 +29,7 @@ use crate::raft::convert::member_from_wire;
 use crate::raft::log_store::LogStore;
 use crate::raft::lost_entries::LostEntries;
 use crate::raft::network::outbound::Network;
-use crate::raft::replica::{Applier, GroupDirectory, View};
+use crate::raft::replica::{Applier, GroupDirectory, Snapshotter, View};
 use crate::raft::time::ClusterTime;
 use crate::raft::timing::Timing;
 use crate::raft::types::{Member, NodeId};
@@ -60,6 +60,46 @@ fn follow_store(log: &LogStore, view: &View) -> io::Result<()> {
     // The log cannot replay these entries any more.
     view.store().sync()?;
     log.restart_after(applied)
+}
+
+/// Takes a snapshot if the newest snapshot ends before the purged part of the log does.
+async fn cover_purged_log(log: &LogStore, snapshotter: &Arc<Snapshotter>) -> Result<()> {
+    if snapshotter.newest_index() < log.purged() && !planted(Bug::SnapshotOlderThanPurge) {
+        match snapshotter.take().await {
+            Err(error) if error.kind() == ErrorKind::DiskFull => {
+                tracing::warn!(%error, "cannot yet take the snapshot that other nodes may need; retrying");
+            }
+            taken => drop(taken?),
+        }
+    }
+    Ok(())
+}
+
+fn warn_of_clock_offset(view: &View) {
+    let seconds = view.store().clock_offset().as_secs();
+    if seconds > 0 {
+        tracing::warn!(
+            seconds,
+            "the time of this cluster stays ahead of the wall clock; if you set that clock forward, keys expire early"
+        );
+    }
+}
+
+/// Starts the queue that hands proposals to `raft`.
+fn start_proposals(
+    raft: &RaftHandle,
+    bundling: Arc<Bundling>,
+    tasks: Option<&TaskSet>,
+) -> Proposals<Box<WriteError>> {
+    let writer = raft.clone();
+    let write = move |commands: Vec<wire::Command>| {
+        let raft = writer.clone();
+        let command = crate::command::join(commands);
+        async move { Ok(raft.client_write(command.into()).await?.data) }.boxed()
+    };
+    let metrics = raft.metrics();
+    let may_bundle = move || bundling.ask(metrics.borrow_watched().current_term);
+    in_task_set(tasks, || Proposals::start(write, may_bundle))
 }
 
 /// The set for the tasks of a group. The simulation has none, because it chooses the order of all tasks.
@@ -100,26 +140,14 @@ impl Group {
             let applier = Applier::start(Arc::clone(&directory))?
                 .with_log(log.clone(), log_settings.one_copy)
                 .with_permits(permits.clone());
-            let (view, snapshotter) = (Arc::clone(applier.view()), Arc::clone(applier.snapshotter()));
+            let view = Arc::clone(applier.view());
+            let snapshotter = Arc::clone(applier.snapshotter());
             follow_store(&log, &view).map_err(|error| {
                 Error::new(kind_of(&error), format!("cannot continue the Raft log after the store: {error}"))
             })?;
-            if snapshotter.newest_index() < log.purged() && !planted(Bug::SnapshotOlderThanPurge) {
-                match snapshotter.take().await {
-                    Err(error) if error.kind() == ErrorKind::DiskFull => {
-                        tracing::warn!(%error, "cannot yet take the snapshot that other nodes may need; retrying");
-                    }
-                    taken => drop(taken?),
-                }
-            }
+            cover_purged_log(&log, &snapshotter).await?;
             let id = NodeId(me.now().node_id);
-            let seconds = view.store().clock_offset().as_secs();
-            if seconds > 0 {
-                tracing::warn!(
-                    seconds,
-                    "the time of this cluster stays ahead of the wall clock; if you set that clock forward, keys expire early"
-                );
-            }
+            warn_of_clock_offset(&view);
             let time = Arc::new(ClusterTime::new(Arc::clone(&view)));
             let lost_entries = LostEntries::load(log.clone())
                 .map_err(|error| Error::new(kind_of(&error), format!("cannot read the Raft log: {error}")))?;
@@ -147,17 +175,9 @@ impl Group {
                 RaftError::APIError(error) => Error::new(ErrorKind::InvalidInput, error.to_string()),
             })?;
             let silent_until = if had_log { env::now() + timing.election_min } else { env::now() };
-            let sleep = Sleep::new(Reading::now());
-            let writer = raft.clone();
-            let write = move |commands: Vec<wire::Command>| {
-                let raft = writer.clone();
-                let command = crate::command::join(commands);
-                async move { Ok(raft.client_write(command.into()).await?.data) }.boxed()
-            };
-            let (bundling, metrics) = (Arc::<Bundling>::default(), raft.metrics());
-            let asked = Arc::clone(&bundling);
-            let may_bundle = move || asked.ask(metrics.borrow_watched().current_term);
-            let proposals = in_task_set(tasks.as_ref(), || Proposals::start(write, may_bundle));
+            let suspensions = SuspensionDetector::new(Reading::now());
+            let bundling = Arc::<Bundling>::default();
+            let proposals = start_proposals(&raft, Arc::clone(&bundling), tasks.as_ref());
             let group = Self(Arc::new(Parts {
                 raft,
                 proposals,
@@ -182,7 +202,7 @@ impl Group {
                 lost_entries,
                 contradiction: OnceLock::new(),
                 addresses,
-                sleep,
+                suspensions,
             }));
             group.watch_stalls();
             Ok(group)

@@ -1,4 +1,4 @@
-//! Membership changes through openraft: one at a time. Older leaders made each in two steps.
+//! Membership changes through openraft: one at a time. Older leaders made each change in two steps.
 //!
 //! Invariant: a change that has begun continues even if its caller stops waiting. A caller that waits too
 //! long gets an error with an unknown outcome.
@@ -22,7 +22,7 @@ use crate::raft::types::{Member, NodeId, Types};
 use crate::raft::types::Membership;
 
 /// The pause before a change that came too early is retried.
-const CHANGE_AGAIN: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// Whether a change was refused for a temporary reason.
 pub(super) fn is_too_early(error: &RaftError<Types, ClientWriteError<Types>>) -> bool {
@@ -121,7 +121,7 @@ impl Group {
             match self.raft.change_membership(change.clone(), false).await {
                 Ok(_) => return Ok(()),
                 Err(error) if is_too_early(&error) && env::now() < deadline => {
-                    env::sleep(CHANGE_AGAIN).await;
+                    env::sleep(RETRY_DELAY).await;
                 }
                 Err(error) => return Err(self.write_error(error)),
             }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver as _;
-use openraft::{Instant as _, ServerState};
+use openraft::{Instant as _, RaftMetrics, ServerState};
 use pentad_protocol::wire::complete as wire;
 
 use super::handle::{Group, VERSION, stopped};
@@ -17,7 +17,7 @@ use crate::env;
 use crate::error::Result;
 use crate::planted::{Bug, planted};
 use crate::raft::convert::member_to_wire;
-use crate::raft::types::{Member, Membership, NodeId};
+use crate::raft::types::{LogId, Member, Membership, NodeId, Types};
 
 impl Group {
     /// Takes a sample for the lag of the members. Call this several times per second.
@@ -31,7 +31,8 @@ impl Group {
 
     /// Whether the newest set of voters lacks this node.
     pub(super) fn is_leaving(&self) -> bool {
-        let (me, metrics) = (NodeId(self.me.now().node_id), self.raft.metrics());
+        let me = NodeId(self.me.now().node_id);
+        let metrics = self.raft.metrics();
         let members = &metrics.borrow_watched().membership_config;
         members.get_joint_config().last().is_some_and(|voters| !voters.contains(&me))
             && !planted(Bug::LeaseOfLeavingLeader)
@@ -40,7 +41,8 @@ impl Group {
     /// Whether this node leads a cluster of one, and has applied an entry of its own term. Its replica then has
     /// every acknowledged write: it acknowledges a write after applying it, and no other node can lead.
     pub(crate) fn is_current_alone(&self) -> bool {
-        let (applied, metrics) = (self.view.progress().applied, self.raft.metrics());
+        let applied = self.view.progress().applied;
+        let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         metrics.running_state.is_ok()
             && metrics.state == ServerState::Leader
@@ -56,9 +58,12 @@ impl Group {
         self.raft.metrics().borrow_watched().membership_config.nodes().take(2).count() == 1
     }
 
-    pub(crate) fn state(&self) -> State {
+    /// The metrics of openraft, corrected for a new leader that a slow disk keeps openraft from reporting.
+    fn corrected_metrics(&self) -> RaftMetrics<Types> {
         let mut metrics = self.raft.metrics().borrow_watched().clone();
-        if let Some(leader) = self.unsynced_leader(&metrics).filter(|_| metrics.running_state.is_ok()) {
+        if let Some(leader) = self.unsynced_leader(&metrics)
+            && metrics.running_state.is_ok()
+        {
             metrics.current_leader = Some(leader.node_id);
             metrics.current_term = leader.term;
             if matches!(metrics.state, ServerState::Leader | ServerState::Candidate) {
@@ -68,22 +73,30 @@ impl Group {
             metrics.heartbeat = None;
             metrics.last_quorum_acked = None;
         }
+        metrics
+    }
+
+    /// How this node follows the log, given the last entry that it has `applied`.
+    fn own_replication(&self, applied: Option<LogId>) -> Replication {
+        let losses = self.lost_entries.losses(applied);
+        Replication {
+            version: VERSION.to_owned(),
+            level: Some(crate::raft::LEVEL),
+            applied: applied.map(|id| id.index),
+            sync_time: Duration::from_millis(self.log.writes().sync_ms().into()),
+            log_losses: losses.count,
+            is_set_back: losses.is_set_back,
+            ..Replication::default()
+        }
+    }
+
+    /// The state of the group, as this node sees it now.
+    pub(crate) fn state(&self) -> State {
+        let metrics = self.corrected_metrics();
         let voters: BTreeSet<NodeId> = metrics.membership_config.voter_ids().collect();
         let applied = self.view.progress().applied;
         let replication = |id: NodeId| match (id == metrics.id, metrics.state) {
-            (true, _) => {
-                let (log_losses, is_set_back) = self.lost_entries.losses(applied);
-                let (version, applied) = (VERSION.to_owned(), applied.map(|id| id.index));
-                Replication {
-                    version,
-                    level: Some(crate::raft::LEVEL),
-                    applied,
-                    sync_time: std::time::Duration::from_millis(self.log.writes().sync_ms().into()),
-                    log_losses,
-                    is_set_back,
-                    ..Replication::default()
-                }
-            }
+            (true, _) => self.own_replication(applied),
             (false, ServerState::Leader) => self.followers.replication(id.0),
             (false, _) => Replication::default(),
         };
@@ -97,13 +110,7 @@ impl Group {
         let is_decided = metrics.membership_config.log_id() == metrics.committed_membership_config.log_id();
         let is_joint = metrics.membership_config.get_joint_config().len() > 1;
         let mut state = State {
-            role: match metrics.state {
-                ServerState::Learner => wire::Role::Learner,
-                ServerState::Follower => wire::Role::Follower,
-                ServerState::Candidate => wire::Role::Candidate,
-                ServerState::Leader => wire::Role::Leader,
-                ServerState::Shutdown => wire::Role::Unspecified,
-            },
+            role: role_of(metrics.state),
             term: metrics.current_term,
             leader: metrics.current_leader.map(|id| id.0),
             members: metrics.membership_config.nodes().map(member).collect(),
@@ -118,12 +125,10 @@ impl Group {
             members_index: metrics.membership_config.log_id().map(|id| id.index),
             is_changing: !is_decided || is_joint,
             is_half_changed: is_decided && is_joint,
-            stopped: metrics
-                .running_state
-                .as_ref()
-                .err()
-                .map(ToString::to_string)
-                .or_else(|| self.contradiction.get().cloned()),
+            stopped: match &metrics.running_state {
+                Err(error) => Some(error.to_string()),
+                Ok(()) => self.contradiction.get().cloned(),
+            },
         };
         self.lag.lock().unwrap_or_else(PoisonError::into_inner).measure(&mut state, env::now());
         state
@@ -175,5 +180,15 @@ impl Group {
     pub(in crate::raft) fn membership(&self) -> Option<Membership> {
         let stored = Arc::clone(&self.raft.metrics().borrow_watched().membership_config);
         stored.log_id().is_some().then(|| stored.membership().clone())
+    }
+}
+
+fn role_of(state: ServerState) -> wire::Role {
+    match state {
+        ServerState::Learner => wire::Role::Learner,
+        ServerState::Follower => wire::Role::Follower,
+        ServerState::Candidate => wire::Role::Candidate,
+        ServerState::Leader => wire::Role::Leader,
+        ServerState::Shutdown => wire::Role::Unspecified,
     }
 }

@@ -8,7 +8,8 @@
 //! - With eight or more recent callers, it then waits until two thirds of them are back. That takes up to 5
 //!   ms, and ends 1 to 2 ms after the earlier batches are decided.
 //!
-//! Invariant: a proposal waits at most [`WAIT_MAX`] for earlier ones, and under load as long for later ones.
+//! Invariant: a proposal waits at most [`WAIT_MAX`] for earlier proposals. Under load it may wait as long again
+//! for later proposals.
 
 use std::cell::LazyCell;
 use std::pin::pin;
@@ -26,14 +27,15 @@ use crate::env;
 use crate::planted::{Bug, planted};
 use crate::raft::types::CommandResults;
 
-/// Undecided batches. With two, the leader works on one while the followers work on the other.
+/// The number of undecided batches from which new proposals gather. With two, the leader works on one batch while
+/// the followers work on the other.
 const IN_FLIGHT: usize = 2;
 /// Bounds the delay on slow disks and links, where more batches have to be in flight.
 const WAIT_MAX: Duration = Duration::from_millis(5);
 /// With this many recent callers, a batch waits for two thirds of them. Answered callers return one after the other,
 /// and the first one would otherwise take a round for itself.
 const CALLERS_MIN: usize = 8;
-/// How long after the last answer they may return.
+/// How long a batch waits for returning callers after the earlier batches are decided.
 const RETURN_MAX: Duration = Duration::from_millis(1);
 /// The most bytes of a bundle.
 const BUNDLE_BYTES_MAX: usize = 256 << 10;
@@ -42,6 +44,12 @@ const BUNDLE_WRITES_MAX: usize = 512;
 
 type Answer<E> = Result<Option<command_result::Result>, E>;
 type Caller<E> = oneshot::Sender<Answer<E>>;
+
+/// The commands that share one entry of the log, and their callers in the same order.
+struct PendingEntry<E> {
+    commands: Vec<Command>,
+    callers: Vec<Caller<E>>,
+}
 
 /// The queue of proposals. Dropping it ends its task.
 pub(super) struct Proposals<E>(mpsc::UnboundedSender<(Command, Caller<E>)>);
@@ -54,8 +62,11 @@ impl<E: Clone + Send + 'static> Proposals<E> {
     ) -> Self {
         let (sender, mut receiver) = mpsc::unbounded_channel();
         let task = async move {
-            let (mut batches, mut waiting) = (FuturesUnordered::new(), Vec::new());
-            let (mut callers, mut last_batch) = (0, 0);
+            let mut batches = FuturesUnordered::new();
+            let mut waiting = Vec::new();
+            // An estimate of the callers that write at the same time. It decays by about an eighth per batch.
+            let mut recent_callers = 0;
+            let mut last_batch_size = 0;
             loop {
                 if batches.len() >= IN_FLIGHT {
                     // The next batch follows in both cases.
@@ -68,20 +79,24 @@ impl<E: Clone + Send + 'static> Proposals<E> {
                         count = receiver.recv_many(&mut waiting, usize::MAX) => if count == 0 { return },
                     }
                 }
-                if callers >= CALLERS_MIN {
+                if recent_callers >= CALLERS_MIN {
                     let returned = async {
-                        while waiting.len() < callers * 2 / 3
-                            && receiver.recv_many(&mut waiting, usize::MAX).await > 0
-                        {
+                        while waiting.len() < recent_callers * 2 / 3 {
+                            let received = receiver.recv_many(&mut waiting, usize::MAX).await;
+                            if received == 0 {
+                                break;
+                            }
                         }
                     };
+                    // Counting drives all earlier batches to their end.
                     let overdue = batches.by_ref().count().then(|_| env::sleep(RETURN_MAX));
                     drop(env::timeout(WAIT_MAX, select(pin!(returned), pin!(overdue))).await);
                 }
-                let undecided = if batches.is_empty() { 0 } else { last_batch };
-                (callers, last_batch) = ((waiting.len() + undecided).max(callers * 7 / 8), waiting.len());
+                let undecided = if batches.is_empty() { 0 } else { last_batch_size };
+                recent_callers = (waiting.len() + undecided).max(recent_callers * 7 / 8);
+                last_batch_size = waiting.len();
                 let entries = entries(waiting.drain(..), &may_bundle).into_iter();
-                batches.push(join_all(entries.map(|(commands, callers)| answer(write(commands), callers))));
+                batches.push(join_all(entries.map(|entry| answer(write(entry.commands), entry.callers))));
             }
         };
         // The task runs beside the tasks of openraft.
@@ -101,16 +116,21 @@ impl<E: Clone + Send + 'static> Proposals<E> {
 fn entries<E>(
     proposals: impl Iterator<Item = (Command, Caller<E>)>,
     may_bundle: impl Fn() -> bool,
-) -> Vec<(Vec<Command>, Vec<Caller<E>>)> {
-    let (mut entries, mut space, may_bundle) = (Vec::<(Vec<_>, Vec<_>)>::new(), 0, LazyCell::new(may_bundle));
+) -> Vec<PendingEntry<E>> {
+    let mut entries = Vec::<PendingEntry<E>>::new();
+    // The bytes that the last entry can still take.
+    let mut space = 0;
+    // Asking marks bundles as wanted, so only two writes that could share an entry ask.
+    let may_bundle = LazyCell::new(may_bundle);
     for (command, caller) in proposals.filter(|(_, caller)| !caller.is_closed()) {
         let bytes = bundled_bytes(&command).unwrap_or(usize::MAX);
         match entries.last_mut() {
-            Some(entry) if bytes <= space && entry.0.len() < BUNDLE_WRITES_MAX && *may_bundle => {
-                entry.extend([(command, caller)])
+            Some(entry) if bytes <= space && entry.commands.len() < BUNDLE_WRITES_MAX && *may_bundle => {
+                entry.commands.push(command);
+                entry.callers.push(caller);
             }
             _ => {
-                entries.push((vec![command], vec![caller]));
+                entries.push(PendingEntry { commands: vec![command], callers: vec![caller] });
                 space = BUNDLE_BYTES_MAX;
             }
         }
@@ -133,7 +153,11 @@ async fn answer<E: Clone>(
         callers.reverse();
     }
     for caller in callers {
-        drop(caller.send(results.as_mut().map(Iterator::next).map_err(|error| error.clone())));
+        let answer = match &mut results {
+            Ok(results) => Ok(results.next()),
+            Err(error) => Err(error.clone()),
+        };
+        drop(caller.send(answer));
     }
 }
 
@@ -160,7 +184,7 @@ mod tests {
                     caller,
                 )
             });
-            Vec::from_iter(entries::<()>(proposals, || may_bundle).iter().map(|(_, callers)| callers.len()))
+            Vec::from_iter(entries::<()>(proposals, || may_bundle).iter().map(|entry| entry.callers.len()))
         };
         assert_eq!(sizes(&[1, 0, 1, 9_000, 1, 1, 1], true), [2, 1, 3]);
         assert_eq!(sizes(&[8_000; 40], true), [32, 8]);

@@ -35,7 +35,7 @@ impl Group {
             if planted(Bug::LeaderReadsUnconfirmed) && certainty == Certainty::Confirmed {
                 return Ok(self.state().committed.unwrap_or(0));
             }
-            let woke_ago = self.sleep.woke_ago(Reading::now());
+            let woke_ago = self.suspensions.woke_ago(Reading::now());
             if certainty == Certainty::Lease
                 && woke_ago.is_some_and(|ago| ago < self.timing.lease())
                 && !self.is_alone()

@@ -10,19 +10,19 @@ use super::handle::{Group, stopped};
 use super::lifecycle::LogSettings;
 use crate::env;
 use crate::error::Result;
-use crate::raft::replica::SnapshotFiles;
+use crate::raft::replica::{IfCurrent, SnapshotFiles};
 
 impl Group {
     /// Takes a snapshot of the present state and purges the log that it covers; [`Group::state`] shows when
     /// that is done. The work continues even if the caller stops waiting.
     pub(crate) async fn snapshot(&self) -> Result<()> {
-        self.take_snapshot(false).await
+        self.take_snapshot(IfCurrent::Reuse).await
     }
 
-    /// As `snapshot`, but also takes a new one if the last snapshot has the same index. This releases files
-    /// that were compacted since.
+    /// Takes a snapshot and purges the log, even if the last snapshot has the same index. This releases the files
+    /// that were compacted since the last snapshot.
     pub(crate) async fn force_snapshot(&self) -> Result<()> {
-        self.take_snapshot(true).await
+        self.take_snapshot(IfCurrent::Replace).await
     }
 
     /// The bytes that [`Group::force_snapshot`] would release. Lists the files of the store.
@@ -46,12 +46,12 @@ impl Group {
         index.checked_sub(kept).max(self.log.cut_for(index, kept_bytes))
     }
 
-    fn take_snapshot(&self, is_forced: bool) -> BoxFuture<'_, Result<()>> {
+    fn take_snapshot(&self, if_current: IfCurrent) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
-            let (group, snapshotter) = (self.clone(), Arc::clone(&self.snapshotter));
+            let group = self.clone();
+            let snapshotter = Arc::clone(&self.snapshotter);
             let taken = env::spawn(async move {
-                let files =
-                    if is_forced { snapshotter.take_forced().await? } else { snapshotter.take().await? };
+                let files = snapshotter.take_with(if_current).await?;
                 let index = files.meta.last_log_id.map(|id| id.index);
                 drop(files);
                 group.raft.trigger().snapshot().await.map_err(|error| stopped(&error))?;

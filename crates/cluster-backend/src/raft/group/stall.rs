@@ -37,6 +37,7 @@ struct Wait {
 }
 
 impl Wait {
+    /// Counts one more round, or starts again at zero if no work waits or the position has moved. Returns the wait.
     fn after_round(&mut self, is_waiting: bool, position: Option<u64>) -> Duration {
         let has_moved = std::mem::replace(&mut self.position, position) != position;
         self.time = if is_waiting && !has_moved { self.time + ROUND } else { Duration::ZERO };
@@ -87,9 +88,8 @@ impl Group {
 }
 
 impl Watcher {
-    async fn check(&mut self, group: &Group) -> Result<()> {
-        let state = group.state();
-        let limit = group.timing.silent_max().max(STALL_MIN);
+    /// Counts one round for the log and the store. Returns the stall if either has waited for at least `limit`.
+    fn measure_stall(&mut self, group: &Group, state: &State, limit: Duration) -> Option<Stall> {
         let writes = group.log.writes();
         let finished = Some(writes.finished());
         if self.log.position != finished {
@@ -97,11 +97,14 @@ impl Watcher {
         }
         let log = self.log.after_round(writes.are_waiting(), finished);
         let store = self.store.after_round(state.applied < state.committed, state.applied);
-        let stall = if log >= limit {
-            Some(Stall::Log(log))
-        } else {
-            (store >= limit).then_some(Stall::Store(store))
-        };
+        if log >= limit { Some(Stall::Log(log)) } else { (store >= limit).then_some(Stall::Store(store)) }
+    }
+
+    /// Publishes the stall of this node, keeps a stalled node out of elections, and makes a stalled leader hand over.
+    async fn check(&mut self, group: &Group) -> Result<()> {
+        let state = group.state();
+        let limit = group.timing.silent_max().max(STALL_MIN);
+        let stall = self.measure_stall(group, &state, limit);
         *group.stall.lock().unwrap_or_else(PoisonError::into_inner) = stall;
 
         let may_lead = stall.is_none() || group.is_alone() || planted(Bug::StalledNodeCampaigns);
@@ -113,11 +116,12 @@ impl Watcher {
         let position = state.member(group.me.now().node_id).and_then(|me| me.matched).min(state.applied);
         let successor = voter_ahead(&state, position, group.timing.election_max);
         let overtaken = self.overtaken.after_round(successor.is_some(), position);
-        if let (Some(stall), Some(node)) = (stall, successor)
-            && overtaken >= limit + state.election_cost(node)
-            && self.handed_over.replace(state.term) != Some(state.term)
-            && !planted(Bug::StalledLeaderStays)
-        {
+        let (Some(stall), Some(node)) = (stall, successor) else { return Ok(()) };
+        if overtaken < limit + state.election_cost(node) || self.handed_over == Some(state.term) {
+            return Ok(());
+        }
+        self.handed_over = Some(state.term);
+        if !planted(Bug::StalledLeaderStays) {
             tracing::warn!(node, "this leader {stall}, and hands over");
             // The heartbeats end with this call. If the successor does not take over, the others elect a leader.
             group.request_takeover(node).await?;

@@ -26,21 +26,21 @@ pub(crate) struct MemberState {
 /// How a member follows the log. The leader knows this of all members, and another node only of itself.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Replication {
-    /// The version of its program; empty if it reports none.
+    /// The version of the member's program; empty if the member reports none.
     pub(crate) version: String,
-    /// The highest level of commands that it knows; `None` until it answers this leader.
+    /// The highest level of commands that the member knows; `None` until it answers this leader.
     pub(crate) level: Option<u32>,
-    /// The index up to which it has applied the log; `None` if it reports none.
+    /// The index up to which the member has applied the log; `None` if it reports none.
     pub(crate) applied: Option<u64>,
-    /// The age of the oldest committed entry that it has not applied; known only to the leader.
+    /// The age of the oldest committed entry that the member has not applied; known only to the leader.
     pub(crate) lag: Duration,
-    /// The age of the oldest committed entry that its log lacks; known only to the leader.
+    /// The age of the oldest committed entry that the member's log lacks; known only to the leader.
     pub(crate) log_lag: Duration,
-    /// About how long the last sync of its log took; zero for a fast disk.
+    /// About how long the last sync of the member's log took; zero for a fast disk.
     pub(crate) sync_time: Duration,
-    /// How often this node has seen it lose acknowledged entries.
+    /// How often this node has seen the member lose acknowledged entries.
     pub(crate) log_losses: u64,
-    /// Whether it still lacks such entries.
+    /// Whether the member still lacks entries that it has acknowledged and lost.
     pub(crate) is_set_back: bool,
     pub(crate) snapshot_refusal: Option<Refusal>,
     pub(crate) catch_up: Option<CatchUp>,
@@ -56,7 +56,7 @@ pub(crate) struct CatchUp {
     pub(crate) reused_bytes: u64,
     pub(crate) sent_bytes: u64,
     pub(crate) begun: Instant,
-    /// The end of the leader's log at about that time.
+    /// The end of the leader's log at about the time at which the transfer began.
     pub(crate) last_log: Option<u64>,
     /// Whether the log has grown faster than the member has received its data.
     pub(crate) is_outrun: bool,
@@ -120,14 +120,14 @@ pub(crate) struct State {
     pub(crate) members_index: Option<u64>,
     /// Whether a membership change is in progress.
     pub(crate) is_changing: bool,
-    /// Whether that change is committed in its first step only.
+    /// Whether a membership change is committed in its first step only.
     pub(crate) is_half_changed: bool,
     /// The reason why the group has stopped, if it has.
     pub(crate) stopped: Option<String>,
 }
 
 impl MemberState {
-    /// Whether its last sync took about a second or more. The measurement rounds down by up to 0.2 s.
+    /// Whether the member's last sync took about a second or more. The measurement rounds down by up to 0.2 s.
     pub(crate) fn has_slow_disk(&self) -> bool {
         self.replication.sync_time >= Duration::from_millis(800)
     }

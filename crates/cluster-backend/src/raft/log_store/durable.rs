@@ -18,7 +18,8 @@ impl DurableLog {
     pub(crate) fn open(disk: &SimDisk, path: &Path) -> Option<Self> {
         let disk = disk.crash_exact(4096, &mut |_| false);
         disk.set_capacity(None);
-        let (clock, random) = (Arc::new(SimClock::new(0)), Arc::new(SimRandom::new(0)));
+        let clock = Arc::new(SimClock::new(0));
+        let random = Arc::new(SimRandom::new(0));
         let environment = Environment { disk: Arc::new(disk), clock, random, background: false };
         let options = RecordLogOptions::new().segment_bytes(4096).create(false).environment(environment);
         match LogStore::open_with(path, &options) {

@@ -5,8 +5,7 @@
 //!
 //! openraft collects all entries that wait for the state machine, whatever their size, and decoded rows take ten
 //! times their bytes. So it gets placeholders for most commands, and the state machine loads those piece by piece.
-//!
-//! A piece has one mebibyte.
+//! A piece has about one mebibyte.
 
 use std::fmt::Debug;
 use std::io;
@@ -26,6 +25,12 @@ const DECODED_BYTES_MAX: usize = 2 << 10;
 /// Stored entries with their indexes.
 type Records = Vec<(u64, Bytes)>;
 
+/// The first entries of a range, and the part of the range that follows them.
+struct Piece {
+    entries: Vec<Entry>,
+    rest: Range<u64>,
+}
+
 impl LogStore {
     /// The entries that exist in a range, or the first of them.
     pub(in crate::raft) fn entries(&self, range: Range<u64>) -> io::Result<Vec<Entry>> {
@@ -38,7 +43,8 @@ impl LogStore {
             return Ok(entries.len());
         };
         let wanted = &mut entries[first..];
-        let start = wanted[0].0.log_id.index;
+        let (first_placeholder, _) = &wanted[0];
+        let start = first_placeholder.log_id.index;
         let loaded = self.fetch(start..start + wanted.len() as u64, decode).await?;
         let count = loaded.len();
         if count == 0 || loaded.iter().zip(&*wanted).any(|(found, (entry, _))| found.log_id != entry.log_id) {
@@ -51,7 +57,8 @@ impl LogStore {
         Ok(first + count)
     }
 
-    /// As [`LogStore::entries`]. A task of a set leaves reads from the disk to another thread.
+    /// Reads the first entries of a range. A task of a [`TaskSet`] must not block, so it leaves a read from the disk
+    /// to another thread.
     async fn fetch(
         &self,
         range: Range<u64>,
@@ -129,8 +136,9 @@ impl RaftLogReader<Types> for LogStore {
         let pieces = stream::unfold(Some(bounded(&range)), move |rest| {
             let log = log.clone();
             async move {
-                match log.piece(rest?).await? {
-                    Ok((entries, rest)) => {
+                match log.piece(rest?).await {
+                    Ok(None) => None,
+                    Ok(Some(Piece { entries, rest })) => {
                         let entries = entries.into_iter().map(Ok).collect::<Vec<_>>();
                         Some((stream::iter(entries), Some(rest)))
                     }
@@ -148,30 +156,24 @@ impl LogStore {
         self.log.last_index().max(self.log.purged()).map_or(0, |last| last + 1)
     }
 
-    /// The next entries of a range, and the rest of the range. `None` at the end of the range or the log. The
-    /// entries must start at the start of the range: the state machine would otherwise skip the missing ones
-    /// for ever.
-    async fn piece(&self, range: Range<u64>) -> Option<io::Result<(Vec<Entry>, Range<u64>)>> {
+    /// The next entries of a range; `None` at the end of the range or the log. The entries must start at the start of
+    /// the range, because the state machine would otherwise skip the missing entries for ever.
+    async fn piece(&self, range: Range<u64>) -> io::Result<Option<Piece>> {
         if range.is_empty() {
-            return None;
+            return Ok(None);
         }
-        let entries = match self.fetch(range.clone(), decode_with_placeholders).await {
-            Ok(entries) => entries,
-            Err(error) => return Some(Err(error)),
-        };
-        let ends = entries.first().zip(entries.last());
-        match ends.map(|(first, last)| (first.log_id.index, last.log_id.index)) {
-            Some((first, last)) if first == range.start => Some(Ok((entries, last + 1..range.end))),
-            // No entry was ever written there.
-            None if self.end() <= range.start => None,
-            found => {
-                let text = match found {
-                    Some((first, _)) => format!("is purged; the log begins with {first}"),
-                    None => "no longer exists".to_owned(),
-                };
-                let text = format!("entry {} of the Raft log {text}", range.start);
-                Some(Err(io::Error::new(io::ErrorKind::NotFound, text)))
+        let entries = self.fetch(range.clone(), decode_with_placeholders).await?;
+        let problem = match entries.first().zip(entries.last()) {
+            Some((first, last)) if first.log_id.index == range.start => {
+                let rest = last.log_id.index + 1..range.end;
+                return Ok(Some(Piece { entries, rest }));
             }
-        }
+            Some((first, _)) => format!("is purged; the log begins with {}", first.log_id.index),
+            // No entry was ever written there.
+            None if self.end() <= range.start => return Ok(None),
+            None => "no longer exists".to_owned(),
+        };
+        let text = format!("entry {} of the Raft log {problem}", range.start);
+        Err(io::Error::new(io::ErrorKind::NotFound, text))
     }
 }

@@ -23,7 +23,7 @@ use crate::command::long_puts;
 use crate::env;
 use crate::raft::types::{Entry, Payload};
 
-/// Other nodes may decide an entry before this one has synced it. With a slower disk than this, the node
+/// Other nodes may decide an entry before this one has synced it. If the sync takes longer than this, the node
 /// copies the values, so that it does not hold up the cluster.
 const SYNC_WAIT_MAX: Duration = Duration::from_millis(20);
 
@@ -39,8 +39,10 @@ impl LogStore {
             let Some(record) = self.log.share(entry.log_id.index, bytes)? else { continue };
             // The values have to be slices of this very record.
             let stored = stored_entry::decode(entry.log_id.index, record.bytes().clone())?;
-            if let (true, Payload::Normal(mut command)) = (stored.log_id == entry.log_id, stored.payload) {
-                command.1 = Some(record);
+            if stored.log_id == entry.log_id
+                && let Payload::Normal(mut command) = stored.payload
+            {
+                command.record = Some(record);
                 entry.payload = Payload::Normal(command);
             }
         }
@@ -51,7 +53,8 @@ impl LogStore {
 /// The bytes of the long values of an entry; `None` if it has none.
 fn long_bytes(entry: &Entry) -> Option<u64> {
     let Payload::Normal(command) = &entry.payload else { return None };
-    let bytes = long_puts(&command.0).map(|put| put.value.len() as u64).reduce(|sum, length| sum + length);
+    let bytes =
+        long_puts(&command.message).map(|put| put.value.len() as u64).reduce(|sum, length| sum + length);
     #[cfg(test)]
     let bytes = bytes.map(|bytes| if crate::simulation::shares_every_value() { u64::MAX } else { bytes });
     bytes

@@ -5,7 +5,6 @@
 use std::io;
 use std::sync::mpsc;
 
-use pentad_engine::Result as Written;
 use prost::Message as _;
 
 use super::{LogStore, PURGED, VOTE, stored_entry};
@@ -42,14 +41,14 @@ impl LogStore {
 
     /// Blocks until all earlier calls are durable.
     pub(in crate::raft) fn sync_now(&self) -> io::Result<()> {
-        let (done, synced) = mpsc::channel::<Written<()>>();
+        let (done, synced) = mpsc::channel::<pentad_engine::Result<()>>();
         self.log.flush(move |result| drop(done.send(result)))?;
         Ok(synced.recv().map_err(io::Error::other)??)
     }
 
     /// Writes a vote and then a new last entry. Both are durable when this returns.
     pub(in crate::raft) fn write_now(&self, vote: &Vote, entry: &Entry) -> io::Result<()> {
-        let (sender, outcome) = mpsc::channel::<Written<()>>();
+        let (sender, outcome) = mpsc::channel::<pentad_engine::Result<()>>();
         let voted = sender.clone();
         self.log.put_small(VOTE, vote.to_wire().encode_to_vec(), move |result| drop(voted.send(result)))?;
         let records = vec![stored_entry::encode(entry)];

@@ -62,14 +62,14 @@ pub(super) fn encode(entry: &Entry) -> Bytes {
     // Encodes the shared command directly, so that a large one is not copied first.
     let id = entry.log_id.to_wire();
     let length = prost::encoding::message::encoded_len(ID_FIELD, &id)
-        + prost::encoding::message::encoded_len(COMMAND_FIELD, &*command.0);
-    let long_values = long_puts(&command.0).count();
+        + prost::encoding::message::encoded_len(COMMAND_FIELD, &*command.message);
+    let long_values = long_puts(&command.message).count();
     let mut bytes = BytesMut::with_capacity(length + long_values * PART_BYTES_MAX);
     prost::encoding::message::encode(ID_FIELD, &id, &mut bytes);
     if long_values == 0 {
-        prost::encoding::message::encode(COMMAND_FIELD, &*command.0, &mut bytes);
+        prost::encoding::message::encode(COMMAND_FIELD, &*command.message, &mut bytes);
     } else {
-        encode_in_parts(&command.0, &mut bytes);
+        encode_in_parts(&command.message, &mut bytes);
     }
     bytes.freeze()
 }
@@ -100,6 +100,8 @@ fn encode_in_parts(command: &wire::Command, bytes: &mut BytesMut) {
 }
 
 /// Appends the padding that aligns a value which would begin at `start` without it.
+///
+/// For example, a value that would begin at 13 needs a field with one zero: its three bytes move the value to 16.
 fn pad(start: usize, bytes: &mut BytesMut) {
     if !start.is_multiple_of(ALIGNMENT) {
         // The number of the field and its length take a byte each.
@@ -120,7 +122,7 @@ pub(super) fn decode(index: u64, bytes: Bytes) -> io::Result<Entry> {
     Ok(entry)
 }
 
-/// As [`decode`], but a placeholder stands for the command.
+/// Decodes the entry stored under `index`, with a placeholder in place of its command.
 pub(super) fn decode_without_command(index: u64, bytes: Bytes) -> io::Result<Entry> {
     if EntryKind::decode(&*bytes).map_err(|error| damaged(index, &error))?.command.is_none() {
         return decode(index, bytes);
@@ -225,7 +227,7 @@ mod tests {
             assert!(decoded == entry, "shift {shift}");
             let EntryPayload::Normal(command) = &decoded.payload else { panic!("it is a command") };
             let offset = |put: &wire::Put| (put.value.as_ptr().addr() - bytes.as_ptr().addr()) % 8;
-            assert_eq!(long_puts(&command.0).map(offset).collect::<Vec<_>>(), [0; 3], "shift {shift}");
+            assert_eq!(long_puts(&command.message).map(offset).collect::<Vec<_>>(), [0; 3], "shift {shift}");
         }
     }
 

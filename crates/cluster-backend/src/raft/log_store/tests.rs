@@ -192,7 +192,8 @@ async fn f01_f20_a_power_cut_loses_nothing_that_was_acknowledged_and_reorders_no
         let mut rng = Rng::new(seed);
         let mut disk = SimDisk::new(seed);
         // The confirmed state: the term of the vote and the ids of the entries.
-        let (mut voted, mut acknowledged): (u64, Vec<LogId>) = (0, Vec::new());
+        let mut voted: u64 = 0;
+        let mut acknowledged: Vec<LogId> = Vec::new();
         for _ in 0..5 {
             let mut store = open(&disk);
             let found = store.read_vote().await.unwrap().map_or(0, |vote| vote.leader_id.term);

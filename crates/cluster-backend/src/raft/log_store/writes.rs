@@ -26,7 +26,7 @@ pub(in crate::raft) struct Writes {
 }
 
 impl Writes {
-    /// Returns whether the log was idle.
+    /// Counts a write of `bytes` as waiting. Returns whether the log was idle.
     pub(super) fn begin(&self, bytes: u64) -> bool {
         self.waiting_bytes.fetch_add(bytes, Relaxed) == 0
     }

@@ -9,55 +9,57 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The moves of members.
 #[derive(Debug, Default)]
-pub(crate) struct Addresses(Mutex<Known>);
+pub(crate) struct Addresses(Mutex<State>);
 
 #[derive(Debug, Default)]
-struct Known {
+struct State {
     /// Maps the id and an address of a member to its next address.
     moves: HashMap<(u32, String), String>,
     /// Members that claim a new address, not yet checked.
     claims: HashSet<(u32, String)>,
 }
 
-/// Further claims are dropped, because members repeat them.
+/// The most unchecked claims. Further claims are dropped, because members repeat them.
 const CLAIMS_MAX: usize = 64;
 
 impl Addresses {
-    fn known(&self) -> MutexGuard<'_, Known> {
+    fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The present address of the member `id`, which was at `address`.
     pub(crate) fn now(&self, id: u32, address: &str) -> String {
-        let known = self.known();
-        let mut now = (id, address.to_owned());
-        while let Some(next) = known.moves.get(&now) {
-            now.1.clone_from(next);
+        let state = self.state();
+        let mut key = (id, address.to_owned());
+        while let Some(next) = state.moves.get(&key) {
+            let (_, address) = &mut key;
+            address.clone_from(next);
         }
-        now.1
+        let (_, address) = key;
+        address
     }
 
     /// Records that the member `id` has moved from one address to another.
     pub(crate) fn note(&self, id: u32, from: &str, to: &str) {
-        let mut known = self.known();
+        let mut state = self.state();
         // A member may return to an old address. Without this, `now` would loop for ever.
-        known.moves.remove(&(id, to.to_owned()));
+        state.moves.remove(&(id, to.to_owned()));
         if from != to {
-            known.moves.insert((id, from.to_owned()), to.to_owned());
+            state.moves.insert((id, from.to_owned()), to.to_owned());
         }
     }
 
     /// Records that a node at `address` claims to be the member `id`.
     pub(crate) fn claim(&self, id: u32, address: &str) {
-        let mut known = self.known();
-        if known.claims.len() < CLAIMS_MAX {
-            known.claims.insert((id, address.to_owned()));
+        let mut state = self.state();
+        if state.claims.len() < CLAIMS_MAX {
+            state.claims.insert((id, address.to_owned()));
         }
     }
 
     /// The claims since the last call.
     pub(crate) fn take_claims(&self) -> HashSet<(u32, String)> {
-        std::mem::take(&mut self.known().claims)
+        std::mem::take(&mut self.state().claims)
     }
 }
 

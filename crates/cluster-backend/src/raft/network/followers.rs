@@ -49,9 +49,10 @@ impl Followers {
         if follower.leader < Some(leader) {
             let log_losses = follower.replication.log_losses;
             follower.replication = Replication { log_losses, ..Replication::default() };
-            (follower.leader, follower.acknowledged) = (Some(leader), None);
+            follower.leader = Some(leader);
+            follower.acknowledged = None;
         }
-        let acknowledged = follower.acknowledged.filter(|_| follower.leader == Some(leader));
+        let acknowledged = if follower.leader == Some(leader) { follower.acknowledged } else { None };
         AppendStream { node, leader, acknowledged, is_answered: false }
     }
 
@@ -69,7 +70,8 @@ impl Followers {
                 // The caller reports a malformed id.
                 let through = LogId::optional(matched.through).ok().flatten();
                 if through >= follower.acknowledged {
-                    (follower.acknowledged, replication.is_set_back) = (through, false);
+                    follower.acknowledged = through;
+                    replication.is_set_back = false;
                 }
             }
             Some(append_response::Result::Conflict(at)) => {
@@ -83,7 +85,9 @@ impl Followers {
         replication.applied = answer.applied_index;
         replication.level = Some(answer.level);
         replication.sync_time = Duration::from_millis(answer.sync_ms.into());
-        if !std::mem::replace(&mut stream.is_answered, true) {
+        // Only the first answer of a stream has the version.
+        if !stream.is_answered {
+            stream.is_answered = true;
             replication.version.clone_from(&answer.version);
         }
     }

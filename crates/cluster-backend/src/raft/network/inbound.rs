@@ -25,10 +25,18 @@ use crate::planted::{Bug, planted};
 use crate::raft::convert::{Malformed, Wire};
 use crate::raft::group::handle::{Group, VERSION, in_task_set, stopped};
 use crate::raft::lost_entries::{contradict, shows_loss};
-use crate::raft::types::{Entry, LogId, NodeId, Snapshot, Types, Vote};
+use crate::raft::types::{Entry, LeaderId, LogId, NodeId, Snapshot, Types, Vote};
 
 /// A stream of messages from another node.
 pub(crate) type Inbound<T> = Pin<Box<dyn Stream<Item = Result<T>> + Send>>;
+
+/// The facts that a node takes from the first message of a stream of appends.
+#[derive(Clone, Copy)]
+struct StreamOpening {
+    leader: LeaderId,
+    /// The last entry that this node has acknowledged to the leader.
+    acknowledged: Option<LogId>,
+}
 
 impl From<Malformed> for Error {
     fn from(error: Malformed) -> Self {
@@ -43,7 +51,7 @@ impl Group {
     ///
     /// [`ErrorKind::Mismatch`] with the field that does not match.
     pub(crate) fn check(&self, header: Option<&wire::PeerHeader>) -> Result<()> {
-        self.fits(header).map_err(|why| {
+        self.check_header(header).map_err(|why| {
             if self.warnings.should_log(&format!("refused {}", sender(header)), &why) {
                 tracing::warn!(%why, "a message of another node was refused");
             }
@@ -53,17 +61,18 @@ impl Group {
 
     /// Records the address of a node, which may be a member that has moved.
     pub(crate) fn note_address(&self, node: &wire::NodeIdentity) {
-        let Some(membership) = self.membership().filter(|_| node.cluster_id == self.me.now().cluster_id)
-        else {
+        let Some(membership) = self.membership() else { return };
+        if node.cluster_id != self.me.now().cluster_id {
             return;
-        };
+        }
         let member = membership.get_node(&NodeId(node.node_id));
         if member.is_some_and(|member| self.addresses.now(node.node_id, &member.address) != node.address) {
             self.addresses.claim(node.node_id, &node.address);
         }
     }
 
-    fn fits(&self, header: Option<&wire::PeerHeader>) -> Result<(), String> {
+    /// Fails with the reason if a header does not match this node or its membership.
+    fn check_header(&self, header: Option<&wire::PeerHeader>) -> Result<(), String> {
         let header = header.ok_or("the message names no sender")?;
         let from = header.from.as_ref().ok_or("the message names no sender")?;
         let me = self.me.now();
@@ -119,38 +128,68 @@ impl Group {
 
     /// Handles a stream of appends. The responses have the same order.
     pub(crate) fn append(&self, messages: Inbound<wire::AppendRequest>) -> Inbound<wire::AppendResponse> {
-        let group = self.clone();
-        // An error that ends the stream of requests is reported after the responses to the earlier ones.
+        // An error that ends the stream of requests is reported after the responses to the earlier requests.
         let (failed, failure) = tokio::sync::watch::channel(None::<Error>);
-        // Set by the first message: the leader, and the last entry that this node has acknowledged to it.
         let opening = Arc::new(OnceLock::new());
         let opened = Arc::clone(&opening);
-        let requests = messages
-            .map(move |message| {
-                let message = message?;
-                if opening.get().is_none() {
-                    group.check(message.header.as_ref())?;
-                    let leader = Vote::required(message.vote, "an append has no vote")?.leader_id;
-                    let acknowledged = LogId::optional(message.acknowledged)?;
-                    opening.get_or_init(|| (leader, acknowledged));
-                    group.note_leader(leader);
-                    group.log.add_former_clusters(&message.former_cluster_ids).map_err(unwritten)?;
+
+        let group = self.clone();
+        let requests = messages.map(move |message| group.accept_append(message?, &opening));
+        let requests = requests.scan((), move |(), request| {
+            futures_util::future::ready(match request {
+                Ok(request) => Some(request),
+                Err(error) => {
+                    failed.send_replace(Some(error));
+                    None
                 }
-                group.time.observe_leader(message.time_ns);
-                let request = append_request(message)?;
-                group.check_history(&request)?;
-                group.lost_entries.note_commit(request.leader_commit);
-                Ok(request)
             })
-            .scan((), move |(), request: Result<AppendEntriesRequest<Types>>| {
-                let request = request.map_err(|error| failed.send_replace(Some(error))).ok();
-                futures_util::future::ready(request)
-            });
-        // openraft queues requests without a limit while it waits for the disk, and the leader opens stream after
-        // stream. So the entries of a stream wait here until openraft responds, and end with their stream.
+        });
+        let requests = self.hold_until_responsive(requests);
+
+        let group = self.clone();
+        let mut version = VERSION.to_owned();
+        let answers = in_task_set(self.tasks.as_ref(), || self.raft.stream_append(Box::pin(requests)));
+        let answers = answers.map(move |answer| match answer {
+            Ok(result) => group.answer_append(result, opened.get(), &mut version),
+            Err(error) => Ok(append_failure(Error::new(ErrorKind::Stopped, error.to_string()))),
+        });
+        let last = futures_util::stream::once(async move { failure.borrow().clone() })
+            .filter_map(|error| futures_util::future::ready(error.map(|error| Ok(append_failure(error)))));
+        Box::pin(answers.chain(last))
+    }
+
+    /// Checks one message of a stream of appends, and converts it for openraft. The first message sets `opening`.
+    fn accept_append(
+        &self,
+        message: wire::AppendRequest,
+        opening: &OnceLock<StreamOpening>,
+    ) -> Result<AppendEntriesRequest<Types>> {
+        if opening.get().is_none() {
+            self.check(message.header.as_ref())?;
+            let leader = Vote::required(message.vote, "an append has no vote")?.leader_id;
+            let acknowledged = LogId::optional(message.acknowledged)?;
+            opening.get_or_init(|| StreamOpening { leader, acknowledged });
+            self.note_leader(leader);
+            self.log.add_former_clusters(&message.former_cluster_ids).map_err(unwritten)?;
+        }
+        self.time.observe_leader(message.time_ns);
+        let request = append_request(message)?;
+        self.check_history(&request)?;
+        self.lost_entries.note_commit(request.leader_commit);
+        Ok(request)
+    }
+
+    /// Holds the first request with entries back until openraft responds to a question.
+    ///
+    /// openraft queues requests without a limit while it waits for the disk, and the leader opens stream after
+    /// stream. Entries that wait here instead end with their stream.
+    fn hold_until_responsive<S: Stream<Item = AppendEntriesRequest<Types>>>(
+        &self,
+        requests: S,
+    ) -> impl Stream<Item = AppendEntriesRequest<Types>> + use<S> {
         let mut unasked = Some(self.clone());
-        let requests = requests.then(move |request| {
-            let group = unasked.take_if(|_| !request.entries.is_empty());
+        requests.then(move |request| {
+            let group = if request.entries.is_empty() { None } else { unasked.take() };
             async move {
                 if let Some(group) = group {
                     // If the group has stopped, the answer to the request says so.
@@ -158,31 +197,31 @@ impl Group {
                 }
                 request
             }
-        });
-        let (group, mut version) = (self.clone(), VERSION.to_owned());
-        let answers = in_task_set(self.tasks.as_ref(), || self.raft.stream_append(Box::pin(requests)));
-        let answers = answers.map(move |answer| {
-            if let Ok(Err(AppendError::Conflict { log_id: at, .. })) = &answer
-                && let Some(&(leader, Some(acknowledged))) = opened.get()
-                && shows_loss(at.index, Some(acknowledged))
-            {
-                group.lost_entries.note_loss(leader, acknowledged).map_err(unwritten)?;
-            }
-            Ok(match answer {
-                Ok(result) => wire::AppendResponse {
-                    is_full: group.space().is_full(),
-                    applied_index: Some(group.view.progress().applied.map_or(0, |id| id.index)),
-                    version: std::mem::take(&mut version),
-                    level: crate::raft::LEVEL,
-                    sync_ms: group.log.writes().sync_ms(),
-                    ..append_answer(result)
-                },
-                Err(error) => append_failure(Error::new(ErrorKind::Stopped, error.to_string())),
-            })
-        });
-        let last = futures_util::stream::once(async move { failure.borrow().clone() })
-            .filter_map(|error| futures_util::future::ready(error.map(|error| Ok(append_failure(error)))));
-        Box::pin(answers.chain(last))
+        })
+    }
+
+    /// The response to one append. Records a loss of acknowledged entries if `result` shows one. Empties `version`,
+    /// which only the first response of a stream carries.
+    fn answer_append(
+        &self,
+        result: AppendResult<Types>,
+        opening: Option<&StreamOpening>,
+        version: &mut String,
+    ) -> Result<wire::AppendResponse> {
+        if let Err(AppendError::Conflict { log_id: at, .. }) = &result
+            && let Some(&StreamOpening { leader, acknowledged: Some(acknowledged) }) = opening
+            && shows_loss(at.index, Some(acknowledged))
+        {
+            self.lost_entries.note_loss(leader, acknowledged).map_err(unwritten)?;
+        }
+        Ok(wire::AppendResponse {
+            is_full: self.space().is_full(),
+            applied_index: Some(self.view.progress().applied.map_or(0, |id| id.index)),
+            version: std::mem::take(version),
+            level: crate::raft::LEVEL,
+            sync_ms: self.log.writes().sync_ms(),
+            ..append_answer(result)
+        })
     }
 
     /// Ends the group if the leader's log contradicts the applied entries. This happens when a node was
@@ -234,13 +273,13 @@ impl Group {
     }
 
     fn vote_answer(&self, answer: &VoteResponse<Types>) -> wire::VoteResponse {
-        let (time_ns, is_time_of_leader) = self.time.estimate();
+        let estimate = self.time.estimate();
         wire::VoteResponse {
             vote: Some(answer.vote.to_wire()),
             granted: answer.vote_granted,
             last_log_id: answer.last_log_id.as_ref().map(Wire::to_wire),
-            time_ns,
-            is_time_of_leader,
+            time_ns: estimate.time_ns,
+            is_time_of_leader: estimate.is_from_leader,
         }
     }
 
@@ -307,7 +346,7 @@ impl Group {
         mut chunks: Inbound<wire::SnapshotChunk>,
     ) -> BoxFuture<'_, Result<wire::RaftVote>> {
         Box::pin(async move {
-            let Some(Part::Start(start)) = next(&mut chunks).await? else {
+            let Some(Part::Start(start)) = next_part(&mut chunks).await? else {
                 return Err(Malformed("a snapshot lacks its first message").into());
             };
             self.check(start.header.as_ref())?;
@@ -316,7 +355,7 @@ impl Group {
             let directory = Arc::clone(&self.directory);
             let mut incoming = blocking(move || Incoming::open(directory, meta, start.files)).await?;
             loop {
-                match next(&mut chunks).await? {
+                match next_part(&mut chunks).await? {
                     Some(Part::Data(data)) => {
                         incoming = blocking(move || incoming.write(&data).map(|()| incoming)).await?;
                     }
@@ -346,7 +385,7 @@ impl Group {
     }
 }
 
-async fn next(chunks: &mut Inbound<wire::SnapshotChunk>) -> Result<Option<Part>> {
+async fn next_part(chunks: &mut Inbound<wire::SnapshotChunk>) -> Result<Option<Part>> {
     Ok(chunks.next().await.transpose()?.and_then(|chunk| chunk.part))
 }
 
@@ -362,8 +401,12 @@ fn unwritten(error: std::io::Error) -> Error {
 
 fn append_request(message: wire::AppendRequest) -> Result<AppendEntriesRequest<Types>> {
     let entries = message.entries.into_iter().map(Entry::from_wire).collect::<Result<Vec<_>, _>>()?;
-    // Decoding has dropped such a command, so the log would keep an entry that no version can apply.
-    if entries.iter().any(|entry| matches!(&entry.payload, EntryPayload::Normal(it) if it.0.kind.is_none())) {
+    // Decoding drops a command of an unknown kind, so the log would keep an entry that no version can apply.
+    let has_unknown_command = |entry: &Entry| match &entry.payload {
+        EntryPayload::Normal(command) => command.message.kind.is_none(),
+        _ => false,
+    };
+    if entries.iter().any(has_unknown_command) {
         return Err(Error::new(
             ErrorKind::Unsupported,
             "an entry holds a command that this node does not know",

@@ -26,7 +26,7 @@ use pentad_server::telemetry::Warnings;
 use tonic::Code;
 
 use super::addresses::Addresses;
-use super::followers::Followers;
+use super::followers::{AppendStream, Followers};
 use super::pacing::Coverage;
 use super::snapshot_sender;
 use super::snapshot_sender::Unsent;
@@ -45,9 +45,9 @@ use crate::{env, peers};
 /// How long a follower may take to respond to an append, as a multiple of openraft's timeout for a message
 /// that needs no disk access. After that it must at least answer heartbeats. With the default timeouts this
 /// is 4.8 s.
-const ANSWER_TIMES: u32 = 32;
+const ANSWER_TIMEOUT_FACTOR: u32 = 32;
 /// How long a request of an election may take, as a multiple of the shortest election timeout.
-const VOTE_TIMES: u32 = 4;
+const VOTE_TIMEOUT_FACTOR: u32 = 4;
 /// How long an answer may wait for the disk of the other node. A repeated request would only wait again.
 const DISK_WAIT_MAX: Duration = Duration::from_secs(60);
 /// The pause after the first refusal of a snapshot. Each further refusal doubles it, up to the maximum.
@@ -55,6 +55,14 @@ const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
 const REFUSAL_PAUSE_MAX: Duration = Duration::from_secs(60);
 
 type Answer = Result<AppendResult<Types>, RPCError<Types>>;
+
+/// The receiving side of a stream of appends.
+struct AnswerStream {
+    messages: tonic::Streaming<wire::AppendResponse>,
+    /// The number of requests that were sent and have no answer yet.
+    unanswered: Arc<AtomicUsize>,
+    record: AppendStream,
+}
 
 /// Creates connections to other nodes.
 #[derive(Clone)]
@@ -113,7 +121,9 @@ impl PeerLink {
         self.network.me.header(self.target.0)
     }
 
-    fn failed(&self, status: &tonic::Status) -> RPCError<Types> {
+    /// Converts the status of a failed call. Also records what it says about the node, and logs a cause that needs
+    /// an operator.
+    fn note_failure(&self, status: &tonic::Status) -> RPCError<Types> {
         let text = format!("node {} at {}: {}", self.target, self.address, status.message());
         if status.code() == Code::FailedPrecondition {
             self.network.me.note_refused(status.message());
@@ -146,7 +156,7 @@ impl PeerLink {
         self.network.followers.answered_at(self.target.0).is_some_and(|at| env::now() - at < time)
     }
 
-    fn late(&self, action: RPCTypes, timeout: Duration) -> RPCError<Types> {
+    fn timeout_error(&self, action: RPCTypes, timeout: Duration) -> RPCError<Types> {
         RPCError::Timeout(Timeout {
             action,
             id: NodeId(self.network.me.now().node_id),
@@ -155,6 +165,8 @@ impl PeerLink {
         })
     }
 
+    /// Awaits a call of an election or a handover, and keeps its connection for the next request for a vote.
+    /// `disk_wait` extends the timeout for a call that the other node answers only after a sync.
     async fn ask<T>(
         &self,
         action: RPCTypes,
@@ -162,19 +174,44 @@ impl PeerLink {
         disk_wait: Duration,
         call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
     ) -> Result<T, RPCError<Types>> {
-        let timeout = option.hard_ttl() * VOTE_TIMES;
+        let timeout = option.hard_ttl() * VOTE_TIMEOUT_FACTOR;
         let limit = timeout + disk_wait;
-        let answer = env::timeout(limit, call).await.map_err(|_| self.late(action, limit))?;
-        let answer = answer.map_err(|status| self.failed(&status))?;
+        let answer = env::timeout(limit, call).await.map_err(|_| self.timeout_error(action, limit))?;
+        let answer = answer.map_err(|status| self.note_failure(&status))?;
         if let Ok(channel) = &self.channel {
             self.network.vote_channels.keep(&self.address, channel.clone(), env::now() + timeout);
         }
         Ok(answer.into_inner())
     }
 
+    /// Waits for the next answer of a stream of appends; `None` at the end of the stream.
+    ///
+    /// An answer is due within `answer_max`. A node that still answers heartbeats gets about [`DISK_WAIT_MAX`] more.
+    async fn next_answer(&self, stream: &mut AnswerStream, answer_max: Duration) -> Option<Answer> {
+        let mut waited = Duration::ZERO;
+        let message = loop {
+            match env::timeout(answer_max, stream.messages.message()).await {
+                Ok(Ok(message)) => break message?,
+                Ok(Err(status)) => return Some(Err(self.note_failure(&status))),
+                // No request is pending, so no response is due.
+                Err(_) if stream.unanswered.load(Relaxed) == 0 => {}
+                Err(_) if waited < DISK_WAIT_MAX && self.has_answered_within(answer_max / 2) => {
+                    waited += answer_max;
+                }
+                Err(_) => return Some(Err(self.timeout_error(RPCTypes::AppendEntries, answer_max))),
+            }
+        };
+        self.network.followers.note_answer(&mut stream.record, &message);
+        if let Some(wire::append_response::Result::Failure(failure)) = &message.result {
+            self.network.me.note_refused(&failure.message);
+        }
+        Some(append_answer(message))
+    }
+
     /// Waits before a refused snapshot is sent again. A restart of the node ends the pause.
     async fn pause_after_refusal(&self, why: &str) {
-        let (followers, node) = (&self.network.followers, self.target.0);
+        let followers = &self.network.followers;
+        let node = self.target.0;
         let doubled = 2_u32.saturating_pow(followers.note_refusal(node, why) - 1);
         let deadline = env::now() + REFUSAL_PAUSE.saturating_mul(doubled).min(REFUSAL_PAUSE_MAX);
         while env::now() < deadline
@@ -227,7 +264,7 @@ impl RaftNetworkV2<Types> for PeerLink {
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
-            let answer_max = option.soft_ttl() * ANSWER_TIMES;
+            let answer_max = option.soft_ttl() * ANSWER_TIMEOUT_FACTOR;
             let mut input = input;
             // The first request names the leader.
             let Some(first) = input.next().await else { return Ok(futures_util::stream::empty().boxed()) };
@@ -249,40 +286,21 @@ impl RaftNetworkV2<Types> for PeerLink {
                 append_message(std::mem::take(&mut opening), &request, time.lead())
             });
             let answers = match env::timeout(answer_max, client.append(messages)).await {
-                Ok(answers) => answers.map_err(|status| self.failed(&status))?.into_inner(),
-                Err(_) => return Err(self.late(RPCTypes::AppendEntries, answer_max)),
+                Ok(answers) => answers.map_err(|status| self.note_failure(&status))?.into_inner(),
+                Err(_) => return Err(self.timeout_error(RPCTypes::AppendEntries, answer_max)),
             };
             let link: &'s Self = self;
-            let stream =
-                futures_util::stream::unfold(Some((answers, unanswered, record)), move |state| async move {
-                    let (mut answers, unanswered, mut record) = state?;
-                    let mut waited = Duration::ZERO;
-                    loop {
-                        let message = match env::timeout(answer_max, answers.message()).await {
-                            Ok(Ok(message)) => message?,
-                            Ok(Err(status)) => return Some((Err(link.failed(&status)), None)),
-                            // No request is pending, so no response is due.
-                            Err(_) if unanswered.load(Relaxed) == 0 => continue,
-                            Err(_) if waited < DISK_WAIT_MAX && link.has_answered_within(answer_max / 2) => {
-                                waited += answer_max;
-                                continue;
-                            }
-                            Err(_) => {
-                                return Some((Err(link.late(RPCTypes::AppendEntries, answer_max)), None));
-                            }
-                        };
-                        link.network.followers.note_answer(&mut record, &message);
-                        if let Some(wire::append_response::Result::Failure(failure)) = &message.result {
-                            link.network.me.note_refused(&failure.message);
-                        }
-                        let answer = append_answer(message);
-                        if !matches!(answer, Ok(Ok(_))) {
-                            return Some((answer, None));
-                        }
-                        unanswered.fetch_sub(1, Relaxed);
-                        return Some((answer, Some((answers, unanswered, record))));
-                    }
-                });
+            let answers = AnswerStream { messages: answers, unanswered, record };
+            let stream = futures_util::stream::unfold(Some(answers), move |answers| async move {
+                let mut answers = answers?;
+                let answer = link.next_answer(&mut answers, answer_max).await?;
+                // Every answer but a match ends the stream.
+                if !matches!(answer, Ok(Ok(_))) {
+                    return Some((answer, None));
+                }
+                answers.unanswered.fetch_sub(1, Relaxed);
+                Some((answer, Some(answers)))
+            });
             let stream = stream.inspect(move |answer| {
                 if let Ok(Ok(Some(matched))) = answer {
                     acknowledge(matched.index);
@@ -348,10 +366,11 @@ impl RaftNetworkV2<Types> for PeerLink {
             }
             Err(Unsent::Failed(status)) => {
                 if self.network.warnings.should_log(&about, "it did not arrive") {
-                    let (node, error) = (self.target.0, status.message());
+                    let node = self.target.0;
+                    let error = status.message();
                     tracing::warn!(node, error, "a snapshot did not arrive; retrying");
                 }
-                return Err(self.failed(&status).into());
+                return Err(self.note_failure(&status).into());
             }
         };
         self.network.followers.forget_refusal(self.target.0);
@@ -389,7 +408,7 @@ impl RaftNetworkV2<Types> for PeerLink {
     }
 }
 
-/// `opening` has the fields that only the first message of a stream carries.
+/// The message for an append. `opening` has the fields that only the first message of a stream carries.
 fn append_message(
     opening: wire::AppendRequest,
     request: &AppendEntriesRequest<Types>,

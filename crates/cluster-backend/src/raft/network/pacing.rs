@@ -12,8 +12,8 @@
 //!
 //! A follower that asks for a read index gets entries and commit index at once.
 //!
-//! Invariant: entries wait only for a spare follower, and only a request with entries delays the next one. So heartbeats and
-//! confirmations for reads never wait either.
+//! Invariant: entries wait only for a spare follower, and only a request with entries delays the next request. So
+//! heartbeats and confirmations for reads never wait.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -51,6 +51,15 @@ pub(super) struct Coverage {
     pub(in crate::raft) committed: Option<u64>,
 }
 
+/// A stream of requests to one follower, between two requests.
+struct PacedRequests<S> {
+    requests: S,
+    events: watch::Receiver<Events>,
+    is_spare: Arc<AtomicBool>,
+    /// The coverage of the previous request; `None` if it had no entries.
+    previous: Option<Coverage>,
+}
+
 impl Pacing {
     /// Notes the new last entry of the log.
     pub(in crate::raft) fn appended(&self, index: u64) {
@@ -74,20 +83,27 @@ impl Pacing {
         requests: S,
         coverage: fn(&T) -> Option<Coverage>,
     ) -> (impl Stream<Item = T> + use<T, S>, impl FnMut(u64) + use<T, S>) {
-        let (is_spare, events, mut matched) = (Arc::new(AtomicBool::new(false)), self.0.subscribe(), 0);
-        let requests = stream::unfold(
-            (requests, events.clone(), Arc::clone(&is_spare), None),
-            move |(mut requests, mut events, is_spare, last)| async move {
-                if let Some(last) = last {
-                    until_due(&mut events, last, &is_spare).await;
-                }
-                let request = requests.next().await?;
-                let last = coverage(&request);
-                Some((request, (requests, events, is_spare, last)))
-            },
-        );
+        let is_spare = Arc::new(AtomicBool::new(false));
+        let events = self.0.subscribe();
+        let paced = PacedRequests {
+            requests,
+            events: events.clone(),
+            is_spare: Arc::clone(&is_spare),
+            previous: None,
+        };
+        let requests = stream::unfold(paced, move |mut paced| async move {
+            if let Some(previous) = paced.previous {
+                until_due(&mut paced.events, previous, &paced.is_spare).await;
+            }
+            let request = paced.requests.next().await?;
+            paced.previous = coverage(&request);
+            Some((request, paced))
+        });
+        let mut matched = 0;
         let acknowledge = move |index| {
-            if std::mem::replace(&mut matched, index) < index {
+            let has_advanced = index > matched;
+            matched = index;
+            if has_advanced {
                 is_spare.store(events.borrow().committed >= Some(index), Relaxed);
             }
         };
@@ -140,7 +156,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_a_spare_follower_that_is_up_to_date_waits_for_entries() {
         for (committed, appended, millis) in [(6, 7, 1), (7, 7, 5), (7, 8, 0)] {
-            let (pacing, begun) = (Pacing::default(), Instant::now());
+            let pacing = Pacing::default();
+            let begun = Instant::now();
             pacing.appended(appended);
             pacing.committed(Some(committed));
             let coverage = |_: &u8| Some(Coverage { last: 7, committed: Some(6) });

@@ -27,11 +27,19 @@ pub(super) struct Incoming {
     name: String,
     meta: SnapshotMeta,
     files: Vec<wire::SnapshotFile>,
-    open: Option<(usize, Box<dyn File>, u64)>,
+    open: Option<OpenFile>,
+}
+
+/// The file that got the last chunk.
+struct OpenFile {
+    /// The position of the file in the list of the snapshot.
+    number: usize,
+    file: Box<dyn File>,
+    length: u64,
 }
 
 impl Incoming {
-    /// Starts or continues to receive the announced snapshot. Reuses the remains of others, and removes them.
+    /// Starts or continues to receive the announced snapshot. Reuses and then removes the remains of other transfers.
     pub(in crate::raft) fn open(
         group: Arc<GroupDirectory>,
         meta: wire::SnapshotMeta,
@@ -97,22 +105,22 @@ impl Incoming {
         }
         let path = self.path(file);
         let failed = |error: std::io::Error| Error::io(format!("write {}", path.display()), &error);
-        if self.open.as_ref().is_none_or(|(open, ..)| *open != number) {
+        if self.open.as_ref().is_none_or(|open| open.number != number) {
             path.parent().create_dir_all()?;
             let opened = path.open_or_create().map_err(failed)?;
             let length = opened.length().map_err(failed)?;
             let length = if length > file.bytes { 0 } else { length };
             opened.set_length(length).map_err(failed)?;
-            self.open = Some((number, opened, length));
+            self.open = Some(OpenFile { number, file: opened, length });
         }
-        let Some((_, opened, length)) = &mut self.open else {
+        let Some(open) = &mut self.open else {
             return Err(refused("no file is open"));
         };
-        if chunk.offset != *length {
+        if chunk.offset != open.length {
             return Err(refused("a chunk does not follow the one before it"));
         }
-        opened.write_all_at(&chunk.bytes, *length).map_err(failed)?;
-        *length += chunk.bytes.len() as u64;
+        open.file.write_all_at(&chunk.bytes, open.length).map_err(failed)?;
+        open.length += chunk.bytes.len() as u64;
         Ok(())
     }
 

@@ -42,11 +42,16 @@ impl SegmentName {
 /// A segment that this node has.
 struct Source {
     path: DiskPath,
-    /// The length in its name.
+    /// The length in the name of the file.
     length: u64,
     file_bytes: u64,
-    /// Whether it belongs to an interrupted transfer.
-    is_incoming: bool,
+    origin: Origin,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    InterruptedTransfer,
+    OwnSnapshot,
 }
 
 impl Source {
@@ -58,9 +63,9 @@ impl Source {
 /// Puts the known parts of `files` into the new directory `target`.
 pub(super) fn reuse(group: &GroupDirectory, files: &[wire::SnapshotFile], target: &DiskPath) -> Result<()> {
     let mut sources = HashMap::new();
-    add_sources(&group.incoming(), true, &mut sources)?;
+    add_sources(&group.incoming(), Origin::InterruptedTransfer, &mut sources)?;
     if group.trusts_own_segments() {
-        add_sources(&group.snapshots(), false, &mut sources)?;
+        add_sources(&group.snapshots(), Origin::OwnSnapshot, &mut sources)?;
     }
     let mut copied_bytes = 0;
     for file in files {
@@ -70,9 +75,12 @@ pub(super) fn reuse(group: &GroupDirectory, files: &[wire::SnapshotFile], target
         let path = target.join(&file.name);
         path.parent().create_dir_all()?;
         let is_whole = source.file_bytes == file.bytes;
-        let is_unfinished = source.is_incoming && source.file_bytes < source.length;
-        if source.length == name.length && (is_whole || is_unfinished) && source.path.link(&path).is_ok() {
-            continue;
+        let is_unfinished = source.origin == Origin::InterruptedTransfer && source.file_bytes < source.length;
+        if source.length == name.length && (is_whole || is_unfinished) {
+            let linked = source.path.link(&path);
+            if linked.is_ok() {
+                continue;
+            }
         }
         let bytes = source.usable_bytes().min(name.length).min(file.bytes);
         if copied_bytes + bytes <= COPIED_BYTES_MAX {
@@ -84,7 +92,7 @@ pub(super) fn reuse(group: &GroupDirectory, files: &[wire::SnapshotFile], target
 }
 
 /// Adds the segments of all snapshots in `parent`. Of two copies of a segment, the longer one stays.
-fn add_sources(parent: &DiskPath, is_incoming: bool, sources: &mut HashMap<String, Source>) -> Result<()> {
+fn add_sources(parent: &DiskPath, origin: Origin, sources: &mut HashMap<String, Source>) -> Result<()> {
     for snapshot in parent.names()? {
         let segments = parent.join(snapshot).join("files").join(SEGMENTS);
         // A snapshot may have no segment yet, or be removed meanwhile.
@@ -92,7 +100,7 @@ fn add_sources(parent: &DiskPath, is_incoming: bool, sources: &mut HashMap<Strin
             let Some(name) = SegmentName::parse(&file_name) else { continue };
             let path = segments.join(file_name);
             let Ok(file_bytes) = path.length() else { continue };
-            let source = Source { path, length: name.length, file_bytes, is_incoming };
+            let source = Source { path, length: name.length, file_bytes, origin };
             if sources.get(&name.identity).is_none_or(|known| known.usable_bytes() < source.usable_bytes()) {
                 sources.insert(name.identity, source);
             }

@@ -37,11 +37,12 @@ pub(super) enum Unsent {
 impl From<Status> for Unsent {
     fn from(status: Status) -> Self {
         // Only the statuses of a node have details. The two codes are about the node, not about the snapshot.
-        match status.details().is_empty()
-            || matches!(status.code(), Code::Unavailable | Code::FailedPrecondition)
-        {
-            true => Self::Failed(status),
-            false => Self::Refused(status.message().to_owned()),
+        let is_from_node = !status.details().is_empty();
+        let is_about_node = matches!(status.code(), Code::Unavailable | Code::FailedPrecondition);
+        if is_from_node && !is_about_node {
+            Self::Refused(status.message().to_owned())
+        } else {
+            Self::Failed(status)
         }
     }
 }
@@ -77,7 +78,7 @@ pub(super) async fn send(
     };
     let (chunks, receiver) = mpsc::channel(CHUNKS_AHEAD);
     let hasher = crc32fast::Hasher::new();
-    let reading = Reading {
+    let sender = ChunkSender {
         snapshot: Arc::clone(snapshot),
         files,
         present,
@@ -87,7 +88,7 @@ pub(super) async fn send(
         node,
     };
     env::spawn(async move {
-        if let Err(error) = reading.run(start).await {
+        if let Err(error) = sender.run(start).await {
             tracing::warn!(%error, "cannot read a snapshot for sending");
         }
     });
@@ -99,7 +100,8 @@ pub(super) async fn send(
         .map_err(|error| Status::internal(error.to_string()).into())
 }
 
-struct Reading {
+/// Reads the files of a snapshot, and feeds their chunks into the call.
+struct ChunkSender {
     /// Keeps the files until they are read.
     snapshot: Arc<SnapshotFiles>,
     files: Vec<wire::SnapshotFile>,
@@ -112,27 +114,29 @@ struct Reading {
     node: u32,
 }
 
-impl Reading {
+impl ChunkSender {
     /// Reads all files for the checksum, and sends the bytes that the receiver lacks. Ends early without the
     /// checksum if the receiver is gone or a file cannot be read.
     async fn run(mut self, start: wire::SnapshotStart) -> io::Result<()> {
-        if !self.put(Part::Start(start)).await {
+        if !self.send_part(Part::Start(start)).await {
             return Ok(());
         }
         let files = std::mem::take(&mut self.files);
         for (number, file) in (0..).zip(&files) {
             let present =
                 self.present.get(usize::try_from(number).unwrap_or(usize::MAX)).copied().unwrap_or(0);
-            if !self.file(number, file, present).await? {
+            if !self.send_file(number, file, present).await? {
                 return Ok(());
             }
         }
         let checksum = self.hasher.clone().finalize();
-        self.put(Part::Checksum(checksum)).await;
+        self.send_part(Part::Checksum(checksum)).await;
         Ok(())
     }
 
-    async fn file(&mut self, number: u32, file: &wire::SnapshotFile, present: u64) -> io::Result<bool> {
+    /// Adds a file to the checksum, and sends its bytes after the first `present`. Returns whether the receiver still
+    /// listens.
+    async fn send_file(&mut self, number: u32, file: &wire::SnapshotFile, present: u64) -> io::Result<bool> {
         let mut offset = 0;
         while offset < file.bytes {
             let path = self.snapshot.path().join(&file.name);
@@ -156,7 +160,7 @@ impl Reading {
                 let bytes = bytes::Bytes::from(bytes).slice(skipped..);
                 let checksum = crc32fast::hash(&bytes);
                 let data = wire::SnapshotData { file: number, offset: offset.max(present), bytes, checksum };
-                if !self.put(Part::Data(data)).await {
+                if !self.send_part(Part::Data(data)).await {
                     return Ok(false);
                 }
                 let sent_bytes = end - offset.max(present);
@@ -167,7 +171,8 @@ impl Reading {
         Ok(true)
     }
 
-    async fn put(&self, part: Part) -> bool {
+    /// Queues one message of the transfer. Returns whether the receiver still listens.
+    async fn send_part(&self, part: Part) -> bool {
         self.chunks.send(wire::SnapshotChunk { part: Some(part) }).await.is_ok()
     }
 }

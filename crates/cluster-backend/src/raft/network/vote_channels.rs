@@ -12,18 +12,26 @@ use tokio::time::Instant;
 
 use crate::env::{self, Channel};
 
-/// The connection to each address, and the end of its use.
+/// The connection to each address that has just answered.
 #[derive(Default)]
-pub(in crate::raft) struct VoteChannels(Mutex<BTreeMap<String, (Channel, Instant)>>);
+pub(in crate::raft) struct VoteChannels(Mutex<BTreeMap<String, KeptChannel>>);
+
+struct KeptChannel {
+    channel: Channel,
+    until: Instant,
+}
 
 impl VoteChannels {
     pub(super) fn keep(&self, address: &str, channel: Channel, until: Instant) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(address.to_owned(), (channel, until));
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert(address.to_owned(), KeptChannel { channel, until });
     }
 
     pub(super) fn get(&self, address: &str) -> Option<Channel> {
         let mut channels = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        channels.retain(|_, (_, until)| env::now() < *until);
-        channels.get(address).map(|(channel, _)| channel.clone())
+        channels.retain(|_, kept| env::now() < kept.until);
+        channels.get(address).map(|kept| kept.channel.clone())
     }
 }

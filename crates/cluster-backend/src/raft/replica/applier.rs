@@ -146,7 +146,8 @@ impl Applier {
         let Some(permit) = self.permits.as_ref().and_then(DiskPermits::try_take) else {
             return self.send(job).await;
         };
-        let (worker, jobs) = (self.worker.upgrade().ok_or_else(stopped)?, self.jobs.clone());
+        let worker = self.worker.upgrade().ok_or_else(stopped)?;
+        let jobs = self.jobs.clone();
         permit.run_when_idle(move || {
             if let Some(rest) = Worker::perform_shared(&worker, job) {
                 // The thread waits for disk space. If it has ended, the dropped job reports that.
@@ -165,7 +166,7 @@ impl Applier {
 
 impl RaftStateMachine<Types> for Applier {
     type SnapshotData = SnapshotData;
-    type SnapshotBuilder = Built;
+    type SnapshotBuilder = FinishedSnapshot;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         Ok((self.view.progress().applied, self.view.membership()))
@@ -186,7 +187,9 @@ impl RaftStateMachine<Types> for Applier {
             let chunk = self.next_job(&mut waiting).await?;
             let (done, answer) = oneshot::channel();
             // Only the entries of a leader have a responder.
-            if answers.is_empty() && matches!(&chunk[..], [(entry, Some(_))] if is_quick(entry)) {
+            let is_lone_quick_entry =
+                answers.is_empty() && matches!(&chunk[..], [(entry, Some(_))] if is_quick(entry));
+            if is_lone_quick_entry {
                 self.run_or_send(Job::Apply(chunk, done)).await?;
                 answer.await.map_err(|_| stopped())??;
             } else {
@@ -203,16 +206,16 @@ impl RaftStateMachine<Types> for Applier {
     /// Returns the newest existing snapshot. openraft applies nothing while it waits for this call, and
     /// treats a failure as the end of the node, so snapshots are taken in advance. If openraft requires one,
     /// which happens only during the start, it is taken now.
-    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Built> {
+    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<FinishedSnapshot> {
         match self.snapshotter.newest() {
-            Some(newest) => Some(Built(Some(Ok(newest)))),
+            Some(newest) => Some(FinishedSnapshot(Some(Ok(newest)))),
             None if force => Some(self.get_snapshot_builder().await),
             None => None,
         }
     }
 
-    async fn get_snapshot_builder(&mut self) -> Built {
-        Built(Some(self.snapshotter.take().await.map_err(io::Error::other)))
+    async fn get_snapshot_builder(&mut self) -> FinishedSnapshot {
+        FinishedSnapshot(Some(self.snapshotter.take().await.map_err(io::Error::other)))
     }
 
     async fn install_snapshot(&mut self, _meta: &SnapshotMeta, snapshot: SnapshotData) -> io::Result<()> {
@@ -228,29 +231,27 @@ impl RaftStateMachine<Types> for Applier {
 fn is_quick(entry: &Entry) -> bool {
     use operation::Kind::{DeleteRange, DropNamespace, PutStaged, Stage, StagedWrite};
     let EntryPayload::Normal(command) = &entry.payload else { return true };
-    match &command.0.kind {
+    match &command.message.kind {
         Some(
             command::Kind::Write(write)
             | command::Kind::ExtendedWrite(write)
             | command::Kind::MergingWrite(write),
         ) => {
+            let may_take_long = |kind: &operation::Kind| {
+                matches!(kind, DeleteRange(_) | DropNamespace(_) | PutStaged(_) | Stage(_) | StagedWrite(_))
+            };
             write.operations.len() + write.conditions.len() <= QUICK_ITEMS_MAX
                 && write.encoded_len() <= QUICK_BYTES_MAX
-                && !write.kinds().any(|kind| {
-                    matches!(
-                        kind,
-                        DeleteRange(_) | DropNamespace(_) | PutStaged(_) | Stage(_) | StagedWrite(_)
-                    )
-                })
+                && !write.kinds().any(may_take_long)
         }
         kind => matches!(kind, Some(command::Kind::Clock(_))),
     }
 }
 
-/// A finished snapshot.
-pub(crate) struct Built(Option<io::Result<Arc<SnapshotFiles>>>);
+/// The builder for openraft. It only hands out a snapshot that was taken before.
+pub(crate) struct FinishedSnapshot(Option<io::Result<Arc<SnapshotFiles>>>);
 
-impl RaftSnapshotBuilder<Types> for Built {
+impl RaftSnapshotBuilder<Types> for FinishedSnapshot {
     type SnapshotData = SnapshotData;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
@@ -266,6 +267,7 @@ fn stopped() -> io::Error {
     io::Error::other("the state machine has stopped; see the log of the node")
 }
 
+/// The state machine and everything that a job needs. One thread at a time uses it.
 struct Worker {
     machine: Machine,
     snapshotter: Arc<Snapshotter>,
@@ -297,7 +299,7 @@ impl Worker {
         thread::Builder::new().name("pentad-apply".into()).spawn(run).map(|_| shared)
     }
 
-    /// As [`Worker::perform`]. After a panic it drops every job, which stops the node.
+    /// Locks the worker and [performs](Worker::perform) a job. After a panic it drops every job, which stops the node.
     fn perform_shared(worker: &Mutex<Self>, job: Job) -> Option<Job> {
         worker.lock().ok()?.perform(job)
     }
@@ -323,21 +325,16 @@ impl Worker {
                 if self.waits_for_space(&applied, &done) {
                     return Some(Job::Apply(entries, done));
                 }
-                if let Err(error) = &applied
-                    && !self.has_failed
-                {
-                    let index = entries.first().map(|(entry, _)| entry.log_id.index);
-                    tracing::error!(index, %error, "cannot apply an entry; the node stops");
-                    self.has_failed = true;
-                    self.view.fail();
+                if let Err(error) = &applied {
+                    self.fail(&entries, error);
                 }
                 (applied, done)
             }
             Job::Install(data, done) => match data.into_prepared(&self.group) {
                 Ok((files, prepared)) => match prepared.take() {
                     Some((machine, path)) => {
-                        return self
-                            .perform(Job::Switch(Box::new(Replacement { files, machine, path }), done));
+                        let replacement = Box::new(Replacement { files, machine, path });
+                        return self.perform(Job::Switch(replacement, done));
                     }
                     None => (Ok(()), done),
                 },
@@ -353,12 +350,26 @@ impl Worker {
                 if self.waits_for_space(&named, &done) {
                     return Some(Job::Switch(replacement, done));
                 }
-                (named.map(|()| self.switch(*replacement)), done)
+                if named.is_ok() {
+                    self.switch(*replacement);
+                }
+                (named, done)
             }
         };
         // The caller may be gone.
         drop(done.send(result));
         None
+    }
+
+    /// Stops the state machine at the first of the `unapplied` entries. Only the first failure is logged.
+    fn fail(&mut self, unapplied: &[EntryResponder<Types>], error: &io::Error) {
+        if self.has_failed {
+            return;
+        }
+        let index = unapplied.first().map(|(entry, _)| entry.log_id.index);
+        tracing::error!(index, %error, "cannot apply an entry; the node stops");
+        self.has_failed = true;
+        self.view.fail();
     }
 
     fn close(&mut self) {
@@ -374,8 +385,9 @@ impl Worker {
 
     /// Whether to repeat an attempt, because the disk was full and the caller still waits.
     fn waits_for_space(&mut self, attempt: &io::Result<()>, done: &Done<()>) -> bool {
-        let full = attempt.as_ref().err().filter(|error| kind_of(*error) == ErrorKind::DiskFull);
-        let full = full.filter(|_| !self.view.is_ending() && !done.is_closed());
+        let full = attempt.as_ref().err().filter(|error| {
+            kind_of(*error) == ErrorKind::DiskFull && !self.view.is_ending() && !done.is_closed()
+        });
         match full {
             Some(error) if !self.was_full => {
                 tracing::error!(%error, "the disk is full: this node lags behind until space is free");
@@ -396,7 +408,13 @@ impl Worker {
             if self.has_failed {
                 return Err(stopped());
             }
-            let results = self.machine.apply(entry).inspect_err(|_| entries.extend(rest.by_ref()))?;
+            let results = match self.machine.apply(entry) {
+                Ok(results) => results,
+                Err(error) => {
+                    entries.extend(rest);
+                    return Err(error);
+                }
+            };
             let (entry, responder) = rest.next().expect("it was the first");
             #[cfg(test)]
             crate::simulation::observe_apply(&entry, &results, self.machine.store());
@@ -411,7 +429,9 @@ impl Worker {
         Ok(())
     }
 
-    fn switch(&mut self, Replacement { files, machine, path }: Replacement) {
+    /// Makes the store of an installed snapshot the one that readers see and entries change.
+    fn switch(&mut self, replacement: Replacement) {
+        let Replacement { files, machine, path } = replacement;
         self.machine.uploads.drop_drafts();
         let old = std::mem::replace(&mut self.machine, machine);
         self.view.swap(self.machine.store().clone(), self.machine.applied());
@@ -437,7 +457,7 @@ fn discard(group: &GroupDirectory, old: &Machine) {
 
 fn bytes_of(entry: &Entry) -> u64 {
     let bytes = match &entry.payload {
-        EntryPayload::Normal(command) => command.0.encoded_len(),
+        EntryPayload::Normal(command) => command.message.encoded_len(),
         _ => 64,
     };
     u64::try_from(bytes).unwrap_or(u64::MAX)

@@ -48,12 +48,13 @@ impl GroupDirectory {
         Self::open_with(path, retention.into(), None, Options::new())
     }
 
-    /// The same with further options for the stores.
+    /// Opens or creates the directory at `path`, as [`GroupDirectory::open`] does. `segment_bytes` overrides the length
+    /// of segments, and `options` are further options for the stores.
     pub(crate) fn open_with(
         path: DiskPath,
         retention: Option<Retention>,
         segment_bytes: Option<u64>,
-        options: Options,
+        mut options: Options,
     ) -> Result<Arc<Self>> {
         let ballast = Ballast::at(path.join("ballast"));
         ballast.release();
@@ -68,10 +69,12 @@ impl GroupDirectory {
             last = last.max(store_number(&name).unwrap_or(0));
         }
         let space = DiskSpace::of(&path)?.with_segment_bytes(segment_bytes);
-        let options = segment_bytes
-            .into_iter()
-            .fold(options, |it, bytes| it.checkpoint_bytes(bytes).history_bytes(bytes));
-        let options = retention.into_iter().fold(options, Options::retention);
+        if let Some(bytes) = segment_bytes {
+            options = options.checkpoint_bytes(bytes).history_bytes(bytes);
+        }
+        if let Some(retention) = retention {
+            options = options.retention(retention);
+        }
         let options = options
             .default_retention(Retention::Bytes(space.retained_bytes()))
             .segment_bytes(space.segment_bytes());
@@ -156,7 +159,7 @@ impl GroupDirectory {
             Err(error) if error.kind() == io::ErrorKind::NotFound => self.new_store(),
             Err(error) => return Err(Error::io(format!("read {}", pointer.display()), &error)),
         };
-        let store = self.open_store(&path, is_new)?;
+        let store = open_store(&path, self.options.clone().create(is_new))?;
         if is_new {
             self.set_current(&path)?;
         }
@@ -164,9 +167,9 @@ impl GroupDirectory {
         Ok(store)
     }
 
-    /// Opens a store of this group.
-    pub(super) fn open_store(&self, path: &DiskPath, create: bool) -> Result<Store> {
-        open_store(path, create, self.options.clone())
+    /// Opens a store of this group, which must exist.
+    pub(super) fn open_existing_store(&self, path: &DiskPath) -> Result<Store> {
+        open_store(path, self.options.clone().create(false))
     }
 
     /// The names of the files of a store of this group.
@@ -210,11 +213,11 @@ impl GroupDirectory {
 
 /// Opens a store for a state machine. Only entries advance its time. It need not sync its commits, because
 /// the Raft log can replay everything that a power cut removes.
-pub(super) fn open_store(path: &DiskPath, create: bool, options: Options) -> Result<Store> {
+pub(super) fn open_store(path: &DiskPath, options: Options) -> Result<Store> {
     let machine = path.environment();
     let environment = Environment { clock: Arc::new(StoppedClock::over(machine.clock)), ..machine };
     let options = options.without_size_checks();
-    Ok(options.durability(Durability::Os).create(create).environment(environment).open(path)?)
+    Ok(options.durability(Durability::Os).environment(environment).open(path)?)
 }
 
 fn store_number(name: &str) -> Option<u64> {

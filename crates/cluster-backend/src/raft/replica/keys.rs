@@ -39,7 +39,7 @@ pub(super) const USED_LEVEL: &[u8] = b"raft/used-level";
 pub(super) const OFFSETS: &[u8] = b"raft/offsets/";
 /// The prefix for unfinished uploads, followed by the id (16 bytes). The value is an [`UploadRecord`].
 pub(super) const UPLOADS: &[u8] = b"raft/uploads/";
-/// The prefix for their pieces, followed by the id and the number of the piece (u64 big-endian).
+/// The prefix for the pieces of uploads, followed by the id and the number of the piece (u64 big-endian).
 const PIECES: &[u8] = b"raft/pieces/";
 
 /// The length of a client id in bytes.
@@ -48,18 +48,22 @@ pub(super) const CLIENT_BYTES: usize = 16;
 /// The name of an entry, and its new value or `None` for a delete.
 pub(super) type SystemEntry = (Vec<u8>, Option<Vec<u8>>);
 
-/// Identifies a request: the client and the number.
-pub(super) type RequestKey = ([u8; CLIENT_BYTES], u64);
+/// Identifies a request. Keys sort by their client, and then by their number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct RequestKey {
+    pub(super) client: [u8; CLIENT_BYTES],
+    pub(super) number: u64,
+}
 
 /// The name of the entry for a request.
-pub(super) fn request_entry((client, number): &RequestKey) -> Vec<u8> {
-    [REQUESTS, client, &number.to_be_bytes()].concat()
+pub(super) fn request_entry(key: &RequestKey) -> Vec<u8> {
+    [REQUESTS, &key.client, &key.number.to_be_bytes()].concat()
 }
 
 /// The request of an entry; `None` if the name has another form.
 pub(super) fn request_of(name: &[u8]) -> Option<RequestKey> {
     let (client, number) = name.strip_prefix(REQUESTS)?.split_first_chunk::<CLIENT_BYTES>()?;
-    Some((*client, u64::from_be_bytes(number.try_into().ok()?)))
+    Some(RequestKey { client: *client, number: u64::from_be_bytes(number.try_into().ok()?) })
 }
 
 /// The name of the entry for a watermark.
@@ -178,22 +182,26 @@ pub(super) struct UploadRecord {
     pub(super) pieces: u64,
     /// The time of the last step.
     pub(super) time_ns: u64,
-    /// Whether the pieces are the parts of a write, and not of a value.
-    pub(super) is_write: bool,
+    pub(super) kind: UploadKind,
+}
+
+/// What the pieces of an upload make up. Stored as 1 for a write, and as 0 for a value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum UploadKind {
+    Value,
+    Write,
 }
 
 impl UploadRecord {
     pub(super) fn encode(&self) -> Vec<u8> {
-        [self.length, self.pieces, self.time_ns, self.is_write.into()].map(u64::to_be_bytes).concat()
+        let kind = u64::from(self.kind == UploadKind::Write);
+        [self.length, self.pieces, self.time_ns, kind].map(u64::to_be_bytes).concat()
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
-        numbers_of(bytes).map(|[length, pieces, time_ns, kind]| Self {
-            length,
-            pieces,
-            time_ns,
-            is_write: kind == 1,
-        })
+        let [length, pieces, time_ns, kind] = numbers_of(bytes)?;
+        let kind = if kind == 1 { UploadKind::Write } else { UploadKind::Value };
+        Some(Self { length, pieces, time_ns, kind })
     }
 }
 
@@ -213,7 +221,7 @@ mod tests {
 
     #[test]
     fn the_name_of_a_request_comes_back() {
-        let key = ([7; CLIENT_BYTES], 258);
+        let key = RequestKey { client: [7; CLIENT_BYTES], number: 258 };
         assert_eq!(request_of(&request_entry(&key)), Some(key));
         assert_eq!(request_of(b"raft/requests/short"), None);
         assert_eq!(request_of(APPLIED), None);

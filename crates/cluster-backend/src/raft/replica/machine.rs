@@ -24,7 +24,7 @@ use crate::command::write_result;
 use crate::error::{Error, ErrorKind, Result};
 use crate::planted::{Bug, planted};
 use crate::raft::convert::Wire;
-use crate::raft::types::{CommandResults, Entry, LogId, SnapshotMeta, StoredMembership};
+use crate::raft::types::{CommandResults, Entry, LogId, Membership, SnapshotMeta, StoredMembership};
 
 /// The state machine without its thread.
 pub(super) struct Machine {
@@ -44,8 +44,8 @@ impl Machine {
     /// Loads the state machine from `store`.
     pub(super) fn load(store: Store) -> Result<Self> {
         let SnapshotMeta { last_log_id: applied, last_membership: membership } = meta_of(&store)?;
-        let (highest_id, retention_watermark) =
-            (number(&store, keys::HIGHEST_ID)?, number(&store, keys::RETENTION_WATERMARK)?);
+        let highest_id = number(&store, keys::HIGHEST_ID)?;
+        let retention_watermark = number(&store, keys::RETENTION_WATERMARK)?;
         let used_level = used_level(&store)?;
         let offsets = Offsets::load(&store)?;
         let uploads = Uploads::load(&store)?;
@@ -104,23 +104,14 @@ impl Machine {
                 CommandResults::default()
             }
             EntryPayload::Membership(membership) => {
-                let stored = StoredMembership::new(Some(entry.log_id), membership.clone());
-                let highest =
-                    stored.nodes().map(|(id, _)| u64::from(id.0)).max().unwrap_or(0).max(self.highest_id);
-                let meta = SnapshotMeta { last_log_id: None, last_membership: stored };
-                let mut batch = Batch::new();
-                batch.put_system(keys::MEMBERSHIP, meta.to_wire().encode_to_vec());
-                batch.put_system(keys::HIGHEST_ID, highest.to_be_bytes());
-                self.commit_system(entry, batch)?;
-                self.membership = meta.last_membership;
-                self.highest_id = highest;
+                self.change_membership(entry, membership)?;
                 CommandResults::default()
             }
-            EntryPayload::Normal(command) => match &command.0.kind {
+            EntryPayload::Normal(command) => match &command.message.kind {
                 Some(Kind::Commands(bundle)) => {
-                    self.bundle(entry.log_id, command.0.time_ns, &crate::command::unbundle(bundle)?)?
+                    self.bundle(entry.log_id, command.message.time_ns, &crate::command::unbundle(bundle)?)?
                 }
-                _ => vec![self.command(entry, &command.0)?],
+                _ => vec![self.command(entry, &command.message)?],
             },
         };
         self.applied = Some(entry.log_id);
@@ -128,17 +119,32 @@ impl Machine {
         Ok(result)
     }
 
+    fn change_membership(&mut self, entry: &Entry, membership: &Membership) -> io::Result<()> {
+        let stored = StoredMembership::new(Some(entry.log_id), membership.clone());
+        let highest = stored.nodes().map(|(id, _)| u64::from(id.0)).max().unwrap_or(0).max(self.highest_id);
+        let meta = SnapshotMeta { last_log_id: None, last_membership: stored };
+        let mut batch = Batch::new();
+        batch.put_system(keys::MEMBERSHIP, meta.to_wire().encode_to_vec());
+        batch.put_system(keys::HIGHEST_ID, highest.to_be_bytes());
+        self.commit_system(entry, batch)?;
+        self.membership = meta.last_membership;
+        self.highest_id = highest;
+        Ok(())
+    }
+
+    /// Applies a command that has an entry of its own. A repeated request only gets its first result.
     fn command(&mut self, entry: &Entry, command: &wire::Command) -> io::Result<command_result::Result> {
         let request = match request_of(command) {
             Ok(request) => request,
             Err(error) => return self.refuse(entry, command, None, error),
         };
-        if let Some((key, _)) = &request
+        if let Some(RequestId { key, .. }) = &request
             && let Some(result) = self.repeated(key, self.requests.lookup(key))?
         {
-            return self.commit_system(entry, at(command)).map(|()| result);
+            self.commit_system(entry, empty_batch_at(command))?;
+            return Ok(result);
         }
-        let request = request.map(|(key, settled_below)| Request {
+        let request = request.map(|RequestId { key, settled_below }| Request {
             key,
             settled_below,
             eviction: self.requests.plan_eviction(&key, settled_below),
@@ -152,32 +158,13 @@ impl Machine {
             ) => self.write(entry, command, request, write),
             Some(Kind::Clock(_)) => {
                 let result = command_result::Result::Clock(wire::Nothing {});
-                let mut batch = at(command);
+                let mut batch = empty_batch_at(command);
                 if let Some(known) = &command.known_level {
                     batch.put_system(keys::KNOWN_LEVEL, known.encode_to_vec());
                 }
                 self.answer(entry, batch, request, result)
             }
-            Some(Kind::PruneBatches(prune)) => {
-                let watermark = self.retention_watermark.max(1);
-                let end = self.store.sequence().0.saturating_add(1);
-                let before = prune.before.clamp(watermark, end.max(watermark));
-                let result = command_result::Result::PruneBatches(wire::PruneBatchesResult {
-                    dropped: before - watermark,
-                });
-                let mut batch = at(command);
-                batch.put_system(keys::RETENTION_WATERMARK, before.to_be_bytes());
-                let result = self.answer(entry, batch, request, result)?;
-                self.retention_watermark = before;
-                if let Err(error) = self.prune() {
-                    if error.kind() != ErrorKind::DiskFull {
-                        return Err(fatal(error));
-                    }
-                    // The prune is committed. The next prune, or the next start, drops these batches too.
-                    tracing::warn!(%error, "cannot prune old batches yet");
-                }
-                Ok(result)
-            }
+            Some(Kind::PruneBatches(prune)) => self.prune_batches(entry, command, request, prune.before),
             None | Some(Kind::Commands(_)) => {
                 let text = "the entry holds a command of no known kind: the leader is newer than this node";
                 // Nodes that know this command change the store by it. Continuing without it would make this
@@ -185,6 +172,33 @@ impl Machine {
                 Err(io::Error::new(io::ErrorKind::Unsupported, text))
             }
         }
+    }
+
+    /// Raises the retention watermark towards `before`, and then drops the batches below the watermark.
+    fn prune_batches(
+        &mut self,
+        entry: &Entry,
+        command: &wire::Command,
+        request: Option<Request>,
+        before: u64,
+    ) -> io::Result<command_result::Result> {
+        let watermark = self.retention_watermark.max(1);
+        let end = self.store.sequence().0.saturating_add(1);
+        let before = before.clamp(watermark, end.max(watermark));
+        let result =
+            command_result::Result::PruneBatches(wire::PruneBatchesResult { dropped: before - watermark });
+        let mut batch = empty_batch_at(command);
+        batch.put_system(keys::RETENTION_WATERMARK, before.to_be_bytes());
+        let result = self.answer(entry, batch, request, result)?;
+        self.retention_watermark = before;
+        if let Err(error) = self.prune() {
+            if error.kind() != ErrorKind::DiskFull {
+                return Err(fatal(error));
+            }
+            // The prune is committed. The next prune, or the next start, drops these batches too.
+            tracing::warn!(%error, "cannot prune old batches yet");
+        }
+        Ok(result)
     }
 
     /// Refuses a command that changes nothing, with an error as its result.
@@ -195,7 +209,7 @@ impl Machine {
         request: Option<Request>,
         error: Error,
     ) -> io::Result<command_result::Result> {
-        self.answer(entry, at(command), request, command_result::Result::Failure(error.into()))
+        self.answer(entry, empty_batch_at(command), request, command_result::Result::Failure(error.into()))
     }
 
     /// The result of a request that must not be applied: its first one, or a refusal if that is no longer known.
@@ -253,6 +267,7 @@ impl Machine {
         self.store.commit(batch).map(drop).map_err(|error| fatal(error.into()))
     }
 
+    /// Adds a committed request to the table in memory.
     pub(super) fn settle(&mut self, request: Request, index: u64, result_bytes: usize) {
         let bytes = u64::try_from(result_bytes).unwrap_or(u64::MAX);
         let row = Row { index, settled_below: request.settled_below, bytes };
@@ -267,7 +282,8 @@ impl Machine {
                 return wire::CommandResult::decode(record.result).ok()?.result;
             }
             let EarlierResults { numbers, results } = Message::decode(record.result).ok()?;
-            results.into_iter().nth(numbers.binary_search(&key.1).ok()?)?.result
+            let position = numbers.binary_search(&key.number).ok()?;
+            results.into_iter().nth(position)?.result
         });
         result.ok_or_else(|| self.lost_result())
     }
@@ -313,7 +329,8 @@ pub(super) fn add_entry(
         batch.put_system(keys::APPLIED, keys::applied_bytes(&entry.log_id));
     }
     if let Some(request) = request {
-        let (index, settled_below) = (entry.log_id.index, request.settled_below);
+        let index = entry.log_id.index;
+        let settled_below = request.settled_below;
         batch.put_system_with(keys::request_entry(&request.key), move |outcome| {
             RequestRecord::encode(index, settled_below, &written(outcome, tail))
         });
@@ -353,8 +370,15 @@ pub(super) struct Request {
     pub(super) eviction: Eviction,
 }
 
-/// The request of a command and the numbers that its client has settled, if the command has one.
-pub(super) fn request_of(command: &wire::Command) -> Result<Option<(RequestKey, u64)>> {
+/// The id of a request, after its check.
+pub(super) struct RequestId {
+    pub(super) key: RequestKey,
+    /// The client will repeat no request with a lower number. Never above the number of the request itself.
+    pub(super) settled_below: u64,
+}
+
+/// The id of the request of a command, if the command has one.
+pub(super) fn request_of(command: &wire::Command) -> Result<Option<RequestId>> {
     let Some(request) = &command.request else {
         return Ok(None);
     };
@@ -362,17 +386,18 @@ pub(super) fn request_of(command: &wire::Command) -> Result<Option<(RequestKey, 
         let text = format!("the id of a client has {CLIENT_BYTES} bytes, not {}", request.client.len());
         Error::new(ErrorKind::InvalidInput, text)
     })?;
-    Ok(Some(((client, request.number), request.settled_below.min(request.number))))
+    let key = RequestKey { client, number: request.number };
+    Ok(Some(RequestId { key, settled_below: request.settled_below.min(request.number) }))
 }
 
 /// An empty batch at the time of the command.
-pub(super) fn at(command: &wire::Command) -> Batch {
+pub(super) fn empty_batch_at(command: &wire::Command) -> Batch {
     let mut batch = Batch::new();
     batch.at(Timestamp(command.time_ns));
     batch
 }
 
-/// The result of a write. Only writes of level 1 have a `tail`.
+/// The result of a write. Only writes of level 1 or higher have a `tail`.
 pub(super) fn written(outcome: &Outcome, tail: Option<Tail>) -> command_result::Result {
     let mut result = write_result(outcome);
     if let Some(tail) = tail {
@@ -405,7 +430,7 @@ pub(super) fn level_of(command: &wire::Command) -> u64 {
 }
 
 fn level_of_entry(entry: &Entry) -> u64 {
-    if let EntryPayload::Normal(command) = &entry.payload { level_of(&command.0) } else { 0 }
+    if let EntryPayload::Normal(command) = &entry.payload { level_of(&command.message) } else { 0 }
 }
 
 /// The level that the members knew at the last record.

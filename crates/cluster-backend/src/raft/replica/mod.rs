@@ -40,7 +40,7 @@ pub(in crate::raft) use machine::{has_bundles, known_level, used_level};
 pub(crate) use namespaces::keyspace;
 pub(crate) use offsets::offset_of;
 pub(crate) use snapshot::{SnapshotData, SnapshotFiles};
-pub(crate) use snapshotter::Snapshotter;
+pub(crate) use snapshotter::{IfCurrent, Snapshotter};
 pub(crate) use stopped::StoppedStore;
 pub(crate) use uploads::{idle_uploads, staged_write, upload_bytes};
 pub(crate) use view::View;

@@ -32,7 +32,7 @@ pub(super) fn find(store: &Store, name: &str) -> Result<Option<Store>> {
 
 /// Whether every node gets this error, because it follows from the write and the earlier entries and not from
 /// the disk.
-pub(super) fn is_of_the_command(error: &Error) -> bool {
+pub(super) fn is_deterministic(error: &Error) -> bool {
     matches!(
         error.kind(),
         ErrorKind::InvalidInput | ErrorKind::KeyNotFound | ErrorKind::LimitExceeded | ErrorKind::Unsupported

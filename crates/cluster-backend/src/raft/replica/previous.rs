@@ -13,7 +13,7 @@ use pentad_server::reads::ANSWER_BYTES_MAX;
 use crate::error::{Error, ErrorKind};
 
 /// Maximum framing of a value in a response.
-const AROUND_BYTES: u64 = 12;
+const FRAMING_BYTES: u64 = 12;
 /// The longest number that an increment produces.
 const COUNTER_BYTES: u64 = 20;
 
@@ -24,7 +24,7 @@ pub(super) fn refusal(store: &Store, write: &Write) -> pentad_engine::Result<Opt
         return Ok(None);
     }
     let limit = u64::try_from(ANSWER_BYTES_MAX).unwrap_or(u64::MAX);
-    let bytes = bytes(store, write)?;
+    let bytes = previous_bytes(store, write)?;
     if bytes <= limit {
         return Ok(None);
     }
@@ -34,11 +34,13 @@ pub(super) fn refusal(store: &Store, write: &Write) -> pentad_engine::Result<Opt
     Ok(Some(Error::new(ErrorKind::InvalidInput, text)))
 }
 
-fn bytes(store: &Store, write: &Write) -> pentad_engine::Result<u64> {
+/// The most bytes that the previous values of `write` take in its response.
+fn previous_bytes(store: &Store, write: &Write) -> pentad_engine::Result<u64> {
     // The lengths of values that earlier operations of this write have stored, by namespace.
-    let mut made: HashMap<&str, HashMap<&Bytes, u64>> = HashMap::new();
+    let mut stored_lengths: HashMap<&str, HashMap<&Bytes, u64>> = HashMap::new();
     let mut total = 0;
-    let (mut name, mut keyspace) = ("", Some(store.own_keyspace()));
+    let mut name = "";
+    let mut keyspace = Some(store.own_keyspace());
     for operation in &write.operations {
         if let Some(Kind::Within(namespace)) = &operation.kind {
             name = &namespace.name;
@@ -48,31 +50,31 @@ fn bytes(store: &Store, write: &Write) -> pentad_engine::Result<u64> {
             };
             continue;
         }
-        let length = |key: &Bytes, within: &HashMap<&Bytes, u64>| match (within.get(key), &keyspace) {
+        let length = |key: &Bytes, lengths: &HashMap<&Bytes, u64>| match (lengths.get(key), &keyspace) {
             (Some(length), _) => Ok(*length),
             (None, Some(keyspace)) => Ok(keyspace.entry_info(key)?.map_or(0, |info| info.length)),
             (None, None) => Ok(0),
         };
-        let within = made.entry(name).or_default();
+        let lengths = stored_lengths.entry(name).or_default();
         match &operation.kind {
             Some(Kind::Put(put)) => {
-                total += length(&put.key, within)? + AROUND_BYTES;
-                within.insert(&put.key, u64::try_from(put.value.len()).unwrap_or(u64::MAX));
+                total += length(&put.key, lengths)? + FRAMING_BYTES;
+                lengths.insert(&put.key, u64::try_from(put.value.len()).unwrap_or(u64::MAX));
             }
             Some(Kind::PutStaged(put)) => {
-                total += length(&put.key, within)? + AROUND_BYTES;
-                within.insert(&put.key, put.value.as_ref().map_or(0, |value| value.length));
+                total += length(&put.key, lengths)? + FRAMING_BYTES;
+                lengths.insert(&put.key, put.value.as_ref().map_or(0, |value| value.length));
             }
             Some(Kind::Delete(delete)) => {
-                total += length(&delete.key, within)? + AROUND_BYTES;
-                within.insert(&delete.key, 0);
+                total += length(&delete.key, lengths)? + FRAMING_BYTES;
+                lengths.insert(&delete.key, 0);
             }
             Some(Kind::Increment(increment)) => {
-                within.insert(&increment.key, COUNTER_BYTES);
+                lengths.insert(&increment.key, COUNTER_BYTES);
             }
             Some(Kind::Rename(rename)) => {
-                let moved = length(&rename.from, within)?;
-                within.insert(&rename.to, moved);
+                let moved = length(&rename.from, lengths)?;
+                lengths.insert(&rename.to, moved);
             }
             Some(
                 Kind::SetExpiry(_)

@@ -8,6 +8,9 @@
 //!   may have been applied before. The number of watermarks is limited too.
 //! - The requests of a client in one bundle share the row of the highest number.
 //! - The store has the results. Memory has only the clients, numbers, positions and lengths.
+//!
+//! For example, a client has applied its requests 1 to 5, and rows 1 and 2 were evicted. Its watermark is then 3.
+//! A repetition of request 2 is refused, a repetition of request 4 gets its first result, and request 6 is new.
 
 pub(crate) mod eviction;
 
@@ -117,19 +120,19 @@ impl Requests {
         *self = Self { limits: self.limits, ..Self::load(rows, watermarks) };
     }
 
-    /// The same table with other limits, so that tests can reach them.
+    /// Replaces the limits of the table, so that tests can reach them.
     #[cfg(test)]
     pub(super) fn limited(self, limits: Limits) -> Self {
         Self { limits, ..self }
     }
 
-    pub(super) fn lookup(&self, key @ (client, number): &RequestKey) -> RequestStatus {
-        let Some(client) = self.clients.get(client) else { return RequestStatus::New };
+    pub(super) fn lookup(&self, key: &RequestKey) -> RequestStatus {
+        let Some(client) = self.clients.get(&key.client) else { return RequestStatus::New };
         if self.row_of(key).is_some() {
             RequestStatus::Answered
-        } else if client.watermark.is_some_and(|watermark| *number < watermark.below) {
+        } else if client.watermark.is_some_and(|watermark| key.number < watermark.below) {
             RequestStatus::Forgotten
-        } else if *number < client.settled_below {
+        } else if key.number < client.settled_below {
             RequestStatus::Settled
         } else {
             RequestStatus::New
@@ -137,29 +140,34 @@ impl Requests {
     }
 
     /// The key of the row that has the result of a request.
-    pub(super) fn row_of(&self, key @ (id, number): &RequestKey) -> Option<RequestKey> {
-        let client = self.clients.get(id)?;
-        if client.rows.contains_key(number) {
+    pub(super) fn row_of(&self, key: &RequestKey) -> Option<RequestKey> {
+        let client = self.clients.get(&key.client)?;
+        if client.rows.contains_key(&key.number) {
             return Some(*key);
         }
-        let mut later = client.earlier.range(number..).take_while(|_| *number >= client.settled_below);
-        later.find(|(_, earlier)| earlier.binary_search(number).is_ok()).map(|(highest, _)| (*id, *highest))
+        if key.number < client.settled_below {
+            return None;
+        }
+        // A request of a bundle may share the row of a higher number.
+        let mut shared_rows = client.earlier.range(key.number..);
+        let (highest, _) = shared_rows.find(|(_, earlier)| earlier.binary_search(&key.number).is_ok())?;
+        Some(RequestKey { client: key.client, number: *highest })
     }
 
     /// Adds lower numbers to the row of a request.
-    pub(super) fn add_earlier(&mut self, (client, highest): &RequestKey, numbers: Vec<u64>) {
+    pub(super) fn add_earlier(&mut self, key: &RequestKey, numbers: Vec<u64>) {
         if !numbers.is_empty() {
-            self.clients.entry(*client).or_default().earlier.insert(*highest, numbers);
+            self.clients.entry(key.client).or_default().earlier.insert(key.number, numbers);
         }
     }
 
     /// Determines the rows to remove when `key` is applied: those that its client has settled, and the oldest
     /// beyond the limits. The table changes only in [`Requests::apply`].
     pub(super) fn plan_eviction(&self, key: &RequestKey, settled_below: u64) -> Eviction {
-        Eviction::new(self, key, settled_below.min(key.1))
+        Eviction::new(self, key, settled_below.min(key.number))
     }
 
-    /// Removes these rows, and adds the request.
+    /// Removes the rows and changes the watermarks as `eviction` has planned, and adds the request.
     pub(super) fn apply(&mut self, eviction: &Eviction, key: RequestKey, row: Row) {
         for key in eviction.rows() {
             self.remove(key);
@@ -176,41 +184,38 @@ impl Requests {
         }
         if eviction.is_watermark_settled() {
             // The new row implies the watermark.
-            self.drop_watermark(&key.0);
+            self.drop_watermark(&key.client);
         }
         self.insert(key, row);
         for client in eviction.clients() {
-            if self
-                .clients
-                .get(client)
-                .is_some_and(|known| known.rows.is_empty() && known.watermark.is_none())
-            {
+            let is_unused = |client: &Client| client.rows.is_empty() && client.watermark.is_none();
+            if self.clients.get(client).is_some_and(is_unused) {
                 self.clients.remove(client);
             }
         }
     }
 
-    fn row(&self, (client, number): &RequestKey) -> Option<Row> {
-        self.clients.get(client)?.rows.get(number).copied()
+    fn row(&self, key: &RequestKey) -> Option<Row> {
+        self.clients.get(&key.client)?.rows.get(&key.number).copied()
     }
 
     fn watermark(&self, client: &ClientId) -> Option<WatermarkRecord> {
         self.clients.get(client)?.watermark
     }
 
-    fn remove(&mut self, key @ (client, number): &RequestKey) {
-        let Some(client) = self.clients.get_mut(client) else { return };
-        let Some(row) = client.rows.remove(number) else { return };
-        client.earlier.remove(number);
+    fn remove(&mut self, key: &RequestKey) {
+        let Some(client) = self.clients.get_mut(&key.client) else { return };
+        let Some(row) = client.rows.remove(&key.number) else { return };
+        client.earlier.remove(&key.number);
         self.by_index.remove(&(row.index, *key));
         self.bytes -= row.bytes;
     }
 
     fn insert(&mut self, key: RequestKey, row: Row) {
-        let row = Row { settled_below: row.settled_below.min(key.1), ..row };
-        let client = self.clients.entry(key.0).or_default();
+        let row = Row { settled_below: row.settled_below.min(key.number), ..row };
+        let client = self.clients.entry(key.client).or_default();
         client.settled_below = client.settled_below.max(row.settled_below);
-        if client.rows.insert(key.1, row).is_none() {
+        if client.rows.insert(key.number, row).is_none() {
             self.by_index.insert((row.index, key));
             self.bytes += row.bytes;
         }

@@ -75,8 +75,8 @@ impl SnapshotFiles {
             meta = Some(meta_of(store));
             note();
         };
-        let goes_on = |_| if is_wanted() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) };
-        store.backup_noting(dir.join(FILES), in_the_moment, &mut { goes_on })?;
+        let mut goes_on = |_| if is_wanted() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) };
+        store.backup_noting(dir.join(FILES), in_the_moment, &mut goes_on)?;
         let meta = meta.unwrap_or_else(|| meta_of(store))?;
         dir.join(META).replace(&meta.to_wire().encode_to_vec())?;
         Ok(meta)
@@ -91,12 +91,11 @@ impl SnapshotFiles {
                 dir.discard();
                 continue;
             }
+            let is_newer = |snapshot: &Self| {
+                newest.as_ref().is_none_or(|newest| newest.meta.last_log_id < snapshot.meta.last_log_id)
+            };
             match Self::load(&dir, &name) {
-                Ok(snapshot)
-                    if newest
-                        .as_ref()
-                        .is_none_or(|newest| newest.meta.last_log_id < snapshot.meta.last_log_id) =>
-                {
+                Ok(snapshot) if is_newer(&snapshot) => {
                     if let Some(older) = newest.replace(Arc::new(snapshot)) {
                         older.retire();
                     }
@@ -107,7 +106,7 @@ impl SnapshotFiles {
         Ok(newest)
     }
 
-    /// Moves a snapshot from another node to the node's own ones.
+    /// Moves a snapshot from another node into the directory of the node's own snapshots.
     pub(super) fn adopt(group: &GroupDirectory, files: Arc<Self>) -> Result<Arc<Self>> {
         if files.dir.starts_with(group.snapshots()) {
             return Ok(files);
@@ -125,7 +124,8 @@ impl SnapshotFiles {
         let damaged = |what: &str| Error::new(ErrorKind::Damaged, format!("{}: {what}", path.display()));
         let message = wire::SnapshotMeta::decode(bytes.as_slice()).map_err(|_| damaged("not a snapshot"))?;
         let meta = SnapshotMeta::from_wire(message).map_err(|error| damaged(error.0))?;
-        let (name, dir) = (name.to_owned(), dir.clone());
+        let name = name.to_owned();
+        let dir = dir.clone();
         Ok(Self { meta, name, dir, is_retired: AtomicBool::new(false) })
     }
 
@@ -163,9 +163,11 @@ impl SnapshotFiles {
     pub(super) fn bytes_beyond(&self, names: &[String]) -> Result<u64> {
         let segments = names.iter().filter_map(|name| name.split_once('.'));
         let segments: HashSet<_> = segments.collect();
+        // A snapshot names a segment `ID-NONCE-LENGTH.KIND`, and the store names it `ID.KIND`.
         let dropped = |file: &wire::SnapshotFile| {
             let (id, rest) = file.name.strip_prefix("segments/")?.split_once('-')?;
-            (!segments.contains(&(id, rest.split_once('.')?.1))).then_some(file.bytes)
+            let (_, kind) = rest.split_once('.')?;
+            (!segments.contains(&(id, kind))).then_some(file.bytes)
         };
         Ok(self.files()?.iter().filter_map(dropped).sum())
     }
@@ -178,7 +180,8 @@ impl SnapshotFiles {
 
 /// The length in the name of a linked segment of a backup (`docs/format.md` §12).
 fn linked_length(name: &str) -> Option<u64> {
-    u64::from_str_radix(name.strip_suffix(".linked")?.rsplit_once('-')?.1, 16).ok()
+    let (_, length) = name.strip_suffix(".linked")?.rsplit_once('-')?;
+    u64::from_str_radix(length, 16).ok()
 }
 
 impl Drop for SnapshotFiles {
@@ -192,7 +195,7 @@ impl Drop for SnapshotFiles {
 /// A snapshot for openraft: either one to send, or a received one that is ready to be installed.
 pub(crate) struct SnapshotData {
     pub(crate) files: Arc<SnapshotFiles>,
-    pub(super) prepared: Option<Prepared>,
+    pub(super) prepared: Option<PreparedStore>,
 }
 
 impl SnapshotData {
@@ -214,37 +217,40 @@ impl SnapshotData {
         meta: SnapshotMeta,
     ) -> Result<Self> {
         dir.join(META).replace(&meta.to_wire().encode_to_vec())?;
-        let prepared = Prepared::make(group, &dir.join(FILES), &meta)?;
+        let prepared = PreparedStore::make(group, &dir.join(FILES), &meta)?;
         let is_retired = AtomicBool::new(false);
         let files = SnapshotFiles { meta, name: name.to_owned(), dir: dir.clone(), is_retired };
         Ok(Self { files: Arc::new(files), prepared: Some(prepared) })
     }
 
     /// The files and the prepared store. Prepares it now if that has not happened yet.
-    pub(super) fn into_prepared(self, group: &Arc<GroupDirectory>) -> Result<(Arc<SnapshotFiles>, Prepared)> {
+    pub(super) fn into_prepared(
+        self,
+        group: &Arc<GroupDirectory>,
+    ) -> Result<(Arc<SnapshotFiles>, PreparedStore)> {
         let Self { files, prepared } = self;
         let prepared = match prepared {
             Some(prepared) => prepared,
-            None => Prepared::make(group, &files.path(), &files.meta)?,
+            None => PreparedStore::make(group, &files.path(), &files.meta)?,
         };
         Ok((files, prepared))
     }
 }
 
 /// A store that can replace the present one.
-pub(super) struct Prepared {
+pub(super) struct PreparedStore {
     machine: Option<Machine>,
     /// Whether the store became the current one, so that it must stay.
     is_taken: bool,
     path: DiskPath,
 }
 
-impl Prepared {
+impl PreparedStore {
     fn make(group: &Arc<GroupDirectory>, files: &DiskPath, meta: &SnapshotMeta) -> Result<Self> {
         let path = group.new_store();
         Options::new().environment(files.environment()).open_backups(files)?.restore_replica(&path)?;
         let mut prepared = Self { machine: None, path, is_taken: false };
-        let machine = Machine::load(group.open_store(&prepared.path, false)?)?;
+        let machine = Machine::load(group.open_existing_store(&prepared.path)?)?;
         if machine.applied() != meta.last_log_id || *machine.membership() != meta.last_membership {
             let text = "the last entry or the members of the snapshot differ from its metadata";
             return Err(Error::new(ErrorKind::Damaged, text));
@@ -261,7 +267,7 @@ impl Prepared {
     }
 }
 
-impl Drop for Prepared {
+impl Drop for PreparedStore {
     fn drop(&mut self) {
         if !self.is_taken {
             drop(self.machine.take());

@@ -13,6 +13,14 @@ use super::view::View;
 use crate::env;
 use crate::error::{Error, ErrorKind, Result};
 
+/// What a request for a snapshot does if the newest snapshot already has the last applied entry.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum IfCurrent {
+    Reuse,
+    /// Takes a new snapshot. That releases the files which the store has compacted since the last snapshot.
+    Replace,
+}
+
 /// The newest snapshot, and the means to take another.
 pub(crate) struct Snapshotter {
     group: Arc<GroupDirectory>,
@@ -43,7 +51,9 @@ impl Snapshotter {
 
     /// The bytes of the newest snapshot that the store has compacted or deleted since.
     pub(crate) fn obsolete_bytes(&self) -> Result<u64> {
-        self.newest().map_or(Ok(0), |newest| newest.bytes_beyond(&self.group.files_of(&self.view.store())?))
+        let Some(newest) = self.newest() else { return Ok(0) };
+        let store_files = self.group.files_of(&self.view.store())?;
+        newest.bytes_beyond(&store_files)
     }
 
     /// Makes `snapshot` the newest, unless there is a newer one. The files of the replaced snapshot are
@@ -67,24 +77,19 @@ impl Snapshotter {
     ///
     /// If the files cannot be written. Nothing has changed then, and the call can be repeated.
     pub(crate) async fn take(self: &Arc<Self>) -> Result<Arc<SnapshotFiles>> {
-        self.take_unless(true).await
+        self.take_with(IfCurrent::Reuse).await
     }
 
-    /// Takes a new snapshot even if the newest one is current. A snapshot shares files with the store, and
-    /// keeps those that were compacted since.
+    /// Takes a snapshot of the present state. `if_current` decides whether the newest snapshot may serve instead.
     ///
     /// # Errors
     ///
-    /// As [`Snapshotter::take`].
-    pub(crate) async fn take_forced(self: &Arc<Self>) -> Result<Arc<SnapshotFiles>> {
-        self.take_unless(false).await
-    }
-
-    async fn take_unless(self: &Arc<Self>, unless_there: bool) -> Result<Arc<SnapshotFiles>> {
+    /// If the files cannot be written. Nothing has changed then, and the call can be repeated.
+    pub(crate) async fn take_with(self: &Arc<Self>, if_current: IfCurrent) -> Result<Arc<SnapshotFiles>> {
         let taking = Arc::clone(&self.taking).lock_owned().await;
         let snapshotter = Arc::clone(self);
         let taken = env::spawn_blocking(move || {
-            let taken = snapshotter.take_here(unless_there);
+            let taken = snapshotter.take_blocking(if_current);
             drop(taking);
             taken
         });
@@ -92,10 +97,10 @@ impl Snapshotter {
         taken.await.unwrap_or_else(ended)
     }
 
-    fn take_here(&self, unless_there: bool) -> Result<Arc<SnapshotFiles>> {
+    fn take_blocking(&self, if_current: IfCurrent) -> Result<Arc<SnapshotFiles>> {
         let store = self.view.store();
         if let Some(newest) = self.newest()
-            && unless_there
+            && if_current == IfCurrent::Reuse
             && newest.meta.last_log_id == self.view.progress().applied
         {
             return Ok(newest);

@@ -22,7 +22,7 @@ use pentad_protocol::decode_part;
 use pentad_protocol::wire::complete::{self as wire, condition::Expect, operation::Kind, stage::Step};
 use pentad_server::writes::join_parts;
 
-use super::keys::{self, UploadRecord};
+use super::keys::{self, UploadKind, UploadRecord};
 use crate::command::StagedValues;
 use crate::error::{Error, ErrorKind, Result};
 
@@ -79,9 +79,9 @@ impl Uploads {
         batch: &mut Batch,
     ) -> Result<Option<UploadRecord>> {
         let found = self.records.get(&stage.upload).copied();
-        let (bytes, is_write) = match &stage.step {
-            Some(Step::Piece(piece)) => (piece, false),
-            Some(Step::Part(part)) => (part, true),
+        let (bytes, kind) = match &stage.step {
+            Some(Step::Piece(piece)) => (piece, UploadKind::Value),
+            Some(Step::Part(part)) => (part, UploadKind::Write),
             Some(Step::Discard(_)) | None => {
                 self.remove(&stage.upload, batch);
                 return Ok(None);
@@ -91,17 +91,18 @@ impl Uploads {
             Some(record) => UploadRecord { time_ns, ..record },
             None if stage.offset > 0 || bytes.is_empty() => return Err(missing()),
             None => {
-                check("the number of unfinished uploads", self.records.len() as u64 + 1, UPLOADS_MAX)?;
-                UploadRecord { length: 0, pieces: 0, time_ns, is_write }
+                check_limit("the number of unfinished uploads", self.records.len() as u64 + 1, UPLOADS_MAX)?;
+                UploadRecord { length: 0, pieces: 0, time_ns, kind }
             }
         };
         if !bytes.is_empty() {
-            check_fits(&record, stage.offset, is_write)?;
+            check_fits(&record, stage.offset, kind)?;
             batch.put_system(keys::piece_entry(&stage.upload, record.pieces), bytes);
-            (record.length, record.pieces) = (record.length + bytes.len() as u64, record.pieces + 1);
-            check("the number of pieces of the upload", record.pieces, PIECES_MAX)?;
-            if is_write {
-                check("the length in bytes of the staged write", record.length, WRITE_BYTES_MAX)?;
+            record.length += bytes.len() as u64;
+            record.pieces += 1;
+            check_limit("the number of pieces of the upload", record.pieces, PIECES_MAX)?;
+            if kind == UploadKind::Write {
+                check_limit("the length in bytes of the staged write", record.length, WRITE_BYTES_MAX)?;
             }
         }
         batch.put_system(keys::upload_entry(&stage.upload), record.encode());
@@ -112,10 +113,11 @@ impl Uploads {
     pub(super) fn note(&mut self, stage: &wire::Stage, record: Option<UploadRecord>) {
         let Some(record) = record else { return self.forget(&stage.upload) };
         self.records.insert(stage.upload.clone(), record);
-        if let Some(Step::Piece(piece)) = &stage.step
-            && !piece.is_empty()
-            && let Err(error) = self.extend_draft(stage, piece)
-        {
+        let Some(Step::Piece(piece)) = &stage.step else { return };
+        if piece.is_empty() {
+            return;
+        }
+        if let Err(error) = self.extend_draft(stage, piece) {
             tracing::warn!(%error, "cannot write an upload in advance; its commit will copy it");
         }
     }
@@ -152,7 +154,8 @@ impl Uploads {
 
     /// Joins the parts of a staged write.
     pub(super) fn write(&self, staged: &wire::Staged) -> Result<wire::Write> {
-        join_parts(self.pieces(staged, true)?.map(|part| decode_part(&part?)))?.ok_or_else(missing)
+        let parts = self.pieces(staged, UploadKind::Write)?.map(|part| decode_part(&part?));
+        join_parts(parts)?.ok_or_else(missing)
     }
 
     /// The staged values that `write` puts or expects.
@@ -161,8 +164,8 @@ impl Uploads {
         let mut expected_bytes = 0_u64;
         for staged in expected(write) {
             expected_bytes = expected_bytes.saturating_add(staged.length);
-            check("the length in bytes of the expected values", expected_bytes, VALUE_BYTES_MAX)?;
-            let pieces: Vec<Bytes> = self.pieces(staged, false)?.collect::<Result<_>>()?;
+            check_limit("the length in bytes of the expected values", expected_bytes, VALUE_BYTES_MAX)?;
+            let pieces: Vec<Bytes> = self.pieces(staged, UploadKind::Value)?.collect::<Result<_>>()?;
             values.expected.insert(staged.upload.clone(), pieces.concat().into());
         }
         for staged in stored(write) {
@@ -172,7 +175,7 @@ impl Uploads {
     }
 
     fn stream(&mut self, staged: &wire::Staged) -> Result<StagedStream> {
-        let pieces = self.pieces(staged, false)?;
+        let pieces = self.pieces(staged, UploadKind::Value)?;
         let stream = match self.drafts.remove(&staged.upload) {
             Some(Draft::Finished(stream)) => stream,
             Some(Draft::Open(writer)) => writer.finish()?,
@@ -192,9 +195,9 @@ impl Uploads {
     fn pieces(
         &self,
         staged: &wire::Staged,
-        is_write: bool,
+        kind: UploadKind,
     ) -> Result<impl Iterator<Item = Result<Bytes>> + use<>> {
-        pieces(&self.store, self.records.get(&staged.upload).ok_or_else(missing)?, staged, is_write)
+        pieces(&self.store, self.records.get(&staged.upload).ok_or_else(missing)?, staged, kind)
     }
 }
 
@@ -204,9 +207,8 @@ pub(crate) fn staged_write(store: &Store, staged: &wire::Staged) -> Result<Optio
     let found = record()?.and_then(|value| UploadRecord::decode(&value));
     // A new leader may not have applied the last parts yet, so only the state machine can refuse the length.
     let Some(found) = found.filter(|found| found.length == staged.length) else { return Ok(None) };
-    match join_parts(
-        pieces(store, &found, staged, true)?.map(|part| decode_part(&part?).map_err(Error::from)),
-    ) {
+    let parts = pieces(store, &found, staged, UploadKind::Write)?;
+    match join_parts(parts.map(|part| decode_part(&part?).map_err(Error::from))) {
         // An earlier attempt has committed it meanwhile.
         Err(_) if record()?.is_none() => Ok(None),
         joined => joined,
@@ -217,10 +219,11 @@ fn pieces(
     store: &Store,
     record: &UploadRecord,
     staged: &wire::Staged,
-    is_write: bool,
+    kind: UploadKind,
 ) -> Result<impl Iterator<Item = Result<Bytes>> + use<>> {
-    check_fits(record, staged.length, is_write)?;
-    let (store, id) = (store.clone(), staged.upload.clone());
+    check_fits(record, staged.length, kind)?;
+    let store = store.clone();
+    let id = staged.upload.clone();
     Ok((0..record.pieces).map(move |number| {
         let lost = || {
             let text = format!("{}: piece {number} of an upload is missing", store.path().display());
@@ -254,8 +257,9 @@ fn append(writer: &mut StreamWriter, piece: &[u8]) -> Result<()> {
     writer.write_all(piece).map_err(|error| Error::io("write an upload", &error))
 }
 
-fn check_fits(record: &UploadRecord, length: u64, is_write: bool) -> Result<()> {
-    let text = if record.is_write != is_write {
+/// Refuses an upload that is not of this `kind`, or does not have exactly this `length` so far.
+fn check_fits(record: &UploadRecord, length: u64, kind: UploadKind) -> Result<()> {
+    let text = if record.kind != kind {
         "an upload holds either a value or a write, and this one holds the other".to_owned()
     } else if record.length != length {
         format!("the upload has {} bytes, not {length}", record.length)
@@ -265,7 +269,7 @@ fn check_fits(record: &UploadRecord, length: u64, is_write: bool) -> Result<()> 
     Err(Error::new(ErrorKind::InvalidInput, format!("{text}; nothing was written")))
 }
 
-fn check(measure: &str, actual: u64, limit: u64) -> Result<()> {
+fn check_limit(measure: &str, actual: u64, limit: u64) -> Result<()> {
     if actual <= limit {
         return Ok(());
     }

@@ -5,7 +5,7 @@
 //! from time to time.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::ArcSwap;
 use pentad_engine::Store;
@@ -36,12 +36,20 @@ impl Progress {
     }
 }
 
+/// The members according to the applied entries.
+#[derive(Debug)]
+struct AppliedMembers {
+    membership: StoredMembership,
+    /// The highest id that a member ever had.
+    highest_id: u64,
+}
+
 /// The state that all readers share.
 #[derive(Debug)]
 pub(crate) struct View {
     store: ArcSwap<Store>,
     progress: watch::Sender<Progress>,
-    membership: Mutex<(StoredMembership, u64)>,
+    membership: Mutex<AppliedMembers>,
     /// Bytes of the commands applied since the last snapshot.
     unsaved_bytes: AtomicU64,
     /// Whether the group is stopping, so that nothing waits for disk space any more.
@@ -58,7 +66,7 @@ impl View {
         Arc::new(Self {
             store: ArcSwap::from_pointee(store),
             progress: watch::Sender::new(progress),
-            membership: Mutex::new((membership, highest_id)),
+            membership: Mutex::new(AppliedMembers { membership, highest_id }),
             unsaved_bytes: AtomicU64::new(0),
             is_ending: AtomicBool::new(false),
         })
@@ -89,19 +97,19 @@ impl View {
 
     /// The last applied membership.
     pub(crate) fn membership(&self) -> StoredMembership {
-        self.membership.lock().unwrap_or_else(PoisonError::into_inner).0.clone()
+        self.members().membership.clone()
     }
 
     /// The highest id that a member ever had, according to the applied entries.
     pub(crate) fn highest_id(&self) -> u64 {
-        self.membership.lock().unwrap_or_else(PoisonError::into_inner).1
+        self.members().highest_id
     }
 
     /// Whether an applied entry has removed the member `id`. Ids are never reused, and a higher one may belong to
     /// a member that a later entry adds.
     pub(crate) fn has_removed(&self, id: u32) -> bool {
-        let (members, highest_id) = &*self.membership.lock().unwrap_or_else(PoisonError::into_inner);
-        u64::from(id) <= *highest_id && members.membership().get_node(&NodeId(id)).is_none()
+        let members = self.members();
+        u64::from(id) <= members.highest_id && members.membership.membership().get_node(&NodeId(id)).is_none()
     }
 
     /// Bytes of the commands applied since the last snapshot.
@@ -122,7 +130,7 @@ impl View {
     ///
     /// # Errors
     ///
-    /// As [`View::applied`].
+    /// [`ErrorKind::Stopped`] if this node will never apply it.
     pub(crate) async fn sequence(&self, sequence: u64) -> Result<()> {
         self.wait(|progress| progress.sequence >= sequence).await
     }
@@ -146,13 +154,20 @@ impl View {
         }
     }
 
+    fn members(&self) -> MutexGuard<'_, AppliedMembers> {
+        self.membership.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(super) fn set_membership(&self, membership: StoredMembership, highest_id: u64) {
-        *self.membership.lock().unwrap_or_else(PoisonError::into_inner) = (membership, highest_id);
+        *self.members() = AppliedMembers { membership, highest_id };
     }
 
     pub(super) fn advance(&self, applied: Option<LogId>, sequence: u64, bytes: u64) {
         self.unsaved_bytes.fetch_add(bytes, Ordering::Relaxed);
-        self.progress.send_modify(|progress| (progress.applied, progress.sequence) = (applied, sequence));
+        self.progress.send_modify(|progress| {
+            progress.applied = applied;
+            progress.sequence = sequence;
+        });
     }
 
     /// Records that a new snapshot covers this many of the unsaved bytes.
@@ -167,7 +182,10 @@ impl View {
     }
 
     pub(super) fn close(&self) {
-        self.progress.send_modify(|progress| (progress.failed, progress.closed) = (true, true));
+        self.progress.send_modify(|progress| {
+            progress.failed = true;
+            progress.closed = true;
+        });
     }
 
     pub(super) fn swap(&self, store: Store, applied: Option<LogId>) {

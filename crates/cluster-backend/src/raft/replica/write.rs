@@ -11,7 +11,9 @@ use openraft::EntryPayload;
 use pentad_engine::Batch;
 use pentad_protocol::wire::complete::{self as wire, command::Kind, command_result, operation};
 
-use super::machine::{Machine, Request, Tail, add_entry, at, fatal, known_level, level_of, written};
+use super::machine::{
+    Machine, Request, Tail, add_entry, empty_batch_at, fatal, known_level, level_of, written,
+};
 use super::{namespaces, previous, uploads};
 use crate::command::{batch_of, convert_deadlines};
 use crate::error::Result;
@@ -20,7 +22,15 @@ use crate::raft::types::Entry;
 /// From this level on, a node copies streams into its log, and counts each key of overlapping ranges once.
 const NEW_COUNTING_LEVEL: u32 = 4;
 
+/// A write that is ready for its commit.
+struct PreparedWrite {
+    /// The joined parts of a staged write, which stand in for the write of the command.
+    joined: Option<wire::Write>,
+    batch: Batch,
+}
+
 impl Machine {
+    /// Applies a write as one commit, together with its position in the log and the result of its request.
     pub(super) fn write(
         &mut self,
         entry: &Entry,
@@ -33,18 +43,9 @@ impl Machine {
             Some(operation::Kind::StagedWrite(staged)) => Some(staged),
             _ => None,
         };
-        let prepared = staged.map(|staged| self.uploads.write(staged)).transpose().and_then(|mut joined| {
-            // The leader has not seen the operations of a staged write.
-            if let Some(joined) = &mut joined {
-                convert_deadlines(joined, &self.store);
-                joined.merges_hashes = write.merges_hashes;
-            }
-            let batch = self.prepare(entry, joined.as_ref().unwrap_or(write))?;
-            Ok((joined, batch))
-        });
-        let (joined, mut batch) = match prepared {
+        let PreparedWrite { joined, mut batch } = match self.prepare(entry, write, staged) {
             Ok(prepared) => prepared,
-            Err(error) if namespaces::is_of_the_command(&error) => {
+            Err(error) if namespaces::is_deterministic(&error) => {
                 return self.refuse(entry, command, request, error);
             }
             Err(error) => return Err(fatal(error)),
@@ -60,12 +61,17 @@ impl Machine {
         self.set_counting_rules(write, &mut batch).map_err(fatal)?;
         let used = uploads::used_by(write).chain(staged).filter(|staged| !staged.keep);
         let used: BTreeSet<Bytes> = used.map(|staged| staged.upload.clone()).collect();
-        used.iter().for_each(|id| self.uploads.remove(id, &mut batch));
+        for id in &used {
+            self.uploads.remove(id, &mut batch);
+        }
         let last = self.store.sequence().0;
         let is_extended = level_of(command) > 0;
-        let offsets = match self.used_level > 0 || is_extended {
-            true => self.offsets.record(last, write, |name, value| _ = batch.put_system(name, value)),
-            false => self.offsets,
+        let offsets = if self.used_level > 0 || is_extended {
+            self.offsets.record(last, write, |name, value| {
+                batch.put_system(name, value);
+            })
+        } else {
+            self.offsets
         };
         // The batch has its own operations, and the commit needs the memory.
         drop(joined);
@@ -75,7 +81,9 @@ impl Machine {
         match self.store.commit(batch) {
             Ok(outcome) if outcome.applied => {
                 self.offsets = offsets;
-                used.iter().for_each(|id| self.uploads.forget(id));
+                for id in &used {
+                    self.uploads.forget(id);
+                }
                 let result = written(&outcome, tail(offsets));
                 if let Some(request) = request {
                     self.settle(request, entry.log_id.index, result.encoded_len());
@@ -85,9 +93,9 @@ impl Machine {
             // The conditions failed, so the batch was not written, including its system entries.
             Ok(outcome) => {
                 let result = written(&outcome, tail(self.offsets));
-                self.answer(entry, at(command), request, result)
+                self.answer(entry, empty_batch_at(command), request, result)
             }
-            Err(error) if is_of_the_command(&error) => self.refuse(entry, command, request, error.into()),
+            Err(error) if is_deterministic(&error) => self.refuse(entry, command, request, error.into()),
             Err(error) => Err(fatal(error.into())),
         }
     }
@@ -111,14 +119,29 @@ impl Machine {
         Ok(())
     }
 
-    /// Creates the namespaces of a write, and converts it.
-    fn prepare(&mut self, entry: &Entry, write: &wire::Write) -> Result<Batch> {
+    /// Joins the parts of a `staged` write, creates the namespaces of the write, and converts it to a batch.
+    fn prepare(
+        &mut self,
+        entry: &Entry,
+        write: &wire::Write,
+        staged: Option<&wire::Staged>,
+    ) -> Result<PreparedWrite> {
+        let mut joined = staged.map(|staged| self.uploads.write(staged)).transpose()?;
+        // The leader has not seen the operations of a staged write.
+        if let Some(joined) = &mut joined {
+            convert_deadlines(joined, &self.store);
+            joined.merges_hashes = write.merges_hashes;
+        }
+        let write = joined.as_ref().unwrap_or(write);
         namespaces::make(&self.store, write)?;
         let record =
-            if let EntryPayload::Normal(command) = &entry.payload { command.1.as_ref() } else { None };
-        batch_of(write, record, &self.uploads.values(write)?, &|name| namespaces::find(&self.store, name))
+            if let EntryPayload::Normal(command) = &entry.payload { command.record.as_ref() } else { None };
+        let staged_values = self.uploads.values(write)?;
+        let batch = batch_of(write, record, &staged_values, &|name| namespaces::find(&self.store, name))?;
+        Ok(PreparedWrite { joined, batch })
     }
 
+    /// Applies one step of an upload.
     fn stage(
         &mut self,
         entry: &Entry,
@@ -126,7 +149,7 @@ impl Machine {
         request: Option<Request>,
         stage: &wire::Stage,
     ) -> io::Result<command_result::Result> {
-        let mut batch = at(command);
+        let mut batch = empty_batch_at(command);
         let record = match self.uploads.plan(stage, command.time_ns, &mut batch) {
             Ok(record) => record,
             Err(error) => return self.refuse(entry, command, request, error),
@@ -141,7 +164,7 @@ impl Machine {
 
 /// Whether every node gets this error, because it follows from the command and the state and not from the
 /// disk.
-pub(super) fn is_of_the_command(error: &pentad_engine::Error) -> bool {
+pub(super) fn is_deterministic(error: &pentad_engine::Error) -> bool {
     use pentad_engine::ErrorKind as Engine;
     matches!(
         error.kind(),

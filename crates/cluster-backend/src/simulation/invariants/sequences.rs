@@ -12,8 +12,8 @@ use crate::simulation::executor::{count, fail};
 
 pub(super) fn check(ledger: &mut Ledger, entry: &Entry, results: &CommandResults) {
     let Payload::Normal(command) = &entry.payload else { return };
-    let Some(command::Kind::Commands(bundle)) = &command.0.kind else {
-        return check_one(ledger, entry, &command.0, &results[0]);
+    let Some(command::Kind::Commands(bundle)) = &command.message.kind else {
+        return check_one(ledger, entry, &command.message, &results[0]);
     };
     for (command, result) in unbundle(bundle).expect("a bundle").iter().zip(results) {
         count("bundled writes");
@@ -58,19 +58,21 @@ fn changes(ledger: &Ledger, write: &Write) -> Changes {
     let mut all = Changes::new();
     for kind in write.kinds().cloned() {
         match kind {
-            Kind::Put(put) => all.extend([(put.key, Some(put.value))]),
+            Kind::Put(put) => {
+                all.insert(put.key, Some(put.value));
+            }
             Kind::PutStaged(put) => {
                 count("committed uploads");
                 all.insert(put.key, put.value.map(|staged| ledger.uploads[&staged.upload].clone().into()));
             }
             Kind::StagedWrite(staged) => {
                 count("committed uploads");
-                all.extend(changes(
-                    ledger,
-                    &Write::decode(&*ledger.uploads[&staged.upload]).expect("a write"),
-                ));
+                let joined = Write::decode(&*ledger.uploads[&staged.upload]).expect("a write");
+                all.extend(changes(ledger, &joined));
             }
-            Kind::Delete(delete) | Kind::DeleteWithHashed(delete) => all.extend([(delete.key, None)]),
+            Kind::Delete(delete) | Kind::DeleteWithHashed(delete) => {
+                all.insert(delete.key, None);
+            }
             Kind::PutHashed(_) | Kind::DeleteHashed(_) | Kind::Tail(_) => {}
             other => unreachable!("no workload sends {other:?}"),
         }

@@ -141,8 +141,10 @@ fn contents(store: &Store) -> Vec<(Bytes, Bytes)> {
 /// Loads the state machine at `path`, with a table of requests that is so small that it is almost always
 /// full.
 fn loaded(path: &Path, create: bool) -> Machine {
-    let mut machine =
-        Machine::load(open_store(&DiskPath::new(path), create, Default::default()).unwrap()).unwrap();
+    let mut machine = Machine::load(
+        open_store(&DiskPath::new(path), pentad_engine::Options::new().create(create)).unwrap(),
+    )
+    .unwrap();
     machine.requests = machine.requests.limited(Limits { rows: 2, bytes: 1 << 20, watermarks: 2 });
     machine
 }
@@ -181,7 +183,8 @@ fn f18_f19_f20_a_replica_that_stops_after_any_entry_replays_to_the_same() {
 fn what_is_written_to_namespaces_is_there_and_what_names_none_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let mut machine = Machine::load(
-        open_store(&DiskPath::new(dir.path().join("store")), true, Default::default()).unwrap(),
+        open_store(&DiskPath::new(dir.path().join("store")), pentad_engine::Options::new().create(true))
+            .unwrap(),
     )
     .unwrap();
     let results: Vec<_> = (0..)

@@ -13,6 +13,7 @@ use crate::raft::replica::keys::{RequestKey, SystemEntry, WatermarkRecord, reque
 #[derive(Debug, Default)]
 pub(in crate::raft::replica) struct Eviction {
     rows: Vec<RequestKey>,
+    /// The new watermark of each client that loses a row to the limits.
     raised: BTreeMap<ClientId, WatermarkRecord>,
     /// Clients whose watermarks are dropped because the table was full.
     dropped: Vec<ClientId>,
@@ -21,15 +22,21 @@ pub(in crate::raft::replica) struct Eviction {
 }
 
 impl Eviction {
-    pub(super) fn new(table: &Requests, (client, number): &RequestKey, settled_below: u64) -> Self {
+    pub(super) fn new(table: &Requests, key: &RequestKey, settled_below: u64) -> Self {
+        let RequestKey { client, number } = key;
         debug_assert!(settled_below <= *number, "a request settles those before it");
         let known = table.clients.get(client);
         let settled_rows = known.into_iter().flat_map(|known| known.rows.range(..settled_below));
-        let rows: Vec<RequestKey> = settled_rows.map(|(number, _)| (*client, *number)).collect();
+        let rows: Vec<RequestKey> =
+            settled_rows.map(|(&number, _)| RequestKey { client: *client, number }).collect();
         let mut eviction = Self { rows, ..Self::default() };
-        eviction.evict(table, |key| key.0 == *client && key.1 < settled_below);
-        let watermark = table.watermark(client).filter(|_| !eviction.raised.contains_key(client));
-        eviction.settled = watermark.filter(|watermark| watermark.below <= settled_below).map(|_| *client);
+        eviction.evict(table, |key| key.client == *client && key.number < settled_below);
+        if let Some(watermark) = table.watermark(client)
+            && watermark.below <= settled_below
+            && !eviction.raised.contains_key(client)
+        {
+            eviction.settled = Some(*client);
+        }
         eviction.drop_oldest_watermarks(table);
         eviction
     }
@@ -49,14 +56,14 @@ impl Eviction {
             self.rows.push(*key);
             rows_left -= 1;
             bytes_left -= bytes_of(key);
-            let (client, number) = *key;
+            let RequestKey { client, number } = *key;
             let before = self.raised.get(&client).copied().or(table.watermark(&client));
             let below = number.saturating_add(1).max(before.map_or(0, |watermark| watermark.below));
             self.raised.insert(client, WatermarkRecord { index: *index, below });
         }
     }
 
-    /// Drops the oldest watermarks until the rest fit. The raised ones are newer than all others.
+    /// Drops the oldest watermarks until the rest fit. The raised watermarks are newer than all others.
     fn drop_oldest_watermarks(&mut self, table: &Requests) {
         let is_new = |client: &&ClientId| table.watermark(client).is_none();
         let mut count = table.watermarks.len() + self.raised.keys().filter(is_new).count();
@@ -97,7 +104,7 @@ impl Eviction {
 
     /// All clients that lose a row or a watermark.
     pub(super) fn clients(&self) -> impl Iterator<Item = &ClientId> {
-        self.rows.iter().map(|(client, _)| client).chain(&self.dropped)
+        self.rows.iter().map(|key| &key.client).chain(&self.dropped)
     }
 
     /// The changed system entries.

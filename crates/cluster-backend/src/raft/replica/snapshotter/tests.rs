@@ -47,7 +47,8 @@ async fn f21_f22_entries_are_applied_while_a_snapshot_waits_for_a_compaction() {
     let dir = tempfile::tempdir().unwrap();
     let mut applier = Applier::start(group(&dir.path().join("group"))).unwrap();
     apply(&mut applier, 0..300).await;
-    let (store, snapshotter) = (applier.view().store(), Arc::clone(applier.snapshotter()));
+    let store = applier.view().store();
+    let snapshotter = Arc::clone(applier.snapshotter());
 
     let (begun, begins) = mpsc::channel();
     let (release, released) = mpsc::channel::<()>();
@@ -80,7 +81,8 @@ async fn f22_a_snapshot_that_is_taken_amid_writes_is_of_the_entry_that_it_says()
     let dir = tempfile::tempdir().unwrap();
     let mut applier = Applier::start(group(&dir.path().join("group"))).unwrap();
     apply(&mut applier, 0..10).await;
-    let (view, snapshotter) = (Arc::clone(applier.view()), Arc::clone(applier.snapshotter()));
+    let view = Arc::clone(applier.view());
+    let snapshotter = Arc::clone(applier.snapshotter());
     let (stop, stopped) = mpsc::channel::<()>();
     let applying = tokio::spawn(async move {
         let mut next = 10;
@@ -118,11 +120,12 @@ async fn f33_a_snapshot_counts_the_files_that_its_store_has_dropped() {
     let dir = tempfile::tempdir().unwrap();
     let mut applier = Applier::start(group(&dir.path().join("group"))).unwrap();
     apply(&mut applier, 0..300).await;
-    let (store, snapshotter) = (applier.view().store(), Arc::clone(applier.snapshotter()));
+    let store = applier.view().store();
+    let snapshotter = Arc::clone(applier.snapshotter());
     snapshotter.take().await.unwrap();
     assert_eq!(snapshotter.obsolete_bytes().unwrap(), 0);
     store.compact().unwrap();
     pentad_testkit::until("the store drops its log", || snapshotter.obsolete_bytes().unwrap() > 400_000);
-    snapshotter.take_forced().await.unwrap();
+    snapshotter.take_with(super::IfCurrent::Replace).await.unwrap();
     assert_eq!(snapshotter.obsolete_bytes().unwrap(), 0);
 }

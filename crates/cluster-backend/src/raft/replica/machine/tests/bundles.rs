@@ -25,8 +25,8 @@ fn writes(rng: &mut Rng, round: u64, value_bytes: usize) -> Vec<wire::Command> {
     let time_ns = 2_000 + 10 * round;
     let one = |number: u64| {
         let mut key = || Bytes::from(format!("k{}", rng.index(4)));
-        let (keys, value) =
-            ([key(), key(), key()], ["1", "2", &"x".repeat(value_bytes)][rng.index(3)].to_owned());
+        let keys = [key(), key(), key()];
+        let value = ["1", "2", &"x".repeat(value_bytes)][rng.index(3)].to_owned();
         let since = rng.index(8 * usize::try_from(round).unwrap() + 1) as u64;
         let range =
             wire::RangeUnchanged { bounds: Some(wire::Bounds::prefix("k")), keys: 2, since: since * 9 };
@@ -70,7 +70,8 @@ fn writes(rng: &mut Rng, round: u64, value_bytes: usize) -> Vec<wire::Command> {
 }
 
 fn begin(disk: &SimDisk) -> Machine {
-    let (mut machine, made) = (on(disk), wire::Namespace { name: "made".to_owned() });
+    let mut machine = on(disk);
+    let made = wire::Namespace { name: "made".to_owned() };
     machine.apply(&command(0, None, write(vec![operation::Kind::MakeNamespace(made)]))).unwrap();
     machine
 }
@@ -88,8 +89,8 @@ fn f18_f19_bundled_writes_have_the_results_of_single_entries() {
         all
     };
     for seed in 0..10 {
-        let (mut rng, [mut single, mut bundled]) =
-            (Rng::new(seed), [1, 2].map(|it| begin(&SimDisk::new(it))));
+        let mut rng = Rng::new(seed);
+        let [mut single, mut bundled] = [1, 2].map(|it| begin(&SimDisk::new(it)));
         for round in 0..30 {
             let writes = writes(&mut rng, round, 1);
             let expected = Vec::from_iter(writes.iter().flat_map(|write| next(&mut single, write).unwrap()));
@@ -109,7 +110,8 @@ fn f19_f20_a_replay_completes_a_partly_stored_bundle() {
     let mut parts = 0;
     for limits in [Limits::default(), Limits { rows: 1, bytes: 200, watermarks: 1 }] {
         let limited = |machine: Machine| Machine { requests: machine.requests.limited(limits), ..machine };
-        let (mut rng, disk) = (Rng::new(1), SimDisk::new(1));
+        let mut rng = Rng::new(1);
+        let disk = SimDisk::new(1);
         let mut whole = limited(begin(&disk));
         for round in 0..12 {
             whole.store().sync().unwrap();
@@ -134,8 +136,11 @@ fn f19_f20_a_replay_completes_a_partly_stored_bundle() {
 /// A store still accepts deletes when it refuses puts, but no delete may overtake a put.
 #[test]
 fn f09_f18_a_replica_whose_disk_was_full_applies_every_entry_when_space_is_free() {
-    let (mut rng, disk, mut refusals) = (Rng::new(1), SimDisk::new(2), 0);
-    let (mut large, mut machine) = (begin(&SimDisk::new(1)), begin(&disk));
+    let mut rng = Rng::new(1);
+    let disk = SimDisk::new(2);
+    let mut refusals = 0;
+    let mut large = begin(&SimDisk::new(1));
+    let mut machine = begin(&disk);
     disk.set_capacity(Some(disk.used_bytes()));
     for round in 0..90 {
         let writes = writes(&mut rng, round, 7_000);
