@@ -30,10 +30,10 @@ impl SnapshotBackup {
     pub(super) fn new(snapshot: Arc<SnapshotFiles>) -> Result<Self> {
         let lengths = HashMap::from_iter(snapshot.files()?.into_iter().map(|file| (file.name, file.bytes)));
         let name = lengths.keys().find(|name| name.ends_with(".backup"));
-        let path = snapshot
-            .path()
-            .join(name.ok_or_else(|| Error::new(ErrorKind::Damaged, "the snapshot has no record"))?);
-        Ok(Self { record: path.read().map_err(|error| path.failed("read", &error))?, snapshot, lengths })
+        let name = name.ok_or_else(|| Error::new(ErrorKind::Damaged, "the snapshot has no record"))?;
+        let path = snapshot.path().join(name);
+        let record = path.read().map_err(|error| path.failed("read", &error))?;
+        Ok(Self { snapshot, record, lengths })
     }
 }
 
@@ -62,11 +62,11 @@ pub(super) fn store(files: &dyn BackupFiles, node: &NodeState, to: &Path) -> Res
         Vec::from_iter(node.group()?.former_clusters().iter().filter_map(|id| id[..].try_into().ok()));
     let mut arriving =
         Backups::receive_after_recovery(to, cluster, &former, files.record(), &Options::new())?;
-    let parts = Vec::from_iter(arriving.missing().map(|it| (it.name.clone(), it.start, it.end)));
-    for (part, (name, start, end)) in parts.into_iter().enumerate() {
+    let parts = Vec::from_iter(arriving.missing().map(|part| (part.name.clone(), part.start..part.end)));
+    for (part, (name, range)) in parts.into_iter().enumerate() {
         let mut piece = vec![0; PIECE_BYTES];
-        for at in (start..end).step_by(PIECE_BYTES) {
-            piece.truncate(usize::try_from(end - at).unwrap_or(PIECE_BYTES));
+        for at in range.clone().step_by(PIECE_BYTES) {
+            piece.truncate(usize::try_from(range.end - at).unwrap_or(PIECE_BYTES));
             files.read(&name, at, &mut piece).map_err(Failure::from)?;
             arriving.write(part, &piece)?;
         }

@@ -20,7 +20,7 @@ use crate::peers::VERSIONS;
 use crate::raft::{Certainty, Group, Inbound};
 
 /// How long to wait for the first message of a stream that this node will refuse.
-const FIRST_MAX: Duration = Duration::from_secs(1);
+const FIRST_MESSAGE_WAIT_MAX: Duration = Duration::from_secs(1);
 
 impl RaftBackend {
     /// Refuses a sender that is no member.
@@ -79,7 +79,7 @@ impl Peer for RaftBackend {
             Ok(group) => group,
             Err(error) => {
                 // The first message names the member that the sender expects at this address.
-                if let Ok(Some(Ok(first))) = env::timeout(FIRST_MAX, messages.next()).await {
+                if let Ok(Some(Ok(first))) = env::timeout(FIRST_MESSAGE_WAIT_MAX, messages.next()).await {
                     self.membership.note_sender(first.header.as_ref());
                 }
                 return Err(status_of(error));

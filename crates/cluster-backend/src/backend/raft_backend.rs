@@ -25,7 +25,7 @@ use crate::env;
 use crate::error::{Error, ErrorKind};
 use crate::health::Health;
 use crate::maintenance::snapshots::snapshot;
-use crate::membership::{FORWARDED, Membership};
+use crate::membership::{FORWARDED, Forwarding, Membership};
 use crate::peers::MESSAGE_BYTES_MAX;
 use crate::raft::{keyspace, offset_of, upload_bytes};
 use crate::requests::{Reads, Writes};
@@ -74,13 +74,15 @@ impl Backend for RaftBackend {
     }
 
     async fn source(&self, read: Read<'_>) -> Result<Source> {
-        let (consistency, begun) = (read.consistency, env::now());
+        let consistency = read.consistency;
+        let begun = env::now();
         let store = if let Some(limit) = read.limit {
             self.reads.store(consistency, limit).await?
         } else if let Some(store) = unconstrained(self.reads.store_at_once(consistency)).await {
             store
         } else {
-            let (reads, left) = (Arc::clone(&self.reads), begun + CALL_MAX - env::now());
+            let reads = Arc::clone(&self.reads);
+            let left = begun + CALL_MAX - env::now();
             let waiting = self.node.host.run(async move { reads.store(consistency, left).await });
             Box::pin(waiting).await.ok_or_else(stopped)??
         };
@@ -144,7 +146,10 @@ impl Backend for RaftBackend {
 
     fn check_member(&self) -> Result<()> {
         self.node.check_not_removed()?;
-        Ok(self.node.group.borrow().as_ref().map_or(Ok(()), |group| group.check_follows())?)
+        if let Some(group) = self.node.group.borrow().as_ref() {
+            group.check_follows()?;
+        }
+        Ok(())
     }
 
     fn check_live(&self) -> Result<()> {
@@ -232,23 +237,25 @@ impl Backend for RaftBackend {
     }
 
     async fn grpc(self: Arc<Self>, request: http::Request<Body>) -> http::Response<Body> {
-        let (members, may_forward) = (&self.membership, !request.headers().contains_key(FORWARDED));
+        let members = &self.membership;
+        let is_forwarded = request.headers().contains_key(FORWARDED);
+        let forwarding = if is_forwarded { Forwarding::Forbidden } else { Forwarding::Allowed };
         let snapshot =
             |_: wire::SnapshotRequest| snapshot(&self.node).map_ok(|index| wire::SnapshotResponse { index });
         match request.uri().path().strip_prefix("/pentad.v1.Cluster/") {
-            Some("Bootstrap") => unary(request, |it| members.ask_bootstrap(it)).await,
-            Some("Join") => unary(request, |it| members.ask_join(it, may_forward)).await,
-            Some("AddLearner") => unary(request, |it| members.ask_add(it, may_forward)).await,
-            Some("Promote") => unary(request, |it| members.ask_promote(it, may_forward)).await,
-            Some("Remove") => unary(request, |it| members.ask_remove(it, may_forward)).await,
-            Some("TransferLeadership") => unary(request, |it| members.ask_transfer(it, may_forward)).await,
+            Some("Bootstrap") => unary(request, |message| members.ask_bootstrap(message)).await,
+            Some("Join") => unary(request, |message| members.ask_join(message, forwarding)).await,
+            Some("AddLearner") => unary(request, |message| members.ask_add(message, forwarding)).await,
+            Some("Promote") => unary(request, |message| members.ask_promote(message, forwarding)).await,
+            Some("Remove") => unary(request, |message| members.ask_remove(message, forwarding)).await,
+            Some("TransferLeadership") => {
+                unary(request, |message| members.ask_transfer(message, forwarding)).await
+            }
             Some("Snapshot") => unary(request, snapshot).await,
             // This service also refuses the methods that no version has.
             _ => {
-                let Ok(response) = PeerServer::from_arc(self)
-                    .max_decoding_message_size(MESSAGE_BYTES_MAX)
-                    .call(request)
-                    .await;
+                let mut peers = PeerServer::from_arc(self).max_decoding_message_size(MESSAGE_BYTES_MAX);
+                let Ok(response) = peers.call(request).await;
                 response
             }
         }

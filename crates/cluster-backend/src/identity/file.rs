@@ -53,7 +53,7 @@ pub(crate) struct Identity {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Stored {
+struct StoredIdentity {
     #[prost(message, optional, tag = "1")]
     node: Option<wire::NodeIdentity>,
     #[prost(uint32, tag = "2")]
@@ -65,7 +65,8 @@ struct Stored {
 impl Identity {
     /// A new node without a cluster.
     pub(crate) fn new(address: String) -> Result<Self> {
-        let (store_id, incarnation) = (random::id()?.to_vec().into(), random::id()?.to_vec().into());
+        let store_id = random::id()?.to_vec().into();
+        let incarnation = random::id()?.to_vec().into();
         Ok(Self { store_id, incarnation, address, ..Self::default() })
     }
 
@@ -80,14 +81,14 @@ impl Identity {
         }
     }
 
-    /// The entry of this node in the membership.
-    pub(crate) fn as_member(&self, becomes_voter: bool) -> wire::MemberInfo {
+    /// The entry of this node in the membership, as a member that is or becomes a voter.
+    pub(crate) fn as_voter(&self) -> wire::MemberInfo {
         wire::MemberInfo {
             id: self.node_id,
             address: self.address.clone(),
             store_id: self.store_id.clone(),
             incarnation: self.incarnation.clone(),
-            becomes_voter,
+            becomes_voter: true,
         }
     }
 
@@ -99,7 +100,7 @@ impl Identity {
             Stage::Member => 3,
             Stage::Recovering => 4,
         };
-        let stored = Stored { node: Some(self.to_wire()), stage, founders: self.founders.clone() };
+        let stored = StoredIdentity { node: Some(self.to_wire()), stage, founders: self.founders.clone() };
         let message = stored.encode_to_vec();
         let length = u32::try_from(message.len()).expect("an identity is short");
         [MAGIC, &length.to_be_bytes(), &message, &crc32fast::hash(&message).to_be_bytes()].concat()
@@ -112,7 +113,7 @@ impl Identity {
         if *checksum != crc32fast::hash(message).to_be_bytes() {
             return None;
         }
-        let Stored { node, stage, founders } = Stored::decode(message).ok()?;
+        let StoredIdentity { node, stage, founders } = StoredIdentity::decode(message).ok()?;
         let wire::NodeIdentity { cluster_id, node_id, store_id, incarnation, address, .. } = node?;
         let stage = match stage {
             0 => Stage::Waiting,
@@ -185,8 +186,10 @@ impl LocalNode {
     /// A description of the invalid address.
     pub(crate) fn channel(&self, address: &str) -> std::result::Result<Channel, String> {
         // If a task of a set calls this, the connection runs in that set.
-        let in_set =
-            |endpoint| TaskSet::current().into_iter().fold(endpoint, tonic::transport::Endpoint::executor);
+        let in_set = |endpoint: tonic::transport::Endpoint| match TaskSet::current() {
+            Some(tasks) => endpoint.executor(tasks),
+            None => endpoint,
+        };
         peers::channel(address, |address| {
             self.peers.get().ok_or("the node has not started")?.connect(address, in_set)
         })

@@ -23,7 +23,7 @@ use crate::{env, peers};
 /// How long the member at an old address may take to respond. After that it counts as stopped.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 /// The pause between two rounds of greetings.
-const AGAIN: Duration = Duration::from_millis(500);
+const GREETING_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Whether a node is the given member, whatever its address.
 fn is_member(node: &NodeIdentity, member: &MemberInfo) -> bool {
@@ -58,16 +58,18 @@ impl Membership {
         );
         // If this node is the leader, it updates its own address in the membership from this note.
         self.node.group()?.addresses().note(known.id, &known.address, &self.node.me.now().address);
-        let (membership, seeds) = (Arc::clone(self), seeds.to_vec());
+        let membership = Arc::clone(self);
+        let seeds = seeds.to_vec();
         env::spawn(async move {
             while !membership.node.host.is_closing() {
                 let Ok(group) = membership.node.group() else { return };
-                let (me, state) = (membership.node.me.now(), group.state());
+                let me = membership.node.me.now();
+                let state = group.state();
                 if state.member(me.node_id).is_none_or(|member| member.info.address == me.address) {
                     return;
                 }
                 membership.publish_address(&group, &state, &seeds).await;
-                env::sleep(AGAIN).await;
+                env::sleep(GREETING_INTERVAL).await;
             }
         });
         Ok(())
@@ -79,11 +81,11 @@ impl Membership {
         let me = self.node.me.now().node_id;
         let others = state.members.iter().map(|member| &member.info).filter(|member| member.id != me);
         let known = others.map(|member| group.addresses().now(member.id, &member.address));
-        let mut asked: BTreeSet<String> = known.chain(seeds.iter().cloned()).collect();
+        let asked: BTreeSet<String> = known.chain(seeds.iter().cloned()).collect();
         let answering = self.find_members(group, state, asked.iter()).await;
         let lists = join_all(answering.iter().map(|address| self.members_of(address))).await;
         let learned: BTreeSet<String> =
-            lists.into_iter().flatten().filter(|address| asked.insert(address.clone())).collect();
+            lists.into_iter().flatten().filter(|address| !asked.contains(address)).collect();
         self.find_members(group, state, learned.iter()).await;
     }
 
@@ -113,16 +115,25 @@ impl Membership {
         let Ok(channel) = self.node.channel(address) else { return Vec::new() };
         let mut client = peers::cluster_client(channel);
         let answer = env::timeout(ANSWER_MAX, client.members(wire::MembersRequest {})).await;
-        let members = answer.ok().and_then(Result::ok).map(|answer| answer.into_inner().members);
-        members.into_iter().flatten().map(|member| member.address).collect()
+        let Ok(Ok(answer)) = answer else { return Vec::new() };
+        answer.into_inner().members.into_iter().map(|member| member.address).collect()
     }
 
     /// Checks the members that claim a new address. If this node is the leader, also writes the confirmed
     /// addresses into the membership.
     pub(crate) fn settle_moves(self: &Arc<Self>, group: &Group, state: &State) {
+        self.check_claims(group, state);
+        if state.is_leader() && !state.is_changing {
+            self.commit_one_move(group, state);
+        }
+    }
+
+    /// Accepts the new address of each member that answers there, and no longer at its old address.
+    fn check_claims(self: &Arc<Self>, group: &Group, state: &State) {
         for (id, address) in group.addresses().take_claims() {
             let Some(member) = state.member(id).map(|member| member.info.clone()) else { continue };
-            let (membership, group) = (Arc::clone(self), group.clone());
+            let membership = Arc::clone(self);
+            let group = group.clone();
             env::spawn(async move {
                 let known = group.addresses().now(id, &member.address);
                 // The member must also respond at the new address.
@@ -135,9 +146,10 @@ impl Membership {
                 }
             });
         }
-        if !state.is_leader() || state.is_changing {
-            return;
-        }
+    }
+
+    /// Starts to write the confirmed address of one moved member into the membership.
+    fn commit_one_move(&self, group: &Group, state: &State) {
         let moved = state.members.iter().find_map(|member| {
             let address = group.addresses().now(member.info.id, &member.info.address);
             (address != member.info.address).then(|| MemberInfo { address, ..member.info.clone() })
@@ -147,7 +159,8 @@ impl Membership {
         let Ok(changing) = Arc::clone(&self.changing).try_lock_owned() else { return };
         let group = group.clone();
         env::spawn(async move {
-            let (node, address) = (moved.id, moved.address.clone());
+            let node = moved.id;
+            let address = moved.address.clone();
             match group.set_member(moved).await {
                 Ok(()) => tracing::info!(node, address, "the cluster knows the new address of a member"),
                 Err(error) => {

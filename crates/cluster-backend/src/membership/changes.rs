@@ -47,8 +47,8 @@ impl Membership {
         Err(Error::new(ErrorKind::NotLeader, text).with_leader(leader))
     }
 
-    /// As `as_leader`, after a majority has confirmed the leadership. Without a majority, a change would wait in
-    /// the log and take effect when nobody expects it any more.
+    /// The Raft group and its state, after a majority has confirmed that this node leads. Without a majority, a change
+    /// would wait in the log and take effect when nobody expects it any more.
     pub(super) async fn as_confirmed_leader(&self) -> Result<(Group, State)> {
         let (group, _) = self.as_leader()?;
         let confirmed = env::timeout(group.patience(), group.read_index(Certainty::Confirmed));
@@ -124,7 +124,7 @@ impl Membership {
         level: u32,
         becomes_voter: bool,
     ) -> Result<u32> {
-        if let Some(id) = known(state, &node)? {
+        if let Some(id) = existing_id(state, &node)? {
             return Ok(id);
         }
         let me = self.node.me.now();
@@ -142,7 +142,8 @@ impl Membership {
 
     /// Invites the node at an address as a learner of this cluster.
     pub(crate) async fn add(self: &Arc<Self>, address: &str, becomes_voter: bool) -> Result<()> {
-        let (membership, address) = (Arc::clone(self), address.to_owned());
+        let membership = Arc::clone(self);
+        let address = address.to_owned();
         self.change(async move { membership.add_now(&address, becomes_voter).await }).await
     }
 
@@ -172,7 +173,7 @@ impl Membership {
         // Wait without the lock, so that other members can be changed in the meantime.
         // A learner that has the log and is silent will not report that it has applied it.
         let is_silent = |state: &State| {
-            !state.member(id).is_some_and(|it| it.is_responsive(self.node.timing.silent_max()))
+            !state.member(id).is_some_and(|member| member.is_responsive(self.node.timing.silent_max()))
         };
         let is_decided =
             |state: &State| has_caught_up(state, id) && (state.has_applied_log(id) || is_silent(state));
@@ -183,7 +184,8 @@ impl Membership {
 
     async fn promote_now(&self, id: u32) -> Result<()> {
         let (group, _) = self.as_leader()?;
-        let (me, silent_max) = (self.node.me.now().node_id, self.node.timing.silent_max());
+        let me = self.node.me.now().node_id;
+        let silent_max = self.node.timing.silent_max();
         // A member that was added or returned a moment ago may not have responded to the leader yet.
         let settled =
             |state: &State| !state.is_leader() || may_be_promoted(state, id, me, silent_max).is_ok();
@@ -206,27 +208,10 @@ impl Membership {
     async fn remove_now(&self, id: u32) -> Result<()> {
         let (group, state) = self.as_confirmed_leader().await?;
         let is_voter = member(&state, id)?.is_voter;
-        let (me, silent_max) = (self.node.me.now().node_id, self.node.timing.silent_max());
+        let me = self.node.me.now().node_id;
+        let silent_max = self.node.timing.silent_max();
         if is_voter {
-            let (others, _) = without(&state, id, me, silent_max);
-            if others == 0 {
-                return Err(Error::new(
-                    ErrorKind::Refused,
-                    "the last voter cannot be removed; stop it instead",
-                ));
-            }
-            // A member that has just become a voter may not have responded to the leader yet.
-            let is_majority = |state: &State| {
-                let (others, responsive) = without(state, id, me, silent_max);
-                responsive > others / 2
-            };
-            if group.wait_for(silent_max, is_majority).await.is_none() {
-                let (others, responsive) = without(&group.state(), id, me, silent_max);
-                let text = format!(
-                    "without node {id} the cluster would have {others} voters, of which {responsive} answer: that is no majority. Start the others first"
-                );
-                return Err(Error::new(ErrorKind::Refused, text));
-            }
+            check_voter_removal(&group, &state, id, me, silent_max).await?;
         }
         if id == me {
             let leader = self.hand_over_leadership(&group, None).await?;
@@ -237,13 +222,36 @@ impl Membership {
     }
 }
 
+/// Refuses the removal of the voter `id` if no voter would remain, or no responding majority.
+async fn check_voter_removal(
+    group: &Group,
+    state: &State,
+    id: u32,
+    me: u32,
+    silent_max: Duration,
+) -> Result<()> {
+    let remaining = |state: &State| voters_without(state, id, me, silent_max);
+    if remaining(state).all == 0 {
+        return Err(Error::new(ErrorKind::Refused, "the last voter cannot be removed; stop it instead"));
+    }
+    // A member that has just become a voter may not have responded to the leader yet.
+    if group.wait_for(silent_max, |state| remaining(state).has_majority()).await.is_none() {
+        let VoterCount { all, responsive } = remaining(&group.state());
+        let text = format!(
+            "without node {id} the cluster would have {all} voters, of which {responsive} answer: that is no majority. Start the others first"
+        );
+        return Err(Error::new(ErrorKind::Refused, text));
+    }
+    Ok(())
+}
+
 fn as_member(id: u32, node: wire::NodeIdentity, becomes_voter: bool) -> wire::MemberInfo {
     let wire::NodeIdentity { address, store_id, incarnation, .. } = node;
     wire::MemberInfo { id, address, store_id, incarnation, becomes_voter }
 }
 
 /// The id of a node that is already a member. An error if the node resembles a member but is not it.
-fn known(state: &State, node: &wire::NodeIdentity) -> Result<Option<u32>> {
+fn existing_id(state: &State, node: &wire::NodeIdentity) -> Result<Option<u32>> {
     if node.address.is_empty() || node.store_id.len() != 16 || node.incarnation.len() != 16 {
         return Err(Error::new(
             ErrorKind::InvalidInput,
@@ -257,7 +265,7 @@ fn known(state: &State, node: &wire::NodeIdentity) -> Result<Option<u32>> {
         if is_store && is_address {
             return Ok(Some(info.id));
         }
-        let (why, then) = if info.store_id == node.store_id {
+        let (why, advice) = if info.store_id == node.store_id {
             ("its directory is a copy of the directory of", "Start with an empty directory")
         } else if is_address {
             // A node that lost its disk has already been started with an empty directory.
@@ -271,13 +279,16 @@ fn known(state: &State, node: &wire::NodeIdentity) -> Result<Option<u32>> {
             continue;
         };
         let MemberInfo { id, address, .. } = info;
-        let then = match is_address {
+        let advice = match is_address {
             true => {
-                format!("{then}: run `cluster remove {id}` against another member. Then start this one again")
+                format!(
+                    "{advice}: run `cluster remove {id}` against another member. Then start this one again"
+                )
             }
-            false => then.to_owned(),
+            false => advice.to_owned(),
         };
-        let text = format!("the node at {} cannot join: {why} node {id} at {address}. {then}", node.address);
+        let text =
+            format!("the node at {} cannot join: {why} node {id} at {address}. {advice}", node.address);
         return Err(Error::new(ErrorKind::Mismatch, text));
     }
     Ok(None)
@@ -286,7 +297,9 @@ fn known(state: &State, node: &wire::NodeIdentity) -> Result<Option<u32>> {
 /// An id that no node has ever had.
 async fn next_id(group: &Group, state: &State, limit: Duration) -> Result<u32> {
     // Only the store knows the ids of removed members, and it may lag behind the log.
-    if let Some(last) = state.last_log.filter(|_| !planted(Bug::IdFromLaggingStore)) {
+    if let Some(last) = state.last_log
+        && !planted(Bug::IdFromLaggingStore)
+    {
         let text = "the leader is still applying its log; nothing was changed. Try again in a moment";
         env::timeout(limit, group.view().applied(last))
             .await
@@ -326,21 +339,34 @@ pub(crate) fn may_be_promoted(state: &State, id: u32, me: u32, silent_max: Durat
     if !state.has_applied_log(id) {
         return refused(format!("node {id} has not caught up: it has not applied its log yet; try again"));
     }
-    let (others, responsive) = without(state, id, me, silent_max);
-    let (voters, answer) = (others + 1, responsive + 1);
-    if answer <= voters / 2 {
+    let others = voters_without(state, id, me, silent_max);
+    let promoted = VoterCount { all: others.all + 1, responsive: others.responsive + 1 };
+    if !promoted.has_majority() {
+        let VoterCount { all, responsive } = promoted;
         return refused(format!(
-            "with node {id} the cluster would have {voters} voters, of which {answer} answer: that is no majority. Start the others first"
+            "with node {id} the cluster would have {all} voters, of which {responsive} answer: that is no majority. Start the others first"
         ));
     }
     Ok(())
 }
 
-/// The number of voters without `id`, and the number of those that respond.
-fn without(state: &State, id: u32, me: u32, silent_max: Duration) -> (usize, usize) {
+/// The size of a set of voters, and how many of them respond.
+struct VoterCount {
+    all: usize,
+    responsive: usize,
+}
+
+impl VoterCount {
+    fn has_majority(&self) -> bool {
+        self.responsive > self.all / 2
+    }
+}
+
+/// Counts the voters other than `id`. The leader, `me`, counts as responsive.
+fn voters_without(state: &State, id: u32, me: u32, silent_max: Duration) -> VoterCount {
     let others = || state.members.iter().filter(|member| member.is_voter && member.info.id != id);
     let responsive = |other: &&MemberState| other.info.id == me || other.is_responsive(silent_max);
-    (others().count(), others().filter(responsive).count())
+    VoterCount { all: others().count(), responsive: others().filter(responsive).count() }
 }
 
 #[cfg(test)]

@@ -21,8 +21,10 @@ use crate::identity::{Claim, Identity, Stage};
 impl Membership {
     /// Checks the sender of a message, and the member that the sender expects here.
     pub(crate) fn note_sender(&self, header: Option<&wire::PeerHeader>) {
-        let Some(from) = header.and_then(|header| header.from.as_ref()) else { return };
-        let (me, node_id) = (self.node.me.now(), header.map_or(0, |header| header.to_node_id));
+        let Some(header) = header else { return };
+        let Some(from) = &header.from else { return };
+        let me = self.node.me.now();
+        let node_id = header.to_node_id;
         // Invitations and greetings name no id.
         if node_id != 0 && !from.cluster_id.is_empty() && from.cluster_id != me.cluster_id {
             let claim = Claim { from: from.address.clone(), node_id };
@@ -45,7 +47,7 @@ impl Membership {
             "the directory is empty: this node checks briefly whether a cluster knows its address"
         );
         // The end of the time is the usual outcome.
-        drop(env::timeout(LISTENS, claim.wait_for(Option::is_some)).await);
+        drop(env::timeout(LISTEN_TIME, claim.wait_for(Option::is_some)).await);
         self.check_not_claimed()
     }
 
@@ -64,7 +66,10 @@ impl Membership {
     /// Fails if a member of another cluster has contacted this node.
     pub(super) fn check_not_claimed(&self) -> Result<()> {
         let claim = self.node.me.membership_status().claim.borrow().clone();
-        claim.map_or(Ok(()), |claim| Err(claimed(&self.node.me.now(), &claim)))
+        match claim {
+            Some(claim) => Err(claimed(&self.node.me.now(), &claim)),
+            None => Ok(()),
+        }
     }
 
     /// Whether this node has founded a cluster that no other node has ever joined.
@@ -75,7 +80,7 @@ impl Membership {
 
 /// How long a node with an empty directory listens before it founds a cluster. Members contact a known
 /// address every 0.2 s while they have a leader, and every 1.6 s without.
-pub(super) const LISTENS: Duration = Duration::from_secs(3);
+pub(super) const LISTEN_TIME: Duration = Duration::from_secs(3);
 
 fn claimed(me: &Identity, claim: &Claim) -> Error {
     let Claim { from, node_id } = claim;

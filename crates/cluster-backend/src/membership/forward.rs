@@ -18,31 +18,36 @@ pub(crate) const FORWARDED: &str = "pentad-passed-on";
 /// How many leaders are tried, one after the other.
 const LEADERS_MAX: usize = 4;
 /// How long to wait for a leader.
-const LEADER_MAX: Duration = Duration::from_secs(5);
+const LEADER_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The pause before the leader is looked up again.
-const AGAIN: Duration = Duration::from_millis(300);
+const RETRY_DELAY: Duration = Duration::from_millis(300);
 
-/// A change that only the leader can make: how this node makes it, and how another node is asked.
+/// Whether a node that is not the leader may pass a change on.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Forwarding {
+    Allowed,
+    /// Another node has already forwarded the change to this node.
+    Forbidden,
+}
+
+/// Defines the method `$name` for a change that only the leader can make. It tries the change on this node with
+/// `$here`, and sends it to the leader with the gRPC method `$method` if another node leads.
 macro_rules! leader_call {
     ($name:ident, $request:ty => $response:ty, $method:ident, $here:ident) => {
         pub(crate) async fn $name(
             self: &Arc<Self>,
             message: $request,
-            may_forward_once: bool,
+            forwarding: Forwarding,
         ) -> Result<$response> {
+            let may_forward = forwarding == Forwarding::Allowed;
             let mut answer = self.$here(message.clone()).await;
             // The leadership may move in the meantime. It always does when the leader is to be removed.
             for _ in 0..LEADERS_MAX {
                 let error = match answer {
-                    Err(error) if error.kind() == ErrorKind::NotLeader && may_forward_once => error,
+                    Err(error) if error.kind() == ErrorKind::NotLeader && may_forward => error,
                     answer => return answer,
                 };
-                let hint = error.leader().map(|(id, address)| (id, address.to_owned()));
-                let hint = match hint {
-                    Some(hint) => Some(hint),
-                    None => self.node.leader(LEADER_MAX).await?.map(|leader| (leader.id, leader.address)),
-                };
-                let Some((id, address)) = hint else {
+                let Some(wire::LeaderHint { id, address }) = self.probable_leader(&error).await? else {
                     return Err(error);
                 };
                 // By id too, because a restored node leads before the members know its address.
@@ -57,17 +62,19 @@ macro_rules! leader_call {
                 answer = response
                     .map(tonic::Response::into_inner)
                     .map_err(|status| forwarding_error(&address, status));
-                if answer
-                    .as_ref()
-                    .is_err_and(|error| error.kind() == ErrorKind::NotLeader && error.leader().is_none())
-                {
+                if answer.as_ref().is_err_and(names_no_leader) {
                     // Another node may become the leader soon.
-                    env::sleep(AGAIN).await;
+                    env::sleep(RETRY_DELAY).await;
                 }
             }
             answer
         }
     };
+}
+
+/// Whether the asked node does not lead, and knows no leader either.
+fn names_no_leader(error: &Error) -> bool {
+    error.kind() == ErrorKind::NotLeader && error.leader().is_none()
 }
 
 /// Explains why the probable leader at `address` has not made a change. If the connection broke, the outcome
@@ -93,6 +100,14 @@ impl Membership {
         transfer_leadership,
         transfer_here
     );
+
+    /// The leader that `error` names, or else the leader that this node knows after a wait.
+    async fn probable_leader(&self, error: &Error) -> Result<Option<wire::LeaderHint>> {
+        match error.leader() {
+            Some((id, address)) => Ok(Some(wire::LeaderHint { id, address: address.to_owned() })),
+            None => self.node.leader(LEADER_WAIT_MAX).await,
+        }
+    }
 
     pub(crate) async fn ask_bootstrap(
         self: &Arc<Self>,

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use pentad_protocol::wire::complete as wire;
 
-use super::claims::LISTENS;
+use super::claims::LISTEN_TIME;
 use super::seeds::Seeds;
 use crate::error::{Error, ErrorKind, Result};
 use crate::health::Health;
@@ -24,11 +24,11 @@ use crate::{env, peers, random};
 
 /// How long another node may take to respond to a greeting or an invitation.
 const GREETING_MAX: Duration = Duration::from_secs(5);
-/// The pause before a node asks the cluster again to join.
-const ASK_AGAIN: Duration = Duration::from_millis(500);
+/// The pause before a node tries again to join or to found a cluster.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The pause between two warnings of a node that cannot join.
-const WARN_AGAIN: Duration = Duration::from_secs(60);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 enum Founding {
     Done,
@@ -59,7 +59,8 @@ impl Membership {
         let me = self.node.me.change(|me| {
             if me.stage == Stage::Waiting {
                 me.cluster_id = random::id()?.to_vec().into();
-                (me.node_id, me.stage) = (1, Stage::Founding);
+                me.node_id = 1;
+                me.stage = Stage::Founding;
             }
             Ok(())
         })?;
@@ -69,7 +70,7 @@ impl Membership {
         }
         let group = self.node.start_group().await?;
         if !group.is_used().await? {
-            group.initialize(vec![me.as_member(true)]).await?;
+            group.initialize(vec![me.as_voter()]).await?;
             tracing::info!(node = me.node_id, "founded a new cluster of one node");
         }
         self.become_member().await
@@ -111,7 +112,7 @@ impl Membership {
                 }
             }
             // Nodes start in any order, and members that the list omits need this time to contact the node.
-            if env::now() - begun >= LISTENS {
+            if env::now() - begun >= LISTEN_TIME {
                 match self.founders(seeds).await {
                     Ok(Some(founders)) => match self.found_with(&founders).await? {
                         Founding::Done => return Ok(()),
@@ -120,12 +121,12 @@ impl Membership {
                     Ok(None) => {}
                     Err(error) => why = format!("{why}; {error}"),
                 }
-                if last_warning.is_none_or(|at| env::now() - at >= WARN_AGAIN) {
+                if last_warning.is_none_or(|at| env::now() - at >= WARNING_INTERVAL) {
                     tracing::warn!(why, addresses = ?seeds.addresses, "cannot join the cluster yet; retrying");
                     last_warning = Some(env::now());
                 }
             }
-            env::sleep(ASK_AGAIN).await;
+            env::sleep(RETRY_DELAY).await;
         }
         Ok(())
     }
@@ -162,7 +163,9 @@ impl Membership {
         let me = self.node.me.change(|me| {
             if me.stage == Stage::Waiting {
                 me.cluster_id = cluster_id.to_vec().into();
-                (me.node_id, me.stage, is_new) = (node_id, Stage::Joined, true);
+                me.node_id = node_id;
+                me.stage = Stage::Joined;
+                is_new = true;
                 return Ok(());
             }
             if me.cluster_id != cluster_id || me.node_id != node_id {
@@ -208,7 +211,7 @@ impl Membership {
                 }
                 begun => return begun,
             }
-            env::sleep(ASK_AGAIN).await;
+            env::sleep(RETRY_DELAY).await;
         }
     }
 
@@ -225,12 +228,7 @@ impl Membership {
                 format!("the addresses must include the node that receives the request, {}", me.address);
             return Err(Error::new(ErrorKind::InvalidInput, text));
         };
-        let mut sorted: Vec<&String> = addresses.iter().collect();
-        sorted.sort();
-        sorted.dedup();
-        if sorted.len() != addresses.len() {
-            return Err(Error::new(ErrorKind::InvalidInput, "an address is named twice"));
-        }
+        check_distinct(addresses)?;
         if me.stage == Stage::Founding && me.founders == addresses {
             // An earlier attempt may have finished except for this last step.
             let group = self.node.start_group().await?;
@@ -244,35 +242,19 @@ impl Membership {
                 self.check_founder(address).await?;
             }
         }
-        let id = |place: usize| u32::try_from(place + 1).unwrap_or(u32::MAX);
         // Store the id of the cluster first, so that a second attempt continues with the same cluster.
-        let me = self.node.me.change(|me| match me.stage {
-            Stage::Waiting => {
-                me.cluster_id = random::id()?.to_vec().into();
-                (me.node_id, me.stage) = (id(own), Stage::Founding);
-                me.founders = addresses.to_vec();
-                Ok(())
-            }
-            Stage::Founding if me.founders == addresses => Ok(()),
-            Stage::Founding if !me.founders.is_empty() => {
-                let text = format!(
-                    "this node is founding a cluster of {}, in this order; pass the same list, or start \
-                     over with empty directories",
-                    me.founders.join(", ")
-                );
-                Err(Error::new(ErrorKind::Mismatch, text))
-            }
-            _ => Err(already_a_member(me)),
-        })?;
-        let mut members = vec![me.as_member(true)];
-        for (place, address) in addresses.iter().enumerate().filter(|(place, _)| *place != own) {
-            let node = self.invite(address, id(place), true).await?;
+        let me = self.node.me.change(|me| begin_founding(me, addresses, founder_id(own)))?;
+        let mut members = vec![me.as_voter()];
+        for (position, address) in addresses.iter().enumerate().filter(|(position, _)| *position != own) {
+            let id = founder_id(position);
+            let becomes_voter = true;
+            let node = self.invite(address, id, becomes_voter).await?;
             members.push(wire::MemberInfo {
-                id: id(place),
+                id,
                 address: node.address,
                 store_id: node.store_id,
                 incarnation: node.incarnation,
-                becomes_voter: true,
+                becomes_voter,
             });
         }
         let group = self.node.start_group().await?;
@@ -350,6 +332,45 @@ impl Membership {
         let mut answer = answer.map_err(|status| unavailable(status.message()))?.into_inner();
         let node = answer.node.take().ok_or_else(|| unavailable("it sent no identity"))?;
         Ok((node, answer))
+    }
+}
+
+fn check_distinct(addresses: &[String]) -> Result<()> {
+    let mut sorted: Vec<&String> = addresses.iter().collect();
+    sorted.sort();
+    sorted.dedup();
+    if sorted.len() != addresses.len() {
+        return Err(Error::new(ErrorKind::InvalidInput, "an address is named twice"));
+    }
+    Ok(())
+}
+
+/// The id of the founder at this position in the list of addresses. Ids count from 1.
+fn founder_id(position: usize) -> u32 {
+    u32::try_from(position + 1).unwrap_or(u32::MAX)
+}
+
+/// Makes a waiting node the founder `node_id` of a new cluster. A node that has begun already must have the same
+/// `founders`.
+fn begin_founding(me: &mut Identity, founders: &[String], node_id: u32) -> Result<()> {
+    match me.stage {
+        Stage::Waiting => {
+            me.cluster_id = random::id()?.to_vec().into();
+            me.node_id = node_id;
+            me.stage = Stage::Founding;
+            me.founders = founders.to_vec();
+            Ok(())
+        }
+        Stage::Founding if me.founders == founders => Ok(()),
+        Stage::Founding if !me.founders.is_empty() => {
+            let text = format!(
+                "this node is founding a cluster of {}, in this order; pass the same list, or start \
+                 over with empty directories",
+                me.founders.join(", ")
+            );
+            Err(Error::new(ErrorKind::Mismatch, text))
+        }
+        _ => Err(already_a_member(me)),
     }
 }
 

@@ -19,6 +19,6 @@ mod seeds;
 mod transfer;
 
 pub(crate) use changes::may_be_promoted;
-pub(crate) use forward::FORWARDED;
+pub(crate) use forward::{FORWARDED, Forwarding};
 pub(crate) use join::Membership;
 pub(crate) use seeds::Seeds;

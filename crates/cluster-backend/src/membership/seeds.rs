@@ -26,7 +26,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(2);
 /// same time, and each of them answers during this wait.
 const OWN_CLUSTER_WAIT: Duration = Duration::from_secs(5);
 /// The pause before silent addresses are asked again.
-const ASK_AGAIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The settings with which a node asks for membership.
 #[derive(Clone, Debug)]
@@ -36,11 +36,11 @@ pub(crate) struct Seeds {
 }
 
 /// The cluster that the addresses of a member lead to.
-enum Reached {
+enum ReachedCluster {
     /// No address answers as a member of any cluster.
-    Nothing,
-    OwnCluster,
-    OtherCluster {
+    Unknown,
+    Own,
+    Other {
         address: String,
     },
 }
@@ -97,14 +97,14 @@ impl Membership {
     pub(crate) async fn check_seeds(self: &Arc<Self>, addresses: &[String]) -> Result<()> {
         let begun = env::now();
         let mut reached = self.reached_cluster(addresses).await;
-        while matches!(reached, Reached::OtherCluster { .. }) && env::now() - begun < OWN_CLUSTER_WAIT {
-            env::sleep(ASK_AGAIN).await;
+        while matches!(reached, ReachedCluster::Other { .. }) && env::now() - begun < OWN_CLUSTER_WAIT {
+            env::sleep(RETRY_DELAY).await;
             reached = self.reached_cluster(addresses).await;
         }
         match reached {
-            Reached::OwnCluster => {}
-            Reached::OtherCluster { address } => return Err(self.other_cluster(&address)),
-            Reached::Nothing => {
+            ReachedCluster::Own => {}
+            ReachedCluster::Other { address } => return Err(self.other_cluster(&address)),
+            ReachedCluster::Unknown => {
                 let membership = Arc::clone(self);
                 let addresses = addresses.to_vec();
                 env::spawn(async move { membership.end_when_seeds_differ(&addresses).await });
@@ -117,35 +117,36 @@ impl Membership {
     /// that has had other members keeps running, because an old address may have a new owner.
     async fn end_when_seeds_differ(&self, addresses: &[String]) {
         loop {
-            env::sleep(ASK_AGAIN).await;
+            env::sleep(RETRY_DELAY).await;
             if self.node.group().is_err() {
                 continue;
             }
             if !self.has_always_been_alone() {
                 return;
             }
-            if let Reached::OtherCluster { address } = self.reached_cluster(addresses).await {
+            if let ReachedCluster::Other { address } = self.reached_cluster(addresses).await {
                 return self.node.host.fail(self.other_cluster(&address).into());
             }
         }
     }
 
-    /// One stray node must not keep the members of a cluster from starting, so a member of their own counts more.
-    async fn reached_cluster(&self, addresses: &[String]) -> Reached {
+    /// Asks all `addresses` for their cluster. One stray node must not keep the members of a cluster from starting, so
+    /// an answer from this node's own cluster outweighs all others.
+    async fn reached_cluster(&self, addresses: &[String]) -> ReachedCluster {
         let me = self.node.me.now();
         let others = addresses.iter().filter(|address| **address != me.address);
         let ask = |address| env::timeout(ANSWER_MAX, self.greeting_of(address));
         let mut answers: FuturesUnordered<_> = others.map(String::as_str).map(ask).collect();
-        let mut reached = Reached::Nothing;
+        let mut reached = ReachedCluster::Unknown;
         while let Some(answer) = answers.next().await {
             let Ok(Ok((node, _))) = answer else { continue };
             if node.cluster_id.is_empty() || node.store_id == me.store_id {
                 continue;
             }
             if node.cluster_id == me.cluster_id {
-                return Reached::OwnCluster;
+                return ReachedCluster::Own;
             }
-            reached = Reached::OtherCluster { address: node.address };
+            reached = ReachedCluster::Other { address: node.address };
         }
         reached
     }

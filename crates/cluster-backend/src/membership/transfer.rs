@@ -85,7 +85,8 @@ impl Membership {
 
     /// The most up-to-date voter among those that respond and were asked the fewest times.
     fn next_leader(&self, state: &State, asked: &[u32]) -> Result<u32> {
-        let (me, silent_max) = (self.node.me.now().node_id, self.node.timing.silent_max());
+        let me = self.node.me.now().node_id;
+        let silent_max = self.node.timing.silent_max();
         let others = state.members.iter().filter(|member| member.is_voter && member.info.id != me);
         let responsive = others.filter(|member| member.is_responsive(silent_max));
         let times = |id: u32| asked.iter().filter(|asked| **asked == id).count();

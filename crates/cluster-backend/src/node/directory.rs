@@ -43,7 +43,7 @@ impl DataDirectory {
         Self::open_at(&DiskPath::new(path))
     }
 
-    /// The same on any disk.
+    /// Opens and locks the directory at `given`, which may be on any disk. See [`DataDirectory::open`].
     pub(super) fn open_at(given: &DiskPath) -> Result<Self> {
         let path: &Path = given;
         if !given.is_dir() {
@@ -53,9 +53,11 @@ impl DataDirectory {
         }
         let held = given.hold(IDENTITY).map_err(|error| given.failed("open", &error))?;
         let mut names = held.list()?;
-        let (is_store, is_unfinished) =
-            (grow::has(&names, ClosedStore::IDENTITY), grow::is_unfinished_node(&names));
-        names.retain(|name| !(is_unfinished && grow::is_leftover(name)));
+        let is_store = grow::has(&names, ClosedStore::IDENTITY);
+        let is_unfinished = grow::is_unfinished_node(&names);
+        if is_unfinished {
+            names.retain(|name| !grow::is_leftover(name));
+        }
         let is_foreign = |name: &OsString| !is_incidental(name) && !NAMES.iter().any(|known| name == known);
         if let Some(name) = names.into_iter().find(is_foreign) {
             let advice = if is_store {

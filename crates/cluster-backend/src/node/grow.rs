@@ -4,7 +4,7 @@
 //! store's identity, remove its other names, remove the marker. Each is durable before the next one begins.
 //!
 //! Invariant: the directory is the whole store while it has the store's identity, and the whole node afterwards.
-//! Files of the other one are removed only under the marker.
+//! Files that belong to the other form are removed only while the marker exists.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -53,7 +53,9 @@ fn grow(given: &DiskPath) -> Result<bool> {
     let dir = given.hold(ClosedStore::IDENTITY).map_err(|error| given.failed("open", &error))?;
     let names = dir.list()?;
     if is_unfinished_node(&names) {
-        return DataDirectory::open_at(&dir).map(|_| true);
+        // The open finishes the node.
+        DataDirectory::open_at(&dir)?;
+        return Ok(true);
     }
     if is_node(&names) {
         return Ok(false);
@@ -74,13 +76,15 @@ fn grow(given: &DiskPath) -> Result<bool> {
         return Err(error);
     }
     remove(&dir, |name| name == ClosedStore::IDENTITY)?;
-    finish(&dir).map(|()| true)
+    finish(&dir)?;
+    Ok(true)
 }
 
 /// Locks the store, and checks that a node can take its place.
 fn lock(dir: &DiskPath) -> Result<ClosedStore> {
     let store = ClosedStore::lock(&dir.environment(), dir)?;
     let refused = |why| Err(Error::new(ErrorKind::Mismatch, format!("{} {why}", dir.display())));
+    // The store of a node lies three levels below the directory of that node.
     let around = dir.parent().parent().parent();
     if *dir.parent() == *first_store(&around).parent() && has(&around.list()?, IDENTITY) {
         return refused(format!("belongs to the node in {}", around.display()));

@@ -21,6 +21,7 @@ use crate::backend::RaftBackend;
 use crate::error::ErrorKind;
 use crate::error::{Error, Result};
 use crate::maintenance::snapshots::snapshot;
+use crate::membership::Forwarding;
 
 /// A node of a cluster, running in this process. Clones share it.
 ///
@@ -68,7 +69,7 @@ impl Node {
     ///
     /// # Errors
     ///
-    /// The same.
+    /// The errors of [`Server::serve_protocol`].
     pub async fn serve_protocol(&self, address: &str, protocol: impl Protocol) -> Result<SocketAddr> {
         Ok(self.server.serve_protocol(address, protocol).await.map_err(Failure::from)?)
     }
@@ -93,9 +94,8 @@ impl Node {
         work: impl FnOnce(Arc<RaftBackend>) -> F,
     ) -> Result<T> {
         let raft = self.raft()?;
-        unconstrained(raft.node.host.runtime.spawn(work(Arc::clone(raft)).boxed()))
-            .await
-            .map_err(|_| stopped())?
+        let task = raft.node.host.runtime.spawn(work(Arc::clone(raft)).boxed());
+        unconstrained(task).await.map_err(|_| stopped())?
     }
 
     /// Executes a call of a client.
@@ -153,7 +153,7 @@ impl Node {
         self.full_status().into()
     }
 
-    /// As [`Node::status`], with the free disk space and the replicas that differ.
+    /// The present status of the node. Unlike [`Node::status`], it has the free disk space and the replicas that differ.
     pub fn full_status(&self) -> wire::latest::StatusResponse {
         self.server.owner().status()
     }
@@ -167,11 +167,11 @@ impl Node {
         self.health().await.map(Into::into)
     }
 
-    /// As [`Node::members`], and whether the cluster accepts writes.
+    /// The present members of the cluster, and whether the cluster accepts writes.
     ///
     /// # Errors
     ///
-    /// The same.
+    /// [`ErrorKind::Unavailable`] while the node does not belong to a cluster.
     pub async fn health(&self) -> Result<wire::latest::MembersResponse> {
         Ok(self.server.owner().complete_members().await?.into())
     }
@@ -188,38 +188,44 @@ impl Node {
     /// - [`ErrorKind::Unavailable`]: no majority responds, or another change has not finished yet.
     pub async fn add(&self, address: &str, becomes_voter: bool) -> Result<wire::MembersResponse> {
         let request = wire::AddLearnerRequest { address: address.to_owned(), becomes_voter };
-        Ok(self.run(|raft| async move { raft.membership.ask_add(request, true).await }).await?.into())
+        let change =
+            self.run(|raft| async move { raft.membership.ask_add(request, Forwarding::Allowed).await });
+        Ok(change.await?.into())
     }
 
     /// Promotes a learner to a voter when it has caught up.
     ///
     /// # Errors
     ///
-    /// As [`Node::add`].
+    /// The errors of [`Node::add`].
     pub async fn promote(&self, id: u32) -> Result<wire::MembersResponse> {
         let request = wire::PromoteRequest { id };
-        Ok(self.run(|raft| async move { raft.membership.ask_promote(request, true).await }).await?.into())
+        let change =
+            self.run(|raft| async move { raft.membership.ask_promote(request, Forwarding::Allowed).await });
+        Ok(change.await?.into())
     }
 
     /// Removes a member. If it is the leader, another node becomes the leader first.
     ///
     /// # Errors
     ///
-    /// As [`Node::add`]; also [`ErrorKind::Refused`] if the remaining voters would not have a responding
+    /// The errors of [`Node::add`]; also [`ErrorKind::Refused`] if the remaining voters would not have a responding
     /// majority.
     pub async fn remove(&self, id: u32) -> Result<wire::MembersResponse> {
         let request = wire::RemoveRequest { id };
-        Ok(self.run(|raft| async move { raft.membership.ask_remove(request, true).await }).await?.into())
+        let change =
+            self.run(|raft| async move { raft.membership.ask_remove(request, Forwarding::Allowed).await });
+        Ok(change.await?.into())
     }
 
     /// Transfers leadership to the voter `to`, or to the most up-to-date one.
     ///
     /// # Errors
     ///
-    /// As [`Node::add`]; [`ErrorKind::Unavailable`] if the transfer did not finish in time.
+    /// The errors of [`Node::add`]; [`ErrorKind::Unavailable`] if the transfer did not finish in time.
     pub async fn transfer_leadership(&self, to: Option<u32>) -> Result<wire::TransferLeadershipResponse> {
         let request = wire::TransferLeadershipRequest { to };
-        self.run(|raft| async move { raft.membership.ask_transfer(request, true).await }).await
+        self.run(|raft| async move { raft.membership.ask_transfer(request, Forwarding::Allowed).await }).await
     }
 
     /// The old name of [`Node::transfer_leadership`]. It hides the method of the trait, so move an entry with
@@ -227,7 +233,7 @@ impl Node {
     ///
     /// # Errors
     ///
-    /// The same.
+    /// The errors of [`Node::transfer_leadership`].
     #[deprecated(note = "it is called `Node::transfer_leadership` now")]
     pub async fn transfer(&self, to: Option<u32>) -> Result<wire::TransferLeadershipResponse> {
         self.transfer_leadership(to).await

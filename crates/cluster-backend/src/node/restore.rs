@@ -59,7 +59,7 @@ impl Node {
             return fill_volume(&to, fill);
         }
         let sibling = free_sibling(&to)?;
-        let made = make(&sibling, fill).and_then(|made| {
+        let made = create_node(&sibling, fill).and_then(|made| {
             sibling.rename(&to).map_err(|error| to.failed("name", &error))?;
             to.parent().sync_dir()?;
             Ok(made)
@@ -75,7 +75,7 @@ impl Node {
 fn fill_volume<T, E: From<Error>>(to: &DiskPath, fill: impl FnOnce(&Path) -> Result<T, E>) -> Result<T, E> {
     let inner = to.join(format!("{UNFINISHED}{:016x}", random::number()?));
     let mut moved = Vec::new();
-    let made = make(&inner, fill).and_then(|made| {
+    let made = create_node(&inner, fill).and_then(|made| {
         // If another restore was faster, the move of the directory fails.
         for name in ["groups", IDENTITY] {
             inner.join(name).rename(&to.join(name)).map_err(|error| to.failed("fill", &error))?;
@@ -87,13 +87,16 @@ fn fill_volume<T, E: From<Error>>(to: &DiskPath, fill: impl FnOnce(&Path) -> Res
         Ok(made)
     });
     if made.is_err() {
-        moved.iter().rev().for_each(DiskPath::discard);
+        for path in moved.iter().rev() {
+            path.discard();
+        }
         inner.discard();
     }
     made
 }
 
-fn make<T, E: From<Error>>(dir: &DiskPath, fill: impl FnOnce(&Path) -> Result<T, E>) -> Result<T, E> {
+/// Creates a whole node in `dir`, around the store that `fill` creates.
+fn create_node<T, E: From<Error>>(dir: &DiskPath, fill: impl FnOnce(&Path) -> Result<T, E>) -> Result<T, E> {
     first_store(dir).parent().create_dir_all()?;
     let filled = fill(&first_store(dir))?;
     found_cluster(dir, |group| make_replica(group.open_current()?))?;
@@ -128,7 +131,7 @@ pub(super) fn found_cluster(
         cluster_id: random::id()?.to_vec().into(),
         ..Identity::new(String::new())?
     };
-    stopped.make_sole_member(identity.as_member(true))?;
+    stopped.make_sole_member(identity.as_voter())?;
     LocalNode::create(&dir.join(IDENTITY), identity).map(drop)
 }
 

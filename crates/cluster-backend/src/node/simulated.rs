@@ -15,7 +15,7 @@ use crate::raft::GroupDirectory;
 static IDLE: LazyLock<Runtime> = LazyLock::new(|| Builder::new_current_thread().build().unwrap());
 
 impl NodeBuilder {
-    /// As [`NodeBuilder::start`]. Calls `listen` at the moment at which a real node begins to serve.
+    /// Starts the node in the simulation. Calls `listen` at the moment at which a real node begins to serve.
     pub(crate) async fn start_simulated(
         self,
         address: &str,
@@ -27,6 +27,7 @@ impl NodeBuilder {
         let host = Host::new(IDLE.handle().clone(), Default::default(), self.server.limits);
         let raft = self.backend(host, group, me)?;
         listen(Arc::clone(&raft));
-        self.enter(raft, true).await
+        let has_own_port = true;
+        self.enter(raft, has_own_port).await
     }
 }

@@ -50,29 +50,42 @@ impl NodeBuilder {
                     "`size_bound` is not available for a bucket",
                 ));
             }
-            return Ok(Node::new(
-                self.server.start_bucket(bucket, role).map_err(Failure::from)?,
-                None,
-                &self.dir,
-            ));
+            let server = self.server.start_bucket(bucket, role).map_err(Failure::from)?;
+            return Ok(Node::new(server, None, &self.dir));
         }
         super::directory::check_platform()?;
-        self.join.iter().try_for_each(|address| peers::check_address(address)).map_err(Failure::invalid)?;
+        for address in &self.join {
+            peers::check_address(address).map_err(Failure::invalid)?;
+        }
         let has_own_port = self.server.listen.as_ref().is_some_and(|address| !address.ends_with(":0"));
-        let options = Options::new().whole_history(self.whole_history);
-        let options = self.compression.into_iter().fold(options, Options::compression);
-        let options = self.index_memory_bytes.into_iter().fold(options, Options::index_memory_bytes);
-        let options = self.size_bound.into_iter().fold(options, Options::size_bound);
-        let (lock, mut started) = (|| Ok(DataDirectory::open(&self.dir)?), None);
+        let options = self.store_options();
+        let lock = || Ok(DataDirectory::open(&self.dir)?);
+        let mut started = None;
         let server = self.server.start_backend(lock, |host, address, directory| {
             // This comes first, because it frees the disk space that is reserved for the start.
             let group =
                 GroupDirectory::open_with(directory.group(), self.retention, self.segment_bytes, options)?;
-            let raft = self.backend(host, group, self.identity(&directory.identity(), &address)?)?;
+            let me = self.identity(&directory.identity(), &address)?;
+            let raft = self.backend(host, group, me)?;
             let entering = self.clone().enter(Arc::clone(&raft), has_own_port).err_into().boxed();
-            Ok((Arc::clone(started.insert(raft)) as _, Some(entering)))
+            started = Some(Arc::clone(&raft));
+            Ok((raft as _, Some(entering)))
         })?;
         Ok(Node::new(server, started, &self.dir))
+    }
+
+    fn store_options(&self) -> Options {
+        let mut options = Options::new().whole_history(self.whole_history);
+        if let Some(compression) = self.compression {
+            options = options.compression(compression);
+        }
+        if let Some(bytes) = self.index_memory_bytes {
+            options = options.index_memory_bytes(bytes);
+        }
+        if let Some(bound) = self.size_bound {
+            options = options.size_bound(bound);
+        }
+        options
     }
 
     pub(super) fn backend(
@@ -178,8 +191,8 @@ impl NodeBuilder {
                 format!("the node is the only member, but did not become the leader: {why}"),
             ));
         }
-        if known.is_some_and(|member| *member != me.as_member(true)) {
-            group.set_member(me.as_member(true)).await?;
+        if known.is_some_and(|member| *member != me.as_voter()) {
+            group.set_member(me.as_voter()).await?;
         }
         Ok(())
     }

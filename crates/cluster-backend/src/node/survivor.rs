@@ -108,7 +108,7 @@ impl Survivor {
             }
             Ok(())
         })?;
-        self.group.make_sole_member(me.as_member(true))?;
+        self.group.make_sole_member(me.as_voter())?;
         self.me.change(|me| {
             me.stage = Stage::Member;
             Ok(())

@@ -17,6 +17,7 @@ use super::process::Process;
 use super::storage::{HANGS, TOTAL_BYTES};
 use super::timers::{pass, timeout};
 use crate::maintenance::snapshots::snapshot;
+use crate::membership::Forwarding;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
@@ -82,11 +83,16 @@ impl Fault {
     /// Strikes the leader or any node. Returns when the fault is over.
     pub(super) async fn strike(self) {
         let cluster = cluster();
-        let victim = cluster.leader().filter(|_| chance(400)).unwrap_or_else(|| cluster.any());
+        let victim = match cluster.leader() {
+            Some(leader) if chance(400) => leader,
+            _ => cluster.any(),
+        };
         if !victim.is_alive() {
             return;
         }
-        let (machine, storage, lasts_ns) = (victim.machine, &victim.storage, below(4_000 * MS));
+        let machine = victim.machine;
+        let storage = &victim.storage;
+        let lasts_ns = below(4_000 * MS);
         tracing::info!(machine, ms = lasts_ns / MS, "fault: {self:?}");
         count("faults");
         match self {
@@ -95,7 +101,11 @@ impl Fault {
                 pass(lasts_ns / 4).await;
                 victim.halt();
             }
-            Self::Blackout => cluster.processes().iter().for_each(Process::halt),
+            Self::Blackout => {
+                for process in &cluster.processes() {
+                    process.halt();
+                }
+            }
             Self::Restart => {
                 let stopped = on_node(&victim, async |node| node.stop(Duration::from_secs(1)).await);
                 drop(timeout(Duration::from_secs(3), stopped).await);
@@ -171,9 +181,12 @@ impl Fault {
             match self {
                 Self::Transfer => {
                     let request = wire::TransferLeadershipRequest { to: chance(500).then_some(id) };
-                    node.membership.ask_transfer(request, true).await.map(drop)
+                    node.membership.ask_transfer(request, Forwarding::Allowed).await.map(drop)
                 }
-                Self::Removal => node.membership.ask_remove(wire::RemoveRequest { id }, true).await.map(drop),
+                Self::Removal => {
+                    let request = wire::RemoveRequest { id };
+                    node.membership.ask_remove(request, Forwarding::Allowed).await.map(drop)
+                }
                 _ => snapshot(&node.node).await.map(drop),
             }
         });

@@ -26,6 +26,7 @@ use super::tasks::spawn_here;
 use super::tests::with_logs;
 use super::timers::pass;
 use crate::maintenance::snapshots::snapshot;
+use crate::membership::Forwarding;
 use crate::planted::{Bug, PLANTED};
 use crate::raft::Certainty;
 
@@ -172,7 +173,7 @@ fn f23_a_leader_with_a_slow_store_gives_no_id_twice() {
         let is_voter = || leader.group().unwrap().state().member(3).is_some_and(|member| member.is_voter);
         until(is_voter).await;
         on_node(&leader, async |node| {
-            node.membership.ask_remove(wire::RemoveRequest { id: 3 }, true).await.unwrap();
+            node.membership.ask_remove(wire::RemoveRequest { id: 3 }, Forwarding::Allowed).await.unwrap();
             node.membership.transfer(Some(2)).await.unwrap();
         })
         .await;

@@ -60,7 +60,8 @@ fn f21_f23_a_learner_is_promoted_when_it_has_the_log_and_answers_and_a_majority_
 fn f28_a_learner_is_promoted_when_it_has_applied_its_log() {
     let may = |applied, lag_s| {
         let mut learner = member(9, false, 5_000, Some(0));
-        (learner.replication.applied, learner.replication.lag) = (applied, Duration::from_secs(lag_s));
+        learner.replication.applied = applied;
+        learner.replication.lag = Duration::from_secs(lag_s);
         let state =
             State { members_index: Some(4_900), ..state(vec![member(1, true, 5_000, None), learner]) };
         may_be_promoted(&state, 9, 1, SILENT_MAX).is_ok()

@@ -20,7 +20,9 @@ async fn f23_a_node_that_was_stopped_amid_a_bootstrap_goes_on_with_the_same_memb
     // The founding reaches the second node and then stops.
     let begun = first.raft().unwrap().node.me.change(|me| {
         me.cluster_id = random::id()?.to_vec().into();
-        (me.node_id, me.stage, me.founders) = (1, Stage::Founding, addresses.to_vec());
+        me.node_id = 1;
+        me.stage = Stage::Founding;
+        me.founders = addresses.to_vec();
         Ok(())
     });
     begun.unwrap();

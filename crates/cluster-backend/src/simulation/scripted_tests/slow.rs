@@ -117,7 +117,9 @@ fn f42_a_leader_is_removed_on_slow_disks() {
             speed.demand_write(3).await;
             let term = first.group().unwrap().state().term;
             let request = pentad_protocol::wire::RemoveRequest { id: 3 };
-            let removal = on_node(&first, async move |node| node.membership.ask_remove(request, true).await);
+            let removal = on_node(&first, async move |node| {
+                node.membership.ask_remove(request, crate::membership::Forwarding::Allowed).await
+            });
             assert_eq!(removal.await.unwrap().unwrap().members.len(), 2);
             assert_eq!(first.group().unwrap().state().term, term + 1);
             speed.end().await;
