@@ -67,7 +67,8 @@ impl NodeState {
             return self.group();
         }
         let must_have_log = self.me.now().stage == Stage::Member;
-        let (directory, me) = (Arc::clone(&self.directory), Arc::clone(&self.me));
+        let directory = Arc::clone(&self.directory);
+        let me = Arc::clone(&self.me);
         let appends = Arc::clone(&self.appends);
         let group = Group::start(directory, me, self.timing, self.limits.log, must_have_log, appends).await;
         let group = group.map_err(|error| {

@@ -33,13 +33,20 @@ pub(crate) fn bundled_bytes(command: &wire::Command) -> Option<usize> {
         // This bounds the time of the checks below.
         && write.operations.len() + write.conditions.len() <= WRITE_BYTES_MAX
         && write.operations.iter().all(is_short)
-        && !write.conditions.iter().any(|it| matches!(it.expect, Some(Expect::StagedValue(_))));
-    fits.then(|| command.encoded_len()).filter(|bytes| *bytes <= WRITE_BYTES_MAX)
+        && !write.conditions.iter().any(|condition| matches!(condition.expect, Some(Expect::StagedValue(_))));
+    if !fits {
+        return None;
+    }
+    let bytes = command.encoded_len();
+    (bytes <= WRITE_BYTES_MAX).then_some(bytes)
 }
 
 /// The command of an entry: a lone command itself, or else a bundle.
 pub(crate) fn join(commands: Vec<wire::Command>) -> wire::Command {
-    <[_; 1]>::try_from(commands).map_or_else(bundle, |[only]| only)
+    match <[_; 1]>::try_from(commands) {
+        Ok([only]) => only,
+        Err(commands) => bundle(commands),
+    }
 }
 
 /// The bundle of these commands, at the time of the latest.

@@ -43,7 +43,7 @@ fn expiries(write: &mut Write) -> impl Iterator<Item = &mut When> {
 
 /// A write counts as large from this number of keys on. This is half of the limit of older nodes, because
 /// more keys may appear before the write is applied.
-const MANY: u64 = BATCH_OPERATIONS_MAX as u64 / 2;
+const LARGE_WRITE_KEYS_MIN: u64 = BATCH_OPERATIONS_MAX as u64 / 2;
 
 /// Whether `write` may delete too many keys for an ordinary command. A range that cannot be estimated does
 /// not count: either it is invalid and the write will be refused, or it is empty.
@@ -62,13 +62,14 @@ pub(crate) fn may_delete_many(store: &Store, write: &Write) -> bool {
             Some(Kind::DeleteRange(range)) => {
                 let bounds = range_of(range.bounds.as_ref()).ok();
                 let snapshot = keyspace.as_ref().and_then(|keyspace| keyspace.snapshot().ok());
-                let held = bounds.zip(snapshot).and_then(|(bounds, snapshot)| snapshot.estimate(bounds).ok());
-                keys += held.map_or(0, |held| held.keys);
+                let estimate =
+                    bounds.zip(snapshot).and_then(|(bounds, snapshot)| snapshot.estimate(bounds).ok());
+                keys += estimate.map_or(0, |estimate| estimate.keys);
             }
             _ => {}
         }
     }
-    keys >= MANY
+    keys >= LARGE_WRITE_KEYS_MIN
 }
 
 #[cfg(test)]

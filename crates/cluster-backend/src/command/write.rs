@@ -32,7 +32,7 @@ pub(crate) struct StagedValues {
 ///
 /// # Errors
 ///
-/// - Those of `find`;
+/// - The errors of `find`;
 /// - [`ErrorKind::Unsupported`] if a required field is missing. Kinds of operations or conditions from a
 ///   newer version look like this, so the write itself may be valid;
 /// - [`ErrorKind::InvalidInput`] for contradictory bounds.
@@ -45,7 +45,7 @@ pub(crate) fn batch_of(
     let mut batch = Batch::with_capacity(write.operations.len(), 0);
     batch.limit_operations();
     for condition in &write.conditions {
-        require(&mut batch, condition, staged, find)?;
+        add_condition(&mut batch, condition, staged, find)?;
     }
     let is_within =
         |condition: &wire::Condition| matches!(condition.expect, Some(condition::Expect::Within(_)));
@@ -54,7 +54,7 @@ pub(crate) fn batch_of(
         select_namespace(&mut batch, &wire::Namespace::default(), find)?;
     }
     for operation in &write.operations {
-        add(&mut batch, operation, record, staged, find)?;
+        add_operation(&mut batch, operation, record, staged, find)?;
     }
     if write.previous {
         batch.with_previous();
@@ -78,7 +78,7 @@ fn select_namespace(batch: &mut Batch, namespace: &wire::Namespace, find: Find<'
     Ok(())
 }
 
-fn require(
+fn add_condition(
     batch: &mut Batch,
     condition: &wire::Condition,
     staged: &StagedValues,
@@ -93,19 +93,19 @@ fn require(
         condition::Expect::Absent(_) => Expect::Absent,
         condition::Expect::Present(_) => Expect::Present,
         condition::Expect::Value(value) => Expect::Value(value.clone()),
-        condition::Expect::StagedValue(value) => Expect::Value(found(&staged.expected, Some(value))?),
+        condition::Expect::StagedValue(value) => Expect::Value(staged_value(&staged.expected, Some(value))?),
         condition::Expect::UnmodifiedSince(sequence) => Expect::Unmodified(Sequence(*sequence)),
     };
     batch.when(&condition.key, expect);
     Ok(())
 }
 
-fn found<T: Clone>(values: &BTreeMap<Bytes, T>, staged: Option<&wire::Staged>) -> Result<T> {
+fn staged_value<T: Clone>(values: &BTreeMap<Bytes, T>, staged: Option<&wire::Staged>) -> Result<T> {
     let value = staged.and_then(|staged| values.get(&staged.upload)).cloned();
     value.ok_or_else(|| Error::new(ErrorKind::InvalidInput, "a put of a staged value names no upload"))
 }
 
-fn add(
+fn add_operation(
     batch: &mut Batch,
     operation: &wire::Operation,
     record: Option<&SharedRecord>,
@@ -128,11 +128,11 @@ fn add(
         Kind::DropNamespace(namespace) => batch.drop_namespace(&namespace.name),
         Kind::PutStaged(put) => batch.put_expiring(
             &put.key,
-            found(&staged.streams, put.value.as_ref())?,
+            staged_value(&staged.streams, put.value.as_ref())?,
             expiry_of(put.expiry.as_ref())?,
         ),
         Kind::PutHashed(put) if put.staged.is_some() => {
-            batch.put_hashed(put.hash, found(&staged.streams, put.staged.as_ref())?)
+            batch.put_hashed(put.hash, staged_value(&staged.streams, put.staged.as_ref())?)
         }
         Kind::PutHashed(put) => batch.put_hashed(put.hash, &put.value),
         Kind::DeleteWithHashed(delete) => batch.delete_with_hashed(&delete.key),

@@ -90,7 +90,7 @@ impl DiskPath {
         Ok(names)
     }
 
-    /// The same without the names that are not text, which no node has made.
+    /// The names in this directory that are valid UTF-8, sorted. No node has made the other names.
     pub(crate) fn names(&self) -> Result<Vec<String>> {
         Ok(self.list()?.into_iter().filter_map(|name| name.into_string().ok()).collect())
     }
@@ -196,7 +196,9 @@ impl DiskPath {
     pub(crate) fn remove(&self) -> io::Result<()> {
         match self.disk.remove_file(&self.path) {
             Err(_) if self.is_dir() && !self.path.is_symlink() => {
-                self.disk.list(&self.path)?.iter().try_for_each(|name| self.join(name).remove())?;
+                for name in self.disk.list(&self.path)? {
+                    self.join(name).remove()?;
+                }
                 self.disk.remove_dir(&self.path)
             }
             removed => removed,
@@ -223,10 +225,8 @@ impl DiskPath {
             if inner.is_dir() {
                 inner.sync_tree()?;
             } else {
-                inner
-                    .open()
-                    .and_then(|file| file.sync_whole())
-                    .map_err(|error| inner.failed("sync", &error))?;
+                let synced = inner.open().and_then(|file| file.sync_whole());
+                synced.map_err(|error| inner.failed("sync", &error))?;
             }
         }
         self.sync_dir()

@@ -49,9 +49,14 @@ impl DiskPermits {
         let (watchdog, wakeups) = mpsc::channel();
         let inner =
             Inner { tasks, steps: Arc::default(), refusals: 0.into(), is_watched: Arc::default(), watchdog };
-        let (tasks, steps, is_watched) =
-            (inner.tasks.clone(), Arc::clone(&inner.steps), Arc::clone(&inner.is_watched));
-        let run = move || wakeups.iter().for_each(|()| watch(&tasks, &steps, &is_watched));
+        let tasks = inner.tasks.clone();
+        let steps = Arc::clone(&inner.steps);
+        let is_watched = Arc::clone(&inner.is_watched);
+        let run = move || {
+            for () in wakeups {
+                watch(&tasks, &steps, &is_watched);
+            }
+        };
         std::thread::Builder::new().name("pentad-watchdog".into()).spawn(run)?;
         Ok(Self(Arc::new(inner)))
     }
@@ -67,14 +72,19 @@ impl DiskPermits {
     /// A permit for a task of the set, unless the node has other work.
     pub(crate) fn try_take(&self) -> Option<DiskPermit> {
         let Inner { tasks, steps, refusals, is_watched, watchdog } = &*self.0;
-        let refuse = refusals.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
-        if refuse.is_ok() || tasks.runtime().metrics().num_workers() < 2 {
+        // If a recent read has left refusals, this call uses one up.
+        let refusal = refusals.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
+        if refusal.is_ok() || tasks.runtime().metrics().num_workers() < 2 {
             return None;
         }
         let begin = |step: u64| step.is_multiple_of(2).then_some(step + 1);
         steps.fetch_update(Ordering::SeqCst, Ordering::SeqCst, begin).ok()?;
         let permit = DiskPermit(Arc::clone(&self.0));
-        (is_watched.swap(true, Ordering::SeqCst) || watchdog.send(()).is_ok()).then_some(permit)
+        let was_watched = is_watched.swap(true, Ordering::SeqCst);
+        if !was_watched {
+            watchdog.send(()).ok()?;
+        }
+        Some(permit)
     }
 }
 
@@ -93,7 +103,11 @@ fn watch(tasks: &TaskSet, steps: &AtomicU64, is_watched: &AtomicBool) {
         }
         is_watched.store(false, Ordering::SeqCst);
         // A permit from just before the store has sent no wakeup.
-        if steps.load(Ordering::SeqCst) == before || is_watched.swap(true, Ordering::SeqCst) {
+        if steps.load(Ordering::SeqCst) == before {
+            return;
+        }
+        let has_wakeup = is_watched.swap(true, Ordering::SeqCst);
+        if has_wakeup {
             return;
         }
     }
@@ -150,7 +164,8 @@ mod tests {
     fn timers_of_the_set_go_on_while_a_worker_waits_for_the_disk() {
         let (_runtime, tasks, permits) = start(2);
         for is_spawned in [true, false] {
-            let ((beat, beats), (done, result)) = (mpsc::channel(), mpsc::channel());
+            let (beat, beats) = mpsc::channel();
+            let (done, result) = mpsc::channel();
             let job = move || done.send(beats.recv_timeout(Duration::from_secs(20))).unwrap();
             let permits = permits.clone();
             tasks.spawn(Box::pin(async move {

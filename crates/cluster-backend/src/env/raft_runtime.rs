@@ -45,7 +45,11 @@ impl AsyncRuntime for RaftRuntime {
             None => drop(super::real::spawn(task)),
         }
         Box::pin(async {
-            result.await.map_err(|_| JoinError { is_panic: false })?.map_err(|_| JoinError { is_panic: true })
+            match result.await {
+                Ok(Ok(output)) => Ok(output),
+                Ok(Err(_panic)) => Err(JoinError { is_panic: true }),
+                Err(_dropped) => Err(JoinError { is_panic: false }),
+            }
         })
     }
 

@@ -45,7 +45,7 @@ struct Inner {
 
 #[derive(Default)]
 struct State {
-    /// `None` while a thread polls them, and after the end.
+    /// `None` while a thread polls the tasks, and after the end.
     tasks: Option<FuturesUnordered<Task>>,
     new: Vec<Task>,
     /// The work that the next idle turn does; see [`TaskSet::when_idle`].
@@ -96,7 +96,7 @@ impl TaskSet {
 
     /// Runs `work` with this set as the current one.
     pub(crate) fn enter<T>(&self, work: impl FnOnce() -> T) -> T {
-        let _entered = Entered(self, CURRENT.replace(Some(self.clone())));
+        let _entered = EnterGuard { set: self, previous: CURRENT.replace(Some(self.clone())) };
         work()
     }
 
@@ -120,6 +120,7 @@ impl TaskSet {
         self.0.runtime.spawn(unconstrained(async move { set.enter(|| set.turn(job)) }));
     }
 
+    /// Polls the tasks until all of them wait, and runs a job between two passes if there is one.
     fn turn(&self, mut job: Option<Box<dyn FnOnce() + Send>>) {
         self.state().is_scheduled = false;
         let waker = Waker::from(Arc::clone(&self.0));
@@ -189,12 +190,15 @@ impl hyper::rt::Executor<Task> for TaskSet {
 }
 
 /// Restores the earlier set of the thread, and passes on the wakeups that the thread has not handled.
-struct Entered<'s>(&'s TaskSet, Option<TaskSet>);
+struct EnterGuard<'s> {
+    set: &'s TaskSet,
+    previous: Option<TaskSet>,
+}
 
-impl Drop for Entered<'_> {
+impl Drop for EnterGuard<'_> {
     fn drop(&mut self) {
-        CURRENT.set(self.1.take());
-        self.0.schedule(self.0.state());
+        CURRENT.set(self.previous.take());
+        self.set.schedule(self.set.state());
     }
 }
 

@@ -20,7 +20,7 @@ impl Health {
         let is_low = self.node.group().is_ok_and(|group| group.space().is_low());
         let own_problem =
             is_low.then(|| FULL_DISK.to_owned()).or(state.own_stall.as_ref().map(Stall::to_string));
-        let cause = |id| own_problem.clone().filter(|_| id == me);
+        let cause = |id| if id == me { own_problem.clone() } else { None };
         let known = state.members.iter().filter(|member| state.is_leader() || member.info.id == me);
         let health = known.map(|member| wire::MemberHealth {
             id: member.info.id,
@@ -35,7 +35,7 @@ impl Health {
     }
 }
 
-/// Combines the leader's report on each member with the member's own. `answers` has the order of the members.
+/// Combines the leader's report on each member with the member's own report. `answers` has the order of the members.
 pub(crate) fn combine_health(
     state: &State,
     answers: &[Option<wire::StatusResponse>],

@@ -31,8 +31,13 @@ pub(crate) struct Health {
 
 impl Health {
     pub(crate) fn new(node: Arc<NodeState>) -> Self {
-        let (differences, elections, leader_changes, snapshots) = Default::default();
-        Self { node, differences, elections, leader_changes, snapshots }
+        Self {
+            node,
+            differences: Differences::default(),
+            elections: AtomicU64::new(0),
+            leader_changes: AtomicU64::new(0),
+            snapshots: AtomicU64::new(0),
+        }
     }
 
     /// The present status of the node, including its view of the cluster.
@@ -81,20 +86,20 @@ impl Health {
             return Some(self.status());
         }
         let channel = self.node.channel(&group.addresses().now(info.id, &info.address)).ok()?;
-        let status = env::timeout(STATUS_MAX, peers::cluster_client(channel).status(wire::StatusRequest {}))
-            .await
-            .ok()?
-            .ok()?
-            .into_inner();
+        let mut client = peers::cluster_client(channel);
+        let answer = env::timeout(STATUS_MAX, client.status(wire::StatusRequest {})).await;
+        let Ok(Ok(answer)) = answer else { return None };
+        let status = answer.into_inner();
         status.node.as_ref().is_some_and(|node| node.store_id == info.store_id).then_some(status)
     }
 
     /// The present members. Asks each of the others for its status.
     pub(crate) async fn members(&self) -> Result<wire::MembersResponse> {
-        Ok(self.members_and_answers().await?.0)
+        let (members, _) = self.members_and_answers().await?;
+        Ok(members)
     }
 
-    /// The same, with the status of each member in the same order.
+    /// The present members, and the status of each in the same order. Asks each of the other members for its status.
     pub(crate) async fn members_and_answers(&self) -> Result<Members> {
         let group = self.node.group()?;
         let state = group.state();

@@ -34,10 +34,8 @@ impl Health {
             .or_else(|| group.space().refuses_puts())
             .or_else(|| self.why_no_commits(state))
             .or_else(|| {
-                self.node
-                    .host
-                    .certificate_fault()
-                    .map(|why| format!("clients refuse the certificate of the leader: {why}"))
+                let why = self.node.host.certificate_fault()?;
+                Some(format!("clients refuse the certificate of the leader: {why}"))
             })
             .or_else(|| group.view().store().size_status()?.why_full.map(String::from))
     }
@@ -88,7 +86,8 @@ pub(crate) fn stall(state: &State, silent_max: Duration) -> Option<String> {
     let behind = responsive.into_iter().filter(|member| is_behind(state, member, silent_max));
     let behind: Vec<String> =
         behind.map(|member| described(member, &problem(member).unwrap_or_default())).collect();
-    let (all, able) = (voters().count(), voters().count() - silent.len() - behind.len());
+    let all = voters().count();
+    let able = voters().count() - silent.len() - behind.len();
     if able <= all / 2 && !behind.is_empty() {
         return Some(too_few(able, all, no_answer(&silent).into_iter().chain(behind)));
     }
@@ -108,11 +107,16 @@ pub(crate) fn writability_of(state: &State, answers: &[Option<wire::StatusRespon
     let voters = members().filter(|(member, _)| member.is_voter).count();
     let silent = members().filter(|(member, answer)| member.is_voter && answer.is_none());
     let silent: Vec<&MemberState> = silent.map(|(member, _)| member).collect();
-    let (answering, needed) = (voters - silent.len(), voters / 2 + 1);
-    let (mut able, mut problems) = (answering, Vec::new());
+    let answering = voters - silent.len();
+    let needed = voters / 2 + 1;
+    // The voters that answer and are not behind.
+    let mut able = answering;
+    let mut problems = Vec::new();
     for ((member, answer), health) in members().zip(combine_health(state, answers)) {
         if answer.is_some() && (health.is_behind || !health.problem.is_empty()) {
-            able -= usize::from(member.is_voter && health.is_behind);
+            if member.is_voter && health.is_behind {
+                able -= 1;
+            }
             problems.push(described(member, &health.problem));
         }
     }
@@ -124,24 +128,8 @@ pub(crate) fn writability_of(state: &State, answers: &[Option<wire::StatusRespon
             causes.join("; ")
         ));
     }
-    let leader = members().find(|(member, _)| state.leader == Some(member.info.id));
-    let leaderless = |text: String| refuses([vec![text], problems].concat().join("; "));
-    match leader {
-        None => {
-            return leaderless(
-                "the cluster has no leader at the moment; its voters are electing one".to_owned(),
-            );
-        }
-        Some((member, None)) => {
-            let name = named(member);
-            return leaderless(format!(
-                "the last leader, {name}, does not answer; the others are electing a new one"
-            ));
-        }
-        Some((_, Some(answer))) if !answer.puts_refused.is_empty() => {
-            return refuses(answer.puts_refused.clone());
-        }
-        Some(_) => {}
+    if let Some(why_not) = leader_problem(state, answers, problems) {
+        return refuses(why_not);
     }
     match able.checked_sub(needed) {
         None => return refuses(too_few(able, voters, causes)),
@@ -152,8 +140,28 @@ pub(crate) fn writability_of(state: &State, answers: &[Option<wire::StatusRespon
     wire::Writability { is_writable: true, warning: causes.join("; "), ..Default::default() }
 }
 
+/// Why no leader accepts writes, if that is so. The `problems` of the members help to explain a missing leader.
+fn leader_problem(
+    state: &State,
+    answers: &[Option<wire::StatusResponse>],
+    problems: Vec<String>,
+) -> Option<String> {
+    let leader = state.members.iter().zip(answers).find(|(member, _)| state.leader == Some(member.info.id));
+    let why_leaderless = match leader {
+        None => "the cluster has no leader at the moment; its voters are electing one".to_owned(),
+        Some((member, None)) => {
+            let name = named(member);
+            format!("the last leader, {name}, does not answer; the others are electing a new one")
+        }
+        Some((_, Some(answer))) if answer.puts_refused.is_empty() => return None,
+        Some((_, Some(answer))) => return Some(answer.puts_refused.clone()),
+    };
+    Some([vec![why_leaderless], problems].concat().join("; "))
+}
+
 fn too_few(able: usize, voters: usize, causes: impl IntoIterator<Item = String>) -> String {
-    let (needed, causes) = (voters / 2 + 1, Vec::from_iter(causes).join("; "));
+    let needed = voters / 2 + 1;
+    let causes = Vec::from_iter(causes).join("; ");
     format!("{able} of {voters} voters can store a write, and {needed} are needed; {causes}")
 }
 

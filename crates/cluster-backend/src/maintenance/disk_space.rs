@@ -83,6 +83,17 @@ fn is_due(last: Option<Instant>, every: Duration) -> bool {
     last.is_none_or(|last| env::now() - last >= every)
 }
 
+/// The last entry that the node may purge to free space. Entries that a responsive member lacks stay, within the usual
+/// limits of the log.
+fn last_purgeable(group: &Group, state: &State, silent_max: Duration) -> Option<u64> {
+    let snapshot = state.snapshot?;
+    let responsive = state.members.iter().filter(|member| member.is_responsive(silent_max));
+    let slowest_matched = responsive.map(|member| member.matched.unwrap_or(0)).min();
+    let through = slowest_matched.map_or(snapshot, |matched| matched.min(snapshot));
+    // The log beyond the usual limits may have stayed for a member that catches up.
+    Some(through).max(group.usual_cut(snapshot))
+}
+
 impl SpaceManager {
     /// Records whether a majority of the voters has space for puts. This node counts as having space, because
     /// it checks its own disk separately.
@@ -102,9 +113,11 @@ impl SpaceManager {
 
     /// Reports once that the disk is almost full, and once that it has space again.
     fn report(&mut self, group: &Group) {
-        let (space, was_low) = (group.space(), self.was_low);
+        let space = group.space();
+        let was_low = self.was_low;
         self.was_low = space.is_low();
-        let (events, free_mib) = (&self.membership.node.host.telemetry.events, space.free_bytes() >> 20);
+        let events = &self.membership.node.host.telemetry.events;
+        let free_mib = space.free_bytes() >> 20;
         match (was_low, self.was_low) {
             (false, true) => events.warn(format!(
                 "the disk is nearly full: puts are refused, reads and deletes continue; {free_mib} MiB are free"
@@ -155,13 +168,7 @@ impl SpaceManager {
             self.reclaimed_bytes = reclaimed_bytes;
         }
         let state = group.state();
-        let silent_max = self.membership.node.timing.silent_max();
-        let lacking = state.members.iter().filter(|member| member.is_responsive(silent_max));
-        let slowest_matched = lacking.map(|member| member.matched.unwrap_or(0)).min();
-        let through =
-            state.snapshot.map(|snapshot| slowest_matched.map_or(snapshot, |matched| matched.min(snapshot)));
-        // The log beyond the usual limits may have stayed for a member that catches up.
-        let through = through.max(state.snapshot.and_then(|snapshot| group.usual_cut(snapshot)));
+        let through = last_purgeable(group, &state, self.membership.node.timing.silent_max());
         let Some(through) = through.filter(|through| state.purged < Some(*through)) else {
             return Ok(is_stale);
         };
@@ -170,7 +177,7 @@ impl SpaceManager {
         Ok(true)
     }
 
-    /// Takes a snapshot, also on a disk without a free block. Compaction may have taken the last ones, and its
+    /// Takes a snapshot, also on a disk without a free block. Compaction may have taken the last blocks, and its
     /// inputs stay until the older snapshot goes.
     async fn snapshot(&mut self, group: &Group) -> Result<()> {
         match group.force_snapshot().await {
@@ -181,9 +188,11 @@ impl SpaceManager {
         // started on a full disk has no ballast, so the store lends some of its reserve too.
         let store = group.view().store();
         let membership = Arc::clone(&self.membership);
-        let make_space = move || {
+        let make_space = move || -> pentad_engine::Result<_> {
             store.seal_segment()?;
-            store.lend_reserve().inspect(|_| membership.node.directory.release_ballast())
+            let loan = store.lend_reserve()?;
+            membership.node.directory.release_ballast();
+            Ok(loan)
         };
         let sealed = env::spawn_blocking(make_space).await;
         let loan = sealed.map_err(|_| Error::new(ErrorKind::Stopped, "the node is shutting down"))??;

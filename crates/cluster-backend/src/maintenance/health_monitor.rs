@@ -24,11 +24,11 @@ use crate::raft::{Group, Stall, State};
 /// The pause between two checks.
 const ROUND: Duration = Duration::from_millis(200);
 /// An append to the log that takes longer than this counts as slow.
-const SLOW: Duration = Duration::from_secs(1);
+const SLOW_APPEND_MIN: Duration = Duration::from_secs(1);
 /// How long appends must be fast before the disk no longer counts as slow.
-const FAST_AGAIN: Duration = Duration::from_secs(30);
+const RECOVERY_TIME: Duration = Duration::from_secs(30);
 /// How long the cluster may lack a leader before that is reported; an election takes less.
-const LEADERLESS: Duration = Duration::from_secs(5);
+const LEADERLESS_MAX: Duration = Duration::from_secs(5);
 
 /// Events to report.
 type Reports = Vec<(Severity, String)>;
@@ -55,7 +55,7 @@ struct Observation {
 struct MemberObservation {
     address: String,
     is_voter: bool,
-    /// `None` if this node does not know.
+    /// Whether the member answers the leader; `None` if this node does not know.
     answers: Option<bool>,
     /// How often the member has lost acknowledged entries, and whether it still lacks them.
     log_losses: u64,
@@ -109,56 +109,14 @@ impl Monitor {
         let silent_max = health.node.timing.silent_max();
         let led_for = since(&mut self.led_since, state.is_leader());
         let me = health.node.me.now().node_id;
-        for member in state.members.iter().filter(|it| it.info.id != me && it.has_slow_disk()) {
-            self.others_slow_at.insert(member.info.id, env::now());
-        }
-        self.others_slow_at.retain(|_, at| env::now() - *at < FAST_AGAIN);
-        self.members_since.retain(|id, _| state.members.iter().any(|member| member.info.id == *id));
-        let members = state.members.iter().map(|member| {
-            // A member has time to answer after it has joined, and after this node has begun to lead.
-            let member_since = *self.members_since.entry(member.info.id).or_insert_with(env::now);
-            let member_for = env::now() - member_since;
-            let asked_for = led_for.map(|led_for| led_for.min(member_for));
-            let is_known = asked_for.is_some_and(|time| time > silent_max) && member.info.id != me;
-            let answers = match member.is_responsive(silent_max) {
-                true => Some(true),
-                false => is_known.then_some(false),
-            };
-            let (id, replication) = (member.info.id, &member.replication);
-            let was_lagging =
-                self.last.as_ref().and_then(|last| last.members.get(&id)).is_some_and(|was| was.is_lagging);
-            let current = MemberObservation {
-                address: member.info.address.clone(),
-                is_voter: member.is_voter,
-                answers,
-                log_losses: replication.log_losses,
-                is_set_back: replication.is_set_back,
-                refusal: replication.snapshot_refusal.as_ref().map(|refusal| refusal.why.clone()),
-                is_slow: self.others_slow_at.contains_key(&id),
-                is_outrun: replication.catch_up.is_some_and(|catch_up| catch_up.is_outrun),
-                // Two thresholds, so that a lag near the limit is reported once.
-                is_lagging: match was_lagging {
-                    true => replication.lag > LAG_MAX / 2,
-                    false => replication.lag > LAG_MAX && answers != Some(false),
-                },
-            };
-            (id, current)
-        });
+        let members = self.observe_members(state, me, led_for, silent_max);
         let leaderless_for = since(&mut self.leaderless_since, state.leader.is_none());
-
-        let appends = health.node.appends.read();
-        let new_appends = appends.since(&self.appends);
-        if new_appends.longer_than(SLOW) > 0 {
-            self.slow_at = Some(env::now());
-        } else if new_appends.count() > 0 {
-            // Only a fast sync shows that the disk has recovered. A cluster without a leader makes none.
-            self.slow_at.take_if(|at| env::now() - *at >= FAST_AGAIN);
-        }
-        self.appends = appends;
+        self.observe_appends(health);
 
         let space = group.space();
         let scarce = (space.is_scarce() && !space.is_low()).then(|| {
-            let (free, kept) = (space.free_bytes() >> 20, space.kept_bytes() >> 20);
+            let free = space.free_bytes() >> 20;
+            let kept = space.kept_bytes() >> 20;
             format!("the disk is filling up: {free} MiB are free, and puts are refused below {kept} MiB")
         });
         let is_cut_off = state.is_leader()
@@ -168,14 +126,77 @@ impl Monitor {
             me,
             term: state.term,
             leader: state.leader,
-            members: members.collect(),
-            is_leaderless: leaderless_for.is_some_and(|time| time > LEADERLESS),
+            members,
+            is_leaderless: leaderless_for.is_some_and(|time| time > LEADERLESS_MAX),
             is_cut_off,
             stall: if state.is_leader() && !is_cut_off { stall(state, silent_max) } else { None },
             own_stall: state.own_stall,
             is_slow: self.slow_at.is_some(),
             scarce,
         }
+    }
+
+    /// Observes each member. `led_for` is the time for which this node, `me`, has been the leader.
+    fn observe_members(
+        &mut self,
+        state: &State,
+        me: u32,
+        led_for: Option<Duration>,
+        silent_max: Duration,
+    ) -> BTreeMap<u32, MemberObservation> {
+        for member in &state.members {
+            if member.info.id != me && member.has_slow_disk() {
+                self.others_slow_at.insert(member.info.id, env::now());
+            }
+        }
+        self.others_slow_at.retain(|_, at| env::now() - *at < RECOVERY_TIME);
+        self.members_since.retain(|id, _| state.members.iter().any(|member| member.info.id == *id));
+
+        let mut observations = BTreeMap::new();
+        for member in &state.members {
+            let id = member.info.id;
+            let replication = &member.replication;
+            // A member has time to answer after it has joined, and after this node has begun to lead.
+            let member_since = *self.members_since.entry(id).or_insert_with(env::now);
+            let member_for = env::now() - member_since;
+            let asked_for = led_for.map(|led_for| led_for.min(member_for));
+            let is_overdue = asked_for.is_some_and(|time| time > silent_max) && id != me;
+            let answers =
+                if member.is_responsive(silent_max) { Some(true) } else { is_overdue.then_some(false) };
+            let previous = self.last.as_ref().and_then(|last| last.members.get(&id));
+            // Two thresholds, so that a lag near the limit is reported once.
+            let is_lagging = if previous.is_some_and(|previous| previous.is_lagging) {
+                replication.lag > LAG_MAX / 2
+            } else {
+                replication.lag > LAG_MAX && answers != Some(false)
+            };
+            let observation = MemberObservation {
+                address: member.info.address.clone(),
+                is_voter: member.is_voter,
+                answers,
+                log_losses: replication.log_losses,
+                is_set_back: replication.is_set_back,
+                refusal: replication.snapshot_refusal.as_ref().map(|refusal| refusal.why.clone()),
+                is_slow: self.others_slow_at.contains_key(&id),
+                is_outrun: replication.catch_up.is_some_and(|catch_up| catch_up.is_outrun),
+                is_lagging,
+            };
+            observations.insert(id, observation);
+        }
+        observations
+    }
+
+    /// Decides from the appends since the last round whether the disk of this node is slow.
+    fn observe_appends(&mut self, health: &Health) {
+        let appends = health.node.appends.read();
+        let new_appends = appends.since(&self.appends);
+        if new_appends.longer_than(SLOW_APPEND_MIN) > 0 {
+            self.slow_at = Some(env::now());
+        } else if new_appends.count() > 0 {
+            // Only a fast sync shows that the disk has recovered. A cluster without a leader makes none.
+            self.slow_at.take_if(|at| env::now() - *at >= RECOVERY_TIME);
+        }
+        self.appends = appends;
     }
 
     /// Updates the counters for the metrics.
@@ -206,11 +227,12 @@ fn since(begun: &mut Option<Instant>, holds: bool) -> Option<Duration> {
 
 /// The events that lead from one observed state to the next.
 fn differences(before: Option<&Observation>, now: &Observation) -> Reports {
-    let (nothing, is_first) = (Observation::default(), before.is_none());
+    let nothing = Observation::default();
+    let is_first = before.is_none();
     let before = before.unwrap_or(&nothing);
     let mut reports = Reports::new();
-    leader(before, now, &mut reports);
-    members(before, now, is_first, &mut reports);
+    report_leader(before, now, &mut reports);
+    report_members(before, now, is_first, &mut reports);
     let mut report = |severity, text: &str| reports.push((severity, text.to_owned()));
     match (before.is_cut_off, now.is_cut_off) {
         (false, true) => report(
@@ -248,7 +270,7 @@ fn differences(before: Option<&Observation>, now: &Observation) -> Reports {
     reports
 }
 
-fn leader(before: &Observation, now: &Observation, reports: &mut Reports) {
+fn report_leader(before: &Observation, now: &Observation, reports: &mut Reports) {
     if now.is_leaderless && !before.is_leaderless {
         let cause = if now.is_slow || now.own_stall.is_some() {
             "have saved their votes, and the disk of this node is slow"
@@ -279,7 +301,8 @@ fn leader(before: &Observation, now: &Observation, reports: &mut Reports) {
     }
 }
 
-fn members(before: &Observation, now: &Observation, is_first: bool, reports: &mut Reports) {
+/// Reports new, promoted, silent and removed members. The first observation reports no member as new.
+fn report_members(before: &Observation, now: &Observation, is_first: bool, reports: &mut Reports) {
     for (id, current) in &now.members {
         let name = named(now, *id);
         let was = before.members.get(id);
@@ -304,14 +327,20 @@ fn members(before: &Observation, now: &Observation, is_first: bool, reports: &mu
                 log_losses: if is_known { 0 } else { current.log_losses },
                 ..MemberObservation::default()
             };
-            replication(&name, was.filter(|_| is_known).unwrap_or(&unknown), current, reports);
+            let baseline = if is_known { was.unwrap_or(&unknown) } else { &unknown };
+            report_replication(&name, baseline, current, reports);
         }
     }
     let gone = before.members.keys().filter(|id| !now.members.contains_key(id) && !now.members.is_empty());
     reports.extend(gone.map(|id| (Severity::Info, format!("{} is no longer a member", named(before, *id)))));
 }
 
-fn replication(name: &str, was: &MemberObservation, current: &MemberObservation, reports: &mut Reports) {
+fn report_replication(
+    name: &str,
+    was: &MemberObservation,
+    current: &MemberObservation,
+    reports: &mut Reports,
+) {
     let is_loss = current.log_losses > was.log_losses || (current.is_set_back && !was.is_set_back);
     if is_loss {
         let text = format!(

@@ -70,7 +70,9 @@ pub(super) async fn release_deleted_files(node: Arc<NodeState>) {
             Ok(bytes) if bytes > gain_min => group.force_snapshot().await,
             checked => checked.map(drop),
         };
-        if let Some(error) = released.err().filter(|_| !node.host.is_closing()) {
+        if let Err(error) = released
+            && !node.host.is_closing()
+        {
             tracing::warn!(%error, "cannot release the deleted files of the snapshot; retrying");
         }
     }

@@ -31,7 +31,7 @@ use crate::requests::propose;
 use crate::state::NodeState;
 
 /// The pause between two checks for expired keys. Keys expire at most about this late.
-const CLOCK: Duration = Duration::from_millis(100);
+const CLOCK_INTERVAL: Duration = Duration::from_millis(100);
 /// The pause between two rounds of the other tasks.
 const ROUND: Duration = Duration::from_millis(200);
 /// How long an upload may have no step, and the pause between two checks for that.
@@ -51,7 +51,7 @@ pub(crate) fn start(membership: &Arc<Membership>, health: &Arc<Health>) {
 
 /// Proposes a clock entry if a deadline has passed since the last applied time.
 async fn clock(node: Arc<NodeState>) {
-    let mut ticks = env::interval(CLOCK);
+    let mut ticks = env::interval(CLOCK_INTERVAL);
     loop {
         ticks.tick().await;
         let Ok(group) = node.group() else { continue };
@@ -78,19 +78,19 @@ async fn clock(node: Arc<NodeState>) {
 async fn record_level(group: &Group, state: &State) -> Result<()> {
     let Some(known) = group.level_to_record(state)? else { return Ok(()) };
     let kind = Some(command::Kind::Clock(wire::Nothing {}));
-    group
-        .propose(wire::Command { time_ns: group.time_now(), request: None, kind, known_level: Some(known) })
-        .await
-        .map(drop)
+    let command = wire::Command { time_ns: group.time_now(), request: None, kind, known_level: Some(known) };
+    group.propose(command).await?;
+    Ok(())
 }
 
 async fn uploads(node: Arc<NodeState>) {
     loop {
         env::sleep(UPLOAD_CHECK).await;
-        if let Ok(group) = node.group()
-            && group.is_leader()
-            && let Err(error) = discard_idle_uploads(&group).await
-        {
+        let Ok(group) = node.group() else { continue };
+        if !group.is_leader() {
+            continue;
+        }
+        if let Err(error) = discard_idle_uploads(&group).await {
             tracing::warn!(%error, "cannot discard an abandoned upload; retrying");
         }
     }
@@ -120,31 +120,11 @@ async fn rounds(membership: Arc<Membership>) {
         if let Some(why) = &state.stopped
             && !node.host.is_closing()
         {
-            node.host.fail(
-                Error::new(
-                    ErrorKind::Stopped,
-                    format!("the node no longer takes part in its cluster: {why}"),
-                )
-                .into(),
-            );
+            let text = format!("the node no longer takes part in its cluster: {why}");
+            node.host.fail(Error::new(ErrorKind::Stopped, text).into());
             continue;
         }
-        let me = node.me.now();
-        if !node.me.is_member()
-            && state.member(me.node_id).is_some()
-            && let Err(error) = membership.become_member().await
-        {
-            node.host.fail(error.into());
-        }
-        let is_removed = match planted(Bug::OlderMembersMeanRemoval) {
-            true => !state.members.is_empty() && state.member(me.node_id).is_none(),
-            false => group.view().has_removed(me.node_id),
-        };
-        if me.stage == Stage::Member && is_removed {
-            node.me.membership_status().note_removed(me.node_id);
-        } else if state.is_leader() && state.confirmed.is_some_and(|ago| ago < node.timing.lease()) {
-            group.revoke_false_removal();
-        }
+        settle_own_membership(&membership, &group, &state).await;
         let is_saving = saving.as_ref().is_some_and(|saving| !saving.is_finished());
         if !is_saving && wants_snapshot(&node, &group, &state) && asked_at != state.applied {
             asked_at = state.applied;
@@ -160,11 +140,34 @@ async fn rounds(membership: Arc<Membership>) {
     }
 }
 
+/// Records that this node has become a member, or was removed, or is still a member after a false report.
+async fn settle_own_membership(membership: &Membership, group: &Group, state: &State) {
+    let node = &membership.node;
+    let me = node.me.now();
+    if !node.me.is_member() && state.member(me.node_id).is_some() {
+        let recorded = membership.become_member().await;
+        if let Err(error) = recorded {
+            node.host.fail(error.into());
+        }
+    }
+    let is_removed = match planted(Bug::OlderMembersMeanRemoval) {
+        true => !state.members.is_empty() && state.member(me.node_id).is_none(),
+        false => group.view().has_removed(me.node_id),
+    };
+    if me.stage == Stage::Member && is_removed {
+        node.me.membership_status().note_removed(me.node_id);
+    } else if state.is_leader() && state.confirmed.is_some_and(|ago| ago < node.timing.lease()) {
+        group.revoke_false_removal();
+    }
+}
+
 /// Proposes the first bundle of the cluster when it is due. No older node can join meanwhile.
 fn settle_bundles(membership: &Membership, group: &Group) -> Result<()> {
     let changing = Arc::clone(&membership.changing).try_lock_owned();
-    if let (true, Ok(changing)) = (group.review_bundles()?, changing) {
-        let (group, limit) = (group.clone(), membership.node.timing.silent_max());
+    let is_due = group.review_bundles()?;
+    if is_due && let Ok(changing) = changing {
+        let group = group.clone();
+        let limit = membership.node.timing.silent_max();
         env::spawn(async move {
             match env::timeout(limit, group.propose(bundle(Vec::new()))).await {
                 Ok(Ok(_)) => tracing::info!("writes share entries from now on; older versions cannot join"),
@@ -194,7 +197,8 @@ fn settle_members(membership: &Membership, group: &Group) {
         });
         return;
     }
-    let (me, silent_max) = (membership.node.me.now().node_id, membership.node.timing.silent_max());
+    let me = membership.node.me.now().node_id;
+    let silent_max = membership.node.timing.silent_max();
     let ready = |member: &&MemberState| {
         !member.is_voter
             && member.info.becomes_voter

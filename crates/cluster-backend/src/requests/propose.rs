@@ -22,21 +22,21 @@ const SPACE_WAIT_MAX: Duration = Duration::from_secs(7);
 /// the entries, and it passes the parts of a staged write on as plain bytes.
 pub(super) const ENTRY_ITEMS_MAX: usize = 16_384;
 /// The level of staged writes.
-const STAGING: u32 = 1;
+const STAGING_LEVEL: u32 = 1;
 /// The level of writes that merge hashes.
-const MERGING: u32 = 3;
+const MERGING_LEVEL: u32 = 3;
 
 /// Proposes a change on this node.
 pub(crate) async fn propose(group: &Group, change: Box<Change>) -> Result<reply::Kind> {
     let Change { kind, request, turn, deadline, .. } = *change;
     let command::Kind::Write(write) = kind else { return append(group, kind, request).await };
     // Others wait for the write of a turn, so it passes the backlog.
-    let _admitted = match deadline.filter(|_| turn.is_none()) {
-        Some(deadline) => {
+    let _admitted = match deadline {
+        Some(deadline) if turn.is_none() => {
             let patience = async { env::sleep((deadline - env::now()) / 2).await };
             Some(group.admission.admit(&write, request.as_ref(), patience).await?)
         }
-        None => None,
+        _ => None,
     };
     if should_stage(group, &write)? {
         return Box::pin(append_staged(group, write, request)).await;
@@ -49,7 +49,7 @@ fn should_stage(group: &Group, write: &wire::Write) -> Result<bool> {
         return Ok(false);
     }
     // The parts need disk space, which a write of deletes may be about to free.
-    Ok(group.space().has_plenty_for(write.encoded_len() as u64) && group.all_know(STAGING)?)
+    Ok(group.space().has_plenty_for(write.encoded_len() as u64) && group.all_know(STAGING_LEVEL)?)
 }
 
 /// Appends the parts of `write`, and then the entry that commits them.
@@ -72,7 +72,8 @@ async fn append_staged(
     };
     // A refused, repeated or cancelled write leaves its parts behind. If their discard fails too, they expire.
     let (mut ended, _running) = oneshot::channel::<()>();
-    let (owner, discard) = (group.clone(), step(0, Step::Discard(wire::Nothing {})));
+    let owner = group.clone();
+    let discard = step(0, Step::Discard(wire::Nothing {}));
     env::spawn(async move {
         ended.closed().await;
         drop(append(&owner, discard, None).await);
@@ -81,14 +82,15 @@ async fn append_staged(
     for part in write.into_parts() {
         let offset = length;
         length += part.len() as u64;
-        append(group, step(offset, Step::Part(part)), None).await.map_err(|error| of_part(&error))?;
+        append(group, step(offset, Step::Part(part)), None).await.map_err(|error| part_error(&error))?;
     }
     let staged = wire::Staged { upload, length, keep: false };
     append(group, alone(operation::Kind::StagedWrite(staged)), request).await
 }
 
-/// The error of a part says nothing about earlier attempts, so it must not look like a refusal of the write itself.
-fn of_part(error: &Error) -> Error {
+/// The error for a write whose part has failed. That failure says nothing about earlier attempts, so the error
+/// must not look like a refusal of the write itself.
+fn part_error(error: &Error) -> Error {
     let kind = match error.kind() {
         ErrorKind::InvalidInput | ErrorKind::LimitExceeded => ErrorKind::Unavailable,
         kind => kind,
@@ -120,7 +122,7 @@ async fn append(
         convert_deadlines(write, &store);
         fix_times(write, time_ns);
         // Beside an older member the write keeps its older meaning, so that an upgrade refuses no call.
-        write.merges_hashes = write.merges_hashes && group.all_know(MERGING)?;
+        write.merges_hashes = write.merges_hashes && group.all_know(MERGING_LEVEL)?;
         if write.merges_hashes {
             kind = command::Kind::MergingWrite(std::mem::take(write));
         } else if level > 0 {
@@ -131,6 +133,12 @@ async fn append(
     }
     let result =
         group.propose(wire::Command { time_ns, request, kind: Some(kind), known_level: None }).await?;
+    reply_of(group, result)
+}
+
+/// The reply to a command that was applied with `result`.
+#[inline]
+fn reply_of(group: &Group, result: Option<command_result::Result>) -> Result<reply::Kind> {
     match result {
         Some(command_result::Result::Write(mut write)) => {
             // A lagging replica may still have the key that a delete found absent, so the writer needs a position.

@@ -33,7 +33,7 @@ pub(crate) struct SizeAdmission {
     budget: Mutex<Budget>,
     /// The bytes of the admitted writes without a result.
     unapplied_bytes: AtomicU64,
-    /// Their part in the protected namespaces, if the store evicts.
+    /// The part of `unapplied_bytes` that is in the protected namespaces, if the store evicts.
     unapplied_protected_bytes: AtomicU64,
     /// Held by the write that measures the store or evicts.
     measuring: tokio::sync::Mutex<()>,
@@ -48,7 +48,7 @@ struct Budget {
 
 /// An admitted write. It counts until it is dropped.
 #[derive(Debug, Default)]
-pub(crate) struct Admitted<'a> {
+pub(crate) struct AdmittedWrite<'a> {
     _all: Option<Reservation<'a>>,
     _protected: Option<Reservation<'a>>,
 }
@@ -84,10 +84,10 @@ impl SizeAdmission {
         group: &Group,
         bound: SizeBound,
         write: &wire::Write,
-    ) -> Result<Admitted<'_>> {
+    ) -> Result<AdmittedWrite<'_>> {
         // Another node refuses the write because it does not lead.
         if !group.is_leader() {
-            return Ok(Admitted::default());
+            return Ok(AdmittedWrite::default());
         }
         let joined = match write.kinds().next() {
             Some(Kind::StagedWrite(staged)) => {
@@ -100,7 +100,7 @@ impl SizeAdmission {
         let protected =
             if bound.evicts() { self.reserve_protected(group, bound, write).await? } else { None };
         let all = self.reserve(group, bound, write).await?;
-        Ok(Admitted { _all: Some(all), _protected: protected })
+        Ok(AdmittedWrite { _all: Some(all), _protected: protected })
     }
 
     /// Keeps the entries that are never evicted within their share of the bound.
@@ -139,17 +139,19 @@ impl SizeAdmission {
         added.saturating_add(group.view().store().protected_bytes()) <= limit
     }
 
+    /// Reserves the bytes that `write` adds. They come from the budget if it is large enough. Otherwise this call
+    /// measures the store, evicts until the write fits, and sets a new budget.
     async fn reserve(&self, group: &Group, bound: SizeBound, write: &wire::Write) -> Result<Reservation<'_>> {
         let added = bytes_of(changes(write));
         if added == 0 {
-            return Ok(self.count(0));
+            return Ok(self.reserve_unapplied(0));
         }
         let term = group.term();
-        if let Some(admitted) = self.take(term, added) {
+        if let Some(admitted) = self.take_from_budget(term, added) {
             return Ok(admitted);
         }
         let _measuring = self.measuring.lock().await;
-        if let Some(admitted) = self.take(term, added) {
+        if let Some(admitted) = self.take_from_budget(term, added) {
             return Ok(admitted);
         }
         self.budget().free_bytes = 0;
@@ -158,9 +160,10 @@ impl SizeAdmission {
             let unapplied = self.unapplied_bytes.load(Ordering::Acquire);
             let size = read(group, Store::size_bytes).await?;
             let free = bound.bytes().saturating_sub(size + unapplied);
+            // The cheap estimate ignores the entries that the write replaces, so only a tight store looks them up.
             let added = if added <= free { added } else { growth_of(changes(write), &group.view().store())? };
             if added <= free {
-                let admitted = self.count(added);
+                let admitted = self.reserve_unapplied(added);
                 *self.budget() = Budget { term, free_bytes: (free - added).min(bound.step_bytes()) };
                 return Ok(admitted);
             }
@@ -180,17 +183,13 @@ impl SizeAdmission {
             let entries = read(group, move |store| store.oldest_entries(wanted)).await?;
             if entries.is_empty() {
                 // The unapplied writes fill the store, and the next eviction takes them.
-                return if size + added <= bound.bytes() { Ok(self.count(added)) } else { Err(refusal()) };
+                return if size + added <= bound.bytes() {
+                    Ok(self.reserve_unapplied(added))
+                } else {
+                    Err(refusal())
+                };
             }
-            match propose(group, command::Kind::Write(eviction_of(&entries)).into()).await {
-                // The outcome of the eviction says nothing about the write.
-                Err(error) if error.kind() != ErrorKind::KeyNotFound => {
-                    return Err(Error::new(error.kind(), format!("cannot evict: {error}")));
-                }
-                Ok(reply::Kind::Write(result)) => group.view().store().note_eviction(result.deleted),
-                // The next round chooses again after a dropped namespace, as it does after a failed condition.
-                _ => {}
-            }
+            evict(group, &entries).await?;
         }
     }
 
@@ -198,15 +197,34 @@ impl SizeAdmission {
         self.budget.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn take(&self, term: u64, bytes: u64) -> Option<Reservation<'_>> {
+    /// Reserves `bytes` without a measurement; `None` if the budget is too small, or is that of another term.
+    fn take_from_budget(&self, term: u64, bytes: u64) -> Option<Reservation<'_>> {
         let mut budget = self.budget();
-        budget.free_bytes = budget.free_bytes.checked_sub(bytes).filter(|_| budget.term == term)?;
-        Some(self.count(bytes))
+        if budget.term != term {
+            return None;
+        }
+        budget.free_bytes = budget.free_bytes.checked_sub(bytes)?;
+        Some(self.reserve_unapplied(bytes))
     }
 
-    fn count(&self, bytes: u64) -> Reservation<'_> {
+    /// Counts `bytes` as admitted and not yet applied, until the result is dropped.
+    fn reserve_unapplied(&self, bytes: u64) -> Reservation<'_> {
         Reservation::new(&self.unapplied_bytes, bytes)
     }
+}
+
+/// Proposes the deletes of `entries`. Success does not mean that they are gone, so the caller measures again.
+async fn evict(group: &Group, entries: &[OldEntry]) -> Result<()> {
+    match propose(group, command::Kind::Write(eviction_of(entries)).into()).await {
+        // The outcome of the eviction says nothing about the write.
+        Err(error) if error.kind() != ErrorKind::KeyNotFound => {
+            return Err(Error::new(error.kind(), format!("cannot evict: {error}")));
+        }
+        Ok(reply::Kind::Write(result)) => group.view().store().note_eviction(result.deleted),
+        // The next round chooses again after a dropped namespace, as it does after a failed condition.
+        _ => {}
+    }
+    Ok(())
 }
 
 /// Runs a read that is long, or waits for the commits of the replica.
@@ -228,7 +246,7 @@ async fn read<T: Send + 'static, E: Into<Error> + Send + 'static>(
 }
 
 /// A leader notices a hung disk only by entries that wait, and the writes that wait here have none yet. So a slow read
-/// proposes an empty one, even if its caller has given up.
+/// proposes a clock entry, even if its caller has given up.
 async fn probe_if_slow(group: Group, ended: oneshot::Receiver<()>) {
     if env::timeout(PROBE_DELAY, ended).await.is_ok() || planted(Bug::MeasurementHidesStall) {
         return;
@@ -299,7 +317,9 @@ fn last_changes<'w>(changes: impl Iterator<Item = Change<'w>>) -> impl Iterator<
     let mut by_key = BTreeMap::new();
     for change in changes {
         match change.key {
-            Some(key) => _ = by_key.insert((change.namespace, key), change),
+            Some(key) => {
+                by_key.insert((change.namespace, key), change);
+            }
             None => keyless.push(change),
         }
     }
@@ -337,9 +357,8 @@ fn eviction_of(entries: &[OldEntry]) -> wire::Write {
                 write.operations.push(Kind::DeleteHashed(entry.key_hash).into());
                 continue;
             };
-            write
-                .conditions
-                .push(condition(key.clone(), condition::Expect::UnmodifiedSince(entry.sequence.0)));
+            let unmodified = condition::Expect::UnmodifiedSince(entry.sequence.0);
+            write.conditions.push(condition(key.clone(), unmodified));
             write.operations.push(Kind::Delete(wire::Delete { key }).into());
         }
     }

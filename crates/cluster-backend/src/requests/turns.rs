@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::TryFutureExt as _;
-use pentad_protocol::wire::complete::{Nothing, TurnRequest, TurnResponse, call, command, reply};
+use pentad_protocol::wire::complete::{LeaderHint, Nothing, TurnRequest, TurnResponse, call, command, reply};
 use pentad_server::backend::TIMEOUT_MAX;
 use pentad_server::writes::{Protection, Timers};
 use tokio::time::Instant;
@@ -40,7 +40,7 @@ impl Writes {
     /// Asks the leader for a turn, or releases one.
     pub(crate) async fn turn(&self, request: TurnRequest, deadline: Instant) -> Result<reply::Kind> {
         let group = self.node.group()?;
-        let Some(leader) = group.state().leader_hint().filter(|_| !group.is_leader()) else {
+        let Some(leader) = remote_leader(&group) else {
             return self.turn_as_leader(request, deadline).await;
         };
         let forwarded = pin!(self.forward(leader, call::Kind::Turn(request), deadline));
@@ -89,12 +89,9 @@ impl Writes {
             return Box::pin(in_term(group, term, self.propose_within_bound(group, change))).await;
         }
         if !ticket.is_ready() {
-            Box::pin(in_term(
-                group,
-                group.term(),
-                self.turns.wait(&ticket, change.can_wait, deadline).err_into(),
-            ))
-            .await?;
+            let term = group.term();
+            Box::pin(in_term(group, term, self.turns.wait(&ticket, change.can_wait, deadline).err_into()))
+                .await?;
         }
         self.propose_within_bound(group, change).await
     }
@@ -110,6 +107,12 @@ impl Writes {
         };
         propose(group, change).await
     }
+}
+
+/// The leader, if it is known and is another node.
+fn remote_leader(group: &Group) -> Option<LeaderHint> {
+    let leader = group.state().leader_hint()?;
+    if group.is_leader() { None } else { Some(leader) }
 }
 
 /// Polls `work` only while the term lasts.

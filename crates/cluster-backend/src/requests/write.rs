@@ -57,7 +57,7 @@ impl Writes {
         }
     }
 
-    /// The same for a call that another node has forwarded to this leader.
+    /// Executes a write, a prune or the request for a turn that another node has forwarded to this leader.
     pub(crate) async fn answer_as_leader(&self, kind: call::Kind, limit: Duration) -> Result<reply::Kind> {
         let deadline = env::now() + limit;
         if let call::Kind::Turn(request) = kind {
@@ -68,14 +68,14 @@ impl Writes {
         let proposed = async {
             let mut change = Box::new(Change::of(kind, deadline)?);
             // Only the writes of an older follower wait for locks here.
-            let spare = (!change.waits_for_locks).then(|| Spare::of(&change));
+            let copy = (!change.waits_for_locks).then(|| RetryCopy::of(&change));
             let mut seat = None;
             loop {
-                let (error, spare) = match (self.propose_in_order(&group, change, deadline).await, &spare) {
-                    (Err(error), Some(spare)) => (error, spare),
+                let (error, copy) = match (self.propose_in_order(&group, change, deadline).await, &copy) {
+                    (Err(error), Some(copy)) => (error, copy),
                     (result, _) => return result,
                 };
-                change = self.wait_for_lock(&error, spare, &mut seat, deadline).await.ok_or(error)?;
+                change = self.wait_for_lock(&error, copy, &mut seat, deadline).await.ok_or(error)?;
             }
         };
         let proposed = pin!(proposed);
@@ -92,7 +92,7 @@ impl Writes {
         if let Some(open) = &open {
             change.request = Some(open.id.clone());
         }
-        let spare = Spare::of(&change);
+        let copy = RetryCopy::of(&change);
         let mut is_unknown = false;
         let mut seat = None;
         loop {
@@ -104,7 +104,7 @@ impl Writes {
             };
             is_unknown |= error.is_outcome_unknown();
             let error = self.node.check_not_removed().err().unwrap_or(error);
-            if let Some(again) = self.wait_for_lock(&error, &spare, &mut seat, deadline).await {
+            if let Some(again) = self.wait_for_lock(&error, &copy, &mut seat, deadline).await {
                 change = again;
                 continue;
             }
@@ -118,7 +118,7 @@ impl Writes {
                 return Err(if is_unknown { out_of_time() } else { error });
             }
             env::sleep(AGAIN).await;
-            change = Box::new(spare.restore());
+            change = Box::new(copy.restore());
         }
     }
 
@@ -126,14 +126,14 @@ impl Writes {
     async fn wait_for_lock<'w>(
         &'w self,
         error: &Error,
-        spare: &Spare,
+        copy: &RetryCopy,
         seat: &mut Option<Seat<'w>>,
         deadline: Instant,
     ) -> Option<Box<Change>> {
-        if spare.change.waits_for_locks || !is_turned_away(&error.to_string()) {
+        if copy.change.waits_for_locks || !is_turned_away(&error.to_string()) {
             return None;
         }
-        let change = Box::new(spare.restore());
+        let change = Box::new(copy.restore());
         let command::Kind::Write(write) = &change.kind else { return None };
         let tries_again = self.waiting_room.wait::<NodeTimers>(seat, write, deadline).await;
         tries_again.then_some(change)
@@ -161,10 +161,8 @@ impl Writes {
         let left = deadline.saturating_duration_since(env::now());
         let me = &self.node.me;
         let note = |status: &tonic::Status| me.note_refused(status.message());
-        Ok(forward((me.now().to_wire(), &leader), kind, left, |request| {
-            client.forward(request).inspect_err(note)
-        })
-        .await?)
+        let route = (me.now().to_wire(), &leader);
+        Ok(forward(route, kind, left, |request| client.forward(request).inspect_err(note)).await?)
     }
 }
 
@@ -246,13 +244,13 @@ impl Change {
 }
 
 /// The copy of a change for further attempts.
-struct Spare {
+struct RetryCopy {
     change: Change,
     /// Replaces the write of `change`. Many short operations take a sixth of the memory in this form.
     encoded_write: Option<Bytes>,
 }
 
-impl Spare {
+impl RetryCopy {
     fn of(change: &Change) -> Self {
         if let command::Kind::Write(write) = &change.kind {
             let items = write.operations.len() + write.conditions.len();
@@ -297,9 +295,9 @@ mod tests {
             let operations = vec![wire::operation::Kind::Put(put).into(); ENTRY_ITEMS_MAX + 1];
             let kind = command::Kind::Write(wire::Write { operations, always: true, ..Default::default() });
             let change = Change { request: Some(Default::default()), turn: Some(7), ..kind.into() };
-            let spare = Spare::of(&change);
-            assert_eq!(spare.encoded_write.is_some(), is_encoded);
-            assert!(spare.restore().into_call() == change.into_call());
+            let copy = RetryCopy::of(&change);
+            assert_eq!(copy.encoded_write.is_some(), is_encoded);
+            assert!(copy.restore().into_call() == change.into_call());
         }
     }
 }
