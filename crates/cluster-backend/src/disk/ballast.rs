@@ -43,15 +43,15 @@ impl Ballast {
         if wanted / 2 < held || wanted < BYTES_MIN / 4 {
             return Ok(());
         }
-        let taken = take(&self.path, wanted);
-        if taken.is_err() {
+        let allocated = allocate(&self.path, wanted);
+        if allocated.is_err() {
             self.release();
         }
-        taken
+        allocated
     }
 }
 
-fn take(path: &DiskPath, bytes: u64) -> io::Result<()> {
+fn allocate(path: &DiskPath, bytes: u64) -> io::Result<()> {
     let file = path.create()?;
     match file.allocate(bytes) {
         Ok(()) => {}

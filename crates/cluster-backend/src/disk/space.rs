@@ -23,8 +23,8 @@ use crate::error::{Error, ErrorKind, Result};
 
 /// The reserve for everything except puts, on a large disk.
 const KEPT_BYTES_MAX: u64 = 256 << 20;
-/// On a smaller disk the reserve is this fraction.
-const KEPT_PART: u64 = 8;
+/// On a smaller disk the reserve is the size of the disk divided by this number.
+const KEPT_DIVISOR: u64 = 8;
 /// A small disk has space for at least this many segments. A node has two logs, and each allocates one
 /// segment at a time.
 const SEGMENTS: u64 = 32;
@@ -32,9 +32,9 @@ const SEGMENTS: u64 = 32;
 const SEGMENT_BYTES_MAX: u64 = 64 << 20;
 const SEGMENT_BYTES_MIN: u64 = 1 << 20;
 /// Each write is stored twice: in the Raft log and in the store.
-const WRITTEN_TIMES: u64 = 2;
+const COPIES_PER_WRITE: u64 = 2;
 /// The pause of a write that waits for space.
-const AGAIN: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// The free space on the disk of a directory.
 #[derive(Debug)]
@@ -96,7 +96,11 @@ impl DiskSpace {
         // Some file systems do not report their size.
         self.segment_bytes.unwrap_or(match self.total_bytes {
             0 => SEGMENT_BYTES_MAX,
-            total => (total / SEGMENTS).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX) >> 20 << 20,
+            total => {
+                let bytes = (total / SEGMENTS).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX);
+                // Round down to whole mebibytes.
+                bytes >> 20 << 20
+            }
         })
     }
 
@@ -112,7 +116,7 @@ impl DiskSpace {
 
     /// The reserve for everything except puts.
     pub(crate) fn kept_bytes(&self) -> u64 {
-        KEPT_BYTES_MAX.min(self.total_bytes / KEPT_PART)
+        KEPT_BYTES_MAX.min(self.total_bytes / KEPT_DIVISOR)
     }
 
     pub(crate) fn free_bytes(&self) -> u64 {
@@ -163,7 +167,7 @@ impl DiskSpace {
 
     /// The free space that writes of `bytes` need.
     fn needed_for(&self, bytes: u64) -> u64 {
-        self.kept_bytes().saturating_add(bytes.saturating_mul(WRITTEN_TIMES))
+        self.kept_bytes().saturating_add(bytes.saturating_mul(COPIES_PER_WRITE))
     }
 
     /// Records whether so many voters lack space that no majority has any.
@@ -205,8 +209,11 @@ impl DiskSpace {
         }
     }
 
-    /// The same, but waits while the node may still free space. `limit` counts from the first write that
-    /// found no space, because a client may give up an attempt sooner and repeat it.
+    /// Admits a write that needs space, and waits for that space while the node may still free some. The write counts
+    /// until the guard is dropped.
+    ///
+    /// `limit` counts from the first write that found no space, because a client may give up an attempt sooner and
+    /// repeat it.
     pub(crate) async fn admit_or_wait(&self, bytes: u64, limit: Duration) -> Result<Admission<'_>> {
         let short_since = || self.short_since.lock().unwrap_or_else(PoisonError::into_inner);
         let mut deadline = None;
@@ -224,7 +231,7 @@ impl DiskSpace {
                 return Err(refusal);
             }
             // Boxed, because the future of every write is as large as its largest path.
-            Box::pin(env::sleep(AGAIN)).await;
+            Box::pin(env::sleep(RETRY_DELAY)).await;
         }
     }
 
@@ -271,7 +278,7 @@ impl Drop for Admission<'_> {
 fn total_bytes(path: &DiskPath) -> Result<u64> {
     #[cfg(test)]
     if let Some(process) = crate::simulation::process() {
-        return Ok(process.storage.measure().0);
+        return Ok(process.storage.total_bytes());
     }
     let total = cfg_select! {
         unix => rustix::fs::statvfs(&**path).map(|found| found.f_blocks.saturating_mul(found.f_frsize)),
@@ -284,7 +291,7 @@ fn total_bytes(path: &DiskPath) -> Result<u64> {
 fn free_bytes(path: &DiskPath) -> Result<u64> {
     #[cfg(test)]
     if let Some(process) = crate::simulation::process() {
-        return Ok(process.storage.measure().1);
+        return Ok(process.storage.free_bytes());
     }
     let found = path.free_bytes().and_then(|bytes| bytes.ok_or(io::ErrorKind::Unsupported.into()));
     found.map_err(|error| unmeasured(path, &error))
@@ -363,7 +370,8 @@ mod tests {
     async fn f09_a_write_that_never_fits_is_refused_as_that() {
         let space = space(64, 9);
         assert!(space.is_reclaiming() && !space.is_low());
-        let admitted = tokio::time::timeout(Duration::from_secs(60), space.admit_or_wait(MIB, AGAIN)).await;
+        let admitted =
+            tokio::time::timeout(Duration::from_secs(60), space.admit_or_wait(MIB, RETRY_DELAY)).await;
         assert_eq!(admitted.expect("the wait ends").unwrap_err().kind(), ErrorKind::DiskFull);
     }
 
@@ -371,7 +379,8 @@ mod tests {
     /// space. So the client never heard of the full disk.
     #[tokio::test(start_paused = true)]
     async fn f09_the_attempts_of_a_write_share_one_wait_for_space() {
-        let (space, second) = (space(64, 9), Duration::from_secs(1));
+        let space = space(64, 9);
+        let second = Duration::from_secs(1);
         let attempt = || tokio::time::timeout(3 * second, space.admit_or_wait(MIB, 7 * second));
         assert!(attempt().await.is_err() && attempt().await.is_err());
         assert_eq!(attempt().await.expect("the wait ends").unwrap_err().kind(), ErrorKind::DiskFull);

@@ -53,7 +53,7 @@ impl Client {
         self.write_in(None, conditions, operations).await
     }
 
-    /// The same for a write that may end a turn.
+    /// Sends a write that may end a `turn`: once without a request id, or up to three times with one.
     pub(super) async fn write_in(
         &mut self,
         turn: Option<u64>,
@@ -79,7 +79,10 @@ impl Client {
                 continue;
             }
             // Some replies get lost.
-            match ask(&process, call.clone()).await.filter(|_| !chance(100)) {
+            let reply = ask(&process, call.clone()).await;
+            let is_lost = reply.is_some() && chance(100);
+            match reply {
+                _ if is_lost => outcome = Outcome::Unknown,
                 Some(reply::Kind::Write(result)) => {
                     count("answered writes");
                     return if result.applied { Outcome::Applied } else { Outcome::ConditionFailed };
@@ -98,12 +101,16 @@ impl Client {
         pieces: [Bytes; 2],
         step: fn(Bytes) -> Step,
     ) -> Option<wire::Staged> {
-        let (upload, mut offset) = (Bytes::from(below(u64::MAX).to_be_bytes().repeat(2)), 0);
+        let upload = Bytes::from(below(u64::MAX).to_be_bytes().repeat(2));
+        let mut offset = 0;
         for piece in pieces {
             let length = piece.len() as u64;
             let stage = wire::Stage { upload: upload.clone(), offset, step: Some(step(piece)) };
             let outcome = self.write(Vec::new(), vec![operation::Kind::Stage(stage).into()]).await;
-            offset += (outcome == Outcome::Applied).then_some(length)?;
+            if outcome != Outcome::Applied {
+                return None;
+            }
+            offset += length;
         }
         Some(wire::Staged { upload, length: offset, keep: chance(100) })
     }
@@ -128,7 +135,7 @@ pub(super) async fn take_turn(keys: &[Bytes], lock: bool) -> Option<wire::TurnRe
     ask_for_turn(turn_request(keys, lock)).await
 }
 
-/// The same for an exclusive turn, whose holder may be idle for one second.
+/// Asks up to three times for an exclusive turn, whose holder may be idle for one second.
 pub(super) async fn take_exclusive_turn(keys: &[Bytes]) -> Option<wire::TurnResponse> {
     let call::Kind::Turn(request) = turn_request(keys, true) else { unreachable!("it asks for a turn") };
     ask_for_turn(call::Kind::Turn(wire::TurnRequest { exclusive: true, ..request })).await

@@ -65,16 +65,15 @@ pub(super) fn machine_at(address: &str) -> usize {
 impl Cluster {
     /// Makes an empty cluster the one of this thread, for the duration of `run`.
     pub(super) fn with<T>(plan: Plan, run: impl FnOnce() -> T) -> T {
-        let (links, ledger, is_calm, has_older_nodes, images, is_set_back, processes) = Default::default();
         CLUSTER.set(Some(Rc::new(Self {
             plan,
-            links,
-            ledger,
-            is_calm,
-            has_older_nodes,
-            images,
-            is_set_back,
-            processes,
+            links: RefCell::default(),
+            ledger: RefCell::default(),
+            is_calm: Cell::new(false),
+            has_older_nodes: Cell::new(false),
+            images: RefCell::default(),
+            is_set_back: Cell::new(false),
+            processes: RefCell::default(),
         })));
         let result = run();
         CLUSTER.take();
@@ -145,9 +144,13 @@ impl Cluster {
             .compare_replicas(Duration::from_secs(3));
         if machine > plan.nodes {
             let others = (1..=self.processes.borrow().len()).filter(|other| *other != machine);
-            builder = others.fold(builder, |builder, other| builder.join(address_of(other)));
+            for other in others {
+                builder = builder.join(address_of(other));
+            }
         } else if plan.founds_by_join {
-            builder = (1..=plan.nodes).fold(builder, |builder, other| builder.join(address_of(other)));
+            for other in 1..=plan.nodes {
+                builder = builder.join(address_of(other));
+            }
         }
         spawn_in(&process, async move {
             let listen = |node| drop(here().node.replace(Some(node)));
@@ -170,7 +173,9 @@ async fn supervise(machine: usize) {
     loop {
         pass(100 * MS).await;
         let process = cluster.process(machine);
-        if let Some(error) = process.failure().filter(|_| process.is_alive()) {
+        if let Some(error) = process.failure()
+            && process.is_alive()
+        {
             if !process.storage.is_faulty.get() {
                 return fail("nodes run", format!("machine {machine} has a sound disk, and fails: {error}"));
             }

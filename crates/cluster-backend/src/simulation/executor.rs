@@ -47,8 +47,12 @@ pub(super) struct Report {
     pub(super) counts: BTreeMap<&'static str, u64>,
 }
 
-/// The time of a timer, and a number that makes it unique.
-pub(super) type TimerId = (u64, u64);
+/// Identifies a timer. Timers sort by their time, and then by the order in which they were set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct TimerId {
+    at_ns: u64,
+    number: u64,
+}
 
 struct Executor {
     rng: Rng,
@@ -75,8 +79,8 @@ struct Wakeup {
 impl Wake for Wakeup {
     fn wake(self: Arc<Self>) {
         let mut ready = self.ready.lock().unwrap();
-        if let Err(place) = ready.binary_search(&self.task) {
-            ready.insert(place, self.task);
+        if let Err(position) = ready.binary_search(&self.task) {
+            ready.insert(position, self.task);
         }
     }
 }
@@ -85,16 +89,17 @@ impl Executor {
     /// Takes out the next task to poll. Advances the time if none is ready.
     fn next(&mut self) -> (usize, Task) {
         loop {
-            while let Some(timer) = self.timers.first_entry().filter(|timer| timer.key().0 <= time_ns()) {
+            while let Some(timer) = self.timers.first_entry().filter(|timer| timer.key().at_ns <= time_ns()) {
                 timer.remove().wake();
             }
             let mut ready = self.ready.lock().unwrap();
             if ready.is_empty() {
-                TIME_NS.set(self.timers.first_key_value().expect("the scenario has a time limit").0.0);
+                let (first, _) = self.timers.first_key_value().expect("the scenario has a time limit");
+                TIME_NS.set(first.at_ns);
                 continue;
             }
-            let place = self.rng.index(ready.len());
-            let id = ready.remove(place);
+            let position = self.rng.index(ready.len());
+            let id = ready.remove(position);
             drop(ready);
             let Some(task) = self.tasks[id].take() else { continue };
             let resumes_ns = task.process.paused_until_ns.get();
@@ -110,8 +115,9 @@ impl Executor {
 
     fn set_timer(&mut self, at_ns: u64, waker: Waker) -> TimerId {
         self.timers_set += 1;
-        self.timers.insert((at_ns, self.timers_set), waker);
-        (at_ns, self.timers_set)
+        let timer = TimerId { at_ns, number: self.timers_set };
+        self.timers.insert(timer, waker);
+        timer
     }
 }
 
@@ -153,8 +159,8 @@ fn poll_one() {
     let (id, mut task) = with(Executor::next);
     let process = Rc::clone(&task.process);
     PROCESS.set(Some(Rc::clone(&process)));
-    match catch_unwind(AssertUnwindSafe(|| task.future.as_mut().poll(&mut Context::from_waker(&task.waker))))
-    {
+    let poll = || task.future.as_mut().poll(&mut Context::from_waker(&task.waker));
+    match catch_unwind(AssertUnwindSafe(poll)) {
         Ok(poll) if poll.is_pending() => with(|executor| executor.tasks[id] = Some(task)),
         Ok(_) => drop(task),
         Err(panic) => {

@@ -86,15 +86,21 @@ async fn call(from: usize, to: usize, request: Request<Body>) -> Result<Response
         pass(latency_ns()).await;
         return Err(ConnectError("connection refused".into()).into());
     }
-    let ((request_out, request_in), (response_out, mut response_in)) = (pipe(from, to), pipe(to, from));
+    let (request_out, request_in) = pipe(from, to);
+    let (response_out, mut response_in) = pipe(to, from);
     let (head, body) = request.into_parts();
     spawn_in(&cluster().process(to), answer(head.uri.clone(), request_in, response_out));
     let (interest, abandoned) = oneshot::channel();
     response_in.interest = Some(interest);
     spawn_here(async move {
-        let mut is_due = DUPLICATED.iter().any(|name| head.uri.path().ends_with(name));
+        // Only the first message of a call is ever duplicated.
+        let mut may_duplicate = DUPLICATED.iter().any(|name| head.uri.path().ends_with(name));
         let sent = |bytes: &Bytes| {
-            if std::mem::take(&mut is_due) && chance(cluster().links.borrow().duplicated_per_mille) {
+            if !may_duplicate {
+                return;
+            }
+            may_duplicate = false;
+            if chance(cluster().links.borrow().duplicated_per_mille) {
                 spawn_in(&cluster().process(to), duplicate(head.uri.clone(), bytes.clone()));
             }
         };
@@ -109,7 +115,8 @@ async fn call(from: usize, to: usize, request: Request<Body>) -> Result<Response
 async fn answer(uri: Uri, request_in: Receiver, response_out: Sender) {
     let (Ok((headers, body)), Some(node)) = (request_in.receive().await, here().node()) else { return };
     let mut request = Request::new(body);
-    (*request.uri_mut(), *request.headers_mut()) = (uri, headers);
+    *request.uri_mut() = uri;
+    *request.headers_mut() = headers;
     let answering = async {
         let (head, body) = answer_cluster(owner(node), request).await.into_parts();
         response_out.send(head.headers, body, |_| ()).await;
@@ -187,13 +194,14 @@ impl Sender {
     /// Waits until a narrow link has carried some bytes, as flow control makes a real sender do.
     async fn carry(&self, bytes: u64) {
         let (_, receiver) = self.link;
-        let time_ns = cluster().links.borrow_mut().narrow.get_mut(&receiver).map(|link| {
-            link.carried_bytes += bytes;
-            bytes * MS / link.bytes_per_ms
-        });
-        if let Some(time_ns) = time_ns {
-            pass(time_ns).await;
-        }
+        let time_ns = match cluster().links.borrow_mut().narrow.get_mut(&receiver) {
+            Some(link) => {
+                link.carried_bytes += bytes;
+                bytes * MS / link.bytes_per_ms
+            }
+            None => return,
+        };
+        pass(time_ns).await;
     }
 }
 
@@ -214,7 +222,8 @@ impl Receiver {
         let (sent_ns, packet) = self.packets.recv().await.unzip();
         let sent_ns = sent_ns.unwrap_or_else(time_ns);
         // Packets that left together arrive together.
-        if std::mem::replace(&mut self.sent_ns, sent_ns) != sent_ns {
+        if self.sent_ns != sent_ns {
+            self.sent_ns = sent_ns;
             pass((sent_ns + latency_ns()).saturating_sub(time_ns())).await;
             let given_up_ns = time_ns() + below(KEEPALIVE_NS);
             while cluster().links.borrow().cut.contains(&self.link) {

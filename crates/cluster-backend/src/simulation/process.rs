@@ -39,14 +39,13 @@ impl Process {
             random: Arc::new(SimRandom::new(below(u64::MAX))),
             background: false,
         };
-        let (paused_until_ns, node, start_error) = Default::default();
         Rc::new(Self {
             machine,
             clock,
             storage,
-            paused_until_ns,
-            node,
-            start_error,
+            paused_until_ns: Cell::new(0),
+            node: RefCell::default(),
+            start_error: RefCell::default(),
             environment,
             is_alive: Cell::new(true),
         })
@@ -72,11 +71,10 @@ impl Process {
     pub(super) fn failure(&self) -> Option<Error> {
         // A real node cannot be stopped before it has started.
         let is_stopping = self.node().is_some_and(|node| node.node.host.is_closing());
-        self.start_error
-            .borrow()
-            .clone()
-            .filter(|_| !is_stopping)
-            .or_else(|| self.node()?.node.host.check_not_failed().err().map(Error::from))
+        if !is_stopping && let Some(error) = &*self.start_error.borrow() {
+            return Some(error.clone());
+        }
+        self.node()?.node.host.check_not_failed().err().map(Error::from)
     }
 
     /// Ends the process at once. Its destructors cannot write any more.

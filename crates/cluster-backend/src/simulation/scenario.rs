@@ -9,7 +9,6 @@
 //! Some transactions take turns, stall in them, or abandon their tickets. Under a lock they send a fence and
 //! no other condition, so a wrong lock breaks serializability.
 
-use super::slow;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -21,6 +20,7 @@ use super::executor::{self, MS, Report, below, chance, fail, pick, time_ns};
 use super::invariants::observe_store;
 use super::plan::Plan;
 use super::process::Process;
+use super::slow;
 use super::tasks::spawn_here;
 use super::timers::{pass, timeout};
 use super::workloads::{bursts, expiry, lists::Lists, registers::Registers, watches::Watcher};
@@ -43,7 +43,9 @@ pub(super) fn run_script(plan: Plan, script: impl Future<Output = ()> + 'static)
 async fn found() {
     let cluster = cluster();
     let addresses: Vec<String> = (1..=cluster.plan.nodes).map(address_of).collect();
-    addresses.iter().for_each(|_| cluster.add_machine());
+    for _ in &addresses {
+        cluster.add_machine();
+    }
     if cluster.plan.founds_by_join {
         return;
     }
@@ -55,12 +57,16 @@ async fn found() {
 
 async fn faults_under_load() {
     let cluster = cluster();
-    let (registers, lists, watcher) =
-        (Rc::<Registers>::default(), Rc::<Lists>::default(), Rc::<Watcher>::default());
+    let registers = Rc::<Registers>::default();
+    let lists = Rc::<Lists>::default();
+    let watcher = Rc::<Watcher>::default();
     let mut running = vec![spawn_here(expiry::client()), spawn_here(bursts::client())];
-    running.extend((0..3).map(|_| spawn_here(Rc::clone(&registers).client())));
-    running
-        .extend([0, 300, 1_000].map(|turns_per_mille| spawn_here(Rc::clone(&lists).client(turns_per_mille))));
+    for _ in 0..3 {
+        running.push(spawn_here(Rc::clone(&registers).client()));
+    }
+    for turns_per_mille in [0, 300, 1_000] {
+        running.push(spawn_here(Rc::clone(&lists).client(turns_per_mille)));
+    }
     spawn_here(Rc::clone(&watcher).follow());
     while time_ns() < cluster.plan.faults_ns {
         pass(below(cluster.plan.fault_pause_ns)).await;
@@ -100,7 +106,9 @@ async fn all_members_serve() -> Option<()> {
     }
     let members = || state.members.iter().map(|member| cluster().process(machine_at(&member.info.address)));
     for process in members() {
-        write_at(&process).await.then_some(())?;
+        if !write_at(&process).await {
+            return None;
+        }
     }
     for process in members() {
         read(&process, &["probe".into()], Consistency::Linearizable).await?;

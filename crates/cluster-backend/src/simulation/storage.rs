@@ -70,9 +70,13 @@ impl Storage {
         }
     }
 
-    /// The size and the free bytes.
-    pub(crate) fn measure(&self) -> (u64, u64) {
-        (TOTAL_BYTES, self.free_bytes.get())
+    /// The size that the disk reports.
+    pub(crate) fn total_bytes(&self) -> u64 {
+        TOTAL_BYTES
+    }
+
+    pub(crate) fn free_bytes(&self) -> u64 {
+        self.free_bytes.get()
     }
 
     /// Lets another program take all but `free_bytes`. With 0, writes that need a block fail.
@@ -106,12 +110,16 @@ pub(crate) fn shares_every_value() -> bool {
 
 /// Stands in for the thread of the log: the next calls are written together, later, and once there is space.
 pub(crate) fn delay_writes(log: &RecordLog) {
-    let Some(process) = process().filter(|process| !process.storage.is_log_held.replace(true)) else {
+    let Some(process) = process() else { return };
+    let was_held = process.storage.is_log_held.replace(true);
+    if was_held {
         return;
-    };
-    let (log, owner) = (log.clone(), Rc::clone(&process));
+    }
+    let log = log.clone();
+    let owner = Rc::clone(&process);
     let mut writing = Box::pin(async move {
-        let (_held, last) = (log.group(), log.last_index());
+        let _held = log.group();
+        let last = log.last_index();
         pass(1 + owner.storage.log_delay_ns.get() + below(owner.storage.log_latency_ns.get())).await;
         while owner.storage.free_bytes.get() == 0
             || owner.storage.is_log_stalled.get()
@@ -144,13 +152,13 @@ pub(crate) fn move_tree(from: &DiskPath, to: &DiskPath) -> io::Result<()> {
 
 fn copy_tree(from: &DiskPath, to: &DiskPath) -> io::Result<()> {
     if !from.is_dir() {
-        let (bytes, file) = (from.read()?, to.create()?);
+        let bytes = from.read()?;
+        let file = to.create()?;
         return file.write_all_at(&bytes, 0).and_then(|()| file.sync());
     }
     to.create_dir_all().map_err(io::Error::other)?;
-    from.list()
-        .map_err(io::Error::other)?
-        .iter()
-        .try_for_each(|name| copy_tree(&from.join(name), &to.join(name)))?;
+    for name in from.list().map_err(io::Error::other)? {
+        copy_tree(&from.join(&name), &to.join(&name))?;
+    }
     to.sync_dir().map_err(io::Error::other)
 }

@@ -42,7 +42,9 @@ fn f18_f19_f20_f21_f22_f23_a_simulated_cluster_keeps_its_promises_amid_all_fault
     let only = variable("PENTAD_SIM_SEED");
     let from = only.or(variable("PENTAD_SIM_FROM")).unwrap_or(0);
     let seeds = only.map_or(variable("PENTAD_SIM_SEEDS").unwrap_or(SEEDS), |_| 1);
-    let (begun, mut counts, mut failed) = (Instant::now(), BTreeMap::<_, u64>::new(), Vec::new());
+    let begun = Instant::now();
+    let mut counts = BTreeMap::<_, u64>::new();
+    let mut failed = Vec::new();
     for seed in (0..seeds).map(|number| from.wrapping_add(number)) {
         let report = if only.is_some() { replay(Plan::random(seed)) } else { run(Plan::random(seed)) };
         if let Some(finding) = report.finding {
@@ -53,7 +55,9 @@ fn f18_f19_f20_f21_f22_f23_a_simulated_cluster_keeps_its_promises_amid_all_fault
             *counts.entry(event).or_default() += count;
         }
     }
-    counts.iter().for_each(|(event, count)| println!("{count:9} {event}"));
+    for (event, count) in &counts {
+        println!("{count:9} {event}");
+    }
     println!("seeds: {seeds} run, {} failed, {} ms, cluster", failed.len(), begun.elapsed().as_millis());
     assert!(failed.is_empty(), "replay these seeds with `cargo xtask sim --cluster --seed S`: {failed:?}");
     if seeds >= SEEDS {

@@ -23,8 +23,7 @@ pub(super) fn is_on_majority(members: &Membership, holds: impl Fn(&DurableLog) -
         let disk = &cluster().process(machine_at(address)).storage.disk;
         DurableLog::open(disk, Path::new(LOG)).is_some_and(|log| holds(&log))
     };
-    members
-        .get_joint_config()
-        .iter()
-        .all(|voters| voters.iter().filter(holds_at).nth(voters.len() / 2).is_some())
+    // Opening a log is slow, so the search stops as soon as it has found a majority.
+    let mut sets = members.get_joint_config().iter();
+    sets.all(|voters| voters.iter().filter(holds_at).nth(voters.len() / 2).is_some())
 }

@@ -9,10 +9,16 @@ use crate::raft::types::{CommandResults, LeaderId, LogId, Membership, NodeId, Pa
 /// The keys of one commit, each with its new value or none.
 pub(in crate::simulation) type Changes = BTreeMap<Bytes, Option<Bytes>>;
 
+pub(super) struct AppendedEntry {
+    /// The entry before it in the log that had it first.
+    pub(super) previous: Option<LogId>,
+    pub(super) payload: Payload,
+}
+
 #[derive(Default)]
 pub(in crate::simulation) struct Ledger {
     /// Every entry with its predecessor. The logs of all nodes are paths in this tree.
-    pub(super) entries: BTreeMap<LogId, (Option<LogId>, Payload)>,
+    pub(super) entries: BTreeMap<LogId, AppendedEntry>,
     pub(super) memberships: BTreeMap<LogId, Membership>,
     pub(super) leaders: BTreeSet<LeaderId>,
     /// The first entry that was applied at each index, with its result.
@@ -28,7 +34,7 @@ pub(in crate::simulation) struct Ledger {
 impl Ledger {
     /// The log that ends with `last`, newest entry first.
     pub(super) fn log(&self, last: Option<LogId>) -> impl Iterator<Item = LogId> {
-        std::iter::successors(last, |id| self.entries[id].0)
+        std::iter::successors(last, |id| self.entries[id].previous)
     }
 
     /// The memberships in the log that ends with `last`, newest first.

@@ -12,7 +12,8 @@ pub(super) fn check(ledger: &Ledger, previous: Option<LogId>, new: &Membership) 
     if !is_on_majority(old, |log| log.has(id)) {
         fail("membership", format!("the members change before {id} is committed"));
     }
-    let (before, after) = (old.get_joint_config(), new.get_joint_config());
+    let before = old.get_joint_config();
+    let after = new.get_joint_config();
     let is_one_voter =
         matches!((&before[..], &after[..]), ([old], [new]) if old.symmetric_difference(new).count() == 1);
     if is_one_voter {

@@ -4,6 +4,7 @@ use std::io;
 
 use pentad_engine::Store;
 
+use super::ledger::AppendedEntry;
 use super::{
     durability, election_safety, equal_digests, leader_completeness, log_matching, membership, one_lease,
     sequences, state_machine_safety,
@@ -22,7 +23,8 @@ pub(crate) fn observe_append(
     if is_running() {
         let mut previous = last().expect("the log is readable");
         for entry in &entries {
-            appended(previous.replace(entry.log_id), entry);
+            appended(previous, entry);
+            previous = Some(entry.log_id);
         }
     }
     entries
@@ -35,7 +37,7 @@ fn appended(previous: Option<LogId>, entry: &Entry) {
     if ledger.entries.contains_key(&id) {
         return log_matching::check(ledger, previous, entry);
     }
-    ledger.entries.insert(id, (previous, entry.payload.clone()));
+    ledger.entries.insert(id, AppendedEntry { previous, payload: entry.payload.clone() });
     if let Payload::Membership(members) = &entry.payload {
         tracing::info!(%id, voters = ?members.get_joint_config(), nodes = members.nodes().count(), "new members");
         count("memberships");
@@ -62,7 +64,8 @@ pub(crate) fn observe_apply(entry: &Entry, result: &CommandResults, store: &Stor
     let ledger = &mut *cluster.ledger.borrow_mut();
     let index = entry.log_id.index;
     state_machine_safety::check(ledger, entry, result);
-    if ledger.applied.insert(index, (entry.log_id, result.clone())).is_none() {
+    let is_first = ledger.applied.insert(index, (entry.log_id, result.clone())).is_none();
+    if is_first {
         count("committed entries");
         sequences::check(ledger, entry, result);
         // The check recovers a copy of each log, which takes too long for every entry.

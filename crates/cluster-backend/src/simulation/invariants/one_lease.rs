@@ -11,7 +11,8 @@ pub(super) fn check(elected: LeaderId) {
     for process in cluster().processes() {
         let (Some(node), Some(group)) = (process.node(), process.group()) else { continue };
         spawn_in(&process, async move {
-            let (term, id) = (group.state().term, node.node.me.now().node_id);
+            let term = group.state().term;
+            let id = node.node.me.now().node_id;
             let is_earlier = id != elected.node_id.0 && (term, id) < (elected.term, elected.node_id.0);
             if is_earlier && group.read_index(Certainty::Lease).await.is_ok() {
                 fail(

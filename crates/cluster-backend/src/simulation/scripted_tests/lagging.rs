@@ -169,7 +169,9 @@ fn f28_a_leader_that_completes_no_write_says_so() {
         pass(4_000 * MS).await;
         assert!(commits_at(2).await, "an idle cluster works");
         let stall_all = |is_stalled| {
-            cluster().processes().iter().for_each(|process| process.storage.is_store_stalled.set(is_stalled));
+            for process in cluster().processes() {
+                process.storage.is_store_stalled.set(is_stalled);
+            }
         };
         stall_all(true);
         assert!(!write_at(&leader).await);

@@ -17,7 +17,8 @@ use crate::simulation::timers::pass;
 /// Whether the leader applies a put of `probe` that only the lock guards.
 async fn commits(process: &Rc<Process>, lock: wire::TurnResponse) -> bool {
     assert!(lock.is_lock);
-    let (conditions, operations) = (vec![fence("probe".into())], vec![put("probe".into(), "".into(), None)]);
+    let conditions = vec![fence("probe".into())];
+    let operations = vec![put("probe".into(), "".into(), None)];
     let write = Some(wire::Write { conditions, operations, ..Default::default() });
     let call = call::Kind::Write(wire::WriteRequest { write, turn: lock.id, ..Default::default() });
     matches!(ask(process, call).await, Some(reply::Kind::Write(result)) if result.applied)
@@ -46,7 +47,8 @@ fn f32_a_lock_that_was_overtaken_or_has_run_out_lifts_no_fence() {
 #[test]
 fn f35_abandoned_tickets_together_cost_less_than_a_turn() {
     let finding = run(0, 3, async |leader| {
-        let (first, follower) = (lock().await, cluster().process(2));
+        let first = lock().await;
+        let follower = cluster().process(2);
         join_all((0..20).map(|_| ask(&follower, turn_request(&["probe".into()], false)))).await;
         assert!(commits(&leader, first).await);
         let began_ns = time_ns();

@@ -11,7 +11,8 @@ use crate::simulation::executor::{chance, fail};
 const WRITES: u64 = 9;
 
 pub(in crate::simulation) async fn client() {
-    let (client, mut first) = (Client::new(), 1);
+    let client = Client::new();
+    let mut first = 1;
     while client.goes_on().await && client.goes_on().await {
         join_all((first..first + WRITES).map(|number| write(number, first))).await;
         first += WRITES;
@@ -20,7 +21,8 @@ pub(in crate::simulation) async fn client() {
 
 /// Creates a key, which would fail a second time. Every fourth write has a false condition.
 async fn write(number: u64, settled_below: u64) {
-    let (key, fails) = (Bytes::from(format!("burst-{number}")), number.is_multiple_of(4));
+    let key = Bytes::from(format!("burst-{number}"));
+    let fails = number.is_multiple_of(4);
     let write = wire::Write {
         conditions: vec![holds(key.clone(), fails.then(Bytes::new))],
         operations: vec![put(key.clone(), Bytes::new(), None)],

@@ -30,14 +30,8 @@ fn key(list: u64) -> Bytes {
 /// A transaction that has read these values just now.
 fn reading(lists: &[u64], values: &[Option<Bytes>], invoked_ns: u64) -> Transaction {
     let decode = |value: &Option<Bytes>| {
-        value
-            .as_deref()
-            .unwrap_or_default()
-            .as_chunks()
-            .0
-            .iter()
-            .map(|bytes| Value::from_be_bytes(*bytes))
-            .collect()
+        let (elements, _) = value.as_deref().unwrap_or_default().as_chunks();
+        elements.iter().map(|bytes| Value::from_be_bytes(*bytes)).collect()
     };
     let reads = lists.iter().copied().zip(values.iter().map(decode)).collect();
     Transaction { reads, appends: Vec::new(), invoked_ns, returned_ns: Some(time_ns()) }
@@ -47,7 +41,8 @@ impl Lists {
     pub(in crate::simulation) async fn client(self: Rc<Self>, turns_per_mille: u64) {
         let mut client = Client::new();
         while client.goes_on().await {
-            let (first, invoked_ns) = (below(3), time_ns());
+            let first = below(3);
+            let invoked_ns = time_ns();
             let lists = [first, (first + 1) % 3];
             let turn = match chance(turns_per_mille) {
                 true if chance(300) => take_exclusive_turn(&lists.map(key)).await,
@@ -68,7 +63,8 @@ impl Lists {
             if consistency == Consistency::Linearizable {
                 self.0.borrow_mut().push(transaction.clone());
             }
-            let (mut conditions, mut operations) = (Vec::new(), Vec::new());
+            let mut conditions = Vec::new();
+            let mut operations = Vec::new();
             for (list, value) in lists.into_iter().zip(values) {
                 if list == first || chance(500) {
                     let longer = [value.as_deref().unwrap_or_default(), &invoked_ns.to_be_bytes()].concat();
@@ -103,7 +99,8 @@ impl Lists {
 
     /// Reads all lists a last time, and checks the history.
     pub(in crate::simulation) async fn check(&self) {
-        let (lists, invoked_ns) = ([0, 1, 2], time_ns());
+        let lists = [0, 1, 2];
+        let invoked_ns = time_ns();
         let values = read_surely(&lists.map(key)).await;
         let mut history = self.0.take();
         history.push(reading(&lists, &values, invoked_ns));

@@ -39,14 +39,14 @@ impl Registers {
         let mut client = Client::new();
         let mut seen = [None; KEYS.len()];
         while client.goes_on().await {
-            let place = pick(&[0, 0, 1]);
-            let key = Bytes::from(KEYS[place]);
+            let register = pick(&[0, 0, 1]);
+            let key = Bytes::from(KEYS[register]);
             let operation =
-                if chance(600) { get(key).await } else { change(&mut client, key, seen[place]).await };
+                if chance(600) { get(key).await } else { change(&mut client, key, seen[register]).await };
             if let Some(Operation { action: Action::Get(value), .. }) = operation {
-                seen[place] = value;
+                seen[register] = value;
             }
-            self.0[place].borrow_mut().extend(operation);
+            self.0[register].borrow_mut().extend(operation);
         }
     }
 
@@ -70,7 +70,8 @@ impl Registers {
 
 async fn get(key: Bytes) -> Option<Operation> {
     use Consistency::{Eventual, Lease, Linearizable};
-    let (invoked_ns, consistency) = (time_ns(), pick(&[Linearizable, Linearizable, Lease, Eventual]));
+    let invoked_ns = time_ns();
+    let consistency = pick(&[Linearizable, Linearizable, Lease, Eventual]);
     let (values, sequence) = read(&cluster().any(), std::slice::from_ref(&key), consistency).await?;
     if cluster().ledger.borrow().value_at(&key, sequence) != values[0] {
         fail("reads of one commit", format!("{key:?} was not {values:?} at commit {sequence}"));
@@ -81,7 +82,8 @@ async fn get(key: Bytes) -> Option<Operation> {
 
 async fn change(client: &mut Client, key: Bytes, expected: Option<Value>) -> Option<Operation> {
     // No two calls begin at the same time, so the time is a unique value.
-    let (invoked_ns, new) = (time_ns(), time_ns());
+    let invoked_ns = time_ns();
+    let new = time_ns();
     let puts = put_somehow(client, key.clone(), encode(new)).await?;
     // A staged write takes no further condition.
     let (action, outcome) = if matches!(puts[0].kind, Some(Kind::StagedWrite(_))) || chance(500) {
@@ -120,10 +122,9 @@ async fn put_somehow(client: &mut Client, key: Bytes, value: Bytes) -> Option<Ve
         let part = |operation| {
             wire::Write { operations: vec![operation], ..Default::default() }.encode_to_vec().into()
         };
-        vec![
-            Kind::StagedWrite(client.upload([put(key, value, None), hashed].map(part), Step::Part).await?)
-                .into(),
-        ]
+        let parts = [put(key, value, None), hashed].map(part);
+        let staged = client.upload(parts, Step::Part).await?;
+        vec![Kind::StagedWrite(staged).into()]
     } else if chance(100) {
         vec![put(key, value, None), hashed, Kind::Tail(wire::Nothing {}).into()]
     } else {

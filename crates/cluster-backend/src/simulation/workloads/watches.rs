@@ -27,7 +27,8 @@ pub(in crate::simulation) struct Watcher {
 impl Watcher {
     pub(in crate::simulation) async fn follow(self: Rc<Self>) {
         loop {
-            let (watcher, stays) = (Rc::clone(&self), Duration::from_millis(below(1_000)));
+            let watcher = Rc::clone(&self);
+            let stays = Duration::from_millis(below(1_000));
             on_node(&cluster().any(), async move |node| drop(timeout(stays, watcher.watch(node)).await))
                 .await;
             pass(below(300 * MS)).await;
@@ -35,8 +36,9 @@ impl Watcher {
     }
 
     async fn watch(&self, node: Arc<RaftBackend>) {
-        let (filter, from) = (Some(Filter::Prefix(PREFIX.into())), Some(self.position.get() + 1));
-        let (from, guest) = (from.filter(|_| !planted(Bug::WatchResumesAtPresent)), owner(Arc::clone(&node)));
+        let filter = Some(Filter::Prefix(PREFIX.into()));
+        let from = if planted(Bug::WatchResumesAtPresent) { None } else { Some(self.position.get() + 1) };
+        let guest = owner(Arc::clone(&node));
         let request = wire::WatchRequest { filter, from, ..Default::default() };
         let Ok(mut events) = guest.watch("", request).await else {
             // Like the client, continue at the oldest commit that the node retains.
@@ -51,7 +53,8 @@ impl Watcher {
                 Some(Event::Commit(commit)) => {
                     let changes =
                         commit.changes.into_iter().map(|change| (change.key, change.value)).collect();
-                    let (reported, due) = (Some((commit.sequence, changes)), self.due());
+                    let reported = Some((commit.sequence, changes));
+                    let due = self.due();
                     if reported != due {
                         fail("watches", format!("a watch reports {reported:?} instead of {due:?}"));
                     }
