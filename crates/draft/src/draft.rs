@@ -32,12 +32,12 @@ pub struct Draft<V, E, S: Source> {
     pub reads: Reads,
     /// The buffered writes.
     pub writes: Writes<V, E>,
-    queue: Option<Box<Queue<S>>>,
+    pop_range: Option<Box<PopRange<S>>>,
 }
 
 /// The range of the last pop. The next pop of the same prefix continues it.
 #[derive(Debug)]
-struct Queue<S: Source> {
+struct PopRange<S: Source> {
     prefix: Vec<u8>,
     rows: Merge<S>,
     /// Whether another call has written in the prefix.
@@ -47,21 +47,21 @@ struct Queue<S: Source> {
 impl<V: HeldValue, E: Copy, S: Source> Draft<V, E, S> {
     /// A draft without reads and writes.
     pub fn new(memory: Memory) -> Self {
-        Self { reads: Reads::default(), writes: Writes::new(memory), queue: None }
+        Self { reads: Reads::default(), writes: Writes::new(memory), pop_range: None }
     }
 
     /// Buffers a write.
     #[inline]
     pub fn write(&mut self, key: &[u8], write: Write<'_, V, E>) {
-        if let Some(queue) = &mut self.queue {
-            queue.is_outdated |= queue.prefix.is_empty() || key.starts_with(&queue.prefix);
+        if let Some(pop_range) = &mut self.pop_range {
+            pop_range.is_outdated |= pop_range.prefix.is_empty() || key.starts_with(&pop_range.prefix);
         }
         self.writes.push(key, write);
     }
 
     /// Buffers the delete of a range, which replaces the earlier writes in it.
     pub fn delete_range(&mut self, span: Span) {
-        self.queue = None;
+        self.pop_range = None;
         self.writes.delete_range(span);
     }
 
@@ -86,32 +86,32 @@ impl<V: HeldValue, E: Copy, S: Source> Draft<V, E, S> {
         open: impl FnOnce(&Span) -> S,
         context: &mut Context<'_>,
     ) -> Poll<Option<Item<S>>> {
-        let queue = match &mut self.queue {
-            Some(queue) if !queue.is_outdated && queue.prefix.iter().eq(prefix) => queue,
-            _ => self.begin_queue(prefix, open),
+        let pop_range = match &mut self.pop_range {
+            Some(pop_range) if !pop_range.is_outdated && pop_range.prefix.iter().eq(prefix) => pop_range,
+            _ => self.begin_pop_range(prefix, open),
         };
-        let item = ready!(queue.rows.poll_next(end, context));
+        let item = ready!(pop_range.rows.poll_next(end, context));
         match &item {
             Some(Ok(row)) => self.writes.push(S::key(row), Write::Delete),
             // The next pop must meet the same row.
-            Some(Err(_)) => self.queue = None,
+            Some(Err(_)) => self.pop_range = None,
             None => {}
         }
         Poll::Ready(item)
     }
 
-    fn begin_queue(&mut self, prefix: &[u8], open: impl FnOnce(&Span) -> S) -> &mut Queue<S> {
-        let outdated = self.queue.take().filter(|queue| queue.prefix == prefix);
+    fn begin_pop_range(&mut self, prefix: &[u8], open: impl FnOnce(&Span) -> S) -> &mut PopRange<S> {
+        let outdated = self.pop_range.take().filter(|pop_range| pop_range.prefix == prefix);
         let rows = self.rows(prefix_span(prefix), Dependency::PartRead, |span| {
-            let Some(queue) = outdated else { return open(span) };
-            let mut source = queue.rows.into_source();
+            let Some(pop_range) = outdated else { return open(span) };
+            let mut source = pop_range.rows.into_source();
             source.restart(span);
             source
         });
-        self.queue.insert(Box::new(Queue { prefix: prefix.to_vec(), rows, is_outdated: false }))
+        self.pop_range.insert(Box::new(PopRange { prefix: prefix.to_vec(), rows, is_outdated: false }))
     }
 
-    /// [`Draft::poll_pop`] for a source that never waits.
+    /// Deletes and returns the row at one end of a prefix, for a source that never waits.
     pub fn pop(&mut self, prefix: &[u8], end: End, open: impl FnOnce(&Span) -> S) -> Option<Item<S>> {
         match self.poll_pop(prefix, end, open, &mut Context::from_waker(Waker::noop())) {
             Poll::Ready(item) => item,
@@ -121,7 +121,7 @@ impl<V: HeldValue, E: Copy, S: Source> Draft<V, E, S> {
 
     /// Removes all writes. The reads stay.
     pub fn take_writes(&mut self) -> Writes<V, E> {
-        self.queue = None;
+        self.pop_range = None;
         self.writes.take()
     }
 }

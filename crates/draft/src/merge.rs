@@ -1,7 +1,10 @@
 //! `Merge`: a range of a transaction, which merges the stored rows with its own writes.
 //!
 //! A *gap* is a span in which the transaction has deleted all stored rows. A range joins the gaps that have no row
-//! between them, so the next range crosses them with one seek.
+//! between them, so the next range crosses them with one seek. For example, the store has `a`, `c` and `e`, and the
+//! transaction deletes `a` and `c`. The first range skips both rows, and leaves one gap that reaches up to `e`.
+//!
+//! It is a two-way merge from each end: the next stored row competes with the next put, and the put wins a tie.
 //!
 //! Invariants: a range shows the writes that preceded it, and no later ones. A pending poll loses no row.
 
@@ -52,6 +55,7 @@ pub struct Merge<S: Source> {
     own: Option<Box<OwnWrites<S>>>,
 }
 
+/// The writes of the transaction, and the state of their merge with the stored rows.
 struct OwnWrites<S: Source> {
     overlay: Overlay,
     /// The gaps when the range began.
@@ -61,7 +65,15 @@ struct OwnWrites<S: Source> {
     /// Neither end has returned the puts in this span.
     unread_puts: Span,
     is_source_exhausted: bool,
+    /// Indexed by [`End`].
     cursors: [Cursor<S::Row>; 2],
+}
+
+/// A put of the transaction.
+struct Put {
+    key: Bytes,
+    /// `None` for a stream.
+    value: Option<Bytes>,
 }
 
 /// The state of one end.
@@ -70,11 +82,11 @@ struct Cursor<R> {
     /// The next stored row that is in no gap.
     stored: Option<R>,
     /// The next put, unless the other end has taken it.
-    put: Option<(Bytes, Option<Bytes>)>,
+    put: Option<Put>,
     /// The next gap, and the number of its rows that the source has returned.
     gap: Option<Span>,
     skipped: usize,
-    /// From the first to the last gap since the last live row.
+    /// The span from the first to the last gap that this end has crossed since its last live row.
     crossed: Option<Span>,
     has_found_row: bool,
 }
@@ -153,7 +165,7 @@ impl<S: Source> Merge<S> {
         Poll::Ready(item)
     }
 
-    /// [`Merge::poll_next`] for a source that never waits.
+    /// The next row of one end, for a source that never waits.
     #[inline]
     pub fn next_from(&mut self, end: End) -> Option<Item<S>> {
         match self.poll_next(end, &mut Context::from_waker(Waker::noop())) {
@@ -163,6 +175,7 @@ impl<S: Source> Merge<S> {
     }
 }
 
+/// Notes `key` as the last key that one end has returned.
 #[inline]
 fn record(read: &RangeRead, key: &[u8], end: End) {
     key.clone_into(read.progress().last_keys[end as usize].get_or_insert_default());
@@ -184,21 +197,28 @@ impl<S: Source> OwnWrites<S> {
             self.cursors.get_disjoint_mut([end as usize, end.opposite() as usize]).expect("two ends");
         // The other end may have fetched the last row.
         let stored = if near.stored.is_some() { &mut near.stored } else { &mut far.stored };
-        let is_next = |(put, _): &mut (Bytes, _)| {
-            stored
-                .as_ref()
-                .map(S::key)
-                .is_none_or(|key| if end == End::Front { *put <= key } else { *put >= key })
+        let comes_first = |put: &mut Put| match (stored.as_ref(), end) {
+            (None, _) => true,
+            (Some(row), End::Front) => put.key <= *S::key(row),
+            (Some(row), End::Back) => put.key >= *S::key(row),
         };
-        let Some((key, value)) = near.put.take_if(is_next) else { return Poll::Ready(stored.take().map(Ok)) };
+        let Some(Put { key, value }) = near.put.take_if(comes_first) else {
+            return Poll::Ready(stored.take().map(Ok));
+        };
+        // The put replaces a stored row of its key, and the other end must not return the put again.
         stored.take_if(|row| *S::key(row) == key);
-        far.put.take_if(|(put, _)| *put == key);
+        far.put.take_if(|put| put.key == key);
         end.pass(&mut self.unread_puts, Cut::around(key.clone()));
         self.fetch_put(end);
-        // The error of a stream tells its position, and does not stop the commit.
-        Poll::Ready(Some(S::own_row(key.clone(), value).inspect_err(|_| record(read, &key, end))))
+        let row = S::own_row(key.clone(), value);
+        if row.is_err() {
+            // The error of a stream tells its position, and does not stop the commit.
+            record(read, &key, end);
+        }
+        Poll::Ready(Some(row))
     }
 
+    /// Prepares the cursor of one end. If that end starts in a gap, the source seeks past the gap at once.
     fn begin(&mut self, source: &mut S, span: &Span, end: End) {
         self.fetch_put(end);
         let cursor = &mut self.cursors[end as usize];
@@ -211,13 +231,15 @@ impl<S: Source> OwnWrites<S> {
         }
     }
 
+    /// Moves one end to its next unread put.
     fn fetch_put(&mut self, end: End) {
         if self.unread_puts.is_empty() || self.overlay.puts.is_empty() {
             return;
         }
         let mut puts = self.overlay.puts.range(Cut::bounds(self.unread_puts.clone()));
         let put = if end == End::Front { puts.next() } else { puts.next_back() };
-        self.cursors[end as usize].put = put.map(|(key, value)| (key.clone(), value.clone()));
+        self.cursors[end as usize].put =
+            put.map(|(key, value)| Put { key: key.clone(), value: value.clone() });
     }
 
     /// Moves one end to its next stored row that is in no gap.
@@ -245,6 +267,7 @@ impl<S: Source> OwnWrites<S> {
                 }
             }
         }
+        // Join the crossed gaps into one, because no live row lies between them.
         if let Some(mut crossed) = cursor.crossed.take() {
             if !cursor.has_found_row {
                 extend(&mut crossed, end.cut(self.restarted.as_ref().unwrap_or(span)));
@@ -265,19 +288,26 @@ impl<S: Source> OwnWrites<S> {
 }
 
 impl<R> Cursor<R> {
-    /// The gap that has the next stored key, and the number of its rows so far.
+    /// Moves to the stored row `key`. If that row is in a gap, returns the gap and the number of its rows so far.
     fn cross(&mut self, key: &Bytes, gaps: &Spans, end: End) -> Option<(&Span, usize)> {
-        if end.meets_first(end.opposite().cut(self.gap.as_ref()?), key) {
+        let gap_exit = end.opposite().cut(self.gap.as_ref()?);
+        if end.meets_first(gap_exit, key) {
+            // The row is beyond the present gap.
             self.gap = gaps.ahead_of(end.cut(&Cut::around(key.clone())), end);
             self.skipped = 0;
         }
-        let gap = self.gap.as_ref().filter(|gap| end.meets_first(end.cut(gap), key))?;
-        extend(self.crossed.get_or_insert_with(|| gap.clone()), end.opposite().cut(gap));
+        let gap = self.gap.as_ref()?;
+        if end.excludes(gap, key) {
+            return None;
+        }
+        let crossed = self.crossed.get_or_insert_with(|| gap.clone());
+        extend(crossed, end.opposite().cut(gap));
         self.skipped += 1;
         Some((gap, self.skipped))
     }
 }
 
+/// Widens `span` until it reaches `cut`.
 fn extend(span: &mut Span, cut: &Cut) {
     if *cut < span.start {
         span.start = cut.clone();

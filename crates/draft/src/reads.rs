@@ -37,7 +37,8 @@ pub struct Keys {
 }
 
 fn key_at<'k>(bytes: &'k [u8], ends: &[usize], at: usize) -> &'k [u8] {
-    &bytes[at.checked_sub(1).map_or(0, |before| ends[before])..ends[at]]
+    let start = if at == 0 { 0 } else { ends[at - 1] };
+    &bytes[start..ends[at]]
 }
 
 impl Keys {
@@ -96,9 +97,9 @@ pub(crate) struct Progress {
 struct Restarts {
     /// The keys of the last restart.
     span: Span,
-    /// The parts that were read before it.
+    /// The parts that were read before the last restart.
     earlier_parts: Vec<Span>,
-    /// Their number after the last merge.
+    /// The length of `earlier_parts` after the last merge.
     merged_parts: usize,
 }
 
@@ -165,14 +166,14 @@ impl RangeRead {
 /// The keys and ranges of one namespace on which a commit depends.
 #[derive(Debug, Default)]
 pub struct Reads {
-    /// The batch of the commit shares them.
+    /// The single keys. The batch of the commit shares them.
     keys: Arc<Keys>,
     ranges: Vec<Arc<RangeRead>>,
     /// The parts that were read of the ranges that have left `ranges`.
     closed_parts: Vec<Span>,
-    /// The whole spans of those ranges.
+    /// The whole spans of the ranges that have left `ranges`.
     closed_ranges: Vec<Span>,
-    /// As many ranges as the last merge has left share the cost of the next one.
+    /// Delays the next merge by as many new ranges as the last merge has left, so that these share its cost.
     next_merge: usize,
 }
 
@@ -195,6 +196,7 @@ impl Reads {
         range
     }
 
+    /// Replaces the ranges that their callers have dropped by merged spans.
     fn merge_closed_ranges(&mut self) {
         for range in self.ranges.extract_if(.., |range| Arc::get_mut(range).is_some()) {
             range.add_parts_to(&mut self.closed_parts);
@@ -223,7 +225,9 @@ impl Reads {
     /// The ranges, ascending and merged.
     pub fn ranges(&self) -> Vec<Span> {
         let mut spans = self.closed_parts.clone();
-        self.ranges.iter().for_each(|range| range.add_parts_to(&mut spans));
+        for range in &self.ranges {
+            range.add_parts_to(&mut spans);
+        }
         merge(&mut spans);
         spans
     }

@@ -58,7 +58,7 @@ impl End {
     }
 }
 
-/// The keys that start with `prefix`.
+/// The keys that start with `prefix`. For example, the prefix `ab` gives the span from `ab` to before `ac`.
 pub fn prefix_span(prefix: &[u8]) -> Span {
     if prefix.is_empty() {
         return Cut::START..Cut::END;
@@ -66,6 +66,7 @@ pub fn prefix_span(prefix: &[u8]) -> Span {
     let Some(last) = prefix.iter().rposition(|byte| *byte < u8::MAX) else {
         return Cut::before(Bytes::copy_from_slice(prefix))..Cut::END;
     };
+    // Both keys share one allocation.
     let mut start = Bytes::from([prefix, &prefix[..last], &[prefix[last] + 1]].concat());
     let end = start.split_off(prefix.len());
     Cut::before(start)..Cut::before(end)
@@ -87,7 +88,7 @@ pub fn encloses(outer: &Span, inner: &Span) -> bool {
     outer.start <= inner.start && inner.end <= outer.end
 }
 
-/// Spans that do not touch, as their ends by their starts. A clone takes constant time.
+/// A set of spans that do not touch. It maps the start of each span to its end. A clone takes constant time.
 #[derive(Clone, Debug, Default)]
 pub struct Spans(RedBlackTreeMapSync<Cut, Cut>);
 
@@ -148,6 +149,7 @@ impl Spans {
         self.last_up_to(Bound::Included(&cut)).is_some_and(|span| cut < span.end)
     }
 
+    /// Adds a span, and joins it with the spans that it touches.
     pub(crate) fn insert(&mut self, mut span: Span) {
         while let Some(other) = self.last_up_to(Bound::Included(&span.end))
             && span.start <= other.end

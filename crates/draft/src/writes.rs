@@ -51,14 +51,14 @@ impl Overlay {
 
 /// The first entries of the log in key order.
 #[derive(Debug, Default)]
-struct Sorted {
+struct SortedIndex {
     entries: usize,
     overlay: Overlay,
     /// The keys that only get a new deadline.
     renewed: BTreeSet<Bytes>,
 }
 
-impl Sorted {
+impl SortedIndex {
     fn insert<V: HeldValue, E: Copy>(&mut self, log: &mut Log<V, E>, at: usize, alignment: usize) {
         if matches!(log.entries[at].change, Change::Cancelled) {
             return;
@@ -67,7 +67,9 @@ impl Sorted {
         self.renewed.remove(&key);
         match log.read(at, alignment) {
             Some(OwnValue::Put(value)) => self.overlay.puts.insert_mut(key, value),
-            None => _ = self.renewed.insert(key),
+            None => {
+                self.renewed.insert(key);
+            }
             Some(OwnValue::Deleted) => {
                 self.overlay.puts.remove_mut(&key);
                 self.overlay.gaps().insert(Cut::around(key));
@@ -90,7 +92,7 @@ pub struct CountChange {
     pub puts: u64,
     /// The stored rows of these spans do not count.
     pub deleted_ranges: Vec<Span>,
-    /// Nor do the stored rows of these further keys.
+    /// Keys outside `deleted_ranges` that the transaction has put or deleted. Their stored rows do not count.
     pub replaced_keys: Vec<Bytes>,
 }
 
@@ -101,7 +103,7 @@ pub struct Writes<V, E> {
     index: KeyIndex,
     hashed_entries: usize,
     unhashed_bytes: usize,
-    sorted: Option<Box<Sorted>>,
+    sorted: Option<Box<SortedIndex>>,
     counted: Option<Box<CountedKeys>>,
     deleted_ranges: Spans,
     value_bytes: usize,
@@ -147,7 +149,7 @@ impl<V: HeldValue, E: Copy> Writes<V, E> {
         if span.is_empty() {
             return;
         }
-        let Sorted { overlay, renewed, .. } = self.sort();
+        let SortedIndex { overlay, renewed, .. } = self.sort();
         let bounds = Cut::bounds(span.clone());
         let mut keys = Vec::from_iter(overlay.puts.range(bounds.clone()).map(|(key, _)| key.clone()));
         for key in &keys {
@@ -194,7 +196,8 @@ impl<V: HeldValue, E: Copy> Writes<V, E> {
         }
     }
 
-    /// Passes only the writes in `span`, and those since the last call.
+    /// How the writes change the number of rows in `span`. Visits only the writes in `span`, and the writes since the
+    /// last call.
     pub(crate) fn count_change(&mut self, span: &Span) -> CountChange {
         let mut change = CountChange::default();
         if span.is_empty() || self.is_empty() {
@@ -257,10 +260,12 @@ impl<V: HeldValue, E: Copy> Writes<V, E> {
 
     /// The writes so far, for a range; `None` if there are none.
     pub(crate) fn overlay(&mut self) -> Option<Overlay> {
-        (!self.is_empty()).then(|| self.sort().overlay.clone())
+        if self.is_empty() { None } else { Some(self.sort().overlay.clone()) }
     }
 
     /// Hashes the new entries. A repeated key takes the position of its first write.
+    ///
+    /// For example, the log `a=1, b=2, a=3` becomes `a=3, b=2`.
     fn hash(&mut self) {
         self.index.reserve(self.log.entries.len() - self.hashed_entries);
         for at in self.hashed_entries..self.log.entries.len() {
@@ -285,6 +290,7 @@ impl<V: HeldValue, E: Copy> Writes<V, E> {
         }
     }
 
+    /// Turns an entry into garbage.
     fn cancel(&mut self, at: usize) {
         self.value_bytes -= self.log.write(at).map_or(0, |write| write.value_bytes());
         let entry = &mut self.log.entries[at];
@@ -298,7 +304,9 @@ impl<V: HeldValue, E: Copy> Writes<V, E> {
     #[cold]
     fn compact(&mut self) {
         let old = std::mem::replace(&mut self.log, Log::new());
-        old.iter().for_each(|(key, write)| self.log.push(key, write, self.memory.advise));
+        for (key, write) in old.iter() {
+            self.log.push(key, write, self.memory.advise);
+        }
         if let Some(sorted) = &mut self.sorted {
             sorted.entries = (0..sorted.entries).filter_map(|at| old.write(at)).count();
         }
@@ -309,7 +317,8 @@ impl<V: HeldValue, E: Copy> Writes<V, E> {
         self.hash();
     }
 
-    fn sort(&mut self) -> &mut Sorted {
+    /// Adds the new entries to the sorted maps.
+    fn sort(&mut self) -> &mut SortedIndex {
         self.hash();
         let sorted = self.sorted.get_or_insert_default();
         for at in sorted.entries..self.hashed_entries {
