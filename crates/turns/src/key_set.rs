@@ -49,7 +49,9 @@ impl KeySet {
         self.added_bytes += bytes_of(&span);
         match self.namespaces.get_mut(namespace) {
             Some(spans) => spans.push(span),
-            None => drop(self.namespaces.insert(namespace.to_owned(), vec![span])),
+            None => {
+                self.namespaces.insert(namespace.to_owned(), vec![span]);
+            }
         }
         if self.added_bytes > BYTES_MAX {
             self.sort();
@@ -60,7 +62,9 @@ impl KeySet {
     pub fn extend(&mut self, other: Self) {
         self.is_unknown |= other.is_unknown;
         for (namespace, spans) in other.namespaces {
-            spans.into_iter().for_each(|span| self.add(&namespace, span));
+            for span in spans {
+                self.add(&namespace, span);
+            }
         }
         self.sort();
     }
@@ -81,10 +85,13 @@ impl KeySet {
         self.namespaces.values().flatten().map(bytes_of).sum()
     }
 
-    /// Prepares the set for the methods below.
+    /// Sorts and merges the spans, as `covers`, `overlaps` and `join_neighbours` require. While the set is too large,
+    /// joins the closer half of all neighbours: those whose common prefix is at least the median.
     pub(crate) fn sort(&mut self) {
         self.added_bytes = 0;
-        self.namespaces.values_mut().for_each(merge);
+        for spans in self.namespaces.values_mut() {
+            merge(spans);
+        }
         while self.bytes() > BYTES_MAX {
             let pairs = self.namespaces.values().flat_map(|spans| spans.windows(2));
             let mut prefixes = Vec::from_iter(pairs.map(|pair| common_prefix(&pair[0].end, &pair[1].start)));
@@ -127,7 +134,9 @@ pub(crate) mod tests {
 
     pub(crate) fn keys(namespace: &str, keys: impl IntoIterator<Item: ToString>) -> KeySet {
         let mut set = KeySet::default();
-        keys.into_iter().for_each(|key| set.add_key(namespace, key.to_string().as_bytes()));
+        for key in keys {
+            set.add_key(namespace, key.to_string().as_bytes());
+        }
         set.sort();
         set
     }

@@ -110,12 +110,12 @@ impl Lease {
         self.is_honoured.store(true, SeqCst);
     }
 
-    /// See [`Lease::honour`].
+    /// Whether the place keeps the lock of an active holder; see [`Lease::honour`].
     pub fn is_honoured(&self) -> bool {
         self.is_honoured.load(SeqCst)
     }
 
-    /// A queue calls this under its mutex, so it wakes nobody.
+    /// Marks the lock as lost. A queue calls this under its mutex, so it wakes nobody.
     pub(crate) fn lose(&self) {
         self.is_lost.store(true, SeqCst);
     }
@@ -152,16 +152,19 @@ impl Lease {
         Poll::Ready(!self.is_lost())
     }
 
-    /// Awaits [`Lease::poll_held`].
+    /// Whether the holder may go on. After a long pause, this waits for a renewal; see [`Lease::poll_held`].
     pub async fn is_held(&self) -> bool {
         std::future::poll_fn(|context| self.poll_held(context)).await
     }
 
+    /// Lets the holder go on until this time, and wakes the calls that wait for a renewal.
     fn confirm(&self, until: Instant) {
         let fresh = || Confirmation { until, wakers: Vec::new() };
         let confirmation = self.confirmation.get_or_init(|| Mutex::new(fresh()));
         let previous = std::mem::replace(&mut *lock(confirmation), fresh());
-        previous.wakers.into_iter().for_each(Waker::wake);
+        for waker in previous.wakers {
+            waker.wake();
+        }
     }
 }
 
@@ -196,7 +199,7 @@ impl Observer {
         &self.lease
     }
 
-    /// Zero if the holder was active since the previous look.
+    /// How long the holder has been idle. Zero if the holder was active since the previous call.
     pub fn idle_time(&mut self, now: Instant) -> Duration {
         let calls = self.lease.calls.load(Relaxed);
         if calls != self.calls {

@@ -5,7 +5,8 @@
 //!
 //! The queue holds 65,536 turns with 256 MiB of keys; further transactions run without one.
 //!
-//! The queue stays active for half a second after the last turn. An unlisted write costs two counters.
+//! The queue stays active for half a second after the last turn. A write that begins while the queue is not
+//! active is *unlisted*: it only raises a counter, and lowers that counter when it ends.
 
 mod index;
 mod rules;
@@ -22,8 +23,8 @@ use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
 use self::index::Keys;
-use self::rules::Rules;
 use self::rules::thin::ThinLock;
+use self::rules::{AddedWrite, Rules};
 use crate::key_set::KeySet;
 use crate::retries::Claim;
 
@@ -84,6 +85,7 @@ impl State {
 }
 
 impl Shared {
+    /// Changes the state under the full rules, and then wakes the entries that may go on.
     fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         self.change_locked(lock(&self.state), change)
     }
@@ -94,22 +96,28 @@ impl Shared {
         self.update_unlisted_entry(&mut state);
         let wakers = state.rules.settle();
         drop(state);
-        wakers.into_iter().for_each(Waker::wake);
+        for waker in wakers {
+            waker.wake();
+        }
         result
     }
 
+    /// Removes the entry that stands for the unlisted writes, once they have ended or the queue is no longer active.
     fn update_unlisted_entry(&self, state: &mut State) {
         let is_needed = self.is_active.load(SeqCst) && self.unlisted.load(SeqCst) > 0;
-        if let Some(number) = state.unlisted_entry.take_if(|_| !is_needed) {
+        if !is_needed && let Some(number) = state.unlisted_entry.take() {
             state.rules.remove(number);
         }
     }
 
-    /// `None` if the timer did not start.
+    /// Makes the queue active, or keeps it so. `None` if the timer did not start.
     fn activate(self: &Arc<Self>, state: &mut State) -> Option<()> {
         state.idle_ticks = 0;
         if !self.is_active.load(SeqCst) {
-            (self.start_timer)(Timer(Arc::clone(self))).then_some(())?;
+            let has_started = (self.start_timer)(Timer(Arc::clone(self)));
+            if !has_started {
+                return None;
+            }
             self.is_active.store(true, SeqCst);
             let keys = Keys::new(KeySet::unknown());
             state.unlisted_entry = Some(state.rules.add_running_write(keys, UNLISTED_TIME_MAX));
@@ -135,7 +143,8 @@ impl Timer {
         self.0.change(|state| {
             state.rules.expire();
             state.idle_ticks = if state.rules.has_turns() { 0 } else { state.idle_ticks + 1 };
-            let is_active = state.idle_ticks <= if state.is_closed { 0 } else { IDLE_TICKS_MAX };
+            let idle_ticks_max = if state.is_closed { 0 } else { IDLE_TICKS_MAX };
+            let is_active = state.idle_ticks <= idle_ticks_max;
             self.0.is_active.store(is_active, SeqCst);
             is_active
         })
@@ -185,7 +194,7 @@ impl Queue {
         self.turn_with_id(claim, id)
     }
 
-    /// The same for a turn that keeps its id from an earlier queue.
+    /// Queues a turn that keeps its id from an earlier queue. `None` in the same cases as [`Queue::turn`].
     #[doc(hidden)]
     pub fn turn_with_id(&self, claim: &Claim, id: u64) -> Option<Ticket> {
         if claim.is_exclusive() {
@@ -196,7 +205,9 @@ impl Queue {
                 && let Some(thin) = state.rules.thin_lock(id, claim)
             {
                 state.idle_ticks = 0;
-                return Some(self.ticket(Position::Turn { number: state.thin.insert(thin).number, id }));
+                let number = thin.number;
+                state.thin = Some(thin);
+                return Some(self.ticket(Position::Turn { number, id }));
             }
         }
         let keys = Keys::new(claim.keys().clone());
@@ -226,17 +237,20 @@ impl Queue {
         self.list_write(turn, has_fence, keys())
     }
 
-    /// [`Queue::write`] for a commit within the keys of its exclusive `turn`. `None` unless that is alone in the queue.
+    /// Queues a commit within the keys of its exclusive `turn`, faster than [`Queue::write`]. `None` unless that turn is
+    /// alone in the queue.
     #[doc(hidden)]
     pub fn commit_alone(&self, turn: u64, has_fence: bool) -> Option<Ticket> {
         let mut state = lock(&self.0.state);
         let thin = state.thin.as_mut().filter(|thin| thin.id == turn && thin.is_intact())?;
-        Some(self.ticket(Position::Write { number: thin.begin_commit(has_fence), lifts_fence: has_fence }))
+        let number = thin.begin_commit(has_fence);
+        Some(self.ticket(Position::Write { number, lifts_fence: has_fence }))
     }
 
     fn list_write(&self, turn: Option<u64>, has_fence: bool, keys: KeySet) -> Ticket {
         let keys = Keys::new(keys);
-        let (number, lifts_fence) = self.0.change(|state| state.rules.add_write(keys, turn, has_fence));
+        let AddedWrite { number, lifts_fence } =
+            self.0.change(|state| state.rules.add_write(keys, turn, has_fence));
         self.ticket(Position::Write { number, lifts_fence })
     }
 
@@ -254,7 +268,9 @@ impl Queue {
     /// Tells the exclusive transactions that they have lost their locks.
     #[doc(hidden)]
     pub fn revoke_leases(&self) {
-        lock(&self.0.state).inflated().leases().for_each(crate::Lease::lose);
+        for lease in lock(&self.0.state).inflated().leases() {
+            lease.lose();
+        }
     }
 
     /// Ends all turns, and grants no more.
@@ -341,7 +357,8 @@ impl Ticket {
         }
     }
 
-    /// The same, but returns `false` once `is_interrupted` says so. It asks twice a second.
+    /// Blocks until [`Ticket::poll`] is ready, and returns `true`. Returns `false` once `is_interrupted` says so, which
+    /// is asked about twice per second.
     #[doc(hidden)]
     #[inline]
     pub fn wait_unless(&self, is_interrupted: fn() -> bool) -> bool {
@@ -377,6 +394,7 @@ impl Ticket {
         }
     }
 
+    /// Whether a long exclusive transaction has turned this ticket away; see [`Ticket::make_impatient`].
     #[doc(hidden)]
     #[inline]
     pub fn is_turned_away(&self) -> bool {
@@ -389,8 +407,10 @@ impl Ticket {
     /// Whether this turn lasts, and no other write has changed its keys since it began.
     pub fn is_intact(&self) -> bool {
         let mut state = lock(&self.shared.state);
-        state.thin.as_ref().is_some_and(|thin| thin.id == self.id() && thin.is_intact())
-            || state.inflated().is_intact(self.id())
+        if state.thin.as_ref().is_some_and(|thin| thin.id == self.id() && thin.is_intact()) {
+            return true;
+        }
+        state.inflated().is_intact(self.id())
     }
 
     /// Whether this turn has ended.

@@ -33,7 +33,7 @@ pub struct Claim {
     keys: Arc<KeySet>,
     length: Duration,
     is_lock: bool,
-    /// Only an exclusive transaction has one.
+    /// Only an exclusive transaction has a lease.
     lease: Option<Arc<Lease>>,
     is_impatient: bool,
 }
@@ -65,9 +65,12 @@ impl Claim {
         let first = namespaces.next();
         let is_same =
             |keys: &Arc<KeySet>| namespaces.peek().is_none() && first.is_some_and(|name| keys.has_only(name));
-        let keys = LAST_KEYS.try_with(Cell::take).ok().flatten().filter(is_same).unwrap_or_else(|| {
+        let last_keys = LAST_KEYS.try_with(Cell::take).ok().flatten();
+        let keys = last_keys.filter(is_same).unwrap_or_else(|| {
             let mut keys = KeySet::default();
-            first.into_iter().chain(namespaces).for_each(|name| keys.add_namespace(name));
+            for name in first.into_iter().chain(namespaces) {
+                keys.add_namespace(name);
+            }
             keys.sort();
             Arc::new(keys)
         });
@@ -118,7 +121,7 @@ impl Claim {
         self.lease.is_some()
     }
 
-    /// The same claim for a turn that ends only with its commit or its drop.
+    /// Changes the claim into one for a turn that ends only with its commit or its drop.
     #[doc(hidden)]
     #[must_use]
     pub fn without_time_limit(self) -> Self {
@@ -175,7 +178,7 @@ impl Retries {
         Self { claim: Some(claim), ..Self::default() }
     }
 
-    /// The same in place.
+    /// Gives the current run a turn that it has already.
     #[doc(hidden)]
     pub fn set_claim(&mut self, claim: Claim) {
         self.claim = Some(claim);
@@ -196,7 +199,9 @@ impl Retries {
         self.run += 1;
         // The turn began a little before the run.
         let is_overrun = |claim: &Claim| time >= claim.length.min(Claim::SERVED_LENGTH_MAX) * 9 / 10;
-        self.overruns += u32::from(self.claim.as_ref().is_some_and(is_overrun));
+        if self.claim.as_ref().is_some_and(is_overrun) {
+            self.overruns += 1;
+        }
         let mut keys = self.claim.take().map(|claim| Arc::unwrap_or_clone(claim.keys)).unwrap_or_default();
         if self.overruns < OVERRUNS_MAX {
             let is_lock =

@@ -7,7 +7,8 @@ use bytes::Bytes;
 /// An ordinary empty slice points to unmapped memory. With AVX-512, glibc's `memcmp` then takes twenty times as long.
 const EMPTY_KEY: &[u8] = b"\0".split_at(0).0;
 
-/// A position between two keys.
+/// A position between two keys. Cuts sort as these positions do: before `a`, after `a`, before `b`, and so on up to
+/// [`Cut::END`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Cut {
     is_end: bool,
@@ -41,21 +42,26 @@ impl Cut {
 
     /// The span of `bounds`. It has copies of their keys.
     pub fn span<K: AsRef<[u8]>>(bounds: &impl RangeBounds<K>) -> Span {
-        let cut = |bound: Bound<&K>, is_end: bool| match bound {
-            Bound::Included(key) | Bound::Excluded(key) => Self {
-                is_end: false,
-                key: Bytes::copy_from_slice(key.as_ref()),
-                is_after: is_end == matches!(bound, Bound::Included(_)),
-            },
-            Bound::Unbounded => Self { is_end, ..Self::START },
+        let copy = |key: &K| Bytes::copy_from_slice(key.as_ref());
+        let start = match bounds.start_bound() {
+            Bound::Included(key) => Self::before(copy(key)),
+            Bound::Excluded(key) => Self::after(copy(key)),
+            Bound::Unbounded => Self::START,
         };
-        cut(bounds.start_bound(), false)..cut(bounds.end_bound(), true)
+        let end = match bounds.end_bound() {
+            Bound::Included(key) => Self::after(copy(key)),
+            Bound::Excluded(key) => Self::before(copy(key)),
+            Bound::Unbounded => Self::END,
+        };
+        start..end
     }
 
     /// The bounds of a span that is not empty.
     pub fn bounds(span: Span) -> (Bound<Bytes>, Bound<Bytes>) {
         let (start, end) = Self::borrowed_bounds(&span);
-        let (start, end) = (start.map(drop), end.map(drop));
+        // Keep only the kind of each bound, so that the keys can move out of the span.
+        let start = start.map(drop);
+        let end = end.map(drop);
         (start.map(|()| span.start.key), end.map(|()| span.end.key))
     }
 

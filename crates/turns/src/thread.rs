@@ -30,7 +30,7 @@ pub fn turn_of_thread() -> Option<u64> {
     TURN.get()
 }
 
-/// Unlike a `ThreadId`, this fits into an atomic.
+/// A number that identifies this thread. Unlike a `ThreadId`, it fits into an atomic.
 #[inline]
 pub(crate) fn thread_number() -> u64 {
     NUMBER.with(|number| *number)

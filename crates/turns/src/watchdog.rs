@@ -58,7 +58,7 @@ impl Watchdog {
         .await
     }
 
-    /// Returns whether the future was woken since the previous call.
+    /// Replaces the waker of the task. Returns whether the future was woken since the previous call.
     fn set_task(&self, mut task: Option<Waker>) -> bool {
         let mut state = lock(&self.0);
         std::mem::swap(&mut state.task, &mut task);
@@ -69,7 +69,11 @@ impl Watchdog {
     pub fn guard<T: Send + 'static>(&self, value: T) -> Arc<Mutex<Option<T>>> {
         let slot = Arc::new(Mutex::new(Some(value)));
         let guarded = Arc::downgrade(&slot);
-        let revoke = move || drop(guarded.upgrade().and_then(|slot| lock(&slot).take()));
+        let revoke = move || {
+            // The value is dropped without the lock of its slot.
+            let value = guarded.upgrade().and_then(|slot| lock(&slot).take());
+            drop(value);
+        };
         lock(&self.0).revoke = Some(Box::new(revoke));
         slot
     }

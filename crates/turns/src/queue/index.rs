@@ -78,7 +78,7 @@ impl Index {
         self.find_before(u64::MAX, keys, counts)
     }
 
-    /// The same among the entries with a number below `end`.
+    /// The newest entry with a number below `end` that shares one of `keys`, and that `counts`.
     pub(super) fn find_before(&self, end: u64, keys: &Keys, counts: impl Fn(u64) -> bool) -> Option<u64> {
         let is_match = |number: u64, other: &Keys| {
             #[cfg(test)]
@@ -93,6 +93,7 @@ impl Index {
             let mut candidates = self.hashes.range((*hash, 0)..(*hash, end)).map(|(_, number)| *number);
             candidates.rfind(|number| is_match(*number, &self.hashed[number]))
         };
+        // The second search only has to look at entries that are newer than the result of the first.
         let (found, others) = match &keys.hashes {
             Some(hashes) => (hashes.iter().filter_map(look_up).max(), &self.unhashed),
             None => (scan(&self.unhashed, None), &self.hashed),

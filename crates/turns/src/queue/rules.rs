@@ -54,6 +54,13 @@ struct Turn {
     lease: Option<Arc<Lease>>,
 }
 
+/// A write that has entered the queue.
+pub(super) struct AddedWrite {
+    pub(super) number: u64,
+    /// Whether the write has a fence and ends an intact turn, so that the store may remove the fence.
+    pub(super) lifts_fence: bool,
+}
+
 #[derive(Debug)]
 pub(super) struct Rules {
     now: fn() -> Instant,
@@ -68,7 +75,9 @@ pub(super) struct Rules {
     overtakers: BTreeSet<u64>,
     /// The running turns that have a lease.
     exclusive: BTreeMap<u64, Exclusive>,
+    /// The gaps that exclusive turns have left. No other exclusive turn begins on their keys.
     gaps: Index,
+    /// The entries that a long exclusive turn may turn away.
     impatient: BTreeSet<u64>,
     /// The impatient entries that have left the queue, until their tickets are dropped.
     pub(super) turned_away: BTreeSet<u64>,
@@ -125,32 +134,34 @@ impl Rules {
         Some(number)
     }
 
-    /// Returns the number of the write, and whether its fence is lifted.
-    pub(super) fn add_write(&mut self, keys: Arc<Keys>, turn: Option<u64>, has_fence: bool) -> (u64, bool) {
+    /// Adds a write, which waits or is in flight at once. `turn` is the id of the writer's own turn.
+    pub(super) fn add_write(&mut self, keys: Arc<Keys>, turn: Option<u64>, has_fence: bool) -> AddedWrite {
         let own = turn.and_then(|id| self.open_turns.get(&id).copied());
         let own = own.filter(|own| self.table.entry(*own).state() == State::Running);
-        let keys =
-            match own.filter(|own| has_fence && keys.set.is_unknown && self.exclusive.contains_key(own)) {
-                // An exclusive transaction writes only in the namespaces that it has locked.
-                Some(own) => Arc::clone(&self.table.entry(own).keys),
-                None => keys,
-            };
-        // A commit with unknown keys would lose its turn to every other one.
+        let keys = match own {
+            // An exclusive transaction writes only in the namespaces that it has locked.
+            Some(own) if has_fence && keys.set.is_unknown && self.exclusive.contains_key(&own) => {
+                Arc::clone(&self.table.entry(own).keys)
+            }
+            _ => keys,
+        };
+        // A commit with unknown keys would lose its turn to every other turn.
         let overtakes = own.is_some() && keys.set.is_unknown;
         if self.blocker_of_write(&keys, own, overtakes).is_some() {
             if let Some(own) = own {
                 self.remove(own);
             }
             let entry = Entry::new(Kind::Write, keys, OFFER_TIME_MIN, WRITE_TIME_MAX);
-            return (self.table.insert(entry, State::Waiting), false);
+            let number = self.table.insert(entry, State::Waiting);
+            return AddedWrite { number, lifts_fence: false };
         }
         let number = self.add_running_write(Arc::clone(&keys), WRITE_TIME_MAX);
         let ended = own.filter(|own| has_fence || self.table.entry(*own).keys.set.overlaps(&keys.set));
-        let Some(ended) = ended else { return (number, false) };
+        let Some(ended) = ended else { return AddedWrite { number, lifts_fence: false } };
         let lifts_fence = has_fence && self.turns[&ended].is_intact;
         self.hand_to_commit(ended, number, lifts_fence);
         self.break_turns(&keys);
-        (number, lifts_fence)
+        AddedWrite { number, lifts_fence }
     }
 
     /// Adds a write in flight, for which turns wait up to `run_time`.
@@ -170,15 +181,20 @@ impl Rules {
         self.table.set_deadline(number, if lifts_fence { None } else { self.after(WRITE_TIME_MAX) });
     }
 
+    /// The newest turn, other than `own`, that has one of `keys`. A write that `overtakes` waits only for unbreakable
+    /// and exclusive turns.
     fn blocker_of_write(&self, keys: &Keys, own: Option<u64>, overtakes: bool) -> Option<u64> {
         let stops_overtakers = |turn| self.turns[&turn].is_unbreakable || self.exclusive.contains_key(&turn);
         self.table.turns.find(keys, |turn| Some(turn) != own && (!overtakes || stops_overtakers(turn)))
     }
 
+    /// Marks every turn that has one of the `written` keys as no longer intact.
     fn break_turns(&mut self, written: &Keys) {
         let mut end = u64::MAX;
         while let Some(number) = self.table.turns.find_before(end, written, |_| true) {
-            self.turns.entry(number).and_modify(|turn| turn.is_intact = false);
+            if let Some(turn) = self.turns.get_mut(&number) {
+                turn.is_intact = false;
+            }
             end = number;
         }
     }
@@ -220,7 +236,9 @@ impl Rules {
         if let Some(turn) = self.turns.get_mut(&number) {
             let keys = Arc::clone(&self.table.entry(number).keys);
             turn.is_intact = self.table.writes.find(&keys, |_| true).is_none();
-            if let Some(lease) = turn.lease.as_ref().filter(|_| turn.is_intact) {
+            if turn.is_intact
+                && let Some(lease) = &turn.lease
+            {
                 self.exclusive.insert(number, Exclusive::new(lease, (self.now)()));
                 self.table.set_deadline(number, None);
             }
@@ -249,7 +267,9 @@ impl Rules {
         self.leave_gap(number, &entry.keys);
         if let Some(turn) = self.turns.remove(&number) {
             let was_open = self.open_turns.remove(&turn.id).is_some();
-            if let Some(lease) = turn.lease.filter(|_| was_open) {
+            if let Some(lease) = turn.lease
+                && was_open
+            {
                 lease.lose();
             }
             self.turn_bytes -= entry.keys.set.bytes();
@@ -301,14 +321,7 @@ impl Rules {
         }
         let (blocker, next) = match position {
             (Kind::Write, _) => (self.blocker_of_write(&keys, None, overtakes), State::Offered),
-            (Kind::Turn, State::Waiting) => {
-                let earlier = self
-                    .table
-                    .waiting
-                    .find_before(number, &keys, |other| !self.waits_elsewhere(other, &keys));
-                let gap = || self.gaps.find(&keys, |_| self.turns[&number].lease.is_some());
-                (earlier.or_else(|| self.table.turns.find(&keys, |_| true)).or_else(gap), State::Draining)
-            }
+            (Kind::Turn, State::Waiting) => (self.blocker_of_waiting_turn(number, &keys), State::Draining),
             (Kind::Turn, _) => {
                 let has_time_left = |write| self.table.get(write).is_some_and(Entry::has_deadline);
                 (self.table.writes.find(&keys, |write| is_long || has_time_left(write)), State::Offered)
@@ -321,6 +334,16 @@ impl Rules {
             self.break_turns(&keys);
         }
         self.enter(number, next);
+    }
+
+    /// The entry that keeps a waiting turn from its keys: an earlier waiter, a turn that has one of the keys, or, for
+    /// an exclusive turn, a gap.
+    fn blocker_of_waiting_turn(&self, number: u64, keys: &Keys) -> Option<u64> {
+        let earlier =
+            self.table.waiting.find_before(number, keys, |other| !self.waits_elsewhere(other, keys));
+        let holder = || self.table.turns.find(keys, |_| true);
+        let gap = || self.gaps.find(keys, |_| self.turns[&number].lease.is_some());
+        earlier.or_else(holder).or_else(gap)
     }
 
     /// Moves an entry into a state, with the time limit of that state.

@@ -36,7 +36,7 @@ pub(super) struct Entry {
     pub(super) keys: Arc<Keys>,
     /// How long the entry may delay others while it is offered.
     pub(super) offer_time: Duration,
-    /// The same while it runs.
+    /// How long the entry may delay others while it runs.
     pub(super) run_time: Duration,
     pub(super) waker: Option<Waker>,
     state: State,
@@ -95,6 +95,7 @@ impl Table {
 
     pub(super) fn insert(&mut self, entry: Entry, state: State) -> u64 {
         self.last_number += 1;
+        // A skipped entry is in no index, so the change of state adds it to the right one.
         self.entries.insert(self.last_number, Entry { state: State::Skipped, ..entry });
         self.set_state(self.last_number, state);
         self.last_number
@@ -111,7 +112,8 @@ impl Table {
         self.set_blocker(number, None);
         self.set_deadline(number, None);
         let entry = self.entry(number);
-        let (kind, had_keys) = (entry.kind, entry.has_keys());
+        let kind = entry.kind;
+        let had_keys = entry.has_keys();
         let previous = std::mem::replace(&mut entry.state, state);
         if !(had_keys && entry.has_keys()) {
             let keys = Arc::clone(&entry.keys);
@@ -142,7 +144,9 @@ impl Table {
         if let Some(previous) = std::mem::replace(&mut self.entry(number).blocker, blocker) {
             self.blocked.remove(&(previous, number));
         }
-        self.blocked.extend(blocker.map(|blocker| (blocker, number)));
+        if let Some(blocker) = blocker {
+            self.blocked.insert((blocker, number));
+        }
     }
 
     pub(super) fn has_waiters(&self, blocker: u64) -> bool {
@@ -164,7 +168,9 @@ impl Table {
         if let Some(previous) = std::mem::replace(&mut self.entry(number).deadline, deadline) {
             self.deadlines.remove(&(previous, number));
         }
-        self.deadlines.extend(deadline.map(|deadline| (deadline, number)));
+        if let Some(deadline) = deadline {
+            self.deadlines.insert((deadline, number));
+        }
     }
 
     /// Takes the deadline from an entry that has reached it.

@@ -66,7 +66,8 @@ fn f32_an_exclusive_turn_outwaits_a_slow_write_and_never_runs_out() {
 fn f32_writes_pass_between_two_turns_and_other_keys_never_wait() {
     let queue = queue();
     let unlisted = queue.write(None, false, || unreachable!("there is no turn"));
-    let (first, second) = (turn(&queue, "a"), turn(&queue, "ac"));
+    let first = turn(&queue, "a");
+    let second = turn(&queue, "ac");
     assert!(write(&queue, "c").is_ready(), "a waiting turn holds nothing");
     let mut tickets = vec![unlisted, first, write(&queue, "ab"), second];
     while !tickets.is_empty() {
@@ -81,8 +82,10 @@ fn f32_writes_pass_between_two_turns_and_other_keys_never_wait() {
 #[test]
 fn f31_f32_stalled_turns_and_writes_hold_others_up_for_a_limited_time() {
     let queue = queue();
-    let (stalled, _unpolled) = (running(&queue, "a"), turn(&queue, "b"));
-    let (of_a, of_b) = (write(&queue, "a"), write(&queue, "b"));
+    let stalled = running(&queue, "a");
+    let _unpolled = turn(&queue, "b");
+    let of_a = write(&queue, "a");
+    let of_b = write(&queue, "b");
     pass(&queue, Duration::from_secs(1));
     assert!(of_b.is_ready() && !of_a.is_ready());
     pass(&queue, LENGTH);
@@ -102,7 +105,8 @@ fn f31_only_an_intact_turn_lifts_a_fence_and_nothing_overtakes_its_commit() {
     assert!(!fenced(&queue, &broken, "a").lifts_fence());
 
     let intact = running(&queue, "ab");
-    let (commit, late) = (fenced(&queue, &intact, "a"), write(&queue, "b"));
+    let commit = fenced(&queue, &intact, "a");
+    let late = write(&queue, "b");
     assert!(commit.lifts_fence() && !fenced(&queue, &intact, "a").lifts_fence());
     drop(intact);
     late.overtake();
@@ -115,8 +119,10 @@ fn f31_only_an_intact_turn_lifts_a_fence_and_nothing_overtakes_its_commit() {
 #[test]
 fn f32_two_turns_that_write_the_keys_of_each_other_do_not_deadlock() {
     let queue = queue();
-    let (first, second) = (running(&queue, "a"), running(&queue, "b"));
-    let (loser, winner) = (fenced(&queue, &first, "b"), fenced(&queue, &second, "a"));
+    let first = running(&queue, "a");
+    let second = running(&queue, "b");
+    let loser = fenced(&queue, &first, "b");
+    let winner = fenced(&queue, &second, "a");
     assert!(!loser.is_ready() && !loser.lifts_fence() && winner.is_ready() && winner.lifts_fence());
 }
 
@@ -134,7 +140,8 @@ fn f24_a_full_queue_grants_no_turn_and_still_holds_writes_back() {
 /// Nothing but the fence guards the counter here.
 #[test]
 fn f32_threads_lose_no_update_under_a_lock() {
-    let (queue, counter) = (queue(), AtomicU64::new(0));
+    let queue = queue();
+    let counter = AtomicU64::new(0);
     let locked = || loop {
         let turn = turn(&queue, "a");
         turn.wait();
@@ -155,8 +162,16 @@ fn f32_threads_lose_no_update_under_a_lock() {
     };
     thread::scope(|scope| {
         for _ in 0..3 {
-            scope.spawn(|| (0..300).for_each(|_| locked()));
-            scope.spawn(|| (0..300).for_each(plain));
+            scope.spawn(|| {
+                for _ in 0..300 {
+                    locked();
+                }
+            });
+            scope.spawn(|| {
+                for number in 0..300 {
+                    plain(number);
+                }
+            });
         }
     });
     assert_eq!(counter.into_inner(), 1_800);
@@ -182,7 +197,8 @@ fn f35_tickets_that_nobody_polls_let_others_pass_and_keep_their_positions() {
     let queue = queue();
     let unpolled_turn = turn(&queue, "a");
     let unpolled_write = write(&queue, "a");
-    let (eager, last) = (turn(&queue, "a"), turn(&queue, "a"));
+    let eager = turn(&queue, "a");
+    let last = turn(&queue, "a");
     pass(&queue, OFFER_TIME_MIN);
     pass(&queue, OFFER_TIME_MIN);
     assert!(eager.is_ready() && !unpolled_write.is_ready() && !unpolled_turn.is_ready() && eager.is_intact());

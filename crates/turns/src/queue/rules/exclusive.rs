@@ -32,12 +32,12 @@ pub(super) struct Exclusive {
     observer: Observer,
     began: Instant,
     ticked_at: Instant,
-    /// Without the stalls of this process.
+    /// How long the holder has been idle, without the stalls of this process.
     idle_time: Duration,
     is_long: bool,
     is_slow: bool,
     has_turned_away: bool,
-    /// Whether it has turned an entry away since the last tick.
+    /// Whether the turn has turned an entry away since the last tick.
     is_wanted: bool,
 }
 
@@ -55,6 +55,19 @@ impl Exclusive {
             is_wanted: false,
         }
     }
+
+    /// Updates and returns the idle time of the holder. One tick adds at most [`TICK_TIME_MAX`].
+    fn measure_idle_time(&mut self, now: Instant) -> Duration {
+        let tick_time = TICK_TIME_MAX.min(now - self.ticked_at);
+        self.idle_time = self.observer.idle_time(now).min(self.idle_time + tick_time);
+        self.ticked_at = now;
+        self.idle_time
+    }
+}
+
+/// The number of warnings that a lock of this age deserves: one from 10 s on, two from 20 s, three from 40 s.
+fn warnings_due(age: Duration) -> u64 {
+    (age.as_secs() / WARNING_SECONDS).checked_ilog2().map_or(0, |log| u64::from(log) + 1)
 }
 
 impl Rules {
@@ -69,7 +82,7 @@ impl Rules {
         }
     }
 
-    /// Applies the second rule. Returns whether the entry has left the queue.
+    /// Turns an impatient entry away if a long turn has one of its keys. Returns whether the entry has left the queue.
     pub(super) fn turn_away(&mut self, number: u64, keys: &Keys) -> bool {
         if self.exclusive.is_empty() || !self.impatient.contains(&number) {
             return false;
@@ -84,7 +97,7 @@ impl Rules {
         true
     }
 
-    /// Applies the fourth rule: whether an entry needs the keys of a slow turn that has none of `keys`.
+    /// Whether an entry needs the keys of a slow turn that has none of `keys`. Such an entry holds up no turn on `keys`.
     pub(super) fn waits_elsewhere(&self, number: u64, keys: &Keys) -> bool {
         let Some(waiter) = self.table.get(number) else { return false };
         self.exclusive
@@ -94,9 +107,10 @@ impl Rules {
             .any(|turn| turn.keys.set.overlaps(&waiter.keys.set) && !turn.keys.set.overlaps(&keys.set))
     }
 
-    /// Applies the third rule to an entry that has ended.
+    /// Forgets an exclusive turn that has ended. If the turn has turned an entry away, it leaves a gap on its keys.
     pub(super) fn leave_gap(&mut self, number: u64, keys: &Arc<Keys>) {
-        if self.exclusive.remove(&number).is_some_and(|turn| turn.has_turned_away) {
+        let has_turned_away = self.exclusive.remove(&number).is_some_and(|turn| turn.has_turned_away);
+        if has_turned_away {
             let entry = Entry::new(Kind::Turn, Arc::clone(keys), Duration::ZERO, Duration::ZERO);
             let gap = self.table.insert(entry, State::Skipped);
             self.table.set_deadline(gap, self.after(GAP_TIME));
@@ -104,7 +118,8 @@ impl Rules {
         }
     }
 
-    /// Applies the first rule. Returns the warnings for the log.
+    /// Marks the exclusive turns that have become long or slow, and ends those that are lost or idle for too long.
+    /// Returns the warnings for the log.
     pub(in crate::queue) fn check_holders(&mut self) -> Vec<String> {
         let now = (self.now)();
         let mut ended = Vec::new();
@@ -124,10 +139,7 @@ impl Rules {
             if !self.open_turns.contains_key(&self.turns[&number].id) {
                 continue;
             }
-            let tick_time = TICK_TIME_MAX.min(now - turn.ticked_at);
-            let idle_time = turn.observer.idle_time(now).min(turn.idle_time + tick_time);
-            turn.ticked_at = now;
-            turn.idle_time = idle_time;
+            let idle_time = turn.measure_idle_time(now);
             let lease = turn.observer.lease();
             let entry = &*self.table.entry(number);
             let describe = |event: &str| {
@@ -139,17 +151,22 @@ impl Rules {
                     idle_time.as_secs()
                 )
             };
-            let due = (age.as_secs() / WARNING_SECONDS).checked_ilog2().map_or(0, |log| u64::from(log) + 1);
             if lease.is_lost() {
                 ended.push(number);
             } else if idle_time >= entry.run_time && (is_wanted || idle_time >= IDLE_TIME_MAX) {
                 warnings.push(describe("an idle transaction loses its lock"));
                 ended.push(number);
-            } else if is_wanted && lease.warnings.fetch_max(due, Relaxed) < due {
-                warnings.push(describe("writes wait for a lock"));
+            } else if is_wanted {
+                let due = warnings_due(age);
+                let given = lease.warnings.fetch_max(due, Relaxed);
+                if given < due {
+                    warnings.push(describe("writes wait for a lock"));
+                }
             }
         }
-        ended.into_iter().for_each(|number| self.remove(number));
+        for number in ended {
+            self.remove(number);
+        }
         if has_new_slow_turn {
             for number in Vec::from_iter(self.turns.keys().copied()) {
                 self.reconsider(number);

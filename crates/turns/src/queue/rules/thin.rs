@@ -15,13 +15,18 @@ use crate::retries::Claim;
 #[derive(Debug)]
 pub(in crate::queue) struct ThinLock {
     pub(in crate::queue) id: u64,
-    /// That of its turn. Its commit has the next one.
+    /// The number of the lock's turn. Its commit has the next number.
     pub(in crate::queue) number: u64,
     claim: Claim,
     /// Set by the first poll.
     running: Option<Exclusive>,
-    /// While its commit is in flight: whether that has a fence.
-    commit: Option<bool>,
+    /// Set while the commit of the transaction is in flight.
+    commit: Option<Commit>,
+}
+
+#[derive(Debug)]
+struct Commit {
+    has_fence: bool,
 }
 
 impl ThinLock {
@@ -38,7 +43,7 @@ impl ThinLock {
 
     /// Returns the number of the commit.
     pub(in crate::queue) fn begin_commit(&mut self, has_fence: bool) -> u64 {
-        self.commit = Some(has_fence);
+        self.commit = Some(Commit { has_fence });
         self.number + 1
     }
 
@@ -58,7 +63,9 @@ impl Rules {
         Some(ThinLock { id, number, claim: claim.clone(), running: None, commit: None })
     }
 
-    pub(in crate::queue) fn inflate(&mut self, ThinLock { id, number, claim, running, commit }: ThinLock) {
+    /// Enters a thin lock into the tables, by repeating its steps under the full rules.
+    pub(in crate::queue) fn inflate(&mut self, thin: ThinLock) {
+        let ThinLock { id, number, claim, running, commit } = thin;
         let keys = Keys::new(claim.keys().clone());
         self.table.last_number = number - 1;
         self.add_turn(id, Arc::clone(&keys), &claim);
@@ -67,7 +74,7 @@ impl Rules {
             self.start(number);
             self.exclusive.insert(number, exclusive);
         }
-        if let Some(has_fence) = commit {
+        if let Some(Commit { has_fence }) = commit {
             self.add_write(keys, Some(id), has_fence);
         }
     }
