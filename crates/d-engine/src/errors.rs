@@ -46,10 +46,8 @@ pub(crate) fn in_response(failure: impl Into<Failure>) -> Result<ClientResponse,
 pub(crate) fn status(failure: Failure, address: &str) -> Status {
     // The client would read PERMISSION_DENIED as "not the leader".
     let code = understood_code(&failure).or(is_denied(&failure).then_some(Code::Unauthenticated));
-    let hint = failure
-        .leader
-        .as_ref()
-        .map(|leader| format!(r#"{{"leader_id":"{}","address":"{address}"}}"#, leader.id));
+    let leader_id = failure.leader.as_ref().map(|leader| leader.id);
+    let hint = leader_id.map(|id| format!(r#"{{"leader_id":"{id}","address":"{address}"}}"#));
     let native = Status::from(failure);
     let mut status = Status::new(code.unwrap_or(native.code()), native.message());
     if let Some(hint) = hint.and_then(|hint| hint.parse().ok()) {

@@ -14,7 +14,9 @@ use crate::wire::{
 };
 
 pub(crate) async fn write(keyspace: &dyn Keyspace, request: WriteRequest) -> Result<ClientResponse> {
-    let (mut batch, mut commands) = (Batch::new(), vec![request.command.unwrap_or_default()]);
+    let mut batch = Batch::new();
+    let mut commands = vec![request.command.unwrap_or_default()];
+    // Batches may nest. The commands form a stack whose top is the next operation.
     while let Some(command) = commands.pop() {
         let unknown = || Error::new(ErrorKind::InvalidInput, "the write has an unknown operation");
         match command.operation.ok_or_else(unknown)? {
@@ -22,7 +24,9 @@ pub(crate) async fn write(keyspace: &dyn Keyspace, request: WriteRequest) -> Res
                 let time_to_live = (put.ttl_secs > 0).then(|| Duration::from_secs(put.ttl_secs).into());
                 batch.put_content(put.key, put.value, time_to_live.unwrap_or(Expiry::Never));
             }
-            Operation::Delete(delete) => _ = batch.delete(delete.key),
+            Operation::Delete(delete) => {
+                batch.delete(delete.key);
+            }
             Operation::CompareAndSwap(swap) => {
                 batch.when(&swap.key, swap.expected_value.map_or(Expect::Absent, Expect::Value));
                 batch.put(swap.key, swap.new_value);
@@ -30,7 +34,8 @@ pub(crate) async fn write(keyspace: &dyn Keyspace, request: WriteRequest) -> Res
             Operation::Batch(more) => commands.extend(more.ops.into_iter().rev()),
         }
     }
-    Ok(success(Success::WriteResult(WriteResult { succeeded: keyspace.commit(batch).await?.applied })))
+    let succeeded = keyspace.commit(batch).await?.applied;
+    Ok(success(Success::WriteResult(WriteResult { succeeded })))
 }
 
 pub(crate) async fn read(keyspace: &dyn Keyspace, request: ReadRequest) -> Result<ClientResponse> {
@@ -50,7 +55,8 @@ pub(crate) async fn read(keyspace: &dyn Keyspace, request: ReadRequest) -> Resul
 pub(crate) async fn scan(keyspace: &dyn Keyspace, prefix: &[u8], bytes_max: usize) -> Result<ScanResponse> {
     let scan = Scan::new(KeyRange::prefix(prefix));
     let (revision, mut rows) = keyspace.scan(scan, Consistency::Linearizable).await?;
-    let (mut entries, mut bytes) = (Vec::new(), 0);
+    let mut entries = Vec::new();
+    let mut bytes = 0;
     while let Some((key, value)) = rows.try_next().await?.map(Row::into_pair) {
         bytes += key.len() + value.len();
         if bytes > bytes_max {

@@ -42,12 +42,15 @@ impl Membership {
             return Ok(recent.clone());
         }
         let response = caller.members().await?;
-        let ids = |votes: bool| -> Vec<u32> {
-            let chosen =
-                response.members.iter().filter(|member| (member.status() == MemberStatus::Active) == votes);
-            chosen.map(|member| member.id).collect()
-        };
-        let (voters, learners) = (ids(true), ids(false));
+        let mut voters = Vec::new();
+        let mut learners = Vec::new();
+        for member in &response.members {
+            if member.status() == MemberStatus::Active {
+                voters.push(member.id);
+            } else {
+                learners.push(member.id);
+            }
+        }
         let mut snapshot = last.take().map(|last| last.snapshot).unwrap_or_default();
         if snapshot.voters != voters || snapshot.learners != learners {
             let committed_index =
@@ -64,6 +67,7 @@ impl Membership {
         let (confirmation, observation) =
             tokio::join!(timeout(CONFIRMATION_MAX, keys.view(At::NOW)), self.observe(caller, Duration::ZERO));
         let Observation { response, snapshot, .. } = observation?;
+        let is_confirmed = matches!(confirmation, Ok(Ok(_)));
         let nodes = response.members.iter().map(|member| NodeMeta {
             id: member.id,
             address: address.to_owned(),
@@ -73,7 +77,7 @@ impl Membership {
         Ok(ClusterMembership {
             version: snapshot.committed_index,
             nodes: nodes.collect(),
-            current_leader_id: response.leader_id.filter(|_| matches!(confirmation, Ok(Ok(_)))),
+            current_leader_id: if is_confirmed { response.leader_id } else { None },
         })
     }
 
@@ -84,7 +88,9 @@ impl Membership {
         token: Option<String>,
     ) -> impl Stream<Item = Result<MembershipSnapshot, Failure>> {
         stream::try_unfold(None, move |sent_index| {
-            let (membership, gateway, token) = (Arc::clone(&self), gateway.clone(), token.clone());
+            let membership = Arc::clone(&self);
+            let gateway = gateway.clone();
+            let token = token.clone();
             async move {
                 loop {
                     let caller = gateway.admit(token.as_deref()).await?;

@@ -31,6 +31,12 @@ pub struct DEngine {
     membership: Arc<Membership>,
 }
 
+/// Checks the token in the metadata of a request.
+async fn admit(gateway: Gateway, metadata: MetadataMap) -> Result<(), tonic::Status> {
+    let admitted = gateway.admit(token(&metadata)).await;
+    admitted.map(drop).map_err(|failure| errors::status(failure, gateway.address()))
+}
+
 impl Protocol for DEngine {
     const NAME: &'static str = "d-engine";
     /// Two frames of HTTP/2: empty SETTINGS, and GOAWAY with INADEQUATE_SECURITY.
@@ -48,15 +54,11 @@ impl Protocol for DEngine {
         let with_uri = service_fn(move |mut request: hyper::Request<Incoming>| {
             let uri = request.uri().clone();
             request.extensions_mut().insert(uri);
-            let (gateway, routes) = (gateway.clone(), routes.clone());
+            let gateway = gateway.clone();
+            let routes = routes.clone();
             async move {
                 let admission = |headers: &hyper::HeaderMap| {
-                    let (gateway, metadata) = (gateway.clone(), MetadataMap::from_headers(headers.clone()));
-                    async move {
-                        let admitted = gateway.admit(token(&metadata)).await;
-                        admitted.map(drop).map_err(|failure| errors::status(failure, gateway.address()))
-                    }
-                    .boxed()
+                    admit(gateway.clone(), MetadataMap::from_headers(headers.clone())).boxed()
                 };
                 let account = gateway.account();
                 let response = account

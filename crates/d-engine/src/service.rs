@@ -47,7 +47,7 @@ pub(crate) fn token(metadata: &MetadataMap) -> Option<&str> {
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
 }
 
-/// Host and port. Clients assume `http://`, so only the other scheme is spelled out.
+/// The host and port that the client dialled. Clients assume `http://`, so only `https://` is spelled out.
 fn dialled<T>(request: &Request<T>) -> Option<String> {
     let uri = request.extensions().get::<Uri>()?;
     let scheme = if uri.scheme_str() == Some("https") { "https://" } else { "" };
@@ -88,10 +88,8 @@ impl RaftClientService for Service {
     async fn handle_client_scan(&self, request: Request<ScanRequest>) -> Answer<ScanResponse> {
         let (caller, address) = self.admit(&request).await?;
         let scan = || async {
-            answer(
-                keys::scan(&*caller.keyspace(), &request.get_ref().prefix, MESSAGE_BYTES_MAX).await,
-                &address,
-            )
+            let found = keys::scan(&*caller.keyspace(), &request.get_ref().prefix, MESSAGE_BYTES_MAX).await;
+            answer(found, &address)
         };
         caller.account().read(scan).await
     }

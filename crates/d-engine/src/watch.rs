@@ -23,13 +23,16 @@ pub(crate) async fn start(keyspace: &dyn Keyspace, request: WatchRequest) -> Res
     Ok(translate(key, keyspace.watch(request).await?.boxed(), Instant::now() + HEARTBEAT))
 }
 
-/// `heartbeat` is the earliest time for the next `PROGRESS` event.
+/// Converts the events of a watch to those of d-engine. `heartbeat` is the earliest time for the next
+/// `PROGRESS` event.
 fn translate(key: Bytes, events: Items<Event>, heartbeat: Instant) -> Items<WatchResponse> {
     let groups = stream::try_unfold((key, events, heartbeat), async |(key, mut events, mut heartbeat)| {
         let Some(event) = events.try_next().await? else { return Result::<_>::Ok(None) };
         let notice = |kind| WatchResponse { key: key.clone(), event_type: kind, ..WatchResponse::default() };
         let responses = match event {
-            Event::Commit(it) => it.changes.into_iter().map(|change| changed(change, it.sequence)).collect(),
+            Event::Commit(commit) => {
+                commit.changes.into_iter().map(|change| changed(change, commit.sequence)).collect()
+            }
             Event::Lost(_) => {
                 events = stream::empty().boxed();
                 let error = ErrorCode::WatchBufferOverflow.into();
