@@ -15,7 +15,7 @@ const SCAN_ROWS_MAX: u64 = 100;
 pub enum Operation {
     /// Reads the row.
     Read(u64),
-    /// Replaces its value.
+    /// Replaces the value of the row.
     Update(u64),
     /// Adds the row.
     Insert(u64),
@@ -121,14 +121,17 @@ impl Iterator for Operations {
 )]
 fn zipfian(random: &mut Random, ranks: u64) -> u64 {
     let mut fraction = || (random.bits() >> 11) as f64 / (1_u64 << 53) as f64;
+    // The area under the curve from 0 to `ranks`.
     let area = ((ranks as f64).powf(1.0 - SKEW) - SKEW) / (1.0 - SKEW);
     loop {
+        // Draw a point `x` under the curve, by the area to its left.
         let left = fraction() * area;
         if left < 1.0 {
             return 1;
         }
         let x = (left * (1.0 - SKEW) + SKEW).powf(1.0 / (1.0 - SKEW));
         let rank = x.floor() + 1.0;
+        // Accept the rank in proportion to its weight, which lies below the curve at `x`.
         if fraction() < (x / rank).powf(SKEW) {
             return (rank as u64).min(ranks);
         }
@@ -156,7 +159,8 @@ mod tests {
     fn clients_keep_the_mix_insert_new_rows_and_read_existing_ones() {
         let mut all = HashSet::new();
         for (workload, client) in Workload::ALL.into_iter().flat_map(|it| [(it, 0), (it, 1)]) {
-            let (mut own, mut reads) = (HashSet::new(), 0_u32);
+            let mut own = HashSet::new();
+            let mut reads = 0_u32;
             for operation in Operations::of_client(workload.mix(), 50, client, 2).take(10_000) {
                 reads += u32::from(matches!(operation, Operation::Read(_) | Operation::Scan(..)));
                 match operation {
