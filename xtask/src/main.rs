@@ -100,7 +100,7 @@ enum Task {
     Object(object::Arguments),
     /// Plant each bug of a list in the engine or the node, and check that the tests catch it
     Planted(planted::Arguments),
-    /// Run the same workloads on Pentad and on other stores; takes hours, or minutes with `--quick`
+    /// Run the same workloads on Pentad and on other stores; takes about 20 minutes, or less with `--quick`
     Bench(bench::Arguments),
     /// Test Pentad against the published crates of the systems that its interfaces come from
     Interop(interop::Arguments),

@@ -44,6 +44,7 @@ mod _pentad {
         // Registers the handlers for forks.
         crate::process::fork::register_handlers()?;
         crate::process::exit::prepare(module.py())?;
+        crate::process::warnings::forward_to_logging();
         module.add("__version__", env!("CARGO_PKG_VERSION"))
     }
 }

@@ -478,7 +478,7 @@ impl Store {
 
     /// Frees the disk space of deleted and overwritten entries. The store also does this automatically. Retained
     /// commits stay, so call `prune` first to free everything. Only a directory reports `progress`. If a continuous
-    /// backup still keeps pruned commits, the call prints a warning to standard error.
+    /// backup still keeps pruned commits, the call warns through the logger `pentad`.
     #[pyo3(signature = (*, progress=None))]
     fn compact(&self, py: Python<'_>, progress: Option<Py<PyAny>>) -> PyResult<()> {
         let Place::Directory(store) = self.handle.place()? else {

@@ -1,6 +1,7 @@
 """Backups, checks and the errors of files."""
 
 import subprocess
+import sys
 import time
 from pathlib import Path
 
@@ -143,3 +144,17 @@ def test_the_backups_of_a_cluster_go_on_after_a_recovery(tmp_path: Path) -> None
     finally:
         for node in nodes:
             stop_node(node)
+
+
+def test_a_warning_of_the_store_reaches_the_logger(tmp_path: Path) -> None:
+    """The program exits at once, and still logs the warning. A process gives this kind of warning only once."""
+    program = (
+        "import logging, sys, pentad\n"
+        "logging.basicConfig(stream=sys.stdout, format='%(name)s %(levelname)s %(message)s')\n"
+        "pentad.open(sys.argv[1]).close()\n"
+        "pentad.open(sys.argv[1], alignment=64).close()\n"
+    )
+    done = subprocess.run([sys.executable, "-c", program, tmp_path], capture_output=True, text=True, check=True)
+    assert done.stdout.startswith("pentad WARNING ")
+    assert "align" in done.stdout
+    assert not done.stderr

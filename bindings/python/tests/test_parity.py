@@ -22,6 +22,7 @@ EXCEPTIONS = {
     "Table* *.table *.table_named BatchTables.* PageRequest.*": "Rust's types define the bytes of a table's rows",
     "Database.* Store.traits Store.keyspace Store.new Watch.into_stream": "they convert to and from Rust's traits",
     "Cursor.* Range.cursor Transaction.read": "they serve Rust's borrows; Python seeks with a new range",
+    "Options.index_memory_bytes Options.scrub Store.in_memory_with": "Python keeps their defaults",
     "Options.directory Options.cluster Options.bucket BackupOptions.target Backups.options": (
         "they take the builders of other crates; Python has keywords and environment variables"
     ),
@@ -57,6 +58,8 @@ SPELLINGS = {
     "Store.count Snapshot.count": "Range.__len__",
     "Store.page Snapshot.page": "Range.page",
     "Snapshot.estimate": "Range.estimate",
+    "Store.open_namespace": ".namespace",
+    "Store.open_existing_namespace": ".find_namespace",
     "Snapshot.namespace": ".find_namespace",
     "Range.rev": ".__reversed__",
     "Store.commit": "Batch.commit",

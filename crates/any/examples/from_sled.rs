@@ -4,11 +4,8 @@ use pentad_any::{Batch, Store};
 
 fn copy(old: &sled::Db, store: &Store) -> anyhow::Result<()> {
     for name in old.tree_names() {
-        let target = if name == old.name() {
-            store.clone()
-        } else {
-            store.namespace(str::from_utf8(&name)?)?.into_store()
-        };
+        let target =
+            if name == old.name() { store.clone() } else { store.open_namespace(str::from_utf8(&name)?)? };
         let mut batch = Batch::new();
         for row in old.open_tree(name)?.iter() {
             let (key, value) = row?;

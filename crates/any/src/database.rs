@@ -32,8 +32,7 @@ use crate::store::Store;
 /// # From a store
 ///
 /// `store.traits()` is a `Database`, with the five traits, on the same keys. `Store` itself implements none, so
-/// an import never changes the meaning of `store.get`. The result of the blocking `namespace` has them too,
-/// until you call `into_store`.
+/// an import never changes the meaning of `store.get`.
 ///
 /// ```
 /// use pentad_any::StoreEngine;

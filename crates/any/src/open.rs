@@ -1,8 +1,11 @@
 //! Opens a store by its address, and holds the options for each backend.
 
 mod cancelled;
+mod ignored;
 
 use std::ffi::OsStr;
+#[cfg(feature = "directory")]
+use std::time::Duration;
 
 use pentad_keyspace::{Address, Durability, Result};
 
@@ -55,7 +58,38 @@ impl Store {
     /// ```
     #[cfg(feature = "directory")]
     pub fn in_memory() -> Result<Self> {
-        let backend = pentad_local_backend::LocalBackend::in_memory();
+        Self::in_memory_with(&Options::new())
+    }
+
+    /// A new store in memory with `options`, for example a cache with a size bound.
+    ///
+    /// ```
+    /// use pentad_any::{Options, SizeBound, Store};
+    ///
+    /// let cache = Store::in_memory_with(&Options::new().size_bound(SizeBound::evicting(1 << 20)))?;
+    /// for page in 0..100 {
+    ///     cache.put(format!("page:{page}"), vec![0; 50_000])?;
+    /// }
+    /// assert!(cache.contains_key("page:99")? && !cache.contains_key("page:0")?);
+    /// # Ok::<(), pentad_any::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::InvalidInput`](crate::ErrorKind) with `read_only`, because the store would stay empty.
+    /// [`ErrorKind::Unsupported`](crate::ErrorKind) with an encryption key.
+    #[cfg(feature = "directory")]
+    pub fn in_memory_with(options: &Options) -> Result<Self> {
+        if options.is_read_only {
+            let text = "a new store in memory cannot be `read_only`, because it would stay empty";
+            return Err(crate::Error::new(crate::ErrorKind::InvalidInput, text));
+        }
+        #[cfg(feature = "object")]
+        options.check_encryptable(&Address::Directory(std::path::PathBuf::new()))?;
+        if options.is_shared == Some(true) {
+            ignored::warn("a store in memory", &["shared"]);
+        }
+        let backend = options.of_directory().open_in_memory();
         let keyspace = backend.map_err(pentad_local_backend::keyspace_error)?.keyspace();
         Ok(AsyncStore::opened(keyspace, true).to_blocking())
     }
@@ -78,7 +112,14 @@ impl AsyncStore {
     /// See [`Store::in_memory`].
     #[cfg(feature = "directory")]
     pub async fn in_memory() -> Result<Self> {
-        crate::blocking::unblock(|| Ok(Store::in_memory()?.to_async())).await
+        Self::in_memory_with(&Options::new()).await
+    }
+
+    /// A new store in memory with `options`; see [`Store::in_memory_with`].
+    #[cfg(feature = "directory")]
+    pub async fn in_memory_with(options: &Options) -> Result<Self> {
+        let options = options.clone();
+        crate::blocking::unblock(move || Ok(Store::in_memory_with(&options)?.to_async())).await
     }
 }
 
@@ -91,8 +132,8 @@ pub fn open(address: impl AsRef<OsStr>) -> Result<Database> {
     Options::new().open(address)
 }
 
-/// The settings of a store. A place ignores the settings that it does not have, except for a size bound and an
-/// encryption key.
+/// The settings of a store. If a place lacks a setting, the open ignores it with a [warning](crate::on_warning). But
+/// the open fails if the place lacks a size bound or an encryption key.
 ///
 /// ```no_run
 /// use pentad_any::{Durability, Options, Store};
@@ -118,7 +159,15 @@ pub struct Options {
     #[cfg(feature = "directory")]
     size_bound: Option<crate::SizeBound>,
     #[cfg(feature = "directory")]
-    pub(crate) directory: crate::LocalOptions,
+    lock_timeout: Option<Duration>,
+    #[cfg(feature = "directory")]
+    index_memory_bytes: Option<u64>,
+    #[cfg(feature = "directory")]
+    scrub_bytes_per_second: Option<u64>,
+    #[cfg(feature = "directory")]
+    has_whole_history: Option<bool>,
+    #[cfg(feature = "directory")]
+    directory: crate::LocalOptions,
     #[cfg(feature = "cluster")]
     pub(crate) cluster: crate::ClientBuilder,
     #[cfg(feature = "object")]
@@ -197,6 +246,39 @@ impl Options {
         self
     }
 
+    /// How long an open of a directory waits while another process or handle has the store open. After that it fails with
+    /// [`ErrorKind::Locked`](crate::ErrorKind). By default it fails at once. A directory of backups waits as long.
+    #[cfg(feature = "directory")]
+    pub fn lock_timeout(mut self, timeout: Duration) -> Self {
+        self.lock_timeout = Some(timeout);
+        self
+    }
+
+    /// Limits the memory of a directory's index. A larger index lives in files; see
+    /// [the engine's option](pentad_engine::Options::index_memory_bytes) for the costs.
+    #[cfg(feature = "directory")]
+    pub fn index_memory_bytes(mut self, bytes: u64) -> Self {
+        self.index_memory_bytes = Some(bytes);
+        self
+    }
+
+    /// Verifies the checksums of a directory in the background, and reads at most this many bytes per second. A pass
+    /// that finds damage [warns](crate::on_warning); see [the engine's option](pentad_engine::Options::scrub).
+    #[cfg(feature = "directory")]
+    pub fn scrub(mut self, bytes_per_second: u64) -> Self {
+        self.scrub_bytes_per_second = Some(bytes_per_second);
+        self
+    }
+
+    /// Keeps the older versions of all retained commits in the index of a directory, so that [`Store::at`] never has to
+    /// replay the log. In return the open reads the whole log; see
+    /// [the engine's option](pentad_engine::Options::whole_history).
+    #[cfg(feature = "directory")]
+    pub fn whole_history(mut self, has_whole_history: bool) -> Self {
+        self.has_whole_history = Some(has_whole_history);
+        self
+    }
+
     /// All settings for a directory. The other methods of `Options`, such as `compression`, override them.
     #[cfg(feature = "directory")]
     pub fn directory(mut self, options: crate::LocalOptions) -> Self {
@@ -248,9 +330,15 @@ impl Options {
     ///
     /// # Errors
     ///
-    /// The errors of the backend. [`ErrorKind::InvalidInput`](crate::ErrorKind) for a malformed address,
-    /// which includes `a:7420,b:7420` without `pentad://`, unless that directory exists.
-    /// [`ErrorKind::Unsupported`](crate::ErrorKind) if the feature for the address is off.
+    /// | [kind](crate::ErrorKind) | cause |
+    /// | --- | --- |
+    /// | `Locked` | Another process or handle writes the directory; see `lock_timeout` and `shared`. |
+    /// | `StoreNotFound` | With `read_only`, there is no store at the address. |
+    /// | `NotAStore` | The address holds other files, or a store of a newer version. |
+    /// | `Damaged`, `Io`, `DiskFull` | The store or its disk has a fault, which the message names. |
+    /// | `Unavailable`, `PermissionDenied` | The cluster or the bucket does not answer, or refuses the credentials. |
+    /// | `InvalidInput` | The address is malformed, for example `a:7420,b:7420` without `pentad://`, unless that directory exists. |
+    /// | `Unsupported` | The feature for the address is off, or the place has no size bound or no encryption. |
     pub fn open(&self, address: impl AsRef<OsStr>) -> Result<Database> {
         cancelled::wait_for(address.as_ref());
         Ok(self.open_now(address.as_ref())?.traits())
@@ -262,6 +350,22 @@ impl Options {
     }
 
     /// Adds the settings of `self` to the engine's `options`.
+    /// The settings of a directory, with those of the other calls applied.
+    #[cfg(feature = "directory")]
+    fn of_directory(&self) -> crate::LocalOptions {
+        self.directory.clone().map_engine(|engine| self.of_engine(engine))
+    }
+
+    /// The engine's settings for the calls that back up, read backups or restore them.
+    #[cfg(feature = "directory")]
+    pub(crate) fn of_backups(&self) -> pentad_engine::Options {
+        let options = self.directory.engine_options().clone();
+        match self.lock_timeout {
+            Some(timeout) => options.lock_timeout(timeout),
+            None => options,
+        }
+    }
+
     #[cfg(feature = "directory")]
     fn of_engine(&self, mut options: pentad_engine::Options) -> pentad_engine::Options {
         use pentad_engine::Compression;
@@ -277,6 +381,18 @@ impl Options {
         }
         if let Some(bound) = self.size_bound {
             options = options.size_bound(bound);
+        }
+        if let Some(timeout) = self.lock_timeout {
+            options = options.lock_timeout(timeout);
+        }
+        if let Some(bytes) = self.index_memory_bytes {
+            options = options.index_memory_bytes(bytes);
+        }
+        if let Some(bytes_per_second) = self.scrub_bytes_per_second {
+            options = options.scrub(bytes_per_second);
+        }
+        if let Some(has_whole_history) = self.has_whole_history {
+            options = options.whole_history(has_whole_history);
         }
         match self.durability {
             Durability::Default => options,
@@ -325,10 +441,11 @@ impl Options {
         }
         #[cfg(feature = "object")]
         self.check_encryptable(address)?;
+        self.warn_of_ignored(address);
         match address {
             #[cfg(feature = "directory")]
             Address::Directory(path) => {
-                let options = self.directory.clone().map_engine(|engine| self.of_engine(engine));
+                let options = self.of_directory();
                 let backend = match mode {
                     OpenMode::Write => options.open(path),
                     OpenMode::Read | OpenMode::ReadOnce => options.open_read_only(path),

@@ -1,22 +1,22 @@
-//! `Store` and `AsyncStore`: the handles of a store in any place, and their namespaces.
+//! `Store` and `AsyncStore`: the handles of a store in any place.
 //!
 //! Invariant: neither implements one of the five traits, so no import changes the meaning of a call.
 
 mod maintenance;
+mod namespaces;
 mod reads;
 mod writes;
 
 use std::sync::Arc;
 
 use pentad_keyspace::expiries::Snapshots;
-use pentad_keyspace::{Capabilities, Error, ErrorKind, Interfaces, Keyspace, Result, wait};
+use pentad_keyspace::{Capabilities, Interfaces, Keyspace};
 
 pub use self::maintenance::Stats;
 #[cfg(feature = "cluster")]
 pub(crate) use self::maintenance::address_of;
 use crate::Database;
 use crate::backup::Origin;
-use crate::blocking::unblock;
 use crate::transaction::Holders;
 use crate::watch::OpenWatches;
 
@@ -33,7 +33,7 @@ use crate::watch::OpenWatches;
 /// # Errors
 ///
 /// Every method returns the errors of its backend. A write that fails has changed nothing, unless
-/// [`Error::is_outcome_unknown`] says otherwise.
+/// [`Error::is_outcome_unknown`](crate::Error::is_outcome_unknown) says otherwise.
 #[derive(Clone, Debug)]
 pub struct Store(pub(crate) AsyncStore);
 
@@ -110,6 +110,8 @@ pub struct AsyncStore {
     pub(crate) directory: Option<Arc<pentad_local_backend::Directory>>,
     pub(crate) origin: Origin,
     pub(crate) shared: Arc<Shared>,
+    /// The watches of a handle from `open_namespace` and of its clones. `None` if `close` closes the whole store.
+    own_watches: Option<Arc<OpenWatches>>,
     /// Whether this is the inside of a [`Store`]. Its commits run on the calling thread, which saves two wakeups.
     pub(crate) may_block: bool,
 }
@@ -120,6 +122,8 @@ pub(crate) struct Shared {
     pub(crate) snapshots: Snapshots,
     pub(crate) holders: Arc<Holders>,
     watches: OpenWatches,
+    /// Whether this crate has opened the directory or the bucket, so that nobody else uses it.
+    has_opened_keyspace: bool,
     #[cfg(feature = "tables")]
     pub(crate) catalog: crate::table::Catalog,
     /// The limit that the options have set for a directory or a bucket.
@@ -143,6 +147,7 @@ impl AsyncStore {
             interfaces: Interfaces(keyspace),
             origin: Origin::Keyspace,
             shared: Arc::default(),
+            own_watches: None,
             may_block: false,
         }
     }
@@ -152,6 +157,7 @@ impl AsyncStore {
     pub(crate) fn opened(keyspace: Arc<dyn Keyspace>, is_only_writer: bool) -> Self {
         let shared = Shared {
             watches: OpenWatches::new(is_only_writer),
+            has_opened_keyspace: true,
             #[cfg(feature = "tables")]
             key_bytes_max: Some(keyspace.capabilities().key_bytes_max),
             ..Shared::default()
@@ -178,38 +184,6 @@ impl AsyncStore {
     /// The limits of the backend.
     pub fn capabilities(&self) -> Capabilities {
         self.keyspace().capabilities()
-    }
-
-    /// The namespace `name`, of 1 to 255 bytes. Creates it if it does not exist, possibly also after you have
-    /// dropped the future.
-    pub async fn namespace(&self, name: &str) -> Result<Self> {
-        let text = "the name of a namespace must have 1 to 255 bytes, but \"\" has 0";
-        self.open_namespace(name, true).await?.ok_or_else(|| Error::new(ErrorKind::InvalidInput, text))
-    }
-
-    /// The namespace `name`, if it exists. Dropping the future has no effect.
-    pub async fn find_namespace(&self, name: &str) -> Result<Option<Self>> {
-        self.open_namespace(name, false).await
-    }
-
-    async fn open_namespace(&self, name: &str, create: bool) -> Result<Option<Self>> {
-        let found = self.keyspace().namespace(name, create).await?;
-        // The empty name reaches the main keyspace, which is not a namespace.
-        let found = if name.is_empty() { None } else { found };
-        #[cfg(feature = "tables")]
-        self.shared.catalog.forget_puts(name);
-        Ok(found.map(|keyspace| Self {
-            #[cfg(feature = "directory")]
-            directory: directory(&*keyspace).cloned().map(Arc::new),
-            interfaces: Interfaces(keyspace),
-            ..self.clone()
-        }))
-    }
-
-    /// [`Store::close`] on another thread. Dropping the future does not stop that thread.
-    pub async fn close(&self) -> Result<()> {
-        let store = self.to_blocking();
-        unblock(move || store.close()).await
     }
 }
 
@@ -242,47 +216,5 @@ impl Store {
     /// The limits of the backend.
     pub fn capabilities(&self) -> Capabilities {
         self.0.capabilities()
-    }
-
-    /// The namespace `name`, of 1 to 255 bytes. Creates it if it does not exist. The result has the five traits;
-    /// [`Database::into_store`] leaves them out.
-    ///
-    /// Names are flat: every handle of a store reaches the same namespace by the same name.
-    ///
-    /// ```
-    /// # let directory = tempfile::tempdir()?;
-    /// # let store = pentad_any::Store::open(directory.path())?;
-    /// let archive = store.namespace("archive")?.into_store();
-    /// archive.put("tea", "green")?;
-    /// assert!(store.get("tea")?.is_none()); // each namespace has its own keys
-    /// assert_eq!(store.namespaces()?, ["archive"]);
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn namespace(&self, name: &str) -> Result<Database> {
-        Ok(wait(self.0.namespace(name))?.traits())
-    }
-
-    /// The namespace `name`, if it exists.
-    pub fn find_namespace(&self, name: &str) -> Result<Option<Database>> {
-        Ok(wait(self.0.find_namespace(name))?.map(|namespace| namespace.traits()))
-    }
-
-    /// Closes a directory or a bucket for all clones and namespaces, and reports errors. Without this call, the store
-    /// closes with its last clone, snapshot, range or transaction.
-    ///
-    /// In every place, the open watches end with [`ErrorKind::Closed`]. A server keeps running, and its client can
-    /// still make calls.
-    ///
-    /// ```
-    /// # let directory = tempfile::tempdir()?;
-    /// # let store = pentad_any::Store::open(directory.path())?;
-    /// let clone = store.clone();
-    /// store.close()?;
-    /// assert_eq!(clone.put("tea", "green").unwrap_err().kind(), pentad_any::ErrorKind::Closed);
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn close(&self) -> Result<()> {
-        self.0.shared.watches.close();
-        self.keyspace().close()
     }
 }

@@ -10,6 +10,7 @@ use crate::{exit, settings, verbs};
 /// Runs the command line of this process.
 pub fn main() -> ExitCode {
     pentad_engine::report_bus_errors();
+    pentad_any::on_warning(|text| crate::output::warn(&format!("warning: {text}")));
     let variables: Vec<_> = std::env::vars_os().collect();
     let line = settings::command_line(std::env::args_os().collect(), &variables);
     exit::report(line.and_then(|line| run(Arguments::parse_or_exit(&line), &variables)))

@@ -45,6 +45,8 @@ pub(crate) fn start(form: LogFormat) -> io::Result<()> {
         LogFormat::Text => log.with_ansi(false).try_init(),
         LogFormat::Json => log.json().try_init(),
     });
+    // From now on the warnings of the libraries are lines of the log too.
+    pentad_any::on_warning(|text| tracing::warn!(target: "pentad", "{text}"));
     Ok(())
 }
 

@@ -63,16 +63,22 @@ pub enum ErrorKind {
 }
 
 /// An error of the engine. Cheap to clone: all commits of a failed group share one.
+///
+/// If a system call has failed, `source` returns its [`io::Error`].
 #[derive(Clone, thiserror::Error)]
-#[error("{}", self.inner.text)]
+#[error(transparent)]
 pub struct Error {
     inner: Arc<Inner>,
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("{text}")]
 struct Inner {
     kind: ErrorKind,
     text: String,
-    io: Option<io::ErrorKind>,
+    /// The error of the system call that has failed.
+    #[source]
+    io: Option<io::Error>,
     is_newer_format: bool,
 }
 
@@ -82,7 +88,8 @@ impl Error {
         Self::of(kind, text.into(), None)
     }
 
-    fn of(kind: ErrorKind, text: String, io: Option<io::ErrorKind>) -> Self {
+    fn of(kind: ErrorKind, text: String, io: Option<&io::Error>) -> Self {
+        let io = io.map(copy_of);
         Self { inner: Arc::new(Inner { kind, text, io, is_newer_format: false }) }
     }
 
@@ -96,12 +103,12 @@ impl Error {
     pub(crate) fn io(doing: &str, path: &Path, error: &io::Error) -> Self {
         let kind = if is_full(error) { ErrorKind::DiskFull } else { ErrorKind::Io };
         let text = format!("cannot {doing} {}: {error}", path.display());
-        Self::of(kind, text, Some(error.kind()))
+        Self::of(kind, text, Some(error))
     }
 
     /// A copy of this error with another kind, for example when an I/O error poisons the store.
     pub(crate) fn with_kind(&self, kind: ErrorKind) -> Self {
-        Self::of(kind, self.inner.text.clone(), self.inner.io)
+        Self::of(kind, self.inner.text.clone(), self.inner.io.as_ref())
     }
 
     /// A copy of this error, with the key of the entry added to the message.
@@ -111,7 +118,7 @@ impl Error {
 
     /// A copy of this error, with `context` before its message.
     pub(crate) fn with_context(&self, context: &str) -> Self {
-        Self::of(self.inner.kind, format!("{context}: {}", self.inner.text), self.inner.io)
+        Self::of(self.inner.kind, format!("{context}: {}", self.inner.text), self.inner.io.as_ref())
     }
 
     /// The error for bytes of a file that fail their checksum or make no sense.
@@ -126,7 +133,7 @@ impl Error {
 
     /// The [`io::ErrorKind`] of the operating system's error that caused this one, if there was one.
     pub fn io_kind(&self) -> Option<io::ErrorKind> {
-        self.inner.io
+        self.inner.io.as_ref().map(io::Error::kind)
     }
 
     /// Whether an open failed because a newer version of Pentad has written the directory. The kind is then
@@ -160,6 +167,14 @@ impl From<Error> for io::Error {
             ErrorKind::Io | ErrorKind::Poisoned => error.io_kind().unwrap_or(io::ErrorKind::Other),
         };
         Self::new(kind, error)
+    }
+}
+
+/// An error with the same kind, code and message, because an [`io::Error`] cannot be cloned.
+fn copy_of(error: &io::Error) -> io::Error {
+    match error.raw_os_error() {
+        Some(code) => io::Error::from_raw_os_error(code),
+        None => io::Error::new(error.kind(), error.to_string()),
     }
 }
 

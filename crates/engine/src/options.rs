@@ -4,7 +4,6 @@
 
 mod size_bound;
 
-use std::io::Write as _;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
@@ -142,7 +141,7 @@ pub struct Options {
 pub(crate) const SHORT_STREAM_BYTES_MAX: u64 = 1 << 20;
 pub(crate) const COPIED_STREAM_BYTES_MAX: u64 = 32 << 20;
 
-/// The kinds of warnings that an open can give.
+/// The kinds of warnings that the engine gives.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Warning {
     SharedFolder,
@@ -150,6 +149,8 @@ pub(crate) enum Warning {
     ConvertedBound,
     /// A backup has held back a compaction.
     HeldLog,
+    FailedClose,
+    Damage,
 }
 
 impl Default for Options {
@@ -321,12 +322,13 @@ impl Options {
         self
     }
 
-    /// Gets the warnings of an open: for a writer in a shared folder, for a converted [size bound](Options::size_bound),
-    /// and for an [alignment](Options::alignment) that the store lacks.
-    /// By default, a process prints the first warning of each kind to its standard error.
+    /// Gets the warnings of this store's engine, instead of the channel of the process. An open warns of a writer in a
+    /// shared folder, of a converted [size bound](Options::size_bound), and of an [alignment](Options::alignment) that
+    /// the store lacks. A [compaction](crate::Store::compact) warns if a backup has held it back, a [scrub](Options::scrub)
+    /// if it has found damage, and a drop if it cannot close the store.
     ///
-    /// It also gets the warning of a [compaction](crate::Store::compact) that a backup has held back. By default, a
-    /// process prints that warning every time.
+    /// By default, a warning goes to the handler of `pentad_any::on_warning`, or else to the `log` crate. If no logger
+    /// takes it, the process prints it to standard error. A process reports each warning of an open only once.
     pub fn on_warning(mut self, warn: fn(&str)) -> Self {
         self.on_warning = Some(warn);
         self
@@ -338,12 +340,11 @@ impl Options {
         if let Some(warn) = self.on_warning {
             return warn(text);
         }
-        let repeats = matches!(kind, Warning::HeldLog);
+        let repeats = matches!(kind, Warning::HeldLog | Warning::FailedClose | Warning::Damage);
         let bit = 1 << kind as u8;
         let printed = PRINTED_KINDS.fetch_or(bit, Ordering::AcqRel);
         if repeats || printed & bit == 0 {
-            // A closed standard error must not fail an open.
-            drop(writeln!(std::io::stderr(), "pentad: warning: {text}"));
+            pentad_turns::warnings::warn("pentad_engine", text);
         }
     }
 
@@ -427,8 +428,8 @@ impl Options {
     }
 
     /// Verifies the checksums of the whole store in the background, again and again, and reads at most this
-    /// many bytes per second. A pass begins at most once an hour. The findings are in
-    /// [`Stats::scrub`](crate::Stats::scrub) only: the scrub repairs nothing and makes no read fail. It reads
+    /// many bytes per second. A pass begins at most once an hour. A pass that finds damage
+    /// [warns](Options::on_warning), and [`Stats::scrub`](crate::Stats::scrub) has the findings. The scrub repairs nothing and makes no read fail. It reads
     /// with `pread`, so pages in the page cache are verified there and not on the disk. Default 0: no scrub.
     /// A store that is open for reading only is not scrubbed.
     pub fn scrub(mut self, bytes_per_second: u64) -> Self {

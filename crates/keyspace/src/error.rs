@@ -147,7 +147,14 @@ impl fmt::Debug for Error {
     }
 }
 
-impl std::error::Error for Error {}
+impl std::error::Error for Error {
+    /// The [`io::Error`] of a failed system call, or the source of the backend's error. The backend's error itself is left
+    /// out, because it has the same message; [`Error::cause`] returns it.
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        let cause = self.0.cause.as_deref()?;
+        if cause.is::<io::Error>() { Some(cause) } else { cause.source() }
+    }
+}
 
 impl From<io::Error> for Error {
     fn from(error: io::Error) -> Self {

@@ -63,6 +63,7 @@ mod location;
 mod options;
 mod shared;
 mod store;
+mod warning;
 
 pub use archive::{Archive, ArchiveFile};
 pub use backend::ObjectBackend;

@@ -31,6 +31,7 @@ use self::directory::DirectoryObjects;
 use crate::encryption::EncryptedObjects;
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::ObjectOptions;
+use crate::warning::warning;
 
 /// The schemes of buckets, and the features that they need.
 const FEATURES: [(&str, &str); 3] = [("s3", "s3"), ("gs", "gcs"), ("az", "azure")];
@@ -116,7 +117,7 @@ impl Location {
             && !encrypted.is_unlocked()
             && let Some(loss) = encrypted.unlock(may_create).await?
         {
-            tracing::warn!("{loss}");
+            warning!("{loss}");
         }
         Ok(())
     }

@@ -11,6 +11,7 @@
 //! | [`holding`] | keeps a thread from waiting for its own turn |
 //! | `Lease` | lets the calls of an exclusive transaction renew its lock |
 //! | `Watchdog` | takes the turn from a future that nobody polls |
+//! | `warnings` | carries the warnings of all crates to the program |
 //!
 //! `docs/internals/transactions.md` has the design.
 
@@ -22,6 +23,8 @@ mod queue;
 mod retries;
 mod span;
 mod thread;
+#[doc(hidden)]
+pub mod warnings;
 mod watchdog;
 
 pub use key_set::KeySet;

@@ -138,7 +138,7 @@ impl Timer {
     pub fn tick(&self) -> bool {
         let warnings = self.0.change(|state| state.rules.check_holders());
         for warning in warnings {
-            log::warn!(target: "pentad_turns", "{warning}");
+            crate::warnings::warn("pentad_turns", &warning);
         }
         self.0.change(|state| {
             state.rules.expire();

@@ -11,7 +11,7 @@ use pyo3::types::{PyDateTime, PyDelta};
 
 use crate::errors;
 use crate::handle::Handle;
-use crate::process::reopened;
+use crate::process::{reopened, warnings};
 
 /// The stores that this process has opened. Locked only by threads that are attached to the interpreter, and never
 /// while they wait, so no fork finds it locked.
@@ -41,11 +41,13 @@ pub(crate) fn register(store: &Arc<Handle>) {
 #[pyfunction]
 pub(crate) fn _close_all(py: Python<'_>) -> PyResult<()> {
     let open = std::mem::take(&mut *OPEN.lock().unwrap_or_else(PoisonError::into_inner));
-    py.detach(|| {
+    let closed = py.detach(|| {
         let mut closed = reopened::close(|_| true);
         for store in open.iter().filter_map(Weak::upgrade) {
             closed = closed.and(store.close());
         }
         closed
-    })
+    });
+    warnings::log_queued(py);
+    closed
 }

@@ -93,8 +93,8 @@ fn hold_for(to: &OsStr) -> LogHold {
 
 /// A running backup, from [`Store::backup_continuously`]. It keeps the store open, as a clone would.
 ///
-/// Call [`Self::stop`] before you close the store. A drop, as after an early `?`, also runs a last round, but cannot
-/// report its failure. It cancels the round after ten seconds; the thread then releases the store after its present request.
+/// Call [`Self::stop`] before you close the store. A drop, as after an early `?`, also runs a last round, but can only
+/// [warn](crate::on_warning) of its failure. It cancels the round after ten seconds; the thread then releases the store after its present request.
 ///
 /// The start, a flush and the stop wait for a target that hangs: by default 30 seconds for each request to a
 /// bucket, and without a limit for a directory.
@@ -150,7 +150,7 @@ impl ContinuousBackup {
     pub fn beside(address: Address, of_store: &Options, to: &OsStr, options: &BackupOptions) -> Result<Self> {
         let source: Box<dyn Source> = match address {
             Address::Directory(path) => {
-                Box::new(PathSource::open(&path, to.as_ref(), of_store.directory.engine_options())?)
+                Box::new(PathSource::open(&path, to.as_ref(), &of_store.of_backups())?)
             }
             #[cfg(feature = "cluster")]
             Address::Cluster(nodes) => {
@@ -221,12 +221,19 @@ impl Drop for ContinuousBackup {
         let (reply, result) = mpsc::channel();
         // After a stop nobody takes the request, and the wait ends at once.
         drop(self.requests.send(Request::Flush(reply)));
-        let is_late = matches!(result.recv_timeout(LAST_ROUND_MAX), Err(RecvTimeoutError::Timeout));
+        let flushed = result.recv_timeout(LAST_ROUND_MAX);
+        let is_late = matches!(flushed, Err(RecvTimeoutError::Timeout));
         self.shared.is_cancelled.store(true, Ordering::Relaxed);
-        if !is_late {
+        let cause = if is_late {
+            format!("its last round took more than {} s", LAST_ROUND_MAX.as_secs())
+        } else {
             // No further round follows, so this only waits until the thread has released the store.
             drop(self.stop());
-        }
+            let Ok(Err(error)) = flushed else { return };
+            error.to_string()
+        };
+        let text = format!("a dropped continuous backup may lack the last commits: {cause}");
+        pentad_keyspace::turns::warnings::warn(module_path!(), &text);
     }
 }
 

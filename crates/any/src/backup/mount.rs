@@ -58,7 +58,7 @@ impl ArchiveTarget {
         }
         let mount = Mount { root: root.clone(), archive: archive.clone(), local: Arc::new(RealDisk) };
         let environment = Environment { disk: Arc::new(mount), ..Environment::real() };
-        let options = options.directory.engine_options().clone().environment(environment);
+        let options = options.of_backups().environment(environment);
         Ok(Self { path: root, options, markers: markers(&archive), archive, has_stale_leftovers: false })
     }
 }

@@ -142,10 +142,7 @@ pub(super) fn open(address: &Address, options: &Options, purpose: Purpose) -> Re
         }
         Address::Directory(path) => {
             crate::encryption::check_plain(path)?;
-            Ok(Box::new(DirectoryTarget {
-                path: path.clone(),
-                options: options.directory.engine_options().clone(),
-            }))
+            Ok(Box::new(DirectoryTarget { path: path.clone(), options: options.of_backups() }))
         }
         #[cfg(feature = "object")]
         Address::Bucket(_) => Ok(Box::new(super::mount::ArchiveTarget::open(address, options, purpose)?)),

@@ -46,8 +46,7 @@ impl Store {
     /// stay, so call `prune(u64::MAX)` first to free everything.
     ///
     /// It waits up to half a minute for a continuous backup that still needs the pruned commits. If the backup is
-    /// slower, it compacts the rest and prints a warning to standard error. For a directory, the engine's
-    /// `Options::on_warning` redirects that warning.
+    /// slower, it compacts the rest, and [warns](crate::on_warning).
     pub fn compact(&self) -> Result<()> {
         #[cfg(feature = "cluster")]
         if let Origin::Cluster { client, is_read_only } = &self.0.origin {
@@ -111,11 +110,9 @@ impl AsyncStore {
 /// Reports that a backup has held back a compaction. The engine's own warning appears only on the server.
 #[cfg(feature = "cluster")]
 fn warn_of_held_log(address: &str) {
-    use std::io::Write as _;
-
     let reason = pentad_keyspace::files::HELD_FOR_BACKUP;
-    // A closed standard error must not fail a compaction.
-    drop(writeln!(std::io::stderr(), "pentad: warning: the compaction of {address} is incomplete: {reason}"));
+    let text = format!("the compaction of {address} is incomplete: {reason}");
+    pentad_keyspace::turns::warnings::warn(module_path!(), &text);
 }
 
 fn all_compacted(damaged_segments: u64) -> Result<()> {

@@ -210,7 +210,8 @@ impl AsyncStore {
     /// Like [`AsyncStore::watch`], with previous values, or past commits that are no longer retained.
     pub async fn watch_with(&self, request: WatchRequest) -> Result<AsyncWatch> {
         let opening = self.shared.snapshots.watch(self.keyspace(), request);
-        self.shared.watches.add(self.keyspace(), opening).await.map(AsyncWatch::new)
+        let of_handle = self.own_watches.as_deref();
+        self.shared.watches.add(self.keyspace(), of_handle, opening).await.map(AsyncWatch::new)
     }
 }
 

@@ -40,7 +40,15 @@ struct State {
     buffered: VecDeque<(u64, Result<Event>)>,
     /// The last commit, once the writer is gone.
     last_sequence: Option<u64>,
-    is_closed: bool,
+    closed: Option<Closed>,
+}
+
+/// What `close` has closed.
+#[derive(Clone, Copy)]
+enum Closed {
+    Store,
+    /// Only the handle of a namespace.
+    Handle,
 }
 
 struct Source {
@@ -58,19 +66,25 @@ impl OpenWatches {
         Self { states: Mutex::default(), is_only_writer }
     }
 
-    /// The watch of `opening`. A close during the opening ends it too.
+    /// The watch of `opening`. A close during the opening ends it too. It also joins `of_handle`, the list of a
+    /// handle that can be closed alone.
     pub(crate) async fn add(
         &self,
         keyspace: &Arc<dyn Keyspace>,
+        of_handle: Option<&Self>,
         opening: impl Future<Output = Result<Box<dyn Watch>>>,
     ) -> Result<Box<dyn Watch>> {
-        let shared = self.new_state();
+        let shared = Arc::default();
+        self.insert(&shared);
+        if let Some(of_handle) = of_handle {
+            of_handle.insert(&shared);
+        }
         let source = Source { events: opening.await?, keyspace: Arc::clone(keyspace) };
         lock(&shared.state).source = Some(source);
         Ok(Box::new(ClosingWatch(shared)))
     }
 
-    fn new_state(&self) -> Arc<SharedState> {
+    fn insert(&self, state: &Arc<SharedState>) {
         let mut states = lock(&self.states);
         if states.len() == states.capacity() {
             states.retain(|state| state.strong_count() > 0);
@@ -78,13 +92,19 @@ impl OpenWatches {
             let open = states.len();
             states.reserve(open);
         }
-        let state = Arc::default();
-        states.push(Arc::downgrade(&state));
-        state
+        states.push(Arc::downgrade(state));
     }
 
+    /// Ends the watches because their store closes.
     pub(crate) fn close(&self) {
-        self.end_each(|state| state.is_closed = true);
+        self.end_each(|state| {
+            state.closed.get_or_insert(Closed::Store);
+        });
+    }
+
+    /// Ends the watches of a handle whose store stays open.
+    pub(crate) fn close_alone(&self) {
+        self.end_each(|state| state.closed = Some(Closed::Handle));
     }
 
     fn end_each(&self, end: impl Fn(&mut State)) {
@@ -120,8 +140,13 @@ impl State {
 
     fn poll_source(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Event>>> {
         let Some(Source { events, keyspace }) = &mut self.source else { return Poll::Ready(None) };
-        // A directory reports its own close.
-        if !self.is_closed || keyspace.files().is_some() {
+        let goes_on = match self.closed {
+            None => true,
+            // A directory reports its own close.
+            Some(Closed::Store) => keyspace.files().is_some(),
+            Some(Closed::Handle) => false,
+        };
+        if goes_on {
             match (events.poll_next_unpin(context), self.last_sequence) {
                 // The writer is gone, and the watch has reported its last commit.
                 (Poll::Pending, Some(last)) if events.resume_at() > last => {}

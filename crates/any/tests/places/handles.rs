@@ -121,3 +121,69 @@ async fn an_open_waits_for_a_cancelled_one() {
         AsyncStore::open(directory.path()).await.unwrap().close().await.unwrap();
     }
 }
+
+#[test]
+fn closing_a_namespace_ends_only_its_own_watches() {
+    for &place in PLACES {
+        let site = Site::start(place);
+        let store = site.database().into_store();
+        assert!(store.open_existing_namespace("jobs").unwrap().is_none(), "{place:?}");
+        let closing = store.open_namespace("jobs").unwrap();
+        let staying = store.open_existing_namespace("jobs").unwrap().unwrap();
+        let mut ending_watch = closing.clone().watch(WatchFilter::All, None).unwrap();
+        let mut staying_watch = staying.watch(WatchFilter::All, None).unwrap();
+
+        closing.close().unwrap();
+        assert_eq!(ending_watch.next_timeout(PATIENCE).unwrap_err().kind(), ErrorKind::Closed, "{place:?}");
+        store.put("tea", "green").unwrap();
+        staying.put("job", "pack").unwrap();
+        assert!(staying_watch.next_timeout(PATIENCE).unwrap().is_some(), "{place:?}");
+
+        store.close().unwrap();
+        assert_eq!(staying_watch.next_timeout(PATIENCE).unwrap_err().kind(), ErrorKind::Closed, "{place:?}");
+    }
+}
+
+#[tokio::test]
+async fn closing_the_last_handle_of_a_store_closes_it_even_if_that_is_a_namespace() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = AsyncStore::open(directory.path()).await.unwrap();
+    let jobs = store.open_namespace("jobs").await.unwrap();
+    let snapshot = store.snapshot().await.unwrap();
+    drop(store);
+    jobs.close().await.unwrap();
+    assert_eq!(snapshot.get("tea").await.unwrap(), None);
+    assert_eq!(Store::open(directory.path()).unwrap_err().kind(), ErrorKind::Locked);
+
+    drop(snapshot);
+    jobs.close().await.unwrap();
+    Store::open(directory.path()).unwrap();
+}
+
+#[test]
+fn an_open_waits_for_the_lock_and_a_store_in_memory_is_never_read_only() {
+    let directory = tempfile::tempdir().unwrap();
+    let options =
+        Options::new().lock_timeout(PATIENCE).index_memory_bytes(0).scrub(1 << 30).whole_history(true);
+    let holder = Store::open(directory.path()).unwrap();
+    let waiter = thread::scope(|scope| {
+        let waiter = scope.spawn(|| Store::open_with(directory.path(), &options));
+        thread::sleep(Duration::from_millis(100));
+        holder.close().unwrap();
+        waiter.join().unwrap().unwrap()
+    });
+    waiter.put("tea", "green").unwrap();
+
+    let refusal = Store::in_memory_with(&Options::new().read_only(true)).unwrap_err();
+    assert_eq!(refusal.kind(), ErrorKind::InvalidInput);
+}
+
+#[test]
+fn the_source_of_an_error_is_that_of_the_system() {
+    use std::error::Error as _;
+
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let error = Store::open(file.path().join("below").join("a-file")).unwrap_err();
+    let source = error.source().and_then(|source| source.downcast_ref::<std::io::Error>());
+    assert!(source.is_some_and(|source| source.raw_os_error().is_some()), "{error:?}");
+}

@@ -15,6 +15,7 @@
 //! | `large_commits.rs` | watches of commits that are longer than the retention |
 //! | `cursors.rs` | random moves of cursors, and what they keep open |
 //! | `handles.rs` | options, maintenance and exclusive transactions |
+//! | `warnings.rs` | the channel for warnings |
 //! | `ports.rs` | the habits of programs that come from redb |
 //! | `exports.rs` | the names that each backend exports for the five traits |
 //! | `conformance.rs` | the suites of the five traits |
@@ -58,6 +59,7 @@ mod site;
 mod state;
 mod tokens;
 mod turns;
+mod warnings;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::thread;

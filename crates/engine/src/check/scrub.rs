@@ -22,6 +22,7 @@ use crate::format::catalog::SegmentRecord;
 use crate::log::frame_reader::ReadThrottle;
 use crate::log::segment::Segment;
 use crate::numbers::{SegmentId, Timestamp};
+use crate::options::Warning;
 use crate::progress::Wait;
 use crate::state::store_state::StoreState;
 
@@ -194,8 +195,20 @@ impl Scrub {
                     passes.pass = None;
                     passes.finished += 1;
                     passes.last_pass = Some(state.time.now());
+                    drop(passes);
+                    self.warn_of_damage();
                 }
             }
+        }
+    }
+
+    /// Warns after a pass, if the store has damage.
+    fn warn_of_damage(&self) {
+        let found = self.stats().map_or(0, |stats| stats.found);
+        if found > 0 {
+            let dir = self.state.dir.display();
+            let text = format!("the scrub has found damaged regions in {dir} ({found}); `verify` names them");
+            self.state.options.warn(Warning::Damage, &text);
         }
     }
 

@@ -15,6 +15,7 @@ use crate::log::head::Flag;
 use crate::log::writer::{LogWriter, WriteFailure};
 use crate::maintenance::tasks::Maintenance;
 use crate::maintenance::threads::Threads;
+use crate::options::Warning;
 use crate::state::store_state::StoreState;
 use crate::write::batch::buffer_pool;
 use crate::write::committer::Committer;
@@ -39,10 +40,14 @@ pub(crate) struct OpenStore {
 impl Drop for OpenStore {
     fn drop(&mut self) {
         if self.state.lifecycle.process.is_current() {
-            // A caller who needs the error calls `close`. If closing fails here, recovery repairs it at the
-            // next open.
-            if !self.is_retired.load(Ordering::Acquire) {
-                drop(self.close());
+            if !self.is_retired.load(Ordering::Acquire)
+                && let Err(error) = self.close()
+            {
+                let dir = self.state.dir.display();
+                let text = format!(
+                    "the dropped store {dir} did not close properly, so its next open recovers it: {error}"
+                );
+                self.state.options.warn(Warning::FailedClose, &text);
             }
         } else {
             // The files and threads belong to the parent of this process.

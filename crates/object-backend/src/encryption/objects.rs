@@ -29,6 +29,7 @@ use super::key::EncryptionKey;
 use super::key_folder::KeyFolder;
 use super::upload::Upload;
 use crate::location::Location;
+use crate::warning::warning;
 
 /// The number of objects whose ciphers stay in memory, at about 700 bytes each. A range of such an object needs no
 /// second request for the header.
@@ -84,7 +85,7 @@ impl EncryptedObjects {
     /// Like [`Self::check_key`], but puts a lost key object back, with a warning.
     pub(crate) async fn mend_key(&self) -> crate::Result<()> {
         if let Some(loss) = self.keys.mend(&self.data_key()?).await? {
-            tracing::warn!("{loss}");
+            warning!("{loss}");
         }
         Ok(())
     }

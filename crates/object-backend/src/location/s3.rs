@@ -10,6 +10,7 @@ use object_store::{Certificate, StaticCredentialProvider};
 use super::cloud::{Connected, check_credentials, client_settings, is_set, retry};
 use super::http::Connector;
 use crate::options::ObjectOptions;
+use crate::warning::warning;
 
 const NO_PROFILES: &str = "Pentad reads neither AWS_PROFILE nor ~/.aws; `aws configure export-credentials --format env` \
                            prints the variables of a profile";
@@ -33,7 +34,7 @@ pub(super) fn connect(bucket: &str, options: &ObjectOptions) -> Connected {
     check_credentials(has_credentials(&builder), options, "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
         .map_err(|error| format!("{error}. {NO_PROFILES}"))?;
     if options.credentials.is_none() && is_set(env::var("AWS_PROFILE").ok()) {
-        tracing::warn!("{NO_PROFILES}");
+        warning!("{NO_PROFILES}");
     }
     let endpoint =
         builder.get_config_value(&Key::S3Endpoint).or_else(|| builder.get_config_value(&Key::Endpoint));

@@ -26,6 +26,7 @@ use crate::clock::Clock;
 use crate::error::{Error, ErrorKind, Result};
 use crate::location::Location;
 use crate::options::{Durability, Retention};
+use crate::warning::warning;
 
 /// The most expired entries that a group removes, besides one for each of its steps.
 const SWEPT_MAX: usize = 128;
@@ -133,7 +134,7 @@ impl Committer {
                 None => {}
             }
             if let Err(error) = self.purge().await {
-                tracing::warn!("the rows of a dropped namespace stay until the next open: {error}");
+                warning!("the rows of a dropped namespace stay until the next open: {error}");
             }
             // The build must outrun a load.
             for _ in 0..=2 * steps / INDEXED_ROWS_MAX {
@@ -328,7 +329,7 @@ impl Committer {
             && synced.is_ok()
             && let Err(error) = self.clean_up().await
         {
-            tracing::warn!("unused objects stay until a later writer deletes them: {error}");
+            warning!("unused objects stay until a later writer deletes them: {error}");
         }
         synced.and(self.maintenance.close(&self.db).await)
     }
@@ -478,7 +479,7 @@ async fn apply(writer: &mut Writer<'_>, group: &mut [Pending]) -> Result<GroupOu
 }
 
 fn report_indexing(error: &Error) {
-    tracing::warn!("the build of the indexes pauses: {error}");
+    warning!("the build of the indexes pauses: {error}");
 }
 
 /// Whether an error concerns only one batch.

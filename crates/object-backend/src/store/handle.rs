@@ -28,6 +28,7 @@ use crate::clock::Clock;
 use crate::error::{Error, ErrorKind, Result};
 use crate::location::Location;
 use crate::options::Limits;
+use crate::warning::warning;
 
 /// How long dropping the last handle waits for the store to close.
 const CLOSING_MAX: Duration = Duration::from_secs(30);
@@ -487,7 +488,7 @@ impl Drop for Shared {
                 let closing =
                     self.background.wait(async { tokio::time::timeout(CLOSING_MAX, answered).await });
                 if let Ok(Ok(Err(error))) = closing {
-                    tracing::warn!("{error}");
+                    warning!("{error}");
                 }
             }
         }

@@ -32,6 +32,7 @@ use super::watchdog::{RETRIES, Watchdog};
 use crate::error::{Error, ErrorKind, Result};
 use crate::location::Location;
 use crate::options::ObjectOptions;
+use crate::warning::warning;
 
 /// The log is flushed to a table at this length. Each object costs an opening reader two requests.
 const LOG_OBJECTS_MAX: u32 = 64;
@@ -211,7 +212,7 @@ impl Maintenance {
     /// Logs the failure of background work. A write that this failure blocks gets it from the watchdog.
     fn report(&self, result: Result<()>) {
         if let Some(error) = result.err().filter(|error| error.kind() != ErrorKind::Closed) {
-            tracing::warn!("{error}");
+            warning!("{error}");
             self.watchdog.record(error);
         }
     }

@@ -16,6 +16,7 @@ use super::queue::Job;
 use super::reading::{self, RowBounds, beginning_with};
 use super::view::View;
 use crate::error::Result;
+use crate::warning::warning;
 
 /// The memory for the keys of all namespaces. Unit tests reach this bound with a few keys.
 const KEYS_BYTES_MAX: usize = if cfg!(test) { 8 << 10 } else { 256 << 20 };
@@ -124,7 +125,7 @@ impl Keys {
         if self.bytes < room {
             self.unread = None;
         } else {
-            tracing::warn!("each lookup by hash scans the keys, until the writer has built the indexes");
+            warning!("each lookup by hash scans the keys, until the writer has built the indexes");
         }
         Ok(())
     }

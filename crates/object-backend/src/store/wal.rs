@@ -29,6 +29,7 @@ use super::layout::damaged;
 use super::watchdog::Watchdog;
 use crate::error::{Error, ErrorKind, Result};
 use crate::location::Location;
+use crate::warning::warning;
 
 /// More missing objects than this are damage, wherever they are.
 const SKIPPED_MAX: usize = 16;
@@ -171,9 +172,9 @@ impl Wal {
         let Location { objects, name, .. } = &self.location;
         for path in skipped.into_iter().map(|id| self.path(id)) {
             match objects.put_opts(&path, PutPayload::new(), PutMode::Create.into()).await {
-                Ok(_) => tracing::warn!(
-                    "{name} lacked {path} behind its last commit; an empty object fills the gap"
-                ),
+                Ok(_) => {
+                    warning!("{name} lacked {path} behind its last commit; an empty object fills the gap")
+                }
                 // The previous writer can still use this id.
                 Err(object_store::Error::AlreadyExists { .. }) => {}
                 Err(error) => {

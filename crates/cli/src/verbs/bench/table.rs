@@ -54,7 +54,7 @@ pub(super) fn with<T>(
             "{} exists; bench needs a new directory, which it removes at the end",
             path.display()
         )),
-        _ => Failure::io("cannot create", path, error),
+        _ => Failure::io("create", path, error),
     })?;
     let result = session.open(Access::Create, |place| work(&Table { place, consistency }));
     if let Err(error) = fs::remove_dir_all(path) {

@@ -1,0 +1,143 @@
+//! Opens the namespaces of a store, and closes a store or a namespace.
+//!
+//! Invariant: closing a handle from `open_namespace` affects no other open handle.
+
+use std::sync::Arc;
+
+use pentad_keyspace::{Error, ErrorKind, Interfaces, Result, wait};
+
+use super::{AsyncStore, Store};
+use crate::Database;
+use crate::blocking::unblock;
+
+impl AsyncStore {
+    /// The namespace `name`, of 1 to 255 bytes; see [`Store::open_namespace`]. Creates it if it does not exist, possibly
+    /// also after you have dropped the future.
+    pub async fn open_namespace(&self, name: &str) -> Result<Self> {
+        Ok(self.namespace(name).await?.with_own_handle())
+    }
+
+    /// The namespace `name`, if it exists; see [`Store::open_namespace`]. Dropping the future has no effect.
+    pub async fn open_existing_namespace(&self, name: &str) -> Result<Option<Self>> {
+        Ok(self.find_namespace(name).await?.map(Self::with_own_handle))
+    }
+
+    /// The namespace `name`, which is created if it does not exist. Prefer [`AsyncStore::open_namespace`]: `close` on
+    /// the result of this call closes the same as `close` on `self`, usually the whole store.
+    pub async fn namespace(&self, name: &str) -> Result<Self> {
+        let text = "the name of a namespace must have 1 to 255 bytes, but \"\" has 0";
+        self.reach_namespace(name, true).await?.ok_or_else(|| Error::new(ErrorKind::InvalidInput, text))
+    }
+
+    /// The namespace `name`, if it exists. Prefer [`AsyncStore::open_existing_namespace`]: `close` on the result of this
+    /// call closes the same as `close` on `self`, usually the whole store.
+    pub async fn find_namespace(&self, name: &str) -> Result<Option<Self>> {
+        self.reach_namespace(name, false).await
+    }
+
+    async fn reach_namespace(&self, name: &str, create: bool) -> Result<Option<Self>> {
+        let found = self.keyspace().namespace(name, create).await?;
+        #[cfg(feature = "tables")]
+        self.shared.catalog.forget_puts(name);
+        // The empty name reaches the main keyspace, which is no namespace.
+        if name.is_empty() {
+            return Ok(None);
+        }
+        Ok(found.map(|keyspace| Self {
+            #[cfg(feature = "directory")]
+            directory: super::directory(&*keyspace).cloned().map(Arc::new),
+            interfaces: Interfaces(keyspace),
+            ..self.clone()
+        }))
+    }
+
+    fn with_own_handle(mut self) -> Self {
+        self.own_watches = Some(Arc::default());
+        self
+    }
+
+    /// Ends the watches of a handle from `open_namespace`, if others still use its store. Returns whether it did.
+    fn release_namespace(&self) -> bool {
+        let Some(own_watches) = &self.own_watches else { return false };
+        // The caller of `new` may still use its keyspace.
+        let is_last_user = self.shared.has_opened_keyspace && Arc::strong_count(&self.shared) == 1;
+        if !is_last_user {
+            own_watches.close_alone();
+        }
+        !is_last_user
+    }
+
+    /// [`Store::close`] on another thread. Dropping the future does not stop that thread.
+    pub async fn close(&self) -> Result<()> {
+        if self.release_namespace() {
+            return Ok(());
+        }
+        let store = self.to_blocking();
+        unblock(move || store.close_store()).await
+    }
+}
+
+impl Store {
+    /// The namespace `name`, of 1 to 255 bytes: a separate set of keys in the same store. Creates it if it does not exist.
+    ///
+    /// Names are flat: every handle of a store reaches the same namespace by the same name.
+    ///
+    /// ```
+    /// let store = pentad_any::Store::in_memory()?;
+    /// let archive = store.open_namespace("archive")?;
+    /// archive.put("tea", "green")?;
+    /// assert!(store.get("tea")?.is_none()); // each namespace has its own keys
+    ///
+    /// archive.close()?; // the store stays open
+    /// assert_eq!(store.namespaces()?, ["archive"]);
+    /// # Ok::<(), pentad_any::Error>(())
+    /// ```
+    pub fn open_namespace(&self, name: &str) -> Result<Self> {
+        Ok(Self(wait(self.0.open_namespace(name))?))
+    }
+
+    /// The namespace `name`, if it exists; see [`Store::open_namespace`].
+    pub fn open_existing_namespace(&self, name: &str) -> Result<Option<Self>> {
+        Ok(wait(self.0.open_existing_namespace(name))?.map(Self))
+    }
+
+    /// The namespace `name` behind the five traits. Creates it if it does not exist. Prefer [`Store::open_namespace`]:
+    /// `close` on the result of this call closes the same as `close` on `self`, usually the whole store.
+    pub fn namespace(&self, name: &str) -> Result<Database> {
+        Ok(wait(self.0.namespace(name))?.traits())
+    }
+
+    /// The namespace `name` behind the five traits, if it exists. Prefer [`Store::open_existing_namespace`]: `close` on
+    /// the result of this call closes the same as `close` on `self`, usually the whole store.
+    pub fn find_namespace(&self, name: &str) -> Result<Option<Database>> {
+        Ok(wait(self.0.find_namespace(name))?.map(|namespace| namespace.traits()))
+    }
+
+    /// Closes a directory or a bucket for all clones and namespaces, and reports errors. Without this call, the store
+    /// closes with its last clone, snapshot, range or transaction.
+    ///
+    /// In every place, the open watches end with [`ErrorKind::Closed`]. A server keeps running, and its client can
+    /// still make calls.
+    ///
+    /// ```
+    /// # let directory = tempfile::tempdir()?;
+    /// # let store = pentad_any::Store::open(directory.path())?;
+    /// let clone = store.clone();
+    /// store.close()?;
+    /// assert_eq!(clone.put("tea", "green").unwrap_err().kind(), pentad_any::ErrorKind::Closed);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # A namespace
+    ///
+    /// On a handle from [`Store::open_namespace`], the call ends only the watches of that handle and of its clones, and
+    /// the store stays open. But if no other handle, snapshot or transaction of the store is left, the call closes the store.
+    pub fn close(&self) -> Result<()> {
+        if self.0.release_namespace() { Ok(()) } else { self.close_store() }
+    }
+
+    fn close_store(&self) -> Result<()> {
+        self.0.shared.watches.close();
+        self.keyspace().close()
+    }
+}
