@@ -182,11 +182,15 @@ impl Order {
     }
 }
 
-/// The folders under `source` with too many Rust files. Folders of tests may have any number.
+/// The folders under `source` with too many Rust files. Folders of tests may have any number. The root file of
+/// a subfolder, such as `log.rs` beside `log/`, does not count.
 fn large_folders(tree: &Tree, source: &str) -> Vec<Finding> {
+    let folders: BTreeSet<&str> =
+        tree.rust().filter_map(|file| Some(file.path.rsplit_once('/')?.0)).collect();
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for file in tree.rust() {
         if let Some((folder, _)) = file.path.rsplit_once('/')
+            && !folders.contains(file.path.trim_end_matches(".rs"))
             && let Some(inside) = folder.strip_prefix(source)
             && (inside.is_empty() || inside.starts_with('/'))
             && !inside.split('/').any(|name| name == "tests" || name.ends_with("_tests"))

@@ -1,6 +1,6 @@
 //! Three real processes of `pentad serve` on one machine, with clients that use the network.
 
-#[path = "../../support/replica.rs"]
+#[path = "../support/replica.rs"]
 mod replica;
 
 mod clock_offset;

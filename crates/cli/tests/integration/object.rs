@@ -10,7 +10,7 @@ mod maintenance;
 #[cfg(feature = "s3")]
 mod served;
 #[cfg(feature = "s3")]
-#[path = "../../../../object-backend/tests/integration/server.rs"]
+#[path = "../../../object-backend/tests/integration/server.rs"]
 mod server;
 mod shell;
 mod stores;
