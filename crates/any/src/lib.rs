@@ -81,8 +81,8 @@ pub use store::{AsyncStore, Stats, Store};
 pub use stream::{AsyncStreamWriter, AsyncValueReader, StreamWriter};
 #[cfg(feature = "tables")]
 pub use table::{
-    BatchTables, PageRequest, Table, TableChange, TableEvent, TableInfo, TablePage, TableRange, TableValue,
-    TableWatch,
+    AsyncTableCursor, BatchTables, PageRequest, Table, TableChange, TableCounter, TableCursor, TableEvent,
+    TableInfo, TableKeys, TablePage, TableRange, TableValue, TableWatch,
 };
 #[cfg(feature = "tables")]
 #[doc(hidden)]

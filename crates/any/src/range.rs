@@ -130,7 +130,12 @@ impl AsyncRange {
 
     /// Only the keys. Their values are not read, except in a transaction.
     pub fn keys(self) -> impl Stream<Item = Result<Bytes>> + Send + Unpin {
-        Self { source: self.source.keys(), ..self }.map_ok(|(key, _)| key)
+        self.without_values().map_ok(|(key, _)| key)
+    }
+
+    /// The remaining rows, with empty values if that is cheaper.
+    pub(crate) fn without_values(self) -> Self {
+        Self { source: self.source.keys(), ..self }
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `reads`, `writes`, `page`, `watch` | the calls of a table |
+//! | `reads`, `keys`, `cursor`, `page`, `writes`, `counter`, `watch` | the calls of a table |
 //! | `listing` | the list of tables, and their drop |
 //! | `layout`, `value` | the bytes of the rows of an open table, and the types of its values |
 //! | `catalog`, `key_types` | the recorded key types, and which other types can read them |
@@ -10,7 +10,10 @@
 
 mod catalog;
 mod checks;
+mod counter;
+mod cursor;
 mod key_types;
+mod keys;
 mod layout;
 mod listing;
 mod page;
@@ -25,6 +28,9 @@ use pentad_keyspace::{Batch, Result};
 
 pub(crate) use self::catalog::Catalog;
 pub(crate) use self::checks::UsedTables;
+pub use self::counter::TableCounter;
+pub use self::cursor::{AsyncTableCursor, TableCursor};
+pub use self::keys::TableKeys;
 use self::layout::Layout;
 pub use self::listing::{TableInfo, recorded_key_type, tables_in};
 pub use self::page::{PageRequest, TablePage};
@@ -79,7 +85,7 @@ use crate::{
 ///   (`docs/guide/service.md`).
 /// - An event of a watch has a `sequence`, and `changes` with a `key` and a `value`. The value is `None` after
 ///   a delete or an expiry, and the event's field `is_expiry` tells them apart.
-/// - A `put` clears the deadline of its row.
+/// - A `put` or an `increment` clears the deadline of its row. `increment` needs [integer values](TableCounter).
 /// - A row that does not decode is a `WrongType` error. Ranges and watches go on after it, and a page fails.
 /// - `batch.table` needs the trait `BatchTables`.
 ///

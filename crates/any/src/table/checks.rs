@@ -3,7 +3,10 @@
 //! Invariant: after a recent check, a call reads nothing of the catalog.
 
 use std::collections::BTreeSet;
+use std::fmt;
+use std::future::poll_fn;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, ready};
@@ -25,6 +28,39 @@ pub(super) type Check = BoxFuture<'static, Result<()>>;
 pub(super) async fn passed(check: Option<Check>) -> Result<()> {
     let Some(check) = check else { return Ok(()) };
     check.await
+}
+
+/// A check that precedes the first row of a stream or a cursor, and then remembers its result.
+pub(super) enum PendingCheck {
+    Running(Check),
+    Finished(Result<()>),
+}
+
+impl PendingCheck {
+    /// Wraps `check`. `None` means that a recent check has passed.
+    pub(super) fn new(check: Option<Check>) -> Self {
+        check.map_or(Self::Finished(Ok(())), Self::Running)
+    }
+
+    pub(super) fn poll_verdict(&mut self, context: &mut Context<'_>) -> Poll<Result<()>> {
+        let verdict = match self {
+            Self::Running(check) => std::task::ready!(check.as_mut().poll(context)),
+            Self::Finished(verdict) => return Poll::Ready(verdict.clone()),
+        };
+        *self = Self::Finished(verdict.clone());
+        Poll::Ready(verdict)
+    }
+
+    /// The result of the check. If this future is dropped, the next call continues the check.
+    pub(super) async fn verdict(&mut self) -> Result<()> {
+        poll_fn(|context| self.poll_verdict(context)).await
+    }
+}
+
+impl fmt::Debug for PendingCheck {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("..")
+    }
 }
 
 pub(super) fn keys_of(table: &TableId) -> Scan {

@@ -227,6 +227,15 @@ impl<K: TableKey, V: DeserializeOwned> Layout<K, V> {
         })
     }
 
+    /// Decodes the row that a cursor lends.
+    pub(super) fn read_lent_row(&self, row: Option<(&[u8], &[u8])>) -> Result<Option<Row<K, V>>> {
+        let Some((key, value)) = row else { return Ok(None) };
+        let typed_key = self.read_key(key)?;
+        let value = self.values.read_value(key, value);
+        let value = value.map_err(|error| Error::wrap(ErrorKind::WrongType, error))?;
+        Ok(Some((typed_key, value)))
+    }
+
     pub(super) fn read_row(&self, (key, value): (Bytes, Bytes)) -> Result<(K::Read, V)> {
         Ok((self.read_key(&key)?, self.read_value(&key, value)?))
     }

@@ -7,6 +7,8 @@ mod cursors;
 mod drops;
 mod reads;
 mod streams;
+mod table_counters;
+mod table_cursors;
 mod tables;
 mod transactions;
 mod views;
@@ -57,6 +59,13 @@ pub(crate) const ALL: &[(&str, Rule)] = rules![
     tables::an_error_shows_the_key_of_its_row,
     tables::tables_are_listed_dropped_and_given_another_type,
     tables::a_loop_over_a_prefix_of_two_parts_writes_raw_values,
+    table_counters::an_increment_writes_what_a_get_reads,
+    table_counters::a_refused_increment_changes_nothing,
+    table_counters::fifty_rivals_lose_no_increment,
+    table_cursors::keys_decode_no_values,
+    table_cursors::a_cursor_stays_within_its_table,
+    table_cursors::a_commit_depends_on_keys_and_cursors,
+    table_cursors::keys_and_cursors_check_the_key_type,
     watches::a_watch_has_old_commits_and_then_new_ones,
     watches::an_expiry_is_reported,
     watches::lost_commits_are_reported,

@@ -1,0 +1,152 @@
+//! `increment` for tables of integers.
+//!
+//! Invariant: an increment is a get and a put with the table's codec, in one transaction. The increment of a batch
+//! reads and writes only decimal text, and it ignores the range of the value's type. So tables never use that
+//! operation, and the table of a batch has no `increment`.
+
+use std::any::type_name;
+use std::fmt::Display;
+
+use pentad_engine::TableKey;
+use pentad_keyspace::{Error, ErrorKind, Result};
+use serde::Serialize;
+
+use super::checks::passed;
+use super::layout::Layout;
+use super::{Table, TableValue};
+use crate::blocking::with_blocking;
+use crate::{AsyncStore, AsyncTransaction, Store, Transaction};
+
+/// The values of a table that has `increment`: the primitive integers. Other crates cannot implement this trait.
+#[diagnostic::on_unimplemented(
+    message = "`increment` needs a table of integers, but its values are `{Self}`"
+)]
+pub trait TableCounter: TableValue + Serialize + Copy + Default + Display + sealed::Sealed {
+    /// The sum, or `None` if the type cannot hold it.
+    #[doc(hidden)]
+    fn checked_add_delta(self, delta: i64) -> Option<Self>;
+}
+
+mod sealed {
+    pub trait Sealed {}
+}
+
+/// Implements [`TableCounter`] for types whose values all fit into an `i128`.
+macro_rules! counters {
+    ($($integer:ty),*) => {$(
+        impl sealed::Sealed for $integer {}
+
+        impl TableCounter for $integer {
+            fn checked_add_delta(self, delta: i64) -> Option<Self> {
+                let wide = i128::try_from(self).ok()?;
+                let sum = wide.checked_add(delta.into())?;
+                Self::try_from(sum).ok()
+            }
+        }
+    )*};
+}
+
+counters!(u8, u16, u32, u64, usize, i8, i16, i32, i64, i128, isize);
+
+impl sealed::Sealed for u128 {}
+
+impl TableCounter for u128 {
+    fn checked_add_delta(self, delta: i64) -> Option<Self> {
+        self.checked_add_signed(delta.into())
+    }
+}
+
+impl<K: TableKey, V: TableCounter> Layout<K, V> {
+    /// Adds `delta` to the row with the stored key `key`. After an error, the transaction has no new write.
+    async fn increment(&self, transaction: &mut AsyncTransaction, key: &[u8], delta: i64) -> Result<V> {
+        passed(transaction.check_read(&self.table)).await?;
+        let found = transaction.get(key).await;
+        let number = self.read_found(key, found)?.unwrap_or_default();
+        let Some(sum) = number.checked_add_delta(delta) else {
+            let row = self.values.describe(key);
+            let integer = type_name::<V>();
+            let text = format!("cannot add {delta} to {row}: it is {number}, and the sum is no {integer}");
+            return Err(Error::new(ErrorKind::InvalidInput, text));
+        };
+
+        let invalid = |error| Error::wrap(ErrorKind::InvalidInput, error);
+        if let Some(limit) = transaction.shared.key_bytes_max {
+            self.values.check_length(key, limit).map_err(invalid)?;
+        }
+        let value = self.values.write_value(key, &sum).map_err(invalid)?;
+        transaction.note_table_write(&self.table, true);
+        transaction.put(key, value);
+        Ok(sum)
+    }
+}
+
+impl<K: TableKey, V: TableCounter> Table<&Store, K, V> {
+    /// Adds `delta` to the value of `key` atomically, and returns the sum. A missing row counts as 0. Like a put, the
+    /// call clears the deadline of the row.
+    ///
+    /// It runs as a [`Store::transact`], so rivals for one row commit one after the other.
+    ///
+    /// # Errors
+    ///
+    /// - [`ErrorKind::InvalidInput`] if the value's type cannot hold the sum. The row stays as it is, whereas
+    ///   [`Store::increment`] saturates.
+    /// - [`ErrorKind::WrongType`] if the table has another key type, or the row does not decode.
+    /// - The errors of [`Store::transact`].
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use pentad_any::{Store, TableDefinition};
+    ///
+    /// const STOCK: TableDefinition<&str, u32> = TableDefinition::new("stock");
+    ///
+    /// let store = Store::in_memory()?;
+    /// let stock = store.table(STOCK);
+    /// assert_eq!(stock.increment("tea", 5)?, 5);
+    /// assert_eq!(stock.increment("tea", -2)?, 3);
+    /// assert!(stock.increment("tea", -4).is_err()); // a `u32` cannot be negative
+    /// assert_eq!(stock.get("tea")?, Some(3));
+    /// # Ok::<(), pentad_any::Error>(())
+    /// ```
+    pub fn increment(&self, key: K::Given<'_>, delta: i64) -> Result<V> {
+        let key = self.layout.key(&key);
+        self.place.transact(|transaction| {
+            pentad_keyspace::wait(self.layout.increment(transaction.inner(), &key, delta))
+        })
+    }
+}
+
+impl<K: TableKey, V: TableCounter> Table<&AsyncStore, K, V> {
+    /// Adds `delta` to the value of `key` atomically, and returns the sum. A missing row counts as 0. Like a put, the
+    /// call clears the deadline of the row.
+    ///
+    /// If you drop the future, the call may still take effect, but never in part.
+    ///
+    /// # Errors
+    ///
+    /// - [`ErrorKind::InvalidInput`] if the value's type cannot hold the sum. The row stays as it is.
+    /// - [`ErrorKind::WrongType`] if the table has another key type, or the row does not decode.
+    /// - The errors of [`AsyncStore::transact`].
+    pub async fn increment(&self, key: K::Given<'_>, delta: i64) -> Result<V> {
+        let key = self.layout.key(&key);
+        self.place.transact(async |transaction| self.layout.increment(transaction, &key, delta).await).await
+    }
+}
+
+with_blocking!(
+    #[blocking(Table<&mut Transaction, K, V>, dropped = "no effect")]
+    impl<K: TableKey, V: TableCounter> Table<&mut AsyncTransaction, K, V> {
+        /// Adds `delta` to the value of `key`, and returns the sum. A missing row counts as 0. The call reads and puts
+        /// the row, so it clears the deadline, and no two committed transactions get the same number.
+        ///
+        /// # Errors
+        ///
+        /// - [`ErrorKind::InvalidInput`] if the value's type cannot hold the sum, or the key is too long. The row and
+        ///   the other writes then stay.
+        /// - [`ErrorKind::WrongType`] if the table has another key type, or the row does not decode.
+        pub async fn increment(&mut self, key: K::Given<'_>, delta: i64) -> Result<V> {
+            let key = self.layout.key(&key);
+            self.layout.increment(self.place, &key, delta).await
+        }
+    }
+);
