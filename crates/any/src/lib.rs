@@ -39,6 +39,8 @@
 //! Add `pentad-cluster-backend` to run a node inside your program.
 
 #![forbid(unsafe_code)]
+// Shows the Cargo feature of each item.
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod backup;
 mod blocking;

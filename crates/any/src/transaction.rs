@@ -106,6 +106,11 @@ impl AsyncStore {
     ///
     /// Dropping the future discards the writes and ends the turn. If the commit has begun, it may still take
     /// effect, but never in part. A future that is woken and not polled gives up its turn, and may need another run.
+    ///
+    /// # Errors
+    ///
+    /// The error that `run` returns, [`ErrorKind::Conflict`] after a hundred runs, and the other errors of
+    /// [`Store::transact`].
     pub async fn transact<T>(
         &self,
         run: impl AsyncFnOnce(&mut AsyncTransaction) -> Result<T> + Clone,
@@ -179,6 +184,18 @@ impl Store {
     /// After a conflict the transaction gets a *turn*: other writes to its keys wait for its next commit. So it
     /// finishes within a few runs. A turn ends after three times the duration of the lost run. It lasts at least a
     /// second, and at most a minute, or seven seconds on a server. The call gives up after a hundred runs.
+    ///
+    /// # Errors
+    ///
+    /// After an error nothing was written, unless [`Error::is_outcome_unknown`] says otherwise.
+    ///
+    /// - The error that `run` returns. It is not repeated, whatever its kind.
+    /// - [`ErrorKind::Conflict`] after a hundred runs.
+    /// - [`ErrorKind::Unavailable`] if a server grants no turn within the deadline of the client.
+    /// - [`ErrorKind::LimitExceeded`] if too many snapshots and transactions are open.
+    /// - The other errors of [`Transaction::commit`].
+    ///
+    /// # Example
     ///
     /// ```
     /// # let directory = tempfile::tempdir()?;
@@ -321,6 +338,11 @@ impl AsyncTransaction {
     }
 
     /// See [`Transaction::commit`]. If you drop the future, the commit may still take effect, but never in part.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::Conflict`] if another commit has changed what the transaction read, and the other errors of
+    /// [`Transaction::commit`].
     pub async fn commit(mut self) -> Result<Outcome> {
         self.commit_run().await
     }
@@ -410,11 +432,21 @@ impl Transaction {
         self.inner().iter().into_blocking()
     }
 
-    /// Commits all writes, or none. Fails with [`ErrorKind::Conflict`] if a key that was read has changed or
-    /// expired, or a key was added to a range that was read.
+    /// Commits all writes, or none.
     ///
     /// A durable commit also makes all earlier commits durable. Without writes, it does so after
     /// [`Store::begin_write`], or if you have set [`Durability::Durable`]. Any other transaction without writes is a read.
+    ///
+    /// # Errors
+    ///
+    /// After an error nothing was written, unless [`Error::is_outcome_unknown`] says otherwise.
+    ///
+    /// - [`ErrorKind::Conflict`] if a key that was read has changed or expired, or a key was added to a range that was
+    ///   read. After [`Store::begin_write`], it means that the transaction has lost its lock.
+    /// - The error of the first failed read, even if you have ignored it.
+    /// - [`ErrorKind::WrongType`] if a changed table has another key type.
+    /// - [`ErrorKind::InvalidInput`] if a key, a value or the whole commit is too large.
+    /// - The other errors of [`Store::put`].
     pub fn commit(mut self) -> Result<Outcome> {
         self.commit_blocking()
     }

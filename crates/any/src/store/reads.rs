@@ -19,60 +19,59 @@ with_blocking!(
     #[blocking(Store, dropped = "no effect")]
     impl AsyncStore {
         /// The values of `keys`, in their order and from one view.
-        ///
-        /// ```
-        /// # let directory = tempfile::tempdir()?;
-        /// # let store = pentad_any::Store::open(directory.path())?;
+        #[blocking_example]
         /// store.put("tea", "green")?;
         /// let values = store.get_many(&["coffee", "tea"])?;
         /// assert_eq!(values, [None, Some(pentad_any::Bytes::from("green"))]);
-        /// # Ok::<(), Box<dyn std::error::Error>>(())
-        /// ```
+        #[async_example]
+        /// store.put("tea", "green").await?;
+        /// let values = store.get_many(&["coffee", "tea"]).await?;
+        /// assert_eq!(values, [None, Some(pentad_any::Bytes::from("green"))]);
         pub async fn get_many<K: AsRef<[u8]>>(&self, keys: &[K]) -> Result<Vec<Option<Bytes>>> {
             self.keyspace().get_many(&lookups(keys), Linearizable).await
         }
 
         /// Whether `key` exists. Its value is not read.
-        ///
-        /// ```
-        /// # let directory = tempfile::tempdir()?;
-        /// # let store = pentad_any::Store::open(directory.path())?;
+        #[blocking_example]
         /// store.put("tea", "green")?;
         /// assert!(store.contains_key("tea")?);
         /// assert!(!store.contains_key("coffee")?);
-        /// # Ok::<(), Box<dyn std::error::Error>>(())
-        /// ```
+        #[async_example]
+        /// store.put("tea", "green").await?;
+        /// assert!(store.contains_key("tea").await?);
+        /// assert!(!store.contains_key("coffee").await?);
         pub async fn contains_key(&self, key: impl AsRef<[u8]>) -> Result<bool> {
             Ok(self.entry_info(key).await?.is_some())
         }
 
         /// The version, the length and the deadline of `key`.
-        ///
-        /// ```
-        /// # let directory = tempfile::tempdir()?;
-        /// # let store = pentad_any::Store::open(directory.path())?;
+        #[blocking_example]
         /// store.put("tea", "green")?;
         /// let info = store.entry_info("tea")?.unwrap();
         /// assert_eq!(info.length, 5);
         /// assert!(info.expires_at().is_none());
-        /// # Ok::<(), Box<dyn std::error::Error>>(())
-        /// ```
+        #[async_example]
+        /// store.put("tea", "green").await?;
+        /// let info = store.entry_info("tea").await?.unwrap();
+        /// assert_eq!(info.length, 5);
+        /// assert!(info.expires_at().is_none());
         pub async fn entry_info(&self, key: impl AsRef<[u8]>) -> Result<Option<Info>> {
             self.keyspace().info(Lookup::Key(key.as_ref()), Linearizable).await
         }
 
         /// The number of keys in `bounds`. [`KeyRange::ALL`] counts all keys.
-        ///
-        /// ```
-        /// # let directory = tempfile::tempdir()?;
-        /// # let store = pentad_any::Store::open(directory.path())?;
+        #[blocking_example]
         /// store.put("user:1", "Ada")?;
         /// store.put("user:2", "Grace")?;
         /// store.put("tea", "green")?;
         /// assert_eq!(store.count(pentad_any::KeyRange::prefix("user:"))?, 2);
         /// assert_eq!(store.count("a".."u")?, 1);
-        /// # Ok::<(), Box<dyn std::error::Error>>(())
-        /// ```
+        #[async_example]
+        /// store.put("user:1", "Ada").await?;
+        /// store.put("user:2", "Grace").await?;
+        /// store.put("tea", "green").await?;
+        /// assert_eq!(store.count(pentad_any::KeyRange::prefix("user:")).await?, 2);
+        /// assert_eq!(store.count("a".."u").await?, 1);
         pub async fn count<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Result<u64> {
             self.keyspace().view(At::NOW).await?.count(KeyRange::new(bounds)).await
         }
@@ -83,15 +82,14 @@ with_blocking!(
         }
 
         /// The number of live entries, prehashed ones included.
-        ///
-        /// ```
-        /// # let directory = tempfile::tempdir()?;
-        /// # let store = pentad_any::Store::open(directory.path())?;
+        #[blocking_example]
         /// store.put("tea", "green")?;
         /// store.put("tea", "black")?;
         /// assert_eq!(store.len()?, 1);
-        /// # Ok::<(), Box<dyn std::error::Error>>(())
-        /// ```
+        #[async_example]
+        /// store.put("tea", "green").await?;
+        /// store.put("tea", "black").await?;
+        /// assert_eq!(store.len().await?, 1);
         pub async fn len(&self) -> Result<u64> {
             Ok(self.keyspace().status(Linearizable).await?.entries)
         }
@@ -203,6 +201,11 @@ impl AsyncStore {
     ///
     /// If `from` is the commit after an open snapshot of this store, the watch also reports the keys that have
     /// expired since, unless a later commit writes them. It first reads their deadlines, and keeps them in memory.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::NotRetained`] if the commit `from` has left the log, and the other errors of [`Store::watch`].
+    /// Each can come from this call, or as the last item of the stream.
     pub async fn watch(&self, filter: WatchFilter, from: impl Into<Option<u64>>) -> Result<AsyncWatch> {
         self.watch_with(WatchRequest { filter, from: from.into(), ..WatchRequest::default() }).await
     }
@@ -353,6 +356,20 @@ impl Store {
     ///
     /// If `from` is the commit after an open snapshot of this store, the watch also reports the keys that have
     /// expired since, unless a later commit writes them. It first reads their deadlines, and keeps them in memory.
+    ///
+    /// # Errors
+    ///
+    /// Each of these errors can come from this call, or as the last item of the watch.
+    ///
+    /// - [`ErrorKind::NotRetained`] if the commit `from`, or the next one of a slow watch, has left the log.
+    /// - [`ErrorKind::InvalidInput`] if `from` is later than the next commit.
+    /// - [`ErrorKind::KeyNotFound`] if the namespace was dropped.
+    /// - [`ErrorKind::PermissionDenied`] if the token may not read the keys.
+    /// - [`ErrorKind::Closed`] if the store was closed.
+    /// - [`ErrorKind::Unavailable`] if a cluster or a bucket does not answer.
+    /// - [`ErrorKind::Damaged`] or [`ErrorKind::Io`] if the log cannot be read.
+    ///
+    /// # Example
     ///
     /// ```
     /// # let directory = tempfile::tempdir()?;

@@ -18,9 +18,17 @@ with_blocking!(
     impl AsyncStore {
         /// Commits a batch: all of it, or nothing.
         ///
-        /// ```
-        /// # let directory = tempfile::tempdir()?;
-        /// # let store = pentad_any::Store::open(directory.path())?;
+        /// # Errors
+        ///
+        /// A false condition of [`Batch::when`] is no error; look at [`Outcome::applied`].
+        ///
+        /// - [`ErrorKind::ConditionFailed`] if a condition of [`Batch::ensure`] does not hold.
+        /// - [`ErrorKind::InvalidInput`] if a key, a value or the batch is too large, or a step is contradictory.
+        /// - [`ErrorKind::KeyNotFound`] if a namespace or the source of a rename does not exist.
+        /// - [`ErrorKind::WrongType`] if an incremented value is not a number, or a table has another key type.
+        /// - [`ErrorKind::LimitExceeded`] if the commit would exceed a limit that the batch or the server sets.
+        /// - The other errors of [`Self::put`], with the same rule for an unknown outcome.
+        #[blocking_example]
         /// store.put("waiting:1", "pack the tea")?;
         ///
         /// let mut batch = pentad_any::Batch::new();
@@ -28,17 +36,19 @@ with_blocking!(
         /// store.commit(batch)?;
         /// assert!(!store.contains_key("waiting:1")?);
         /// assert!(store.contains_key("done:1")?);
-        /// # Ok::<(), Box<dyn std::error::Error>>(())
-        /// ```
+        #[async_example]
+        /// store.put("waiting:1", "pack the tea").await?;
         ///
-        /// A compare-and-swap is a batch with a condition:
-        ///
-        /// ```
-        /// # let directory = tempfile::tempdir()?;
-        /// # let store = pentad_any::Store::open(directory.path())?;
+        /// let mut batch = pentad_any::Batch::new();
+        /// batch.delete("waiting:1").put("done:1", "pack the tea");
+        /// store.commit(batch).await?;
+        /// assert!(!store.contains_key("waiting:1").await?);
+        /// assert!(store.contains_key("done:1").await?);
+        #[blocking_example]
         /// use pentad_any::{Batch, Expect};
         ///
         /// store.put("seat:1", "free")?;
+        /// // A compare-and-swap is a batch with a condition.
         /// let book = |name: &str| {
         ///     let mut batch = Batch::new();
         ///     batch.when("seat:1", Expect::Value("free".into())).put("seat:1", name);
@@ -47,8 +57,19 @@ with_blocking!(
         /// assert!(book("Ada")?.applied);
         /// assert!(!book("Grace")?.applied);
         /// assert_eq!(store.get("seat:1")?.unwrap(), "Ada");
-        /// # Ok::<(), Box<dyn std::error::Error>>(())
-        /// ```
+        #[async_example]
+        /// use pentad_any::{Batch, Expect};
+        ///
+        /// store.put("seat:1", "free").await?;
+        /// // A compare-and-swap is a batch with a condition.
+        /// let book = |name: &str| {
+        ///     let mut batch = Batch::new();
+        ///     batch.when("seat:1", Expect::Value("free".into())).put("seat:1", name);
+        ///     store.commit(batch)
+        /// };
+        /// assert!(book("Ada").await?.applied);
+        /// assert!(!book("Grace").await?.applied);
+        /// assert_eq!(store.get("seat:1").await?.unwrap(), "Ada");
         pub async fn commit(&self, batch: Batch) -> Result<Outcome> {
             #[cfg(feature = "tables")]
             let mut batch = batch;
@@ -66,23 +87,32 @@ with_blocking!(
 
         /// Stores `value` under `key`, and clears the deadline of the key.
         ///
-        /// ```
-        /// # let directory = tempfile::tempdir()?;
-        /// # let store = pentad_any::Store::open(directory.path())?;
+        /// # Errors
+        ///
+        /// After an error nothing was written, unless [`Error::is_outcome_unknown`] says otherwise.
+        ///
+        /// - [`ErrorKind::InvalidInput`] if the key or the value is too long; see [`Self::capabilities`].
+        /// - [`ErrorKind::KeyNotFound`] if the namespace of this handle was dropped.
+        /// - [`ErrorKind::DiskFull`] if the disk is full, or the store has reached its size bound.
+        /// - [`ErrorKind::Locked`] if this thread or task holds the lock of an idle [`Self::begin_write`].
+        /// - [`ErrorKind::ReadOnly`] or [`ErrorKind::PermissionDenied`] if the handle or its token may not write.
+        /// - [`ErrorKind::Closed`] if the store was closed, or another writer has taken it over.
+        /// - [`ErrorKind::Io`] if a write or a sync of the disk has failed.
+        /// - [`ErrorKind::Unavailable`] if a cluster or a bucket does not answer in time.
+        #[blocking_example]
         /// store.put("tea", "green")?;
         /// store.put(7_u64.to_be_bytes(), b"keys and values are any bytes")?;
         /// assert_eq!(store.get("tea")?.unwrap(), "green");
-        /// # Ok::<(), Box<dyn std::error::Error>>(())
-        /// ```
+        #[async_example]
+        /// store.put("tea", "green").await?;
+        /// store.put(7_u64.to_be_bytes(), b"keys and values are any bytes").await?;
+        /// assert_eq!(store.get("tea").await?.unwrap(), "green");
         pub async fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<Outcome> {
             self.put_expiring(key, value, Expiry::Never).await
         }
 
         /// Stores `value` under `key` until it expires.
-        ///
-        /// ```
-        /// # let directory = tempfile::tempdir()?;
-        /// # let store = pentad_any::Store::open(directory.path())?;
+        #[blocking_example]
         /// use std::time::{Duration, SystemTime};
         ///
         /// let hour = Duration::from_secs(3600);
@@ -90,8 +120,14 @@ with_blocking!(
         /// store.put_expiring("session:bob", "cart 18", SystemTime::now() - hour)?; // a deadline
         /// assert!(store.contains_key("session:ada")?);
         /// assert!(!store.contains_key("session:bob")?);
-        /// # Ok::<(), Box<dyn std::error::Error>>(())
-        /// ```
+        #[async_example]
+        /// use std::time::{Duration, SystemTime};
+        ///
+        /// let hour = Duration::from_secs(3600);
+        /// store.put_expiring("session:ada", "cart 17", hour).await?; // a time to live
+        /// store.put_expiring("session:bob", "cart 18", SystemTime::now() - hour).await?; // a deadline
+        /// assert!(store.contains_key("session:ada").await?);
+        /// assert!(!store.contains_key("session:bob").await?);
         pub async fn put_expiring(
             &self,
             key: impl AsRef<[u8]>,
@@ -112,93 +148,92 @@ with_blocking!(
         }
 
         /// Deletes `key` if it exists.
-        ///
-        /// ```
-        /// # let directory = tempfile::tempdir()?;
-        /// # let store = pentad_any::Store::open(directory.path())?;
+        #[blocking_example]
         /// store.put("tea", "green")?;
         /// store.delete("tea")?;
         /// assert!(store.get("tea")?.is_none());
         /// store.delete("tea")?; // a missing key is not an error
-        /// # Ok::<(), Box<dyn std::error::Error>>(())
-        /// ```
+        #[async_example]
+        /// store.put("tea", "green").await?;
+        /// store.delete("tea").await?;
+        /// assert!(store.get("tea").await?.is_none());
+        /// store.delete("tea").await?; // a missing key is not an error
         pub async fn delete(&self, key: impl AsRef<[u8]>) -> Result<Outcome> {
             self.commit(batch_of(|batch| batch.delete(key))).await
         }
 
         /// Stores `value` under `key`, and returns the previous value.
-        ///
-        /// ```
-        /// # let directory = tempfile::tempdir()?;
-        /// # let store = pentad_any::Store::open(directory.path())?;
+        #[blocking_example]
         /// assert!(store.replace("tea", "green")?.is_none());
         /// assert_eq!(store.replace("tea", "black")?.unwrap(), "green");
-        /// # Ok::<(), Box<dyn std::error::Error>>(())
-        /// ```
+        #[async_example]
+        /// assert!(store.replace("tea", "green").await?.is_none());
+        /// assert_eq!(store.replace("tea", "black").await?.unwrap(), "green");
         pub async fn replace(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
             let batch = batch_of(|batch| batch.put(key, value).with_previous());
             Ok(self.commit(batch).await?.previous.pop().flatten())
         }
 
         /// Deletes `key`, and returns its value.
-        ///
-        /// ```
-        /// # let directory = tempfile::tempdir()?;
-        /// # let store = pentad_any::Store::open(directory.path())?;
+        #[blocking_example]
         /// store.put("code:ada", "4711")?;
         /// assert_eq!(store.take("code:ada")?.unwrap(), "4711");
         /// assert!(store.take("code:ada")?.is_none());
-        /// # Ok::<(), Box<dyn std::error::Error>>(())
-        /// ```
+        #[async_example]
+        /// store.put("code:ada", "4711").await?;
+        /// assert_eq!(store.take("code:ada").await?.unwrap(), "4711");
+        /// assert!(store.take("code:ada").await?.is_none());
         pub async fn take(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
             let batch = batch_of(|batch| batch.delete(key).with_previous());
             Ok(self.commit(batch).await?.previous.pop().flatten())
         }
 
         /// Adds `delta` to the decimal number at `key`, and returns the sum; see [`Batch::increment`].
-        ///
-        /// ```
-        /// # let directory = tempfile::tempdir()?;
-        /// # let store = pentad_any::Store::open(directory.path())?;
+        #[blocking_example]
         /// assert_eq!(store.increment("stock", 5)?, 5); // a missing key counts as 0
         /// assert_eq!(store.increment("stock", -2)?, 3);
         /// assert_eq!(store.get("stock")?.unwrap(), "3");
-        /// # Ok::<(), Box<dyn std::error::Error>>(())
-        /// ```
+        #[async_example]
+        /// assert_eq!(store.increment("stock", 5).await?, 5); // a missing key counts as 0
+        /// assert_eq!(store.increment("stock", -2).await?, 3);
+        /// assert_eq!(store.get("stock").await?.unwrap(), "3");
         pub async fn increment(&self, key: impl AsRef<[u8]>, delta: i64) -> Result<i64> {
             let sum = self.commit(batch_of(|batch| batch.increment(key, delta))).await?.counter;
             sum.ok_or_else(|| Error::new(ErrorKind::Other, "an increment was acknowledged without a result"))
         }
 
         /// Changes the deadline of `key`, and returns whether the key exists.
-        ///
-        /// ```
-        /// # let directory = tempfile::tempdir()?;
-        /// # let store = pentad_any::Store::open(directory.path())?;
+        #[blocking_example]
         /// store.put("session:ada", "cart 17")?;
         /// assert!(store.set_expiry("session:ada", std::time::Duration::from_secs(3600))?);
         /// assert!(store.entry_info("session:ada")?.unwrap().expires_at().is_some());
         ///
         /// store.set_expiry("session:ada", pentad_any::Expiry::Never)?;
         /// assert!(store.entry_info("session:ada")?.unwrap().expires_at().is_none());
-        /// # Ok::<(), Box<dyn std::error::Error>>(())
-        /// ```
+        #[async_example]
+        /// store.put("session:ada", "cart 17").await?;
+        /// assert!(store.set_expiry("session:ada", std::time::Duration::from_secs(3600)).await?);
+        /// assert!(store.entry_info("session:ada").await?.unwrap().expires_at().is_some());
+        ///
+        /// store.set_expiry("session:ada", pentad_any::Expiry::Never).await?;
+        /// assert!(store.entry_info("session:ada").await?.unwrap().expires_at().is_none());
         pub async fn set_expiry(&self, key: impl AsRef<[u8]>, expiry: impl Into<Expiry>) -> Result<bool> {
             Ok(self.commit(batch_of(|batch| batch.set_expiry(key, expiry))).await?.renewed > 0)
         }
 
         /// Deletes the keys in `bounds`, and returns their number.
-        ///
-        /// ```
-        /// # let directory = tempfile::tempdir()?;
-        /// # let store = pentad_any::Store::open(directory.path())?;
+        #[blocking_example]
         /// for key in ["a", "b", "c"] {
         ///     store.put(key, "")?;
         /// }
         /// assert_eq!(store.delete_range("a".."c")?, 2);
         /// assert!(store.contains_key("c")?);
-        /// # Ok::<(), Box<dyn std::error::Error>>(())
-        /// ```
+        #[async_example]
+        /// for key in ["a", "b", "c"] {
+        ///     store.put(key, "").await?;
+        /// }
+        /// assert_eq!(store.delete_range("a".."c").await?, 2);
+        /// assert!(store.contains_key("c").await?);
         pub async fn delete_range<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Result<u64> {
             Ok(self.commit(batch_of(|batch| batch.delete_range(KeyRange::new(bounds)))).await?.deleted)
         }
@@ -207,16 +242,16 @@ with_blocking!(
         ///
         /// The rows of a typed table are keys that start with its name. So `delete_prefix("user")` also empties the
         /// table `users`. To keep them apart, put the tables or the plain keys into a [namespace](Store::namespace).
-        ///
-        /// ```
-        /// # let directory = tempfile::tempdir()?;
-        /// # let store = pentad_any::Store::open(directory.path())?;
+        #[blocking_example]
         /// store.put("user:1", "Ada")?;
         /// store.put("user:2", "Grace")?;
         /// store.put("tea", "green")?;
         /// assert_eq!(store.delete_prefix("user:")?, 2);
-        /// # Ok::<(), Box<dyn std::error::Error>>(())
-        /// ```
+        #[async_example]
+        /// store.put("user:1", "Ada").await?;
+        /// store.put("user:2", "Grace").await?;
+        /// store.put("tea", "green").await?;
+        /// assert_eq!(store.delete_prefix("user:").await?, 2);
         pub async fn delete_prefix(&self, prefix: impl AsRef<[u8]>) -> Result<u64> {
             self.delete_range(KeyRange::prefix(prefix)).await
         }
@@ -224,23 +259,20 @@ with_blocking!(
         /// Drops a namespace with its contents, and returns whether it existed. Older snapshots keep its keys, and
         /// its watches and handles fail. If you create the namespace again, take a new handle: only the handles of a cluster
         /// follow the name.
-        ///
-        /// ```
-        /// # let directory = tempfile::tempdir()?;
-        /// # let store = pentad_any::Store::open(directory.path())?;
+        #[blocking_example]
         /// store.namespace("drafts")?.into_store().put("letter", "Dear Ada")?;
         /// assert!(store.drop_namespace("drafts")?);
         /// assert!(store.find_namespace("drafts")?.is_none());
-        /// # Ok::<(), Box<dyn std::error::Error>>(())
-        /// ```
+        #[async_example]
+        /// store.namespace("drafts").await?.put("letter", "Dear Ada").await?;
+        /// assert!(store.drop_namespace("drafts").await?);
+        /// assert!(store.find_namespace("drafts").await?.is_none());
         pub async fn drop_namespace(&self, name: &str) -> Result<bool> {
             Ok(self.commit(batch_of(|batch| batch.drop_namespace(name))).await?.deleted > 0)
         }
 
         /// Makes all commits of [`Durability::Deferred`](crate::Durability) durable.
-        ///
-        /// ```
-        /// # let directory = tempfile::tempdir()?;
+        #[blocking_example]
         /// # let path = directory.path().join("data.pentad");
         /// use pentad_any::{Durability, Options, Store};
         ///
@@ -248,8 +280,14 @@ with_blocking!(
         /// store.put("tea", "green")?; // visible at once, but a power cut can lose it
         /// assert!(store.contains_key("tea")?);
         /// store.sync()?; // now it is on the disk
-        /// # Ok::<(), Box<dyn std::error::Error>>(())
-        /// ```
+        #[async_example]
+        /// # let path = directory.path().join("data.pentad");
+        /// use pentad_any::{AsyncStore, Durability, Options};
+        ///
+        /// let store = AsyncStore::open_with(&path, &Options::new().durability(Durability::Deferred)).await?;
+        /// store.put("tea", "green").await?; // visible at once, but a power cut can lose it
+        /// assert!(store.contains_key("tea").await?);
+        /// store.sync().await?; // now it is on the disk
         pub async fn sync(&self) -> Result<()> {
             self.keyspace().sync().await
         }

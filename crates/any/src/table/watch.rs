@@ -45,6 +45,10 @@ pub struct TableChange<K, V> {
 /// Dropping a future of these methods has no effect.
 impl<K: TableKey, V: DeserializeOwned> Table<&AsyncStore, K, V> {
     /// The changes of the table, from a retained commit on, or from now on.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::WrongType`] if the table has another key type, and the errors of [`Store::watch`].
     pub async fn watch(&self, from: impl Into<Option<u64>>) -> Result<TableWatch<AsyncWatch, K, V>> {
         self.watch_of(self.layout.start(), from.into()).await
     }
@@ -66,6 +70,10 @@ impl<K: TableKey, V: DeserializeOwned> Table<&AsyncStore, K, V> {
 
 impl<K: TableKey, V: DeserializeOwned> Table<&Store, K, V> {
     /// The changes of the table, from a retained commit on, or from now on.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::WrongType`] if the table has another key type, and the errors of [`Store::watch`].
     pub fn watch(&self, from: impl Into<Option<u64>>) -> Result<TableWatch<Watch, K, V>> {
         pentad_keyspace::wait(self.inner().watch(from)).map(TableWatch::into_blocking)
     }

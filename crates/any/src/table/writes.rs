@@ -17,9 +17,12 @@ with_blocking!(
     impl<K: TableKey, V: Serialize> Table<&AsyncStore, K, V> {
         /// Stores a row, and clears its deadline.
         ///
-        /// ```
-        /// # let directory = tempfile::tempdir()?;
-        /// # let store = pentad_any::Store::open(directory.path())?;
+        /// # Errors
+        ///
+        /// - [`ErrorKind::InvalidInput`] if the key is too long, or the codec refuses the value.
+        /// - [`ErrorKind::WrongType`] if the table has another key type.
+        /// - The other errors of [`Store::put`].
+        #[blocking_example]
         /// use pentad_any::TableDefinition;
         ///
         /// #[derive(serde::Serialize, serde::Deserialize)]
@@ -31,8 +34,18 @@ with_blocking!(
         /// let users = store.table(USERS);
         /// users.put(1, User { name: "Ada".to_owned() })?;
         /// assert_eq!(users.get(1)?.unwrap().name, "Ada");
-        /// # Ok::<(), Box<dyn std::error::Error>>(())
-        /// ```
+        #[async_example]
+        /// use pentad_any::TableDefinition;
+        ///
+        /// #[derive(serde::Serialize, serde::Deserialize)]
+        /// struct User {
+        ///     name: String,
+        /// }
+        /// const USERS: TableDefinition<u64, User> = TableDefinition::new("users");
+        ///
+        /// let users = store.table(USERS);
+        /// users.put(1, User { name: "Ada".to_owned() }).await?;
+        /// assert_eq!(users.get(1).await?.unwrap().name, "Ada");
         pub async fn put(&self, key: K::Given<'_>, value: impl Borrow<V>) -> Result<Outcome> {
             self.put_expiring(key, value, Expiry::Never).await
         }
@@ -58,17 +71,18 @@ with_blocking!(
         }
 
         /// Deletes a row if it exists.
-        ///
-        /// ```
-        /// # let directory = tempfile::tempdir()?;
-        /// # let store = pentad_any::Store::open(directory.path())?;
+        #[blocking_example]
         /// # const STOCK: pentad_any::TableDefinition<&str, u64> = pentad_any::TableDefinition::new("stock");
         /// # let stock = store.table(STOCK);
         /// stock.put("tea", 3)?;
         /// stock.delete("tea")?;
         /// assert_eq!(stock.get("tea")?, None);
-        /// # Ok::<(), Box<dyn std::error::Error>>(())
-        /// ```
+        #[async_example]
+        /// # const STOCK: pentad_any::TableDefinition<&str, u64> = pentad_any::TableDefinition::new("stock");
+        /// # let stock = store.table(STOCK);
+        /// stock.put("tea", 3).await?;
+        /// stock.delete("tea").await?;
+        /// assert_eq!(stock.get("tea").await?, None);
         pub async fn delete(&self, key: K::Given<'_>) -> Result<Outcome> {
             let mut batch = Batch::new();
             self.in_batch(&mut batch).delete(key);
@@ -135,8 +149,12 @@ macro_rules! writing {
         }
 
         impl<K: TableKey, V: Serialize> Table<&mut $place, K, V> {
-            /// Stores a row at the commit. Refuses a key that is too long, or a value that the codec cannot store. The
-            /// other writes then stay.
+            /// Stores a row at the commit.
+            ///
+            /// # Errors
+            ///
+            /// [`ErrorKind::InvalidInput`] if the key is too long, or the codec refuses the value. The other writes then
+            /// stay. If the table has another key type, only the commit fails.
             pub fn put(&mut self, key: K::Given<'_>, value: impl Borrow<V>) -> Result<&mut Self> {
                 self.put_expiring(key, value, Expiry::Never)
             }

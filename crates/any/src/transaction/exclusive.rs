@@ -29,6 +29,16 @@ impl Store {
     ///
     /// Write only through the transaction. Another write of the same thread or task waits for its own lock. It fails with
     /// [`Locked`](crate::ErrorKind::Locked) once the transaction has been idle for 30 s.
+    ///
+    /// # Errors
+    ///
+    /// - [`Locked`](crate::ErrorKind::Locked) if this thread or task already holds the lock, and that transaction has
+    ///   been idle for 30 s.
+    /// - [`Unavailable`](crate::ErrorKind::Unavailable) if a server is too old, or grants no lock in time.
+    /// - [`PermissionDenied`](crate::ErrorKind::PermissionDenied) if the token may not write the whole namespace.
+    /// - [`ReadOnly`](crate::ErrorKind::ReadOnly) if the store is open only for reading.
+    /// - [`LimitExceeded`](crate::ErrorKind::LimitExceeded) if too many snapshots and transactions are open.
+    /// - [`Closed`](crate::ErrorKind::Closed) if the store was closed.
     pub fn begin_write(&self) -> Result<Transaction> {
         self.begin_write_across(&[])
     }
@@ -45,6 +55,11 @@ impl Store {
 /// Dropping a future of these methods has no effect.
 impl AsyncStore {
     /// See [`Store::begin_write`].
+    ///
+    /// # Errors
+    ///
+    /// [`Unavailable`](crate::ErrorKind::Unavailable) if a server grants no lock in time, and the other errors of
+    /// [`Store::begin_write`].
     pub async fn begin_write(&self) -> Result<AsyncTransaction> {
         self.begin_write_across(&[]).await
     }
