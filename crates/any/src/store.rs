@@ -52,8 +52,6 @@ pub struct Store(pub(crate) AsyncStore);
 /// # }
 /// ```
 ///
-/// Most methods share their example with [`Store`]. Add `.await` to its calls, as above.
-///
 /// No call waits for a sync or for the network on your thread. A directory and an embedded node read from a memory
 /// map on your thread, so a read may wait for a page of the disk. If other processes write the directory, a read
 /// first catches up with them.

@@ -119,7 +119,7 @@ use crate::{
 /// store.table(WRONG).put(1, true)?;
 /// assert_eq!(store.table(USERS).get(1).unwrap_err().kind(), ErrorKind::WrongType);
 ///
-/// store.namespace("pentad-tables")?.store().delete(b"\xffusers\0")?;
+/// store.open_namespace("pentad-tables")?.delete(b"\xffusers\0")?;
 /// store.table(USERS).put(1, true)?; // the row of the wrong type stays until you delete it
 /// assert_eq!(store.tables()?[0].key_type, "u64");
 /// # Ok::<(), pentad_any::Error>(())

@@ -399,7 +399,7 @@ impl Transaction {
     /// ```
     /// # let directory = tempfile::tempdir()?;
     /// # let store = pentad_any::Store::open(directory.path())?;
-    /// let audit = store.namespace("audit")?.into_store();
+    /// let audit = store.open_namespace("audit")?;
     /// store.transact(|transaction| {
     ///     transaction.put("price:tea", "260");
     ///     transaction.in_namespace("audit")?.put("change:1", "raised the price of tea");

@@ -260,7 +260,7 @@ with_blocking!(
         /// its watches and handles fail. If you create the namespace again, take a new handle: only the handles of a cluster
         /// follow the name.
         #[blocking_example]
-        /// store.namespace("drafts")?.into_store().put("letter", "Dear Ada")?;
+        /// store.open_namespace("drafts")?.put("letter", "Dear Ada")?;
         /// assert!(store.drop_namespace("drafts")?);
         /// assert!(store.find_namespace("drafts")?.is_none());
         #[async_example]
