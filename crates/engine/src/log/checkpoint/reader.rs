@@ -1,8 +1,21 @@
-//! Finds and reads checkpoints.
+//! Finds and reads checkpoints. An open maps its indexes from a checkpoint, and `verify` checks all of them.
+//!
+//! ```text
+//! | head | section | section | ... | table |
+//! ```
+//!
+//! A *section* holds one part of the indexes, such as a sorted run. It is cut into *chunks*, which have one
+//! checksum each. The *table* lists the sections, and the length and checksum of each chunk. The head locates
+//! the table. [`CheckpointFile::open`] verifies only the head and the table, and the chunks are verified on
+//! use.
+//!
+//! The table has no offsets of chunks. So this reader groups the chunks of a section into *spans*, keeps the
+//! offset of each span, and adds up the lengths within a span.
 //!
 //! Invariant: a chunk is verified each time that it is returned, because the file may go bad under its map.
 //! Readers of the private map verify their section first, or compare what they read with the original.
 
+use std::cmp::Reverse;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,9 +34,9 @@ use crate::numbers::SegmentId;
 use crate::planted::{Bug, planted};
 
 /// The longest table that is read. It suffices for a checkpoint of ten thousand million keys.
-const TABLE_MAX: u64 = 1 << 30;
+const TABLE_BYTES_MAX: u64 = 1 << 30;
 /// A checkpoint is read into huge pages if it takes at most one part in this many of the memory.
-const LOADED_SHARE: u64 = 8;
+const MEMORY_DIVISOR: u64 = 8;
 /// The chunks of a section are located and read in spans of this many.
 const SPAN_CHUNKS: usize = 64;
 
@@ -33,17 +46,19 @@ pub(crate) struct CheckpointFile {
     pub(crate) path: PathBuf,
     pub(crate) head: Head,
     pub(crate) table: Table,
-    /// The map for reading. Verified bytes are the mapped ones.
+    /// The read-only map of the file. Checksums are computed over the bytes in this map.
     map: StoreMap,
+    /// Decides when reads have missed the page cache so often that a whole extent is worth loading.
     preload: Preload,
+    /// A second, copy-on-write map of the file, for [`Self::words`].
     private: PrivateMap,
-    /// The offsets of the spans of each section.
+    /// `spans[section][span]` is the offset of that span in the file.
     spans: Vec<Box<[u64]>>,
     /// The first damage that a read has found.
     pub(crate) damage: Arc<OnceLock<Error>>,
 }
 
-fn length_of(chunks: &[Chunk]) -> u64 {
+fn total_length(chunks: &[Chunk]) -> u64 {
     chunks.iter().map(Chunk::length).sum()
 }
 
@@ -54,20 +69,21 @@ fn span_offsets(section: &Section) -> Box<[u64]> {
     let mut offset = section.offset;
     for span in spans {
         offsets.push(offset);
-        offset += length_of(span);
+        offset += total_length(span);
     }
     offsets.into()
 }
 
 /// The checkpoints in a directory with their ids, newest first.
 pub(crate) fn list(disk: &dyn Disk, dir: &Path) -> Result<Vec<(SegmentId, PathBuf)>> {
-    let names = disk.list(dir).map_err(|e| Error::io("list", dir, &e))?;
-    let mut found: Vec<(SegmentId, PathBuf)> = names
-        .into_iter()
-        .filter_map(|name| names::parse_checkpoint(name.to_str()?).map(|id| (id, dir.join(name))))
-        .collect();
-    found.sort_unstable_by(|(one, _), (other, _)| other.cmp(one));
-    Ok(found)
+    let mut checkpoints = Vec::new();
+    for name in disk.list(dir).map_err(|e| Error::io("list", dir, &e))? {
+        if let Some(id) = name.to_str().and_then(names::parse_checkpoint) {
+            checkpoints.push((id, dir.join(name)));
+        }
+    }
+    checkpoints.sort_unstable_by_key(|(id, _)| Reverse(*id));
+    Ok(checkpoints)
 }
 
 /// Reads the head of a file, if it is a valid checkpoint of this store. Also returns the open file.
@@ -85,8 +101,9 @@ fn read_head(
         return Ok(None);
     }
     let Some(head) = Head::decode(&bytes).filter(|head| head.store_id == store_id) else { return Ok(None) };
-    let is_that_long = file.length()? == head.length && head.length - head.table_at <= TABLE_MAX;
-    Ok(is_that_long.then_some((head, file)))
+    let table_length = head.length - head.table_at;
+    let has_valid_lengths = file.length()? == head.length && table_length <= TABLE_BYTES_MAX;
+    Ok(has_valid_lengths.then_some((head, file)))
 }
 
 /// Damage in a checkpoint. No data is lost, because the log has everything.
@@ -99,17 +116,17 @@ pub(crate) struct CheckpointFault {
 
 /// The first damage in each checkpoint of a directory.
 pub(crate) fn faults(disk: &dyn Disk, dir: &Path, store_id: [u8; 16]) -> Result<Vec<CheckpointFault>> {
-    const SECTION: &str =
+    const BAD_SECTION: &str =
         "a part of this checkpoint of the indexes fails its checksum; the next open reads the log instead";
-    const HEAD: &str =
+    const BAD_HEAD: &str =
         "this checkpoint of the indexes is incomplete or damaged; the next open reads the log instead";
     let mut faults = Vec::new();
     for (_, path) in list(disk, dir)? {
         let fault = match CheckpointFile::open(disk, &path, store_id)? {
-            Some(file) => file.first_fault().map(|at| (at, SECTION)),
+            Some(file) => file.first_fault().map(|at| (at, BAD_SECTION)),
             // The checkpoint was replaced since the directory was listed.
             None if disk.kind(&path).map_err(|e| Error::io("inspect", &path, &e))?.is_none() => None,
-            None => Some((0, HEAD)),
+            None => Some((0, BAD_HEAD)),
         };
         if let Some((offset, what)) = fault {
             faults.push(CheckpointFault { file: path, offset, what });
@@ -119,7 +136,8 @@ pub(crate) fn faults(disk: &dyn Disk, dir: &Path, store_id: [u8; 16]) -> Result<
 }
 
 impl CheckpointFile {
-    /// Opens a checkpoint; `None` if its head or table is damaged.
+    /// Opens a checkpoint; `None` if the file is missing or belongs to another store, or if its head or table
+    /// is damaged.
     pub(crate) fn open(disk: &dyn Disk, path: &Path, store_id: [u8; 16]) -> Result<Option<Self>> {
         Self::read(disk, path, store_id).map_err(|e| Error::io("read", path, &e))
     }
@@ -128,7 +146,8 @@ impl CheckpointFile {
         let Some((head, file)) = read_head(disk, path, store_id)? else { return Ok(None) };
         let map = file.map_for_store(head.length)?;
         let private = file.map_private(head.length)?;
-        // Lookups read single pages. Verifications request their bytes.
+        // Lookups read single pages, so read-ahead is turned off. Longer reads request their bytes with
+        // `fetch`.
         map.advise_random();
         let table_length = head.length - head.table_at;
         map.fetch(head.table_at, table_length);
@@ -147,17 +166,19 @@ impl CheckpointFile {
         }))
     }
 
-    /// Maps `count` words from `start` of a section on, copy on write. [`Slab::is_intact`] verifies them.
+    /// Maps `count` words of 8 bytes, copy on write. They begin at the byte offset `start` of a section. The
+    /// words are not verified until [`Slab::is_intact`] is called.
     pub(crate) fn words<T: Word>(
         self: &Arc<Self>,
         section: usize,
         start: u64,
         count: usize,
     ) -> Option<Slab<T>> {
-        let slab =
-            Slab::in_map(&self.private, self.table.sections[section].offset.checked_add(start)?, count)?;
+        let file_offset = self.table.sections[section].offset.checked_add(start)?;
+        let slab = Slab::in_map(&self.private, file_offset, count)?;
         let file = Arc::clone(self);
-        Some(slab.verified_by(move || file.bytes(section, start..start + 8 * length_u64(count)).is_some()))
+        let verify_words = move || file.bytes(section, start..start + 8 * length_u64(count)).is_some();
+        Some(slab.verified_by(verify_words))
     }
 
     /// The numbers of all sections of a kind, in order.
@@ -165,11 +186,13 @@ impl CheckpointFile {
         (0..self.table.sections.len()).filter(move |section| self.table.sections[*section].kind == kind)
     }
 
-    /// The offset and the length of a chunk.
+    /// The offset in the file and the length of a chunk; `None` if there is no such chunk.
     fn locate(&self, section: usize, chunk: usize) -> Option<(u64, u64)> {
         let chunks = &self.table.sections.get(section)?.chunks;
-        let (last, earlier) = chunks.get(chunk / SPAN_CHUNKS * SPAN_CHUNKS..=chunk)?.split_last()?;
-        Some((self.spans[section][chunk / SPAN_CHUNKS] + length_of(earlier), last.length()))
+        let span = chunk / SPAN_CHUNKS;
+        let (record, earlier_in_span) = chunks.get(span * SPAN_CHUNKS..=chunk)?.split_last()?;
+        let offset = self.spans[section][span] + total_length(earlier_in_span);
+        Some((offset, record.length()))
     }
 
     /// Asks the disk for a chunk, if it exists.
@@ -179,10 +202,11 @@ impl CheckpointFile {
         }
     }
 
-    /// Loads the extent around an address in a chunk, if reads keep missing their pages.
+    /// Counts a read at the memory address `address` in the map. If such reads keep missing the page cache,
+    /// loads the whole extent (an aligned 2 MiB) around the address.
     pub(crate) fn before_cold_read(&self, address: usize) {
-        if let Some(file) = self.map.addresses(0..self.head.length)
-            && let Some(extent) = self.preload.extent_to_load(file, address)
+        if let Some(mapped_addresses) = self.map.addresses(0..self.head.length)
+            && let Some(extent) = self.preload.extent_to_load(mapped_addresses, address)
         {
             self.map.load(extent);
         }
@@ -195,6 +219,7 @@ impl CheckpointFile {
         self.verify_chunk(section, chunk).then(|| self.map.share(offset, length))
     }
 
+    /// Whether a chunk exists and matches its checksum. A mismatch is also recorded in `damage`.
     fn verify_chunk(&self, section: usize, chunk: usize) -> bool {
         let Some((offset, length)) = self.locate(section, chunk) else { return false };
         let sum = self.map.slice(offset, length).map(checksum::plain);
@@ -215,19 +240,27 @@ impl CheckpointFile {
     /// Whether a whole section is valid. Reads it in long requests.
     pub(crate) fn verify(&self, section: usize, helpers: Helpers) -> bool {
         let spans = self.table.sections[section].chunks.chunks(SPAN_CHUNKS).zip(&self.spans[section]);
-        helpers.all(&Vec::from_iter(spans.enumerate()), |(number, (chunks, span))| {
-            let offset = **span;
-            let length = length_of(chunks);
-            if length >= EXTENT_BYTES && self.head.length <= memory_limit() / LOADED_SHARE {
-                // Page faults would map it in much smaller steps.
-                for extent in offset / EXTENT_BYTES..(offset + length).div_ceil(EXTENT_BYTES) {
-                    self.map.load(extent * EXTENT_BYTES..self.head.length.min((extent + 1) * EXTENT_BYTES));
-                }
-            } else {
-                self.map.fetch(offset, length);
-            }
-            (0..chunks.len()).all(|chunk| self.verify_chunk(section, number * SPAN_CHUNKS + chunk))
+        let numbered_spans = Vec::from_iter(spans.enumerate());
+        helpers.all(&numbered_spans, |(span, (chunks, offset))| {
+            self.load_span(**offset, total_length(chunks));
+            let first_chunk = span * SPAN_CHUNKS;
+            (0..chunks.len()).all(|chunk| self.verify_chunk(section, first_chunk + chunk))
         })
+    }
+
+    /// Reads a span from the disk before its chunks are verified.
+    fn load_span(&self, offset: u64, length: u64) {
+        let uses_huge_pages = length >= EXTENT_BYTES && self.head.length <= memory_limit() / MEMORY_DIVISOR;
+        if !uses_huge_pages {
+            self.map.fetch(offset, length);
+            return;
+        }
+        // This maps whole extents. Page faults would map the span in much smaller steps.
+        for extent in offset / EXTENT_BYTES..(offset + length).div_ceil(EXTENT_BYTES) {
+            let start = extent * EXTENT_BYTES;
+            let end = self.head.length.min(start + EXTENT_BYTES);
+            self.map.load(start..end);
+        }
     }
 
     /// A whole section; `None` if it is damaged.
@@ -238,19 +271,24 @@ impl CheckpointFile {
 
     /// Some bytes of a section; `None` if they exceed it, or if one of their chunks is damaged.
     pub(crate) fn bytes(&self, section: usize, part: Range<u64>) -> Option<&[u8]> {
-        let Section { offset, chunks, .. } =
-            self.table.sections.get(section).filter(|it| part.end <= it.length)?;
-        let mut at = 0;
+        let Section { offset, length, chunks, .. } = self.table.sections.get(section)?;
+        if part.end > *length {
+            return None;
+        }
+        let mut chunk_start = 0;
         for (number, chunk) in chunks.iter().enumerate() {
-            if at < part.end && at + chunk.length() > part.start {
+            let chunk_end = chunk_start + chunk.length();
+            if chunk_start < part.end && chunk_end > part.start {
+                // The call verifies the chunk. Its bytes are taken from the map below.
                 self.chunk(section, number)?;
             }
-            at += chunk.length();
+            chunk_start = chunk_end;
         }
         self.map.slice(offset + part.start, part.end.checked_sub(part.start)?)
     }
 
-    /// The words of the section of a kind in tuples; `None` if it is damaged or ends inside a tuple.
+    /// Reads the first section of `kind` as tuples of `N` 64-bit words. A missing section counts as empty.
+    /// Returns `None` if the section is damaged or ends inside a tuple.
     pub(crate) fn tuples<const N: usize>(&self, kind: SectionKind) -> Option<Vec<[u64; N]>> {
         let Some(section) = self.of_kind(kind).next() else { return Some(Vec::new()) };
         let bytes = self.bytes(section, 0..self.table.sections[section].length)?;
@@ -259,7 +297,8 @@ impl CheckpointFile {
         Some(tuples.iter().map(|tuple| tuple.map(u64::from_le_bytes)).collect())
     }
 
-    /// Some 32-bit words of the section of a kind; `None` if they are missing or damaged.
+    /// Reads the 32-bit words with the indexes `words` from the first section of `kind`. Returns `None` if
+    /// they are missing or damaged.
     pub(crate) fn halves(&self, kind: SectionKind, words: &Range<u64>) -> Option<Vec<u32>> {
         let section = self.of_kind(kind).next()?;
         let part = words.start.checked_mul(4)?..words.end.checked_mul(4)?;
@@ -270,19 +309,23 @@ impl CheckpointFile {
 
     /// The offset of the first damaged chunk, or of the first non-zero byte between sections.
     pub(crate) fn first_fault(&self) -> Option<u64> {
-        let mut end = length_u64(HEAD_BYTES);
+        // Before each section and before the table lies a gap, which may be empty.
+        let mut gap_start = length_u64(HEAD_BYTES);
         for (number, section) in self.table.sections.iter().enumerate() {
-            if !self.map.slice(end, section.offset - end).is_some_and(is_zero) {
-                return Some(end);
+            if !self.map.slice(gap_start, section.offset - gap_start).is_some_and(is_zero) {
+                return Some(gap_start);
             }
             if !self.verify(number, Helpers::default()) {
-                let damaged = (0..section.chunks.len()).find(|chunk| !self.verify_chunk(number, *chunk));
-                return Some(damaged.and_then(|chunk| self.locate(number, chunk)).map_or(end, |(at, _)| at));
+                let damaged_chunk =
+                    (0..section.chunks.len()).find(|chunk| !self.verify_chunk(number, *chunk));
+                let location = damaged_chunk.and_then(|chunk| self.locate(number, chunk));
+                return Some(location.map_or(gap_start, |(offset, _)| offset));
             }
-            end = section.offset + section.length;
+            gap_start = section.offset + section.length;
         }
-        let between = self.head.table_at.checked_sub(end).and_then(|length| self.map.slice(end, length));
-        if between.is_some_and(is_zero) { None } else { Some(end) }
+        let last_gap_length = self.head.table_at.checked_sub(gap_start);
+        let last_gap = last_gap_length.and_then(|length| self.map.slice(gap_start, length));
+        if last_gap.is_some_and(is_zero) { None } else { Some(gap_start) }
     }
 
     /// The length of the file in bytes.

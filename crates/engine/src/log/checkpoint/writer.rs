@@ -1,7 +1,16 @@
-//! Writes a checkpoint under a temporary name: first the sections, then the table, then the head.
+//! Writes the file of a checkpoint, for `maintenance/checkpoint.rs`.
 //!
-//! Invariant: the file gets its final name only when it is completely durable. If anything fails before that,
-//! it is removed.
+//! The file has a head, *sections* with the parts of the indexes, and a table that lists the sections. Each
+//! section is cut into *chunks*, and the table has the length and the checksum of each chunk. The steps are:
+//!
+//! 1. [`CheckpointWriter::new`] creates the file under a temporary name.
+//! 2. For each section, the caller calls `begin`, appends bytes with `put` or `chunk`, and ends the last
+//!    chunk.
+//! 3. [`CheckpointWriter::finish`] writes the table and then the head, and syncs the file.
+//! 4. [`CheckpointWriter::name`] renames the file.
+//!
+//! Invariant: the file gets its final name only when it is completely durable. If step 2 or 3 fails, the
+//! caller removes the file with [`discard_unfinished`].
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,8 +23,8 @@ use crate::format::{CHUNK_SIZE, align_up, checksum, names};
 use crate::log::aligned_writer::AlignedWriter;
 use crate::planted::{Bug, planted};
 
-/// How many bytes to pass on at once.
-const WRITE_BYTES: usize = 256 << 10;
+/// The buffer is flushed at the end of a chunk once it has this many bytes.
+const FLUSH_BYTES: usize = 256 << 10;
 
 /// A checkpoint that is being written.
 #[derive(Debug)]
@@ -23,12 +32,15 @@ pub(crate) struct CheckpointWriter {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     file: Box<dyn File>,
-    steps: AlignedWriter,
-    /// Bytes that are not passed on yet, and their offset in the file.
+    /// Appends the flushed bytes to `file`, and may hold some back until its own flush.
+    appender: AlignedWriter,
+    /// The bytes that `appender` has not got yet.
     buffer: Vec<u8>,
-    buffer_at: u64,
-    /// The end of the last complete chunk.
-    chunk_at: usize,
+    /// The offset in the file at which `buffer` begins.
+    buffer_offset: u64,
+    /// The index in `buffer` at which the current chunk begins.
+    chunk_start: usize,
+    /// The writer adds the sections to the table. The caller adds the segments that the checkpoint covers.
     pub(crate) table: Table,
 }
 
@@ -45,39 +57,43 @@ impl CheckpointWriter {
         };
         Ok(Self {
             file: create().map_err(|e| Error::io("create", &path, &e))?,
-            steps: AlignedWriter::new(length_u64(HEAD_BYTES)),
+            appender: AlignedWriter::new(length_u64(HEAD_BYTES)),
             disk: Arc::clone(disk),
             dir: dir.to_owned(),
-            buffer: Vec::with_capacity(WRITE_BYTES + CHUNK_SIZE),
-            buffer_at: length_u64(HEAD_BYTES),
-            chunk_at: 0,
+            buffer: Vec::with_capacity(FLUSH_BYTES + CHUNK_SIZE),
+            buffer_offset: length_u64(HEAD_BYTES),
+            chunk_start: 0,
             table: Table::default(),
         })
     }
 
-    fn path(&self) -> PathBuf {
+    fn temporary_path(&self) -> PathBuf {
         self.dir.join(names::CHECKPOINT_NEW)
     }
 
-    /// Begins a section. The following bytes belong to it.
+    /// Begins a section at the next aligned offset. The following bytes belong to this section.
+    ///
+    /// `shape` is stored in the table. For a sorted run, its first number counts the records. The other
+    /// numbers are 0.
     pub(crate) fn begin(&mut self, kind: SectionKind, shape: [u64; 3]) {
-        debug_assert_eq!(self.chunk_at, self.buffer.len(), "the last chunk was not ended");
-        let at = self.buffer_at + length_u64(self.buffer.len());
-        let padding = usize::try_from(align_up(at, ALIGN) - at).expect("fewer than 64 bytes");
+        debug_assert_eq!(self.chunk_start, self.buffer.len(), "the last chunk was not ended");
+        let previous_end = self.buffer_offset + length_u64(self.buffer.len());
+        let offset = align_up(previous_end, ALIGN);
+        let padding = usize::try_from(offset - previous_end).expect("fewer than 64 bytes");
         self.buffer.resize(self.buffer.len() + padding, 0);
-        self.chunk_at = self.buffer.len();
-        let offset = align_up(at, ALIGN);
+        self.chunk_start = self.buffer.len();
         self.table.sections.push(Section { kind, offset, length: 0, shape, chunks: Chunks::default() });
     }
 
-    /// Appends bytes to the section, in chunks of 64 KiB.
+    /// Appends bytes to the section, and ends a chunk at every 64 KiB. The last chunk stays open until
+    /// [`Self::end_chunk`].
     pub(crate) fn put(&mut self, mut bytes: &[u8]) -> Result<()> {
         while !bytes.is_empty() {
-            let free = CHUNK_SIZE - (self.buffer.len() - self.chunk_at);
-            let (part, rest) = bytes.split_at(free.min(bytes.len()));
+            let free_in_chunk = CHUNK_SIZE - (self.buffer.len() - self.chunk_start);
+            let (part, rest) = bytes.split_at(free_in_chunk.min(bytes.len()));
             self.buffer.extend_from_slice(part);
             bytes = rest;
-            if self.buffer.len() - self.chunk_at == CHUNK_SIZE {
+            if self.buffer.len() - self.chunk_start == CHUNK_SIZE {
                 self.end_chunk()?;
             }
         }
@@ -97,9 +113,10 @@ impl CheckpointWriter {
         self.end_chunk()
     }
 
-    /// Ends the current chunk, if there is one.
+    /// Ends the current chunk, and records its length and checksum in the table. An empty chunk is not
+    /// recorded.
     pub(crate) fn end_chunk(&mut self) -> Result<()> {
-        let chunk = &self.buffer[self.chunk_at..];
+        let chunk = &self.buffer[self.chunk_start..];
         if !chunk.is_empty() {
             let length = u32::try_from(chunk.len()).expect("a chunk is short");
             let sum = checksum::plain(chunk);
@@ -108,43 +125,45 @@ impl CheckpointWriter {
                 section.chunks.push(length, sum);
             }
         }
-        self.chunk_at = self.buffer.len();
-        if self.buffer.len() >= WRITE_BYTES { self.flush() } else { Ok(()) }
+        self.chunk_start = self.buffer.len();
+        if self.buffer.len() >= FLUSH_BYTES { self.flush() } else { Ok(()) }
     }
 
-    /// Appends a chunk that `fill` writes.
+    /// Appends one chunk. `fill` gets the whole buffer, and must only append to it.
     pub(crate) fn chunk(&mut self, fill: impl FnOnce(&mut Vec<u8>)) -> Result<()> {
         fill(&mut self.buffer);
         self.end_chunk()
     }
 
     fn flush(&mut self) -> Result<()> {
-        let written = self.steps.append(&*self.file, &self.buffer);
-        written.map_err(|e| Error::io("write to", &self.path(), &e))?;
-        self.buffer_at += length_u64(self.buffer.len());
+        let written = self.appender.append(&*self.file, &self.buffer);
+        written.map_err(|e| Error::io("write to", &self.temporary_path(), &e))?;
+        self.buffer_offset += length_u64(self.buffer.len());
         self.buffer.clear();
-        self.chunk_at = 0;
+        self.chunk_start = 0;
         Ok(())
     }
 
     /// Writes the table and the head, and makes the file durable. Returns its length.
     pub(crate) fn finish(&mut self, head: Head) -> Result<u64> {
         self.flush()?;
-        let (head, table) = Head { table_at: self.buffer_at, ..head }.seal(&self.table);
+        let head = Head { table_at: self.buffer_offset, ..head };
+        // This adds the length of the file, and the counts and the checksum of the table.
+        let (head, encoded_table) = head.seal(&self.table);
         let mut write = || {
-            self.steps.flush(&*self.file)?;
-            self.file.write_all_at(&table, head.table_at)?;
+            self.appender.flush(&*self.file)?;
+            self.file.write_all_at(&encoded_table, head.table_at)?;
             self.file.write_all_at(&head.encode(), 0)?;
             self.file.sync_whole()
         };
-        write().map_err(|e| Error::io("write to", &self.path(), &e))?;
+        write().map_err(|e| Error::io("write to", &self.temporary_path(), &e))?;
         Ok(head.length)
     }
 
     /// Gives the file its final name, durably.
     pub(crate) fn name(self, head: &Head) -> Result<PathBuf> {
         let path = self.dir.join(names::checkpoint(head.id));
-        self.disk.rename(&self.path(), &path).map_err(|e| Error::io("name", &path, &e))?;
+        self.disk.rename(&self.temporary_path(), &path).map_err(|e| Error::io("name", &path, &e))?;
         if !planted(Bug::NoDirectorySync) {
             uninterrupted(|| self.disk.sync_dir(&self.dir))
                 .map_err(|e| Error::io("sync the directory", &self.dir, &e))?;
