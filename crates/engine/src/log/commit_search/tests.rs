@@ -13,95 +13,135 @@ use crate::log::segment::Segment;
 use crate::log::segment_table::SegmentTable;
 use crate::numbers::{FrameNumber, LogOffset, SegmentId, Sequence, Timestamp};
 
-/// Commits with sync markers between them: every third frame is a marker. The second of the three segments
-/// has only markers. Times are twice the sequence.
-struct Log {
-    table: SegmentTable,
-    /// Segment, offset, log offset and sequence of each commit.
-    places: Vec<(SegmentId, u64, LogOffset, Sequence)>,
+const COMMITS: u64 = 400;
+/// The id of each segment of the test log, and the number of its commits.
+const SEGMENTS: [(u64, u64); 3] = [(3, COMMITS / 2), (5, 0), (9, COMMITS / 2)];
+const SEGMENT_BYTES: u64 = 1 << 20;
+const STORE_ID: [u8; 16] = [7; 16];
+const ALIGNMENT: u64 = 8;
+
+/// The facts about a commit that a search must find.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Place {
+    segment: SegmentId,
+    offset: u64,
+    log_offset: LogOffset,
+    sequence: Sequence,
 }
 
-const COMMITS: u64 = 400;
+impl Place {
+    fn of(commit: CommitLocation) -> Self {
+        let CommitLocation { segment, offset, log_offset, header } = commit;
+        Self { segment, offset, log_offset, sequence: header.sequence }
+    }
+}
 
-fn log(dir: &Path, note_starts: bool) -> Log {
-    let table = SegmentTable::default();
-    let mut places = Vec::new();
-    let mut base = 0;
-    let mut number = 0;
-    let mut sequence = 0;
-    for (id, commits) in [(3, COMMITS / 2), (5, 0), (9, COMMITS / 2)] {
-        let id = SegmentId(id);
-        let length = 1 << 20;
-        let first_frame = FrameNumber(number + 1);
+/// A log of empty commits, in which every third frame is a sync marker. The middle segment has only a marker.
+/// The time of a commit is twice its sequence.
+#[derive(Default)]
+struct Log {
+    table: SegmentTable,
+    /// The places of all commits, in order.
+    places: Vec<Place>,
+    /// The log offset of the next segment.
+    end: u64,
+    last_frame: u64,
+    last_sequence: u64,
+}
+
+impl Log {
+    /// Writes the log, with segments that remember their frame starts.
+    fn new(dir: &Path) -> Self {
+        Self::write(dir, true)
+    }
+
+    /// Writes the log. Without `note_starts`, a search must read each segment from its beginning.
+    fn write(dir: &Path, note_starts: bool) -> Self {
+        let mut log = Self::default();
+        for (id, commits) in SEGMENTS {
+            log.add_segment(dir, SegmentId(id), commits, note_starts);
+        }
+        log
+    }
+
+    fn add_segment(&mut self, dir: &Path, id: SegmentId, commits: u64, note_starts: bool) {
         let plan = SegmentPlan {
             kind: SegmentKind::Log,
             id,
-            base: LogOffset(base),
-            first_frame,
-            lengths: Lengths::whole(0, length),
+            base: LogOffset(self.end),
+            first_frame: FrameNumber(self.last_frame + 1),
+            lengths: Lengths::whole(0, SEGMENT_BYTES),
         };
-        let new = create_segment(&Environment::real(), dir, [7; 16], &plan).unwrap();
-        let mut writer = FrameWriter::new(new.record.nonce, 8, segment_header::LENGTH);
+        let new = create_segment(&Environment::real(), dir, STORE_ID, &plan).unwrap();
+
+        let mut writer = FrameWriter::new(new.record.nonce, ALIGNMENT, segment_header::LENGTH);
         let mut starts = Vec::new();
-        let last = sequence + commits;
+        let final_sequence = self.last_sequence + commits;
         for frame in 0.. {
             let is_marker = frame % 3 == 0;
-            if !is_marker && sequence == last {
+            if !is_marker && self.last_sequence == final_sequence {
                 break;
             }
-            number += 1;
-            sequence += u64::from(!is_marker);
-            let header = FrameHeader {
-                records_revisions: false,
-                kind: if is_marker { FrameKind::SyncMarker } else { FrameKind::Commit },
-                entries: 0,
-                number: FrameNumber(number),
-                sequence: Sequence(if is_marker { 0 } else { sequence }),
-                time: Timestamp(sequence * 2),
-                durable_watermark: FrameNumber(0),
-                body_length: 0,
-                epoch: 1,
-            };
-            let start = writer.position();
-            starts.push(start);
+            let offset = writer.position();
+            starts.push(offset);
             if is_marker {
-                writer.plain_frame(header, &[]);
+                writer.plain_frame(self.next_header(FrameKind::SyncMarker), &[]);
             } else {
-                places.push((id, start, LogOffset(base + start), Sequence(sequence)));
+                let header = self.next_header(FrameKind::Commit);
+                let log_offset = LogOffset(self.end + offset);
+                self.places.push(Place { segment: id, offset, log_offset, sequence: header.sequence });
                 writer.frame(header, std::iter::empty(), |_| {});
             }
         }
         writer.write_to(&*new.file).unwrap();
+
         let segment = Segment::mapped(dir, &new.record, new.map);
         segment.set_end(writer.position());
-        base += writer.position();
+        self.end += writer.position();
         if note_starts {
-            for start in &starts {
-                segment.frame_starts().note(*start);
+            for start in starts {
+                segment.frame_starts().note(start);
             }
         }
-        table.change([Arc::new(segment)], &[]);
+        self.table.change([Arc::new(segment)], &[]);
     }
-    Log { table, places }
-}
 
-fn named(place: CommitLocation) -> (SegmentId, u64, LogOffset, Sequence) {
-    (place.segment, place.offset, place.log_offset, place.header.sequence)
+    /// Assigns the next frame number, and for a commit also the next sequence.
+    fn next_header(&mut self, kind: FrameKind) -> FrameHeader {
+        self.last_frame += 1;
+        let mut sequence = Sequence(0);
+        if kind == FrameKind::Commit {
+            self.last_sequence += 1;
+            sequence = Sequence(self.last_sequence);
+        }
+        FrameHeader {
+            records_revisions: false,
+            kind,
+            entries: 0,
+            number: FrameNumber(self.last_frame),
+            sequence,
+            time: Timestamp(self.last_sequence * 2),
+            durable_watermark: FrameNumber(0),
+            body_length: 0,
+            epoch: 1,
+        }
+    }
 }
 
 #[test]
 fn every_commit_is_found_by_sequence_place_and_time() {
     for note_starts in [false, true] {
         let dir = tempfile::tempdir().unwrap();
-        let log = log(dir.path(), note_starts);
+        let log = Log::write(dir.path(), note_starts);
         let search = CommitSearch::new(log.table.held());
         let first_not =
-            |is_before: &dyn Fn(&CommitLocation) -> bool| search.first_not(is_before).unwrap().map(named);
+            |is_before: &dyn Fn(&CommitLocation) -> bool| search.first_not(is_before).unwrap().map(Place::of);
         for &place in &log.places {
-            let (_, _, at, sequence) = place;
-            assert_eq!(first_not(&|found| found.header.sequence < sequence), Some(place));
-            assert_eq!(first_not(&|found| found.log_offset < at), Some(place));
-            assert_eq!(first_not(&|found| found.header.time < Timestamp(sequence.0 * 2 - 1)), Some(place));
+            assert_eq!(first_not(&|found| found.header.sequence < place.sequence), Some(place));
+            assert_eq!(first_not(&|found| found.log_offset < place.log_offset), Some(place));
+            // No commit has an odd time, so this time lies between the commit and its predecessor.
+            let just_before = Timestamp(place.sequence.0 * 2 - 1);
+            assert_eq!(first_not(&|found| found.header.time < just_before), Some(place));
         }
         assert_eq!(first_not(&|_| true), None, "none is behind the last");
         assert_eq!(log.places.len() as u64, COMMITS);
@@ -111,37 +151,48 @@ fn every_commit_is_found_by_sequence_place_and_time() {
 #[test]
 fn a_walk_goes_from_commit_to_commit_through_all_segments() {
     let dir = tempfile::tempdir().unwrap();
-    let log = log(dir.path(), true);
+    let log = Log::new(dir.path());
     let search = CommitSearch::new(log.table.held());
+
+    // There is no segment 0, so the offset is ignored, and the walk begins at the first commit.
     let mut walked = Vec::new();
     let mut next = search.next_from(SegmentId(0), 77).unwrap();
-    while let Some(place) = next {
-        walked.push(named(place));
-        next = search.next_from(place.segment, place.end()).unwrap();
+    while let Some(commit) = next {
+        walked.push(Place::of(commit));
+        next = search.next_from(commit.segment, commit.end()).unwrap();
     }
     assert_eq!(walked, log.places);
-    // If a segment is gone, the search continues with the next one.
+
+    // Remove segment 3, which has the first half of the commits. A search from there finds the first commit
+    // of the second half.
     log.table.change([], &[SegmentId(3)]);
     let search = CommitSearch::new(log.table.held());
-    let found = search.next_from(SegmentId(3), log.places[10].1).unwrap().map(named);
+    let found = search.next_from(SegmentId(3), log.places[10].offset).unwrap().map(Place::of);
     assert_eq!(found, Some(log.places[log.places.len() / 2]));
-    assert_eq!(search.first_not(|_| false).unwrap().map(named), found, "the first one that is left");
+    assert_eq!(search.first_not(|_| false).unwrap().map(Place::of), found, "the first one that is left");
 }
 
 #[test]
 fn f03_a_damaged_header_hides_none_but_the_few_commits_behind_it() {
     let dir = tempfile::tempdir().unwrap();
-    let log = log(dir.path(), true);
-    let (id, damaged, ..) = log.places[100];
-    let path = log.table.get(id).unwrap().path.clone();
-    Environment::real().disk.open(&path, Access::Write).unwrap().write_all_at(&[0xee; 16], damaged).unwrap();
+    let log = Log::new(dir.path());
+
+    // Overwrite the header of a commit in the middle of the first segment.
+    let damaged = log.places[100];
+    let path = log.table.get(damaged.segment).unwrap().path.clone();
+    let file = Environment::real().disk.open(&path, Access::Write).unwrap();
+    file.write_all_at(&[0xee; 16], damaged.offset).unwrap();
+
+    // A search fails only if its last walk meets that header. Such a walk begins at a frame start, and these
+    // are about 4096 bytes apart.
+    let may_be_hidden = damaged.offset..damaged.offset + 2 * 4096;
     let search = CommitSearch::new(log.table.held());
     let mut hidden = 0;
-    for &(_, offset, _, sequence) in &log.places {
+    for &Place { offset, sequence, .. } in &log.places {
         match search.first_not(|found| found.header.sequence < sequence) {
             Ok(found) => assert_eq!(found.map(|found| found.header.sequence), Some(sequence)),
             Err(error) => {
-                assert!((damaged..damaged + 2 * 4096).contains(&offset), "{error}");
+                assert!(may_be_hidden.contains(&offset), "{error}");
                 hidden += 1;
             }
         }
