@@ -1,14 +1,19 @@
-//! Admits one writer where locks do not, as in a folder that a host shares with a container.
+//! Admits only one writer where locks do not work, as in a folder that a host shares with a container.
 //!
-//! The last writer to open the store owns it, and the [`Fence`] of the earlier one stops it.
+//! The last writer to open the store owns it. Each writer has a [`Fence`]: a check that runs around its
+//! writes, and fails once another writer has taken over. An open for writing calls [`take`] before it reads
+//! the log, and [`confirm`] before and after it makes the log writable.
 //!
-//! | the writer's file system | at its open | around each write |
+//! The *token* in the file `writer` names the owner. The *takeover word* lies in `head`, the small file that
+//! all processes map.
+//!
+//! | the writer's file system | at its open | its fence |
 //! | --- | --- | --- |
-//! | not known to be local | puts a token into the file `writer`, and changes a word of the head | reads the token past the page cache |
-//! | local | clears and removes that file | loads that word from its map |
+//! | not known to be local | writes its token, changes the word | reads the token past the page cache |
+//! | local | clears and removes the file `writer` | loads the takeover word from its map |
 //!
-//! After a change of the mount, the open waits for a write that is under way, and for cached attributes to expire.
-//! A writer that stalls for longer between its check and its write can still do harm.
+//! If the previous writer used another mount, the open waits for a write that is under way, and for cached
+//! attributes to expire. A writer that stalls for longer between its check and its write can still do harm.
 
 use std::io;
 use std::path::Path;
@@ -22,20 +27,24 @@ use crate::error::{Error, ErrorKind, Result, is_full};
 use crate::format::names;
 use crate::log::head::{Head, Word};
 
-/// FUSE and virtiofs cache names and lengths for a second.
-const GRACE: Duration = Duration::from_millis(1200);
+/// How long an open waits after it has taken over from another mount. FUSE and virtiofs cache names and
+/// lengths for a second.
+const TAKEOVER_WAIT: Duration = Duration::from_millis(1200);
+/// On a full disk, the reserve gives up this much space for the token.
+const TOKEN_SPACE_BYTES: u64 = 16 << 10;
 
 /// The contents of the file `writer`.
 #[derive(Default, PartialEq, Eq)]
 struct Token {
     /// The id of the writer's mount.
     mount: [u8; 8],
+    /// Identifies one open. The fence compares only this field.
     random: [u8; 8],
 }
 
 impl Token {
     fn write_to(&self, file: &dyn File) -> io::Result<()> {
-        overwrite(file, [self.mount, self.random].as_flattened(), 0)
+        write_durably(file, [self.mount, self.random].as_flattened(), 0)
     }
 }
 
@@ -78,18 +87,37 @@ pub(crate) fn take(environment: &Environment, dir: &Path, fence: &Fence) -> Resu
     let disk = &*environment.disk;
     let path = dir.join(names::WRITER);
     let taken = match remote_mount_id(disk, dir).map_err(|e| Error::io("inspect", dir, &e))? {
-        Some(mount) => match write_token(environment, dir, mount, fence) {
-            Err(e) if is_full(&e) && shorten_reserve(disk, dir).is_ok() => {
-                write_token(environment, dir, mount, fence)
-            }
-            written => written,
-        },
-        None if has_token(disk, dir)? => remove_token(disk, &path).map(|()| environment.clock.sleep(GRACE)),
+        Some(mount) => take_as_remote_writer(environment, dir, mount, fence),
+        None if has_token(disk, dir)? => take_as_local_writer(environment, &path),
         None => Ok(()),
     };
     taken.map_err(|e| Error::io("write", &path, &e))
 }
 
+/// Writes the token, with space from the reserve if the disk is full.
+fn take_as_remote_writer(environment: &Environment, dir: &Path, mount: u64, fence: &Fence) -> io::Result<()> {
+    let written = write_token(environment, dir, mount, fence);
+    if written.as_ref().is_err_and(is_full) {
+        let has_made_space = shorten_reserve(&*environment.disk, dir).is_ok();
+        if has_made_space {
+            return write_token(environment, dir, mount, fence);
+        }
+    }
+    written
+}
+
+/// Stops the owner of the token at `path`.
+fn take_as_local_writer(environment: &Environment, path: &Path) -> io::Result<()> {
+    let disk = &*environment.disk;
+    // The owner has the file open, and would not notice its removal alone. So the file is emptied first.
+    disk.open(path, Access::Write)?.set_length(0)?;
+    disk.remove_file(path)?;
+    environment.clock.sleep(TAKEOVER_WAIT);
+    Ok(())
+}
+
+/// Writes a new token, and arms the fence with it. The lock has already excluded writers on the same mount,
+/// so only a change of the mount needs a takeover.
 fn write_token(environment: &Environment, dir: &Path, mount: u64, fence: &Fence) -> io::Result<()> {
     let disk = &*environment.disk;
     let mut random = [0; 8];
@@ -99,35 +127,47 @@ fn write_token(environment: &Environment, dir: &Path, mount: u64, fence: &Fence)
         Err(e) if e.kind() == io::ErrorKind::AlreadyExists => disk.open(&path, Access::Write)?,
         file => file?,
     };
-    let check =
-        move |file: &dyn File| if read_token(file)?.random == random { Ok(()) } else { Err(taken_over()) };
     let previous = read_token(&*file)?;
     if previous.mount != mount.to_le_bytes() {
-        // The mount comes last, so the next open repeats an interrupted takeover.
+        // The token gets its mount only at the end, so the next open repeats an interrupted takeover.
         Token { mount: [0; 8], random }.write_to(&*file)?;
-        let has_had_writer = match disk.open(&dir.join(names::HEAD), Access::Write) {
-            Err(e) if e.kind() == io::ErrorKind::NotFound => previous != Token::default(),
-            head => {
-                overwrite(&*head?, &random, 8 * Word::Takeover as u64)?;
-                true
-            }
-        };
+        let has_head = change_takeover_word(disk, dir, random)?;
+        let has_had_writer = has_head || previous != Token::default();
         if has_had_writer {
-            environment.clock.sleep(GRACE);
+            environment.clock.sleep(TAKEOVER_WAIT);
         }
-        check(&*file)?;
+        // A third writer may have taken over meanwhile.
+        check_token(&*file, random)?;
     }
     Token { mount: mount.to_le_bytes(), random }.write_to(&*file)?;
-    fence.arm(move || check(&*file));
+    fence.arm(move || check_token(&*file, random));
     Ok(())
+}
+
+/// Stops a writer on a local file system, whose fence watches this word. Returns `false` if the store has no
+/// head.
+fn change_takeover_word(disk: &dyn Disk, dir: &Path, random: [u8; 8]) -> io::Result<bool> {
+    const WORD_BYTES: u64 = 8;
+    let head = match disk.open(&dir.join(names::HEAD), Access::Write) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(false),
+        opened => opened?,
+    };
+    write_durably(&*head, &random, WORD_BYTES * Word::Takeover as u64)?;
+    Ok(true)
+}
+
+/// Fails unless the token in `file` still has the random bytes of this writer.
+fn check_token(file: &dyn File, own_random: [u8; 8]) -> io::Result<()> {
+    if read_token(file)?.random == own_random { Ok(()) } else { Err(taken_over()) }
 }
 
 /// Makes room for the token on a full disk. The store fills its reserve again when it can.
 fn shorten_reserve(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     let reserve = disk.open(&dir.join(names::RESERVE), Access::Write)?;
-    reserve.set_length(reserve.length()?.saturating_sub(16 << 10))
+    reserve.set_length(reserve.length()?.saturating_sub(TOKEN_SPACE_BYTES))
 }
 
+/// Reads the token past the page cache. An empty file yields the default token.
 fn read_token(file: &dyn File) -> io::Result<Token> {
     let mut fields = [[0; 8]; 2];
     file.drop_cached_pages()?;
@@ -144,13 +184,7 @@ fn read_token(file: &dyn File) -> io::Result<Token> {
     }
 }
 
-/// The owner of the token has the file open, and would not notice its removal alone.
-fn remove_token(disk: &dyn Disk, path: &Path) -> io::Result<()> {
-    disk.open(path, Access::Write)?.set_length(0)?;
-    disk.remove_file(path)
-}
-
-fn overwrite(file: &dyn File, bytes: &[u8], offset: u64) -> io::Result<()> {
+fn write_durably(file: &dyn File, bytes: &[u8], offset: u64) -> io::Result<()> {
     file.write_all_at(bytes, offset)?;
     file.sync_whole()
 }
@@ -162,9 +196,12 @@ pub(crate) fn confirm(disk: &dyn Disk, dir: &Path, fence: &Fence, head: Option<&
         return fence.check().map_err(refusal);
     }
     if let Some(head) = head.cloned() {
-        let word = head.load(Word::Takeover);
-        fence.arm(move || if head.load(Word::Takeover) == word { Ok(()) } else { Err(taken_over()) });
+        let word_at_open = head.load(Word::Takeover);
+        let check_word =
+            move || if head.load(Word::Takeover) == word_at_open { Ok(()) } else { Err(taken_over()) };
+        fence.arm(check_word);
     }
-    // The other writer creates its file before it changes the word.
+    // The fence misses a change of the word that came before it was armed. But the other writer creates its
+    // token before it changes the word, so this test finds that writer.
     if has_token(disk, dir)? { Err(refusal(taken_over())) } else { Ok(()) }
 }
