@@ -1,4 +1,10 @@
-//! Work on the files of a closed store: their truncation, and their move into a node by `pentad-cluster-backend`.
+//! Works on the files of a store that is not open. There are two separate jobs:
+//!
+//! - [`ClosedStore`] locks a store and hard-links its files into another directory. `pentad-cluster-backend`
+//!   moves a store into a node in this way.
+//! - [`trim_sealed`] and [`trim_after_close`] cut the preallocated, unwritten ends off the log segments. An
+//!   open store usually does that itself, but some systems cannot truncate a mapped file. There it must
+//!   happen before the open maps the files, or after the close.
 //!
 //! Invariant: while a [`ClosedStore`] lives, no handle has the store open, and none can open it.
 
@@ -12,7 +18,7 @@ use super::head::Flag;
 use super::publisher::WriterLock;
 use crate::env::{Access, Disk, Environment, Fence, LockMode, uninterrupted};
 use crate::error::{Error, ErrorKind, Result};
-use crate::format::catalog::Catalog;
+use crate::format::catalog::{Catalog, SegmentRecord};
 use crate::format::identity::LogKind;
 use crate::format::names;
 use crate::format::segment_header::{self, SegmentHeader, SegmentKind};
@@ -40,8 +46,7 @@ impl ClosedStore {
     ///
     /// [`ErrorKind::Locked`] if the store is open. If `path` has no store, the same errors as for an open.
     pub fn lock(environment: &Environment, path: &Path) -> Result<Self> {
-        let plan = Plan { kind: LogKind::Commits, alignment: Default::default() };
-        find_or_create(environment, path, plan, false)?;
+        check_is_store(environment, path)?;
         let (dir, environment) = hold(environment, path, names::IDENTITY)?;
         let already_open = |purpose| {
             let text = format!(
@@ -50,31 +55,37 @@ impl ClosedStore {
             );
             Error::new(ErrorKind::Locked, text)
         };
-        let lock = WriterLock::take(&environment.disk, &dir, false)
-            .map_err(|error| if error.kind() == ErrorKind::Locked { already_open("") } else { error })?;
+        let is_shared = false;
+        let lock = match WriterLock::take(&environment.disk, &dir, is_shared) {
+            Err(error) if error.kind() == ErrorKind::Locked => return Err(already_open("")),
+            taken => taken?,
+        };
         if let Some(publisher) = &lock.publisher {
-            // Later readers wait while this flag is raised.
+            // Readers that follow the log hold no lock, so only their flag shows them. Later readers wait
+            // while `Changing` is raised.
             publisher.flags.raise(Flag::Changing)?;
             if publisher.flags.is_raised(Flag::Reader)? {
                 return Err(already_open("for reading "));
             }
         }
+        // Locks do not pass through a shared folder, so a writer on its other side must be stopped
+        // separately.
         ownership::take(&environment, &dir, &Fence::new(&dir))?;
         // The last holder of the lock may have moved the store.
-        find_or_create(&environment, &dir, plan, false)?;
+        check_is_store(&environment, &dir)?;
         Ok(Self { dir, environment, _lock: lock })
     }
 
-    /// Fills the empty directory `to` durably with hard links. Only one of the two stores may be opened afterwards.
+    /// Fills the empty directory `to` durably with hard links. Only one of the two stores may be opened
+    /// afterwards.
     ///
     /// # Errors
     ///
     /// If the file system has no hard links, or cannot write.
     pub fn link_into(&self, to: &Path) -> Result<()> {
         let disk = &*self.environment.disk;
-        let has_data = |name: &str| {
-            names::is_known(name) && ![names::LOCK, names::HEAD, names::WRITER, names::SOCKET].contains(&name)
-        };
+        let coordination_files = [names::LOCK, names::HEAD, names::WRITER, names::SOCKET];
+        let has_data = |name: &str| names::is_known(name) && !coordination_files.contains(&name);
         for name in disk.list(&self.dir).map_err(|e| Error::io("list", &self.dir, &e))? {
             if name.to_str().is_some_and(has_data) {
                 let from = self.dir.join(&name);
@@ -87,20 +98,28 @@ impl ClosedStore {
     }
 }
 
-/// Before an open: truncates the segments that a killed writer has sealed while they were mapped. The caller
-/// holds the lock.
+/// Fails like an open if `path` has no store. Creates nothing.
+fn check_is_store(environment: &Environment, path: &Path) -> Result<()> {
+    let plan = Plan { kind: LogKind::Commits, alignment: Default::default() };
+    let may_create = false;
+    find_or_create(environment, path, plan, may_create)?;
+    Ok(())
+}
+
+/// Truncates the sealed log segments before an open, if the last writer did not close the store. That writer
+/// could not truncate them while they were mapped. The caller holds the lock.
 pub(crate) fn trim_sealed(disk: &dyn Disk, dir: &Path) -> Result<()> {
     if disk.truncates_mapped_files() {
         return Ok(());
     }
     match catalog_file::load(disk, dir)?.catalog {
-        Some(catalog) if !catalog.closed => trim(disk, dir, &catalog),
+        Some(catalog) if !catalog.closed => trim_log_segments(disk, dir, &catalog),
         _ => Ok(()),
     }
 }
 
-/// Truncates the segments that were mapped until the close. A segment that a living value still maps keeps its
-/// length.
+/// Truncates the segments that were mapped until the close. A segment that a living value still maps keeps
+/// its length.
 pub(crate) fn trim_after_close(disk: &dyn Disk, dir: &Path) -> Result<()> {
     if disk.truncates_mapped_files() {
         return Ok(());
@@ -111,35 +130,48 @@ pub(crate) fn trim_after_close(disk: &dyn Disk, dir: &Path) -> Result<()> {
         lock => lock?,
     };
     if let Some(catalog) = catalog_file::load(disk, dir)?.catalog {
-        trim(disk, dir, &catalog)?;
+        trim_log_segments(disk, dir, &catalog)?;
     }
-    // This also ends the removals that had to wait for the maps.
+    // The sync also completes the removal of files that were still mapped when the store removed them.
     uninterrupted(|| disk.sync_dir(dir)).map_err(|e| Error::io("sync the directory", dir, &e))
 }
 
-fn trim(disk: &dyn Disk, dir: &Path, catalog: &Catalog) -> Result<()> {
-    for record in catalog.of_kind(SegmentKind::Log).filter(|record| catalog.closed || record.sealed.is_some())
-    {
-        let path = dir.join(names::segment(record.id, record.kind));
-        let end = record.sealed.map_or(catalog.active_end, |sealed| sealed.length);
-        let trim = || {
-            let file = disk.open(&path, Access::Read)?;
-            let mut header = [0; segment_header::BYTES];
-            // The open reports a missing or exchanged file, and must leave it as it is.
-            if file.length()? > end
-                && file.read_full_at(&mut header, 0)? == header.len()
-                && SegmentHeader::decode(&header).is_some_and(|header| header.nonce == record.nonce)
-                // A program that reads the file may forbid writes. The next close then frees the space.
-                && let Ok(writable) = disk.open(&path, Access::Write)
-            {
-                writable.trim(end)?;
-            }
-            Ok(())
+/// Truncates each log segment whose end the catalog records: the sealed ones, and after a clean close also
+/// the active one.
+fn trim_log_segments(disk: &dyn Disk, dir: &Path, catalog: &Catalog) -> Result<()> {
+    for record in catalog.of_kind(SegmentKind::Log) {
+        let end = match record.sealed {
+            Some(sealed) => sealed.length,
+            None if catalog.closed => catalog.active_end,
+            None => continue,
         };
-        match uninterrupted(trim) {
+        let path = dir.join(names::segment(record.id, record.kind));
+        match uninterrupted(|| trim_segment(disk, &path, record, end)) {
+            // The open reports a missing file.
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => {}
             trimmed => trimmed.map_err(|e| Error::io("truncate the unwritten end of", &path, &e))?,
         }
+    }
+    Ok(())
+}
+
+/// Truncates the file at `path` to `end`, if it is longer and is the segment that `record` describes.
+fn trim_segment(disk: &dyn Disk, path: &Path, record: &SegmentRecord, end: u64) -> std::io::Result<()> {
+    let file = disk.open(path, Access::Read)?;
+    if file.length()? <= end {
+        return Ok(());
+    }
+    let mut header_bytes = [0; segment_header::BYTES];
+    if file.read_full_at(&mut header_bytes, 0)? != header_bytes.len() {
+        return Ok(());
+    }
+    // The open reports a file that was exchanged, and must leave it as it is.
+    if SegmentHeader::decode(&header_bytes).is_none_or(|header| header.nonce != record.nonce) {
+        return Ok(());
+    }
+    // A program that reads the file may forbid writes. The next close then frees the space.
+    if let Ok(writable) = disk.open(path, Access::Write) {
+        writable.trim(end)?;
     }
     Ok(())
 }

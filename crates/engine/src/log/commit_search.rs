@@ -1,8 +1,15 @@
-//! Finds commits in the log by the headers of their frames, without an index of the commits in memory.
+//! Finds commits in the log by the headers of their frames, without an index of the commits in memory. The
+//! batch log and its retention use this to find a commit by sequence, time or position.
 //!
 //! Commits are in the order of their sequences, and their times and positions never decrease. So any
-//! criterion that separates earlier from later commits permits a binary search: first over the segments, then
-//! over the frame starts that the segment remembers. The last few kilobytes are read header by header.
+//! criterion that separates earlier from later commits permits a binary search. [`CommitSearch::first_not`]
+//! takes three steps:
+//!
+//! 1. It searches the log segments.
+//! 2. It searches the *frame starts* of one segment. A segment remembers the offset of one frame in about
+//!    every 4 KiB.
+//! 3. It reads header by header from that frame on.
+//!
 //! Invariant: every returned position held the valid header of a commit. This module does not know which
 //! commits are retained.
 
@@ -16,6 +23,9 @@ use crate::format::UNIT;
 use crate::format::frame::{self, FrameHeader, FrameKind};
 use crate::format::segment_header;
 use crate::numbers::{LogOffset, SegmentId};
+
+/// The offset of the first frame in a segment.
+const FIRST_FRAME: u64 = segment_header::LENGTH;
 
 /// The position of a commit.
 #[derive(Clone, Copy, Debug)]
@@ -45,7 +55,8 @@ impl CommitLocation {
     ///
     /// When they are damaged.
     pub(crate) fn check(&self, segment: &Segment, alignment: u64) -> Result<()> {
-        if self.header.entries == 0 || segment.verify_frame(self.offset + frame::LENGTH, alignment) {
+        let first_entry = self.offset + frame::LENGTH;
+        if self.header.entries == 0 || segment.verify_frame(first_entry, alignment) {
             return Ok(());
         }
         let text = format!("the keys of commit {} cannot be read any more", self.header.sequence);
@@ -56,6 +67,7 @@ impl CommitLocation {
 /// The commits in the log at one moment.
 #[derive(Debug)]
 pub(crate) struct CommitSearch {
+    /// The segments of the store at that moment.
     table: Arc<Table>,
 }
 
@@ -72,12 +84,12 @@ impl CommitSearch {
     /// When a header on the way is damaged.
     pub(crate) fn next_from(&self, segment: SegmentId, offset: u64) -> Result<Option<CommitLocation>> {
         let logs = self.table.logs();
-        let at = logs.partition_point(|log| log.id < segment);
-        let offset = match logs.get(at) {
+        let log_index = logs.partition_point(|log| log.id < segment);
+        let start = match logs.get(log_index) {
             Some(log) if log.id == segment => offset,
-            _ => segment_header::LENGTH,
+            _ => FIRST_FRAME,
         };
-        self.walk(at, offset)
+        self.walk(log_index, start)
     }
 
     /// The first commit for which `is_before` is false. It must be false for all later ones too.
@@ -89,21 +101,25 @@ impl CommitSearch {
         &self,
         is_before: impl Fn(&CommitLocation) -> bool,
     ) -> Result<Option<CommitLocation>> {
-        // An unreadable position does not say on which side it is, so the search skips it.
-        let is_before_at = |index, offset| {
-            let next = self.walk(index, offset).ok()?;
-            Some(next.is_some_and(|commit| is_before(&commit)))
+        // Whether the next commit from a position is before the wanted commit. The result is `None` if a
+        // header on the way is unreadable, and the binary search then skips the position.
+        let is_before_at = |log_index, offset| {
+            let next_commit = self.walk(log_index, offset).ok()?;
+            Some(next_commit.is_some_and(|commit| is_before(&commit)))
         };
+
         // Find the last segment that begins before the wanted commit.
         let logs = self.table.logs();
-        let logs_before = count_before(logs.len(), |index| is_before_at(index, segment_header::LENGTH));
-        let Some(log_index) = logs_before.checked_sub(1) else { return self.walk(0, segment_header::LENGTH) };
-        // In that segment, find the last such frame start.
+        let logs_before = count_before(logs.len(), |log_index| is_before_at(log_index, FIRST_FRAME));
+        let Some(log_index) = logs_before.checked_sub(1) else { return self.walk(0, FIRST_FRAME) };
+
+        // In that segment, find the last frame start that is before the wanted commit.
         let starts = logs[log_index].frame_starts();
         let starts_before = count_before(starts.count(), |index| is_before_at(log_index, starts.get(index)?));
         let start = starts_before.checked_sub(1).and_then(|index| starts.get(index));
+
         // Read header by header from there.
-        let mut found = self.walk(log_index, start.unwrap_or(segment_header::LENGTH))?;
+        let mut found = self.walk(log_index, start.unwrap_or(FIRST_FRAME))?;
         while let Some(commit) = found
             && is_before(&commit)
         {
@@ -112,13 +128,14 @@ impl CommitSearch {
         Ok(found)
     }
 
-    /// The first commit at or after `offset` in the `at`-th log segment, or in a later one.
-    fn walk(&self, at: usize, mut offset: u64) -> Result<Option<CommitLocation>> {
-        for segment in self.table.logs().get(at..).unwrap_or_default() {
+    /// The first commit at or after `offset` in the log segment with the index `log_index`, or in a later
+    /// segment.
+    fn walk(&self, log_index: usize, mut offset: u64) -> Result<Option<CommitLocation>> {
+        for segment in self.table.logs().get(log_index..).unwrap_or_default() {
             if let Some(found) = next_commit_in(segment, offset)? {
                 return Ok(Some(found));
             }
-            offset = segment_header::LENGTH;
+            offset = FIRST_FRAME;
         }
         Ok(None)
     }
@@ -128,7 +145,8 @@ impl CommitSearch {
 fn next_commit_in(segment: &Segment, mut offset: u64) -> Result<Option<CommitLocation>> {
     let end = segment.end();
     let map = segment.map()?;
-    // Only headers are read, and these do not depend on the alignment of values.
+    // Only headers are read, and these do not depend on the alignment of values. So `UNIT` can stand in for
+    // the alignment.
     let mut frames = FrameReader::up_to(segment, &map, UNIT, end);
     while offset < end {
         let header = frames.header(offset).map_err(|e| Error::io("read", &segment.path, &e))?;
@@ -145,17 +163,18 @@ fn next_commit_in(segment: &Segment, mut offset: u64) -> Result<Option<CommitLoc
     Ok(None)
 }
 
-/// A binary search for the first of `count` positions at which `is_before` is false. It skips the positions for which
-/// `is_before` returns `None`.
+/// A binary search for the first of `count` positions at which `is_before` is false. It skips the positions
+/// for which `is_before` returns `None`.
 fn count_before(count: usize, is_before: impl Fn(usize) -> Option<bool>) -> usize {
     let mut low = 0;
     let mut high = count;
     while low < high {
         let middle = low + (high - low) / 2;
-        let readable = (middle..high).find_map(|at| Some((at, is_before(at)?)));
-        match readable {
-            Some((at, true)) => low = at + 1,
-            _ => high = middle,
+        // If the middle is unreadable, the next readable position decides in its place.
+        let first_readable = (middle..high).find_map(|position| Some((position, is_before(position)?)));
+        match first_readable {
+            Some((position, true)) => low = position + 1,
+            Some((_, false)) | None => high = middle,
         }
     }
     low

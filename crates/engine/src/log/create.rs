@@ -1,7 +1,15 @@
-//! Creates stores, which are invisible until they are complete, and segment files.
+//! Creates new stores, for an open, and new segment files, for the log writer and compaction.
 //!
-//! Order: every file is synced before the directory. The identity, which makes a directory a store, comes
-//! last.
+//! A store is invisible until it is complete. The *identity* is the file that makes a directory a store, so
+//! it is written last. Every file is synced before its directory. [`find_or_create`] has two ways:
+//!
+//! - If the path does not exist, it builds the store in a temporary sibling directory, and renames that
+//!   directory.
+//! - If the path is an empty directory, it writes the marker file `creating`, builds the store there, and
+//!   removes the marker. After a crash, the marker shows that the other files are leftovers.
+//!
+//! The second half of this file creates segments. [`create_segment`] allocates the first blocks of a segment,
+//! writes its header, and maps it. [`grow`] allocates more blocks as the segment fills.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -9,7 +17,7 @@ use std::sync::Arc;
 use super::catalog_file::{self, write_file};
 use super::directory::{Directory, hold, inspect_for};
 use super::reserve::half;
-use super::writer::PAGE_BYTES;
+use super::writer::{PAGE_BYTES, WriteFailure};
 use crate::env::{Access, Disk, Environment, File, LockMode, StoreMap, uninterrupted};
 use crate::error::{Error, ErrorKind, Result, is_full};
 use crate::format::catalog::{Catalog, SegmentRecord};
@@ -36,16 +44,17 @@ pub(crate) fn find_or_create(
     may_create: bool,
 ) -> Result<Box<Identity>> {
     let disk = &*environment.disk;
-    let name = plan.kind.name();
+    let kind_name = plan.kind.name();
     match inspect_for(disk, path, plan.kind)? {
         Directory::Store(identity) => return Ok(identity),
         _ if !may_create => {
-            let text = format!("there is no {name} at {}", path.display());
+            let text = format!("there is no {kind_name} at {}", path.display());
             return Err(Error::new(ErrorKind::StoreNotFound, text));
         }
         Directory::Missing => create_in_sibling(environment, path, plan)?,
         Directory::Empty => create_in_place(environment, path, plan)?,
     }
+    // Another process may have won the race to create the store, so the identity is read from the disk.
     match inspect_for(disk, path, plan.kind)? {
         Directory::Store(identity) => Ok(identity),
         _ => {
@@ -74,17 +83,19 @@ fn create_in_sibling(environment: &Environment, path: &Path, plan: Plan) -> Resu
             format!("cannot create {}: the directory {} does not exist", path.display(), parent.display()),
         ));
     }
+
     let mut suffix = [0; 8];
     environment.random.fill(&mut suffix).map_err(|e| Error::io("generate a temporary name for", path, &e))?;
     let sibling = parent.join(format!("{}{:016x}", names::CREATING_SIBLING, u64::from_le_bytes(suffix)));
     disk.create_dir(&sibling).map_err(|e| Error::io("create", &sibling, &e))?;
-    let made = fill(environment, &sibling, plan).and_then(|()| {
-        let target = parent.join(name);
+
+    let target = parent.join(name);
+    let build_and_rename = || {
+        write_empty_store(environment, &sibling, plan)?;
         disk.rename(&sibling, &target).map_err(|e| Error::io("move the new store to", &target, &e))
-    });
-    if let Err(error) = made {
-        // Another process may have created the store first. If so, that one is used, and the new files are
-        // removed.
+    };
+    if let Err(error) = build_and_rename() {
+        // The cause may be that another process has created the store first. Its store is then used.
         remove_known(disk, &sibling);
         return match inspect_for(disk, path, plan.kind) {
             Ok(Directory::Store(_)) => Ok(()),
@@ -96,7 +107,6 @@ fn create_in_sibling(environment: &Environment, path: &Path, plan: Plan) -> Resu
     {
         // After a failed sync, a successful one proves nothing. A later open could find the store, and a
         // power cut could then remove it. So the store must not keep its name.
-        let target = parent.join(name);
         if disk.rename(&target, &sibling).is_ok() {
             remove_known(disk, &sibling);
         }
@@ -105,11 +115,15 @@ fn create_in_sibling(environment: &Environment, path: &Path, plan: Plan) -> Resu
     Ok(())
 }
 
-/// Removes a directory in which a store was being created, as far as possible.
+/// Removes a directory in which a store was being created, as far as possible. It removes only files whose
+/// names belong to a store.
 pub(crate) fn remove_known(disk: &dyn Disk, dir: &Path) {
-    let Ok(listed) = disk.list(dir) else { return };
-    for name in listed {
-        if names::is_known(&name.to_string_lossy()) && disk.remove_file(&dir.join(&name)).is_err() {
+    let Ok(file_names) = disk.list(dir) else { return };
+    for name in file_names {
+        if !names::is_known(&name.to_string_lossy()) {
+            continue;
+        }
+        if disk.remove_file(&dir.join(&name)).is_err() {
             return;
         }
     }
@@ -121,6 +135,7 @@ pub(crate) fn remove_known(disk: &dyn Disk, dir: &Path) {
 /// Creates a store in `path`, which is empty or holds an interrupted attempt. The lock excludes other
 /// processes that do the same. If one of them has finished, its store stays.
 fn create_in_place(environment: &Environment, path: &Path, plan: Plan) -> Result<()> {
+    // From here on, `path` leads to this directory even if somebody renames the directory.
     let (path, environment) = &hold(environment, path, names::IDENTITY)?;
     let disk = &*environment.disk;
     let marker = path.join(names::CREATING);
@@ -133,15 +148,16 @@ fn create_in_place(environment: &Environment, path: &Path, plan: Plan) -> Result
         let text = format!("another process or handle is creating or using a store in {}", path.display());
         return Err(Error::new(ErrorKind::Locked, text));
     };
-    // The state may have changed before the lock was taken.
+    // Another process may have finished a store here before this process took the lock.
     if let Directory::Empty = inspect_for(disk, path, plan.kind)? {
-        fill(environment, path, plan)?;
+        write_empty_store(environment, path, plan)?;
     }
     disk.remove_file(&marker).map_err(|e| Error::io("remove", &marker, &e))?;
     sync_dir(disk, path)
 }
 
-/// Syncs the directory around a store or a repository, whose creator may not have done that.
+/// Makes the name of a store or of a backup repository durable, by a sync of its parent directory. The
+/// creator of `path` may not have done that.
 pub(crate) fn sync_name(disk: &dyn Disk, path: &Path) -> Result<()> {
     use std::io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};
 
@@ -159,8 +175,8 @@ pub(crate) fn sync_name(disk: &dyn Disk, path: &Path) -> Result<()> {
     }
 }
 
-/// Writes the marker that a store is being created. An existing marker is never removed, because without it the
-/// other files do not count as an unfinished store.
+/// Writes the marker that a store is being created. An existing marker is never removed, because without it
+/// the other files do not count as an unfinished store.
 fn write_creation_marker(disk: &dyn Disk, path: &Path) -> Result<()> {
     let write = || {
         let file = match disk.open(path, Access::CreateNew) {
@@ -182,14 +198,28 @@ pub(crate) fn make_lock(disk: &dyn Disk, path: &Path) -> Result<()> {
 }
 
 /// Writes all files of an empty store, the identity last.
-fn fill(environment: &Environment, dir: &Path, plan: Plan) -> Result<()> {
+fn write_empty_store(environment: &Environment, dir: &Path, plan: Plan) -> Result<()> {
     let disk = &*environment.disk;
+    let identity = new_identity(environment, dir, plan)?;
+    remove_leftovers(disk, dir)?;
+    make_lock(disk, &dir.join(names::LOCK))?;
+    catalog_file::replace(disk, dir, &first_catalog(&identity, plan.kind))
+        .map_err(WriteFailure::into_error)?;
+
+    let temporary = dir.join(names::IDENTITY_NEW);
+    write_file(disk, &temporary, &identity.encode(), !planted(Bug::NoSyncBeforeRename))?;
+    let path = dir.join(names::IDENTITY);
+    disk.rename(&temporary, &path).map_err(|e| Error::io("write", &path, &e))?;
+    sync_dir(disk, dir)
+}
+
+fn new_identity(environment: &Environment, dir: &Path, plan: Plan) -> Result<Identity> {
     let mut random = [[0; 16]; 3];
     for bytes in &mut random {
         environment.random.fill(bytes).map_err(|e| Error::io("generate an identity for", dir, &e))?;
     }
     let [store_id, incarnation, secret] = random;
-    let identity = Identity {
+    Ok(Identity {
         alignment: plan.alignment,
         store_id,
         incarnation,
@@ -198,16 +228,28 @@ fn fill(environment: &Environment, dir: &Path, plan: Plan) -> Result<()> {
         secret,
         version: FormatVersion::of(plan.kind),
         features: Features::of(plan.kind),
-    };
+    })
+}
+
+/// Removes the files of an interrupted creation. The marker and the lock file stay, because this creation
+/// uses them.
+fn remove_leftovers(disk: &dyn Disk, dir: &Path) -> Result<()> {
     for name in disk.list(dir).map_err(|e| Error::io("list", dir, &e))? {
         let name = name.to_string_lossy();
-        if ![names::CREATING, names::LOCK].contains(&&*name) && names::is_known(&name) {
+        let is_in_use = name == names::CREATING || name == names::LOCK;
+        if !is_in_use && names::is_known(&name) {
             let path = dir.join(&*name);
             disk.remove_file(&path).map_err(|e| Error::io("remove", &path, &e))?;
         }
     }
-    make_lock(disk, &dir.join(names::LOCK))?;
-    let catalog = Catalog {
+    Ok(())
+}
+
+/// The catalog of a new store. It lists no segment, because the first open for writing creates one.
+fn first_catalog(identity: &Identity, kind: LogKind) -> Catalog {
+    // The first commit of a store is 1. The records of a record log may begin at 0.
+    let first_number = if kind == LogKind::Commits { 1 } else { 0 };
+    Catalog {
         generation: 1,
         identity: identity.encode(),
         epoch: 0,
@@ -217,18 +259,11 @@ fn fill(environment: &Environment, dir: &Path, plan: Plan) -> Result<()> {
         time: Timestamp(0),
         durable_watermark: FrameNumber(0),
         active_end: 0,
-        // The first number of a commit or a record.
-        retention_watermark: Sequence(u64::from(plan.kind == LogKind::Commits)),
+        retention_watermark: Sequence(first_number),
         next_segment: SegmentId(1),
         history: Sequence(1),
         segments: Vec::new(),
-    };
-    catalog_file::replace(disk, dir, &catalog).map_err(crate::log::writer::WriteFailure::into_error)?;
-    let temporary = dir.join(names::IDENTITY_NEW);
-    write_file(disk, &temporary, &identity.encode(), !planted(Bug::NoSyncBeforeRename))?;
-    let path = dir.join(names::IDENTITY);
-    disk.rename(&temporary, &path).map_err(|e| Error::io("write", &path, &e))?;
-    sync_dir(disk, dir)
+    }
 }
 
 fn sync_dir(disk: &dyn Disk, dir: &Path) -> Result<()> {
@@ -252,7 +287,9 @@ pub(crate) struct NewSegment {
 impl NewSegment {
     /// Truncates a complete segment that no reader knows yet.
     pub(crate) fn trim(&mut self, length: u64) -> std::io::Result<()> {
-        if !self.file.trim(length)? {
+        let is_trimmed = self.file.trim(length)?;
+        if !is_trimmed {
+            // Some systems cannot truncate a mapped file. So drop the map, try again, and map the file anew.
             self.map = StoreMap::of_heap(Vec::new());
             self.file.trim(length)?;
             self.map = self.file.map_for_store(length)?;
@@ -266,12 +303,13 @@ impl NewSegment {
 pub(crate) struct SegmentPlan {
     pub(crate) kind: SegmentKind,
     pub(crate) id: SegmentId,
+    /// The log offset of the segment's first byte.
     pub(crate) base: LogOffset,
     pub(crate) first_frame: FrameNumber,
     pub(crate) lengths: Lengths,
 }
 
-/// The lengths of a segment file, in whole pages.
+/// The lengths of a segment file in bytes. Each is a multiple of the page size.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Lengths {
     /// A shorter file would be useless.
@@ -287,7 +325,7 @@ impl Lengths {
     pub(crate) fn growing(bytes: u64, longest: u64) -> Self {
         let least = align_up(segment_header::LENGTH + bytes, PAGE_BYTES);
         let longest = align_up(longest, PAGE_BYTES).max(least);
-        Self { least, first: ahead_of(least).min(longest), longest }
+        Self { least, first: with_headroom(least).min(longest), longest }
     }
 
     /// For a segment with space for `bytes` after the header, which gets all its blocks at once.
@@ -297,31 +335,32 @@ impl Lengths {
     }
 }
 
-/// A file that is written to has at least this many reserved bytes after its contents.
-const AHEAD_BYTES: u64 = 64 << 10;
+/// The least space that [`with_headroom`] adds.
+const HEADROOM_BYTES_MIN: u64 = 64 << 10;
 
 /// The length to reserve for `length` bytes: a quarter more, so that small stores stay small and large ones
 /// seldom grow their files.
-fn ahead_of(length: u64) -> u64 {
-    align_up(length + (length / 4).max(AHEAD_BYTES), PAGE_BYTES)
+fn with_headroom(length: u64) -> u64 {
+    align_up(length + (length / 4).max(HEADROOM_BYTES_MIN), PAGE_BYTES)
 }
 
-/// Reserves blocks up to `end` in a file that has `capacity`, and further ones up to `longest` if the disk
-/// has space. Returns how many bytes have blocks now.
+/// Extends a file whose first `capacity` bytes have blocks, so that it has blocks at least up to `end`. Adds
+/// some headroom up to `longest` if the disk has space. Returns the new capacity.
 pub(crate) fn grow(file: &dyn File, capacity: u64, end: u64, longest: u64) -> std::io::Result<u64> {
     let least = align_up(end, PAGE_BYTES);
-    let mut wanted = ahead_of(least).min(longest).max(least);
+    let mut wanted = with_headroom(least).min(longest).max(least);
     loop {
         match file.allocate_whole(capacity, wanted) {
             Ok(()) => return Ok(wanted),
+            // Try again with half the headroom.
             Err(e) if is_full(&e) && wanted > least => wanted = least + half(wanted - least),
             Err(e) => return Err(e),
         }
     }
 }
 
-/// Creates the durable file of a log or compacted segment. If the disk has too little free space, tries half the
-/// length, and so on. Leaves nothing behind if it fails.
+/// Creates the durable file of a log or compacted segment. If the disk has too little free space, tries half
+/// the length, and so on. Leaves nothing behind if it fails.
 pub(crate) fn create_segment(
     environment: &Environment,
     dir: &Path,
@@ -330,9 +369,10 @@ pub(crate) fn create_segment(
 ) -> Result<NewSegment> {
     let mut plan = *plan;
     loop {
+        let Lengths { least, first, .. } = plan.lengths;
         match create_whole_segment(environment, dir, store_id, &plan, Creation::Durable) {
-            Err(error) if error.kind() == ErrorKind::DiskFull && plan.lengths.first > plan.lengths.least => {
-                plan.lengths.first = half(plan.lengths.first).max(plan.lengths.least);
+            Err(error) if error.kind() == ErrorKind::DiskFull && first > least => {
+                plan.lengths.first = half(first).max(least);
             }
             result => return result,
         }
@@ -341,14 +381,16 @@ pub(crate) fn create_segment(
 
 /// How a segment gets its file.
 pub(super) enum Creation {
-    /// The file and the directory are synced.
+    /// A new file is created. The file and the directory are synced.
     Durable,
+    /// A new file is created. Nothing is synced.
     Unsynced,
     /// This file has its name and its blocks already. Nothing is synced.
     Prepared(Box<dyn File>),
 }
 
-/// Creates the file of a segment with all blocks of `plan`. Leaves nothing behind if it fails.
+/// Creates the file of a segment with blocks for all of `plan.lengths.first`, writes its header, and maps it.
+/// Unlike [`create_segment`], it tries no shorter length. Leaves nothing behind if it fails.
 pub(super) fn create_whole_segment(
     environment: &Environment,
     dir: &Path,
@@ -367,7 +409,7 @@ pub(super) fn create_whole_segment(
         base: plan.base,
         first_frame: plan.first_frame,
     };
-    let make = || {
+    let create_and_map = || {
         let must_sync = matches!(creation, Creation::Durable);
         let file = match creation {
             Creation::Prepared(file) => file,
@@ -387,7 +429,7 @@ pub(super) fn create_whole_segment(
         let map = file.map_for_appends(plan.lengths.longest, &**disk, dir)?;
         Ok((file, map))
     };
-    match make() {
+    match create_and_map() {
         Ok((file, map)) => {
             Ok(NewSegment { record: SegmentRecord::active(&header), file, map, capacity: plan.lengths.first })
         }
@@ -398,7 +440,7 @@ pub(super) fn create_whole_segment(
     }
 }
 
-/// A random nonce for the segment at `path`.
+/// A random nonce for the segment at `path`. The nonce salts the checksums of its frames.
 pub(crate) fn new_nonce(environment: &Environment, path: &Path) -> Result<Nonce> {
     let mut nonce = [0; 16];
     environment.random.fill(&mut nonce).map_err(|e| Error::io("generate a nonce for", path, &e))?;

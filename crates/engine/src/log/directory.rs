@@ -1,5 +1,9 @@
-//! The directory of a store: identifies its contents, locks it, and keeps it open across renames. Also checks
-//! the target of a copy.
+//! The directory of a store. Opens, checks and copies of a store begin with these functions:
+//!
+//! - [`inspect`] says what is at a path. The file `identity` makes a directory a store.
+//! - [`take_lock`] locks the store against other processes and handles.
+//! - [`hold`] keeps the directory open, so that a rename cannot redirect the store's writes.
+//! - [`free_parent`] checks the target of a restore or a repair.
 //!
 //! Invariant: a path is identified before anything there changes. A directory that is neither empty nor a
 //! known store is refused untouched.
@@ -31,76 +35,105 @@ pub(crate) enum Directory {
     Store(Box<Identity>),
 }
 
-/// Identifies the contents of `path`. Everything but a store of a known version is an error that says what it
-/// is.
+/// Identifies the contents of `path`. Anything that [`Directory`] cannot describe, such as foreign files or a
+/// store of a newer version, is an error that says what is there.
 pub(crate) fn inspect(disk: &dyn Disk, path: &Path) -> Result<Directory> {
     inspect_for(disk, path, LogKind::Commits)
 }
 
-/// Identifies the contents of `path`, where the caller expects the `wanted` kind of log: a store or a record log. The
-/// other kind is an error.
+/// Identifies the contents of `path`, where the caller expects the `wanted` kind of log: a store or a record
+/// log. The other kind is an error.
 pub(crate) fn inspect_for(disk: &dyn Disk, path: &Path, wanted: LogKind) -> Result<Directory> {
-    let name = wanted.name();
-    let text = |what: &str| format!("{} is not a Pentad {name}: {what}", path.display());
-    let not_a_store = |what: &str| Err(Error::new(ErrorKind::NotAStore, text(what)));
-    let newer = |what: &str| Err(Error::newer_format(text(what)));
     match disk.kind(path).map_err(|e| Error::io("inspect", path, &e))? {
         None => return Ok(Directory::Missing),
         Some(PathKind::Directory) => {}
-        Some(PathKind::File) => return not_a_store(&format!("it is a file; a {name} is a directory")),
-        Some(PathKind::Other) => return not_a_store("it is neither a file nor a directory"),
+        Some(PathKind::File) => {
+            let reason = format!("it is a file; a {} is a directory", wanted.name());
+            return Err(not_a_store(path, wanted, &reason));
+        }
+        Some(PathKind::Other) => {
+            return Err(not_a_store(path, wanted, "it is neither a file nor a directory"));
+        }
     }
-    let identity_path = path.join(names::IDENTITY);
-    if let Some(bytes) = read_file(disk, &identity_path, identity::LENGTH as u64)? {
-        return match Identity::decode(&bytes) {
-            Ok(identity) if identity.log_kind() == wanted => Ok(Directory::Store(Box::new(identity))),
-            Ok(_) if wanted == LogKind::Commits => {
-                not_a_store("it holds the record log of a node of a cluster; only that node opens it")
-            }
-            Ok(_) => not_a_store("it is a store"),
-            Err(IdentityFault::Foreign) => not_a_store("its `identity` file was written by another program"),
-            Err(IdentityFault::Version(version)) => newer(&format!(
-                "its format version is {version} and this program reads versions up to {}",
-                FormatVersion::NEWEST.number()
-            )),
-            Err(IdentityFault::Features(bits)) => {
-                newer(&format!("it uses features that this program does not know (bits {bits:#x})"))
-            }
-            Err(IdentityFault::Damaged) => {
-                Err(Error::damaged(&identity_path, 0, "the identity fails its checksum"))
-            }
-        };
+    match read_file(disk, &path.join(names::IDENTITY), identity::LENGTH as u64)? {
+        Some(bytes) => inspect_identity(&bytes, path, wanted),
+        None => inspect_without_identity(disk, path, wanted),
     }
-    let names: Vec<String> = disk
+}
+
+/// Identifies a directory whose file `identity` contains `bytes`.
+fn inspect_identity(bytes: &[u8], path: &Path, wanted: LogKind) -> Result<Directory> {
+    let refuse = |reason: &str| Err(not_a_store(path, wanted, reason));
+    let refuse_as_newer = |reason: &str| Err(Error::newer_format(refusal_text(path, wanted, reason)));
+    match Identity::decode(bytes) {
+        Ok(identity) if identity.log_kind() == wanted => Ok(Directory::Store(Box::new(identity))),
+        Ok(_) if wanted == LogKind::Commits => {
+            refuse("it holds the record log of a node of a cluster; only that node opens it")
+        }
+        Ok(_) => refuse("it is a store"),
+        Err(IdentityFault::Foreign) => refuse("its `identity` file was written by another program"),
+        Err(IdentityFault::Version(version)) => refuse_as_newer(&format!(
+            "its format version is {version} and this program reads versions up to {}",
+            FormatVersion::NEWEST.number()
+        )),
+        Err(IdentityFault::Features(bits)) => {
+            refuse_as_newer(&format!("it uses features that this program does not know (bits {bits:#x})"))
+        }
+        Err(IdentityFault::Damaged) => {
+            let identity_path = path.join(names::IDENTITY);
+            Err(Error::damaged(&identity_path, 0, "the identity fails its checksum"))
+        }
+    }
+}
+
+/// Identifies a directory without the file `identity`. The directory must be empty, or hold only the files of
+/// an interrupted creation.
+fn inspect_without_identity(disk: &dyn Disk, path: &Path, wanted: LogKind) -> Result<Directory> {
+    let refuse = |reason: &str| Err(not_a_store(path, wanted, reason));
+    let file_names: Vec<String> = disk
         .list(path)
         .map_err(|e| Error::io("list", path, &e))?
         .into_iter()
         .filter(|name| !is_incidental(name))
         .map(|name| name.to_string_lossy().into_owned())
         .collect();
-    if names.is_empty() {
+    if file_names.is_empty() {
         return Ok(Directory::Empty);
     }
-    if let Some(foreign) = names.iter().find(|name| !names::is_known(name)) {
-        let is_node = ["node", "groups"].iter().all(|wanted| names.iter().any(|name| name == wanted));
+    if let Some(foreign) = file_names.iter().find(|name| !names::is_known(name)) {
+        let contains = |needed: &str| file_names.iter().any(|name| name == needed);
+        let is_node = contains("node") && contains("groups");
         let advice = if is_node { "; it is a node, so connect to its cluster" } else { "" };
-        return not_a_store(&format!(
+        return refuse(&format!(
             "the directory holds other things, such as {}{advice}",
             crate::escape_key(foreign.as_bytes())
         ));
     }
-    match read_file(disk, &path.join(names::CREATING), MAGIC.len() as u64)? {
-        Some(bytes) if bytes == MAGIC => Ok(Directory::Empty),
-        // After a crash the file may exist without its contents. In that case nothing else had been created.
-        Some(bytes) if names.len() == 1 && bytes.len() <= MAGIC.len() && is_zero(&bytes) => {
-            Ok(Directory::Empty)
-        }
-        Some(_) => not_a_store("its `creating` file was written by another program"),
-        None => not_a_store("it has no `identity` file"),
+
+    // A creation in an existing directory first writes the magic bytes into the marker file `creating`.
+    let Some(marker) = read_file(disk, &path.join(names::CREATING), MAGIC.len() as u64)? else {
+        return refuse("it has no `identity` file");
+    };
+    // After a crash the marker may exist without its contents. In that case nothing else had been created.
+    let is_unwritten = marker.len() <= MAGIC.len() && is_zero(&marker);
+    let is_only_file = file_names.len() == 1;
+    if marker == MAGIC || (is_unwritten && is_only_file) {
+        Ok(Directory::Empty)
+    } else {
+        refuse("its `creating` file was written by another program")
     }
 }
 
-/// Like [`inspect`], but if the identity is unreadable, uses its copy in a catalog.
+fn not_a_store(path: &Path, wanted: LogKind, reason: &str) -> Error {
+    Error::new(ErrorKind::NotAStore, refusal_text(path, wanted, reason))
+}
+
+fn refusal_text(path: &Path, wanted: LogKind, reason: &str) -> String {
+    format!("{} is not a Pentad {}: {reason}", path.display(), wanted.name())
+}
+
+/// Like [`inspect`], but if the identity is damaged or missing, uses its copy in a catalog and reports that
+/// to `policy`. Without a usable copy, returns the error of [`inspect`].
 pub(crate) fn inspect_damaged(
     disk: &dyn Disk,
     path: &Path,
@@ -108,7 +141,7 @@ pub(crate) fn inspect_damaged(
 ) -> Result<Directory> {
     let refusal = match inspect(disk, path) {
         Err(error) if matches!(error.kind(), ErrorKind::Damaged | ErrorKind::NotAStore) => error,
-        known => return known,
+        inspected => return inspected,
     };
     if disk.kind(path).map_err(|e| Error::io("inspect", path, &e))? != Some(PathKind::Directory) {
         return Err(refusal);
@@ -116,9 +149,9 @@ pub(crate) fn inspect_damaged(
     let identity_path = path.join(names::IDENTITY);
     let bytes = read_file(disk, &identity_path, identity::LENGTH as u64)?;
     // A valid identity of a newer version, or with unknown features, is not damaged.
-    let is_whole = bytes.as_ref().is_some_and(|bytes| identity::checksum_is_valid(bytes));
+    let has_valid_checksum = bytes.as_ref().is_some_and(|bytes| identity::checksum_is_valid(bytes));
     let catalog = match catalog_file::load(disk, path)?.catalog {
-        Some(catalog) if !is_whole => catalog,
+        Some(catalog) if !has_valid_checksum => catalog,
         _ => return Err(refusal),
     };
     let identity = Identity::decode(&catalog.identity).ok();
@@ -136,7 +169,10 @@ pub(crate) fn inspect_damaged(
 /// The locks on the directory of a store and on its lock file.
 #[derive(Debug)]
 pub(super) struct StoreLock {
+    /// `None` if a reader has found no lock file.
     _file: Option<Box<dyn Lock>>,
+    /// `None` if the disk cannot lock a directory. The leader of a shared store also drops this lock when it
+    /// is idle.
     pub(super) directory: Option<Box<dyn Lock>>,
 }
 
@@ -151,38 +187,51 @@ pub(crate) fn take_lock(disk: &dyn Disk, dir: &Path, mode: LockMode) -> Result<B
     Ok(Box::new(take_both_locks(disk, dir, mode)?))
 }
 
+/// Like [`take_lock`], but returns the two locks separately.
 pub(super) fn take_both_locks(disk: &dyn Disk, dir: &Path, mode: LockMode) -> Result<StoreLock> {
-    let take = |path: &Path, taken: io::Result<Option<Box<dyn Lock>>>, tolerated| match taken {
-        Ok(Some(lock)) => Ok(Some(lock)),
+    // An attempt returns `Ok(None)` if somebody else holds the lock.
+    let lock_or_error = |path: &Path, attempt: io::Result<Option<Box<dyn Lock>>>| match attempt {
+        Ok(Some(lock)) => Ok(lock),
         Ok(None) => {
             let text =
                 format!("{} is open in another process or by another handle; close it there", dir.display());
             Err(Error::new(ErrorKind::Locked, text))
         }
-        Err(e) if Some(e.kind()) == tolerated => Ok(None),
         Err(e) => Err(Error::io("lock", path, &e)),
     };
-    let directory_lock = take(dir, disk.lock_dir(dir, mode), Some(io::ErrorKind::Unsupported))?;
+    let directory_lock = match disk.lock_dir(dir, mode) {
+        Err(e) if e.kind() == io::ErrorKind::Unsupported => None,
+        attempt => Some(lock_or_error(dir, attempt)?),
+    };
     let path = dir.join(names::LOCK);
-    let mut file_lock = take(&path, disk.lock(&path, mode), Some(io::ErrorKind::NotFound))?;
+    let mut file_lock = match disk.lock(&path, mode) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => None,
+        attempt => Some(lock_or_error(&path, attempt)?),
+    };
+    // Only a writer creates a missing lock file.
     if file_lock.is_none() && mode == LockMode::Exclusive {
         make_lock(disk, &path)?;
-        file_lock = take(&path, disk.lock(&path, mode), None)?;
+        file_lock = Some(lock_or_error(&path, disk.lock(&path, mode))?);
     }
     Ok(StoreLock { _file: file_lock, directory: directory_lock })
 }
 
-/// Opens the directory at `path`. Returns its canonical path, and an environment in which that path always
-/// leads to this directory; see [`Disk::hold`].
+/// Opens the directory at `path`. Returns its canonical path, and an environment in which that path leads to
+/// this directory even after a rename. New files there get the owner of the file named `marker`. See
+/// [`Disk::hold`].
 pub(crate) fn hold(environment: &Environment, path: &Path, marker: &str) -> Result<(PathBuf, Environment)> {
     let disk = &environment.disk;
     let dir = disk.canonicalize(path).map_err(|e| Error::io("resolve", path, &e))?;
-    let held = disk.hold(&dir, marker).map_err(|e| Error::io("open", &dir, &e))?;
-    Ok((dir, Environment { disk: held.unwrap_or_else(|| disk.clone()), ..environment.clone() }))
+    let held_disk = disk.hold(&dir, marker).map_err(|e| Error::io("open", &dir, &e))?;
+    // A disk that cannot hold a directory goes on by path.
+    let disk = held_disk.unwrap_or_else(|| disk.clone());
+    Ok((dir, Environment { disk, ..environment.clone() }))
 }
 
-/// The parent directory of `to`, after checking that a copy of a store can be created at `to`. `source` is the
-/// directory that is copied, and `inside_reason` is the reason for refusing a path inside it.
+/// Checks that a copy of a store can be created at `to`, and returns the canonical parent directory of `to`.
+///
+/// `to` must not exist, and must not lie inside `source`, the directory that is copied. A refusal reads
+/// "cannot `action` `to`: reason". For a path inside `source`, that reason is `inside_reason`.
 pub(crate) fn free_parent(
     disk: &dyn Disk,
     to: &Path,
@@ -207,7 +256,7 @@ pub(crate) fn free_parent(
 }
 
 impl Options {
-    /// Opens the directory at `path`. Returns its canonical path, and options whose disk stays with it.
+    /// Calls [`hold`], and returns the canonical path together with options that use the new environment.
     pub(crate) fn hold(&self, path: &Path, marker: &str) -> Result<(PathBuf, Self)> {
         let (dir, environment) = hold(&self.environment, path, marker)?;
         Ok((dir, Self { environment, ..self.clone() }))

@@ -1,5 +1,12 @@
 //! Format feature flags: the identity file records each feature that older versions of Pentad do not know.
 //!
+//! Commits, compaction and the record log call [`FeatureFlags::enable`] before they write data that needs a
+//! feature. The first call for a feature takes three steps:
+//!
+//! 1. It replaces the file `identity` durably, with a feature bit set or with a higher format version.
+//! 2. It writes the new identity into both catalogs, which each hold a copy.
+//! 3. It sets the flag in memory, so later calls only load that flag.
+//!
 //! Invariant: a flag is durable in the identity, and in its copies in both catalogs, before the feature is
 //! first used. So an older version refuses the store with the reason, and does not report damage.
 
@@ -24,15 +31,16 @@ pub(crate) enum Feature {
     KeyRevisions,
     /// Range tombstones can delete whole ranges.
     RangeTombstones,
-    /// Moved entries can be packed.
+    /// The entries that compaction moves can have a shorter, packed head.
     PackedEntries,
     /// Values can be compressed.
     CompressedValues,
     /// A store and a record log can have segments in common.
     LinkedSegments,
-    /// The store is a replica that has applied bundles. An older node would misread their results.
+    /// The store is a replica that has applied bundles (`docs/internals/cluster.md`). An older node would
+    /// misread their results.
     Bundles,
-    /// Compacted segments can have dictionaries.
+    /// Compacted segments can have dictionaries for their compressed values.
     Dictionaries,
 }
 
@@ -49,13 +57,15 @@ impl Feature {
     ];
 
     fn is_in(self, identity: &Identity) -> bool {
+        let has_bit = |bit: u64| identity.features.incompatible & bit != 0;
         match self {
             Self::NamedEntries => identity.features.has_named_entries(),
-            Self::PackedEntries => identity.features.incompatible & Features::PACKED_ENTRIES != 0,
-            Self::CompressedValues => identity.features.incompatible & Features::COMPRESSED_VALUES != 0,
+            Self::PackedEntries => has_bit(Features::PACKED_ENTRIES),
+            Self::CompressedValues => has_bit(Features::COMPRESSED_VALUES),
             Self::LinkedSegments => identity.features.has_linked_segments(),
-            Self::Bundles => identity.features.incompatible & Features::BUNDLES != 0,
-            Self::Dictionaries => identity.features.incompatible & Features::SPLIT_DICTIONARIES != 0,
+            Self::Bundles => has_bit(Features::BUNDLES),
+            // New dictionaries are always split into two frames, so `DICTIONARIES` alone is not enough.
+            Self::Dictionaries => has_bit(Features::SPLIT_DICTIONARIES),
             Self::KeyRevisions => identity.version >= FormatVersion::KEY_REVISIONS,
             Self::RangeTombstones => identity.version >= FormatVersion::RANGE_TOMBSTONES,
         }
@@ -82,7 +92,7 @@ impl Feature {
 pub(crate) struct FeatureFlags {
     /// The identity with all flags so far.
     identity: Mutex<Identity>,
-    /// By the position of the feature in [`Feature::ALL`].
+    /// Whether each feature may be used, indexed by `feature as usize`.
     enabled: [AtomicBool; Feature::ALL.len()],
 }
 
@@ -97,9 +107,11 @@ impl FeatureFlags {
     /// Takes the flags that another process has enabled.
     pub(crate) fn reload(&self, identity: &Identity, catalog: &CatalogFile) {
         *self.identity.lock().unwrap_or_else(PoisonError::into_inner) = *identity;
-        let copy = Identity::decode(&catalog.current().identity);
+        let catalog_copy = Identity::decode(&catalog.current().identity);
         for feature in Feature::ALL {
-            let is_in_both = feature.is_in(identity) && copy.is_ok_and(|copy| feature.is_in(&copy));
+            // After a crash between steps 1 and 2, only the identity has the flag. `enable` must then run
+            // again.
+            let is_in_both = feature.is_in(identity) && catalog_copy.is_ok_and(|copy| feature.is_in(&copy));
             self.flag(feature).store(is_in_both, Ordering::Release);
         }
     }
@@ -113,8 +125,8 @@ impl FeatureFlags {
         self.flag(feature).load(Ordering::Acquire)
     }
 
-    /// [`Self::enable`] for a write with this purpose. The first delete of its kind may meet a full disk, and
-    /// then uses the reserve.
+    /// Enables a feature for a write with this purpose. A delete or maintenance must also work on a full
+    /// disk, so for these the new identity and catalogs may use the disk reserve.
     pub(crate) fn enable_for(
         &self,
         feature: Feature,
@@ -143,18 +155,20 @@ impl FeatureFlags {
             return Ok(());
         }
         let mut current = self.identity.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut wanted = *current;
-        feature.add_to(&mut wanted);
-        let bytes = wanted.encode();
+        let mut new_identity = *current;
+        feature.add_to(&mut new_identity);
+        let bytes = new_identity.encode();
         let path = dir.join(names::IDENTITY);
         let temporary = dir.join(names::IDENTITY_NEW);
-        if let Err(error) = write_file(disk, &temporary, &bytes, true) {
+        let must_sync = true;
+        if let Err(error) = write_file(disk, &temporary, &bytes, must_sync) {
             drop(disk.remove_file(&temporary));
             return Err(WriteFailure::Refused(error));
         }
         disk.rename(&temporary, &path).map_err(|e| WriteFailure::Fatal(Error::io("replace", &path, &e)))?;
-        // The new identity may be on disk from here on, and the next flag must not undo it.
-        *current = wanted;
+        // The new identity may be on disk even if a later step fails. So the next call must start from it, or
+        // that call would clear this flag again.
+        *current = new_identity;
         uninterrupted(|| disk.sync_dir(dir))
             .map_err(|e| WriteFailure::Fatal(Error::io("sync the directory", dir, &e)))?;
         catalog.update(|catalog| catalog.identity = bytes)?;

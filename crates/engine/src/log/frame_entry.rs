@@ -1,4 +1,11 @@
-//! The owned and the borrowed form of an entry to be written.
+//! An entry that is about to be written into a frame, in a borrowed and an owned form.
+//!
+//! The frame writer encodes the borrowed [`FrameEntry`]. Code that must keep its entries until the write,
+//! such as compaction and recovery, holds each as an [`OwnedEntry`] and borrows it with
+//! [`OwnedEntry::entry`].
+//!
+//! The *subject* of an entry is its key or key hash. Its *head* is everything before the value: flags,
+//! lengths, optional fields and the key.
 
 use std::ops::Deref;
 
@@ -31,10 +38,15 @@ impl Deref for PayloadBytes {
 /// The owned key or hash of an entry.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum OwnedSubject {
+    /// A user key.
     Key(Bytes),
+    /// A key hash without its key.
     Hash(u64),
+    /// A key in a namespace: the id of the namespace in 4 bytes, then the user key.
     Named(Bytes),
+    /// A key hash without its key, in a namespace.
     NamedHash(Keyspace, u64),
+    /// The key of a system entry.
     System(Bytes),
 }
 
@@ -66,9 +78,17 @@ impl OwnedSubject {
 #[derive(Clone, Debug)]
 pub(crate) enum OwnedValue {
     Tombstone,
+    /// The value is stored in the frame.
     Inline(PayloadBytes),
+    /// The value is stored in the frame, and these are its compressed bytes.
     Compressed(PayloadBytes),
-    External { segment: SegmentId, length: u64, checksum: u32 },
+    /// The value fills a stream segment of its own.
+    External {
+        segment: SegmentId,
+        length: u64,
+        checksum: u32,
+    },
+    /// The value lies in a segment that the store has linked from a record log.
     Linked(LinkedPlace),
 }
 
@@ -78,7 +98,9 @@ pub(crate) struct OwnedEntry {
     pub(crate) subject: OwnedSubject,
     pub(crate) value: OwnedValue,
     pub(crate) deadline: Option<Timestamp>,
+    /// The facts about its original commit, if compaction moves the entry.
     pub(crate) moved: Option<Moved>,
+    /// The commit that created the key and the count of its versions, if the entry records them.
     pub(crate) revision: Option<KeyRevision>,
 }
 
@@ -104,7 +126,7 @@ impl OwnedEntry {
     }
 }
 
-/// A borrowed entry to be written.
+/// A borrowed entry to be written. The fields mean the same as in [`OwnedEntry`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FrameEntry<'a> {
     pub(crate) subject: Subject<'a>,
@@ -114,7 +136,7 @@ pub(crate) struct FrameEntry<'a> {
     pub(crate) revision: Option<KeyRevision>,
 }
 
-/// The value of an entry to be written.
+/// The value of a borrowed entry. The variants mean the same as in [`OwnedValue`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum FrameValue<'a> {
     Tombstone,
@@ -124,9 +146,24 @@ pub(crate) enum FrameValue<'a> {
     Linked(LinkedPlace),
 }
 
+// The lengths of the parts of an encoded entry (`docs/format.md` §6).
+/// The flags, the lengths and the checksum of the value, which every entry has.
+const FIXED_BYTES: u64 = 12;
+const DEADLINE_BYTES: u64 = 8;
+/// The fields of a moved entry.
+const MOVED_BYTES: u64 = 32;
+/// The reference to a value in a stream segment or a linked segment.
+const REFERENCE_BYTES: u64 = 16;
+const HASH_BYTES: u64 = 8;
+const NAMESPACE_BYTES: u64 = 4;
+/// The checksum of one chunk of a long value.
+const CHUNK_SUM_BYTES: u64 = 4;
+
 impl<'a> FrameEntry<'a> {
-    /// The part of [`Self::bytes_max`] that an entry needs only if it is moved, or its value is in another segment.
-    pub(crate) const SPARE_BYTES_IF_INLINE: u64 = 16 + 16;
+    /// The part of [`Self::bytes_max`] that an entry needs only if it is moved, or its value is in another
+    /// segment. An entry that is not moved may have a key revision of 12 bytes, so only half of `MOVED_BYTES`
+    /// counts as spare.
+    pub(crate) const SPARE_BYTES_IF_INLINE: u64 = MOVED_BYTES / 2 + REFERENCE_BYTES;
 
     /// The first version of a key, without a deadline.
     #[inline]
@@ -141,7 +178,7 @@ impl<'a> FrameEntry<'a> {
         self.head_with(checksum::plain(self.inline_value()))
     }
 
-    /// The head, if the value in the frame has this checksum.
+    /// The head, for a caller that has already computed the `checksum` of the value in the frame.
     pub(super) fn head_with(&self, checksum: u32) -> EntryHead<'a> {
         let place = match self.value {
             FrameValue::Tombstone => Place::None,
@@ -159,17 +196,17 @@ impl<'a> FrameEntry<'a> {
     /// Bytes of the key, and of the value if it is in the frame.
     #[inline]
     pub(crate) fn content_bytes(&self) -> u64 {
-        let key = match self.subject {
+        let subject_bytes = match self.subject {
             Subject::Key(key) => key.len() as u64,
-            Subject::Hash(_) => 8,
+            Subject::Hash(_) => HASH_BYTES,
             Subject::Named(full) => full.len() as u64,
-            Subject::NamedHash(..) => 12,
-            Subject::System(key) => 4 + key.len() as u64,
+            Subject::NamedHash(..) => NAMESPACE_BYTES + HASH_BYTES,
+            Subject::System(key) => NAMESPACE_BYTES + key.len() as u64,
         };
-        key + self.inline_value().len() as u64
+        subject_bytes + self.inline_value().len() as u64
     }
 
-    /// The stored value, if it is in the frame.
+    /// The stored value if it is in the frame, and otherwise an empty slice.
     #[inline]
     pub(crate) fn inline_value(&self) -> &'a [u8] {
         match self.value {
@@ -181,9 +218,15 @@ impl<'a> FrameEntry<'a> {
     /// The most bytes that the entry can take, at any position.
     #[inline]
     pub(crate) fn bytes_max(&self, alignment: u64) -> u64 {
-        let payload = self.inline_value().len() as u64;
-        let table = if payload > CHUNKED_ABOVE { 4 * payload.div_ceil(CHUNK_BYTES) + UNIT } else { 0 };
+        let value_bytes = self.inline_value().len() as u64;
+        // A long value is followed by a padded table with the checksums of its chunks.
+        let is_chunked = value_bytes > CHUNKED_ABOVE;
+        let table_bytes =
+            if is_chunked { CHUNK_SUM_BYTES * value_bytes.div_ceil(CHUNK_BYTES) + UNIT } else { 0 };
         // An entry has either the fields of a moved entry or a key revision, and the former are longer.
-        12 + 8 + 32 + 16 + self.content_bytes() + alignment + UNIT + table
+        let field_bytes = FIXED_BYTES + DEADLINE_BYTES + MOVED_BYTES + REFERENCE_BYTES;
+        // The value is padded to `alignment` before its start, and to `UNIT` after its end.
+        let padding_bytes = alignment + UNIT;
+        field_bytes + self.content_bytes() + padding_bytes + table_bytes
     }
 }

@@ -1,7 +1,12 @@
-//! Finds the frame around an entry, and with it the entry's commit and key revision.
+//! Finds the frame around an entry, and with it the entry's commit and key revision. Reads and commits ask
+//! for these when they have only the address of an entry.
 //!
-//! Only moved entries record their commit, which keeps the others short. Each segment remembers some frame
-//! starts (`segment/frame_starts.rs`), and this module reads header by header from the nearest one.
+//! An entry in the log does not record its commit, which keeps it short. Only the entries that compaction has
+//! moved do. So the header of the frame must be found: each segment remembers the start of one frame in about
+//! every 4 KiB, and this module reads header by header from the nearest such start.
+//!
+//! A *key revision* is the commit that created a key, and the count of its versions since. The first version
+//! of a key omits its key revision, because the header of its frame implies it.
 //!
 //! Invariant: every result comes from a header that passed its checksum.
 
@@ -10,6 +15,7 @@ use std::io;
 use super::frame_reader::FrameReader;
 use super::frame_reader::MapSource;
 use super::segment::Segment;
+use crate::env::StoreMap;
 use crate::format::UNIT;
 use crate::format::entry::KeyRevision;
 use crate::format::frame::{self, FrameHeader};
@@ -19,18 +25,20 @@ use crate::numbers::Sequence;
 #[derive(Debug)]
 pub(crate) struct EnclosingFrame {
     pub(crate) header: FrameHeader,
-    /// The offsets of its entries.
-    starts: Vec<u64>,
+    /// The offsets of its entries, ascending.
+    entry_offsets: Vec<u64>,
 }
 
 impl EnclosingFrame {
     /// The number of the entry at `offset` in this frame, from 0.
     pub(crate) fn ordinal(&self, offset: u64) -> Option<u32> {
-        self.starts.binary_search(&offset).ok()?.try_into().ok()
+        let index = self.entry_offsets.binary_search(&offset).ok()?;
+        u32::try_from(index).ok()
     }
 }
 
-/// The frame of the entry at `offset` of a log or compacted segment; `None` if the frame is damaged.
+/// The frame of the entry at `offset` of a log or compacted segment; `None` if the frame is damaged, or if no
+/// entry starts at `offset`.
 pub(crate) fn frame_of(segment: &Segment, alignment: u64, offset: u64) -> io::Result<Option<EnclosingFrame>> {
     if !segment.verify_frame(offset, alignment) {
         return Ok(None);
@@ -39,9 +47,10 @@ pub(crate) fn frame_of(segment: &Segment, alignment: u64, offset: u64) -> io::Re
     let end = segment.end();
     let mut frames = FrameReader::up_to(segment, &map, alignment, end);
     let Some((start, header)) = frame_around(&mut frames, segment, offset)? else { return Ok(None) };
-    let mut starts = Vec::new();
-    frames.entries(start, &header, &mut |_, layout| starts.push(layout.start))?;
-    Ok(starts.contains(&offset).then_some(EnclosingFrame { header, starts }))
+    let mut entry_offsets = Vec::new();
+    frames.entries(start, &header, &mut |_, layout| entry_offsets.push(layout.start))?;
+    let is_entry = entry_offsets.contains(&offset);
+    Ok(is_entry.then_some(EnclosingFrame { header, entry_offsets }))
 }
 
 /// The start and header of the frame around `offset`; `None` if that header is damaged. Damaged frames before
@@ -54,10 +63,9 @@ fn frame_around(
     let mut start = segment.frame_starts().before(offset);
     while start <= offset {
         let Some((header, _)) = frames.header(start)? else {
-            match frames.find_header(start + UNIT)? {
-                Some((next, _)) => start = next,
-                None => break,
-            }
+            // The length of a damaged frame is unknown, so search for the next valid header.
+            let Some((next_start, _)) = frames.find_header(start + UNIT)? else { break };
+            start = next_start;
             continue;
         };
         if start + header.frame_length() > offset {
@@ -71,19 +79,27 @@ fn frame_around(
 /// The commit whose frame contains `offset`, even if the keys of that frame are damaged; `None` if unknown.
 pub(crate) fn sequence_around(segment: &Segment, alignment: u64, offset: u64) -> Option<Sequence> {
     let map = segment.kept_map()?;
-    let end = segment.end();
-    let mut frames = FrameReader::up_to(segment, map, alignment, end);
-    let (_, header) = frame_around(&mut frames, segment, offset).ok()??;
-    Some(header.sequence).filter(|sequence| sequence.0 > 0)
+    let header = header_around(segment, map, alignment, offset)?;
+    // A frame that is not a commit has the sequence 0.
+    (header.sequence > Sequence(0)).then_some(header.sequence)
+}
+
+/// The header of the frame around `offset`; `None` if it cannot be read.
+fn header_around(segment: &Segment, map: &StoreMap, alignment: u64, offset: u64) -> Option<FrameHeader> {
+    let mut frames = FrameReader::up_to(segment, map, alignment, segment.end());
+    let Ok(Some((_, header))) = frame_around(&mut frames, segment, offset) else { return None };
+    Some(header)
 }
 
 /// The key revision of the entry at `offset`, which does not record it. Unknown if the frame is no longer
 /// readable.
 ///
-/// This is called for every value that is overwritten for the first time. So each header is verified only
-/// once, like a value, and is not read at all if its key revision is cached.
+/// This is called for every value that is overwritten for the first time, so it must be fast. It tries the
+/// cheapest source first: the cache beside the frame starts, then the header right before the entry, then a
+/// walk over the headers.
 pub(crate) fn implied_revision(segment: &Segment, offset: u64) -> KeyRevision {
     if let Some(map) = segment.kept_map() {
+        // `revision_of_only_entry` may read this cache line.
         map.prefetch::<1>(offset.saturating_sub(frame::LENGTH));
     }
     let nearest = segment.frame_starts().nearest(offset);
@@ -94,8 +110,8 @@ pub(crate) fn implied_revision(segment: &Segment, offset: u64) -> KeyRevision {
         .unwrap_or(KeyRevision::UNKNOWN)
 }
 
-/// The key revision of the entry at `offset`, if it is the only entry of its frame. Such an entry directly follows the
-/// frame's header, so no earlier header is read.
+/// The key revision of the entry at `offset`, if it is the only entry of its frame. Such an entry directly
+/// follows the frame's header, so no earlier header is read.
 fn revision_of_only_entry(segment: &Segment, offset: u64) -> Option<KeyRevision> {
     let start = offset.checked_sub(frame::LENGTH)?;
     if offset >= segment.end() {
@@ -106,10 +122,14 @@ fn revision_of_only_entry(segment: &Segment, offset: u64) -> Option<KeyRevision>
     (header.entries == 1).then(|| revision_in(&header))
 }
 
+/// The key revision that a frame implies for its entries that record none. Without `records_revisions` the
+/// frame has an older format, in which any version of a key omits the key revision.
 fn revision_in(header: &FrameHeader) -> KeyRevision {
     if header.records_revisions { KeyRevision::first(header.sequence) } else { KeyRevision::UNKNOWN }
 }
 
+/// Walks the headers from the frame at `start` to the frame around `offset`, and returns the key revision
+/// that this frame implies. The segment remembers the verified headers, so later walks skip their checksums.
 fn revision_from_headers(segment: &Segment, mut start: u64, offset: u64) -> Option<KeyRevision> {
     let map = segment.kept_map()?;
     if offset >= segment.end() {
@@ -135,7 +155,8 @@ fn revision_from_headers(segment: &Segment, mut start: u64, offset: u64) -> Opti
     None
 }
 
-/// The commit that wrote the entry at `offset`; `None` if it is no longer readable.
+/// The commit that wrote the entry at `offset`; `None` if the entry is no longer readable. For a system
+/// entry, the result is the number of its frame, because that frame may have no sequence.
 pub(crate) fn sequence_at(segment: &Segment, alignment: u64, offset: u64) -> Option<Sequence> {
     let map = segment.kept_map()?;
     if !segment.verify_key(offset, alignment) {
@@ -145,9 +166,8 @@ pub(crate) fn sequence_at(segment: &Segment, alignment: u64, offset: u64) -> Opt
     if let Some(moved) = head.moved {
         return Some(moved.sequence);
     }
-    // Not `frame_of`, which walks over all entries of the frame.
-    let mut frames = FrameReader::up_to(segment, map, alignment, segment.end());
-    let (_, header) = frame_around(&mut frames, segment, offset).ok()??;
+    // `frame_of` would also walk over all entries of the frame.
+    let header = header_around(segment, map, alignment, offset)?;
     Some(header.rank_of(head.subject))
 }
 

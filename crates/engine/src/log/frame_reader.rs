@@ -1,5 +1,21 @@
-//! Reads and verifies the frames of a segment. The bytes come from a [`Source`]: a memory map, or a file with
-//! a buffer and an optional rate limit.
+//! Reads and verifies the frames of a segment, for recovery, reads, checks and backups. The bytes come from a
+//! [`Source`]: a memory map, or a file with a buffer and an optional rate limit.
+//!
+//! A frame is a header of 64 bytes and a body. Usually the body is a series of entries. Each entry has a
+//! *head* (flags, lengths and key) and a *payload* (the stored value). Three kinds of checksums protect a
+//! frame:
+//!
+//! | checksum | covers | status after a mismatch |
+//! | --- | --- | --- |
+//! | of the header | the header | [`FrameStatus::NoFrame`] |
+//! | of the body, stored in the header | the body without the payloads | [`FrameStatus::BadBody`] |
+//! | of a payload, stored in its head | one payload | [`FrameStatus::BadPayloads`] |
+//!
+//! The first two are *salted* with the segment's nonce and the frame's epoch, number and offset. So stale
+//! bytes cannot pass for a frame.
+//!
+//! A caller first calls [`FrameReader::verify`], and then [`FrameReader::entries`] or [`FrameReader::number`]
+//! for the contents. After damage, [`FrameReader::find_header`] finds the next frame.
 //!
 //! Invariant: a visitor sees an entry only after its frame was verified. Every length is compared with the
 //! end of the segment before it is used for a read or an allocation.
@@ -20,8 +36,13 @@ use crate::format::segment_header::SegmentKind;
 use crate::format::{CHUNK_BYTES, UNIT, frame};
 use crate::numbers::{FrameNumber, Sequence};
 
-/// The length of the body of a frame that contains a number.
+/// The length of a body that is one number, such as a retention watermark.
 pub(crate) const NUMBER_BODY: u64 = 8;
+/// The length of the part with which every entry begins. It determines the length of the head.
+const ENTRY_FIXED_BYTES: u64 = 12;
+/// The position of the body's checksum in a frame header.
+const BODY_CHECKSUM_OFFSET: u64 = 4;
+const CHECKSUM_BYTES: u64 = 4;
 
 /// Bytes by offset.
 pub(crate) trait Source {
@@ -61,7 +82,7 @@ impl ReadThrottle for Unthrottled {
         Ok(())
     }
 
-    /// More than a scan requests at a time.
+    /// A scan requests less at a time, so one read of the file serves many requests.
     fn piece_bytes(&self) -> u64 {
         1 << 20
     }
@@ -82,24 +103,31 @@ impl<'a> FileSource<'a> {
     pub(crate) fn new(file: &'a dyn File, throttle: Option<&'a dyn ReadThrottle>) -> Self {
         Self { file, throttle: throttle.unwrap_or(&Unthrottled), buffer: Vec::new(), start: 0 }
     }
+
+    /// Replaces the buffer by at least `length` bytes from `offset` on, or by all that the file has there.
+    fn fill_buffer(&mut self, offset: u64, length: u64) -> io::Result<()> {
+        let left_in_file = self.file.length()?.saturating_sub(offset);
+        let read_length = length.max(self.throttle.piece_bytes()).min(left_in_file);
+        self.throttle.admit(read_length)?;
+        self.buffer.resize(usize::try_from(read_length).map_err(io::Error::other)?, 0);
+        let filled = self.file.read_full_at(&mut self.buffer, offset)?;
+        self.buffer.truncate(filled);
+        self.start = offset;
+        Ok(())
+    }
 }
 
 impl Source for FileSource<'_> {
     fn slice(&mut self, offset: u64, length: u64) -> io::Result<&[u8]> {
-        let end = self.start + length_u64(self.buffer.len());
-        if offset < self.start || offset + length > end {
-            // At least the requested length, but not beyond the end of the file.
-            let rest = self.file.length()?.saturating_sub(offset);
-            let wanted = length.max(self.throttle.piece_bytes()).min(rest);
-            self.throttle.admit(wanted)?;
-            self.buffer.resize(usize::try_from(wanted).map_err(io::Error::other)?, 0);
-            let read = self.file.read_full_at(&mut self.buffer, offset)?;
-            self.buffer.truncate(read);
-            self.start = offset;
+        let buffer_end = self.start + length_u64(self.buffer.len());
+        let is_buffered = offset >= self.start && offset + length <= buffer_end;
+        if !is_buffered {
+            self.fill_buffer(offset, length)?;
         }
         let from = usize::try_from(offset - self.start).map_err(io::Error::other)?;
-        let to =
-            usize::try_from(length).map_err(io::Error::other)?.saturating_add(from).min(self.buffer.len());
+        let length = usize::try_from(length).map_err(io::Error::other)?;
+        // At the end of the file, the buffer has fewer bytes than were requested.
+        let to = from.saturating_add(length).min(self.buffer.len());
         Ok(&self.buffer[from.min(to)..to])
     }
 }
@@ -126,12 +154,20 @@ pub(crate) enum VerifyDepth {
     Payloads,
 }
 
+/// The entries of a frame whose header is lost.
+struct EntryCount {
+    entries: u32,
+    /// Whether all are system entries. Such a frame is metadata, and has no sequence.
+    are_all_system: bool,
+}
+
 /// Reads the frames of one segment.
 #[derive(Debug)]
 pub(crate) struct FrameReader<S> {
     pub(crate) source: S,
     pub(crate) kind: SegmentKind,
     pub(crate) nonce: Nonce,
+    /// The store aligns each payload to a multiple of this many bytes.
     pub(crate) alignment: u64,
     /// Nothing is read from this offset on.
     pub(crate) end: u64,
@@ -153,6 +189,8 @@ impl<S: Source> FrameReader<S> {
         let nonce = self.nonce;
         let header = FrameHeader::decode(self.source.slice(offset, frame::LENGTH)?, nonce, offset);
         if header.is_none() && self.kind == SegmentKind::Compacted {
+            // A compacted segment may have two copies of a dictionary, and one stands in for the header of
+            // the other. `verify_body` ignores the body checksum of a dictionary, so 0 will do.
             return Ok(self.lost_dictionary_header(offset)?.map(|header| (header, 0)));
         }
         Ok(header)
@@ -166,7 +204,8 @@ impl<S: Source> FrameReader<S> {
         }
     }
 
-    /// Verifies the keys of the frame at `offset`, and meanwhile passes the offset of each entry to `note_start`.
+    /// Verifies the keys of the frame at `offset`, and meanwhile passes the offset of each entry to
+    /// `note_start`.
     pub(crate) fn verify_keys(
         &mut self,
         offset: u64,
@@ -176,10 +215,12 @@ impl<S: Source> FrameReader<S> {
         self.verify_body(offset, header, body_checksum, VerifyDepth::Keys, note_start)
     }
 
-    /// Verifies the frame at `offset`, whose header is damaged, with a header that it reconstructs from the neighbours.
+    /// Verifies the frame at `offset`, whose header is damaged, with a header that it reconstructs from the
+    /// neighbours. Returns [`FrameStatus::NoFrame`] if that fails.
     ///
-    /// `last_frame` and `last_sequence` are the state of the log before the frame, and `next` is the first valid header
-    /// after it, at `end`. They determine the frame's number, and the checksum of the body is valid for that number only.
+    /// `last_frame` and `last_sequence` are the state of the log before the frame. `next` is the first valid
+    /// header after the frame, and lies at `end`. The body checksum must have survived in the damaged header.
+    /// Its salt includes the frame number, so a match confirms that number.
     pub(crate) fn verify_without_header(
         &mut self,
         offset: u64,
@@ -189,33 +230,33 @@ impl<S: Source> FrameReader<S> {
     ) -> io::Result<FrameStatus> {
         let number = last_frame.next();
         let body = offset + frame::LENGTH;
+        // Exactly one frame must be missing, and it must have a body.
         if next.number != number.next() || *end <= body {
             return Ok(FrameStatus::NoFrame);
         }
-        let mut at = body;
-        let mut entries = 0;
-        let mut is_system = true;
-        while at < *end {
-            let Some((layout, _)) = self.entry(at, *end, None)? else { return Ok(FrameStatus::NoFrame) };
-            let head = self.source.slice(at, layout.payload - at)?;
-            let (head, _) = EntryHead::decode(head, at, self.alignment).map_err(|_| changed())?;
-            is_system &= matches!(head.subject, Subject::System(_));
-            at = layout.end;
-            entries += 1;
-        }
-        let (kind, sequence) = match next.kind {
-            FrameKind::Moved => (FrameKind::Moved, Sequence(0)),
-            _ if is_system => (FrameKind::Metadata, Sequence(0)),
-            _ => (FrameKind::Commit, last_sequence.next()),
+        let Some(EntryCount { entries, are_all_system }) = self.count_entries(body, *end)? else {
+            return Ok(FrameStatus::NoFrame);
         };
-        let follows = match (kind, next.kind) {
+
+        // No surviving checksum covers the kind and the sequence, so they are inferred, and compared with
+        // `next`.
+        let (kind, sequence) = if next.kind == FrameKind::Moved {
+            (FrameKind::Moved, Sequence(0))
+        } else if are_all_system {
+            (FrameKind::Metadata, Sequence(0))
+        } else {
+            (FrameKind::Commit, last_sequence.next())
+        };
+        let next_sequence_fits = match (kind, next.kind) {
             (FrameKind::Commit, FrameKind::Commit) => next.sequence == sequence.next(),
             (FrameKind::Metadata, FrameKind::Commit) => next.sequence == last_sequence.next(),
             _ => true,
         };
-        let checksum = self.source.slice(offset + 4, 4)?;
-        let checksum = checksum.try_into().map(u32::from_le_bytes).map_err(|_| changed())?;
+
+        let checksum_bytes = self.source.slice(offset + BODY_CHECKSUM_OFFSET, CHECKSUM_BYTES)?;
+        let checksum = checksum_bytes.try_into().map(u32::from_le_bytes).map_err(|_| bytes_changed())?;
         let body_length = *end - body;
+        // The time and the epoch come from `next`.
         let header = FrameHeader {
             kind,
             entries,
@@ -228,12 +269,29 @@ impl<S: Source> FrameReader<S> {
         };
         match self.verify_body(offset, header, checksum, depth, drop)? {
             FrameStatus::BadBody(_) => Ok(FrameStatus::NoFrame),
-            _ if !follows => Ok(FrameStatus::NoFrame),
+            _ if !next_sequence_fits => Ok(FrameStatus::NoFrame),
             status => Ok(status),
         }
     }
 
-    /// Verifies a frame with a valid header.
+    /// Counts the entries from `start` to `end`, without a verification; `None` unless entries fill exactly
+    /// these bytes.
+    fn count_entries(&mut self, start: u64, end: u64) -> io::Result<Option<EntryCount>> {
+        let mut count = EntryCount { entries: 0, are_all_system: true };
+        let mut at = start;
+        while at < end {
+            let Some((layout, _)) = self.entry(at, end, None)? else { return Ok(None) };
+            let head_bytes = self.source.slice(at, layout.payload - at)?;
+            let (head, _) = EntryHead::decode(head_bytes, at, self.alignment).map_err(|_| bytes_changed())?;
+            count.are_all_system &= matches!(head.subject, Subject::System(_));
+            count.entries += 1;
+            at = layout.end;
+        }
+        Ok(Some(count))
+    }
+
+    /// Verifies the body of the frame at `offset`, whose `header` is valid. Passes the offset of each entry
+    /// to `note_start`, before the result is known.
     fn verify_body(
         &mut self,
         offset: u64,
@@ -248,17 +306,16 @@ impl<S: Source> FrameReader<S> {
         }
         let mut hasher = BufferedHasher::new(header.salt(self.nonce, offset).hasher());
         let body_end = body + header.body_length;
+        // The payloads and their checksums. They are verified last, because their positions come from the
+        // body.
         let mut payloads = Vec::new();
-        let fits = match header.kind {
+        let body_fits_header = match header.kind {
             kind if kind.has_entries() => {
                 let mut at = body;
                 let mut count = 0;
-                loop {
-                    if at == body_end {
-                        break count == header.entries;
-                    }
+                while at != body_end {
                     let Some((layout, checksum)) = self.entry(at, body_end, Some(&mut hasher))? else {
-                        break false;
+                        return Ok(FrameStatus::BadBody(header));
                     };
                     if depth == VerifyDepth::Payloads && layout.payload_length > 0 {
                         payloads.push((layout, checksum));
@@ -267,31 +324,39 @@ impl<S: Source> FrameReader<S> {
                     count += 1;
                     at = layout.end;
                 }
+                count == header.entries
             }
             kind if kind.has_number() => {
                 hasher.update(self.source.slice(body, header.body_length.min(NUMBER_BODY))?);
                 header.body_length == NUMBER_BODY && header.entries == 0
             }
             FrameKind::Dictionary => {
+                // No key depends on a dictionary, so its bytes are left to `dictionary_damage`.
                 let fits = self.kind == SegmentKind::Compacted && Placement::of_frame(&header).is_some();
                 return Ok(if fits { FrameStatus::Valid(header) } else { FrameStatus::BadBody(header) });
             }
+            // A sync marker has no body.
             _ => header.body_length == 0 && header.entries == 0,
         };
-        if !fits || finish_salted(hasher.finish()) != body_checksum {
+        if !body_fits_header || finish_salted(hasher.finish()) != body_checksum {
             return Ok(FrameStatus::BadBody(header));
         }
-        let mut bad = Vec::new();
+
+        let mut bad_entries = Vec::new();
         for (layout, checksum) in payloads {
             if self.payload_checksum(&layout)? != checksum {
-                bad.push(layout.start);
+                bad_entries.push(layout.start);
             }
         }
-        Ok(if bad.is_empty() { FrameStatus::Valid(header) } else { FrameStatus::BadPayloads(header, bad) })
+        if bad_entries.is_empty() {
+            Ok(FrameStatus::Valid(header))
+        } else {
+            Ok(FrameStatus::BadPayloads(header, bad_entries))
+        }
     }
 
-    /// The layout and value checksum of the entry at `at`; `None` if it does not end by `limit`. Feeds the
-    /// bytes that the body checksum covers to `hasher`.
+    /// The layout and the payload checksum of the entry at `at`; `None` if it is malformed, or does not end
+    /// by `limit`. Feeds the bytes that the body checksum covers to `hasher`.
     #[cfg_attr(optimized, inline(always))]
     fn entry(
         &mut self,
@@ -301,16 +366,17 @@ impl<S: Source> FrameReader<S> {
     ) -> io::Result<Option<(Layout, u32)>> {
         let alignment = self.alignment;
         let fixed = self.source.slice(at, Plain::BYTES.min(limit - at))?;
-        // Nearly every entry is plain, and this decodes it without its optional fields.
-        let (layout, checksum) = if let Some(first) = Plain::decode_first(fixed, at, alignment) {
-            (first.layout(at), first.checksum)
+        // Nearly every entry is plain: a tombstone, or a value in one piece, under a user's key. `Plain`
+        // decodes such an entry faster than `EntryHead` does.
+        let (layout, checksum) = if let Some(plain) = Plain::decode_first(fixed, at, alignment) {
+            (plain.layout(at), plain.checksum)
         } else {
             let Ok(head_length) = EntryHead::head_length_of(fixed) else { return Ok(None) };
             if head_length > limit - at {
                 return Ok(None);
             }
-            let Ok((head, layout)) = EntryHead::decode(self.source.slice(at, head_length)?, at, alignment)
-            else {
+            let head_bytes = self.source.slice(at, head_length)?;
+            let Ok((head, layout)) = EntryHead::decode(head_bytes, at, alignment) else {
                 return Ok(None);
             };
             let checksum = match head.place {
@@ -323,14 +389,16 @@ impl<S: Source> FrameReader<S> {
             return Ok(None);
         }
         if let Some(hasher) = hasher {
+            // The body checksum covers the bytes before and after the payload.
             hasher.update(self.source.slice(at, layout.payload - at)?);
-            let behind = layout.payload + layout.payload_length;
-            hasher.update(self.source.slice(behind, layout.end - behind)?);
+            let payload_end = layout.payload + layout.payload_length;
+            hasher.update(self.source.slice(payload_end, layout.end - payload_end)?);
         }
         Ok(Some((layout, checksum)))
     }
 
-    /// Describes the damage in a body that [`FrameReader::verify`] found invalid.
+    /// Describes the damage in a body that [`FrameReader::verify`] found invalid. The text continues a
+    /// sentence such as "the keys of frame 7 ...".
     pub(crate) fn body_fault(&mut self, offset: u64, header: &FrameHeader) -> io::Result<&'static str> {
         const UNKNOWN: &str =
             "have flags that this program does not know: a newer Pentad wrote them, or they are damaged";
@@ -338,7 +406,7 @@ impl<S: Source> FrameReader<S> {
         let mut at = offset + frame::LENGTH;
         let end = at.saturating_add(header.body_length).min(self.end);
         while at < end && header.kind.has_entries() {
-            let fixed = self.source.slice(at, 12.min(end - at))?;
+            let fixed = self.source.slice(at, ENTRY_FIXED_BYTES.min(end - at))?;
             if EntryHead::head_length_of(fixed) == Err(EntryFault::Unknown) {
                 return Ok(UNKNOWN);
             }
@@ -370,38 +438,45 @@ impl<S: Source> FrameReader<S> {
         let alignment = self.alignment;
         let mut at = offset + frame::LENGTH;
         for _ in 0..header.entries {
-            let head_length = EntryHead::head_length_of(self.source.slice(at, 12)?).map_err(|_| changed())?;
+            let head_length = EntryHead::head_length_of(self.source.slice(at, ENTRY_FIXED_BYTES)?)
+                .map_err(|_| bytes_changed())?;
             let bytes = self.source.slice(at, head_length)?;
-            let (head, layout) = EntryHead::decode(bytes, at, alignment).map_err(|_| changed())?;
+            let (head, layout) = EntryHead::decode(bytes, at, alignment).map_err(|_| bytes_changed())?;
             visit(&head, &layout);
             at = layout.end;
         }
         Ok(())
     }
 
-    /// The number in the body of the frame at `offset`. The frame must be valid, and of a kind that has a number.
+    /// The number in the body of the frame at `offset`. The frame must be valid, and of a kind that has a
+    /// number.
     pub(crate) fn number(&mut self, offset: u64) -> io::Result<u64> {
         let bytes = self.source.slice(offset + frame::LENGTH, NUMBER_BODY)?;
-        bytes.try_into().map(u64::from_le_bytes).map_err(|_| changed())
+        bytes.try_into().map(u64::from_le_bytes).map_err(|_| bytes_changed())
     }
 
     /// The first valid header at or after `offset`.
     pub(crate) fn find_header(&mut self, mut offset: u64) -> io::Result<Option<(u64, FrameHeader)>> {
         while offset + frame::LENGTH <= self.end {
-            // The ninth byte of a frame is its kind and never 0. So this skips most of an unwritten tail at
-            // once, and the rest by testing one byte in eight.
+            // A frame starts on a multiple of 8 bytes. Its ninth byte is its kind, which is never 0.
             let window = self.source.slice(offset, CHUNK_BYTES.min(self.end - offset))?;
-            let zeros = (leading_zeros(window) as u64 / UNIT).saturating_sub(1);
-            if zeros > 0 {
-                offset += zeros * UNIT;
+
+            // Skip a stretch of zeros at once, such as the unwritten end of a segment. A frame that starts in
+            // any unit of the stretch but the last would have a zero as its kind.
+            let zero_units = leading_zeros(window) as u64 / UNIT;
+            if zero_units > 1 {
+                offset += (zero_units - 1) * UNIT;
                 continue;
             }
+
+            // Skip the further positions whose kind would be 0, by testing one byte in eight.
             let kinds = window.iter().skip(8).step_by(8);
-            let skipped = kinds.take_while(|&&kind| kind == 0).count() as u64 * UNIT;
-            if skipped > 0 {
-                offset += skipped;
+            let units_without_kind = kinds.take_while(|&&kind| kind == 0).count() as u64;
+            if units_without_kind > 0 {
+                offset += units_without_kind * UNIT;
                 continue;
             }
+
             if let Some((header, _)) = self.header(offset)? {
                 return Ok(Some((offset, header)));
             }
@@ -411,6 +486,6 @@ impl<S: Source> FrameReader<S> {
     }
 }
 
-fn changed() -> io::Error {
+fn bytes_changed() -> io::Error {
     io::Error::other("the bytes changed after they were verified")
 }

@@ -1,4 +1,19 @@
-//! Encodes the frames of a group into a buffer, so that a few large writes suffice.
+//! Encodes a series of frames into a buffer, so that a few large writes suffice. The log writer uses it for
+//! each group of commits; compaction, recovery and backups use it too.
+//!
+//! A frame is a header and a body of entries. An entry is a *head* (flags, lengths and key) and a value. One
+//! frame takes three steps, which [`FrameWriter::frame`] combines:
+//!
+//! 1. [`FrameWriter::open`] leaves space for the header.
+//! 2. [`FrameWriter::append`] adds an entry. A short value is copied into the buffer. A long value stays in
+//!    the caller's memory, and the writer only remembers where it belongs.
+//! 3. [`FrameWriter::close`] fills in the header, with the length and the checksum of the body.
+//!
+//! [`FrameWriter::write_to`] then writes the buffer, with the long values in their places.
+//!
+//! The body checksum covers a *salt*, which ties the frame to its segment and offset, and then the body
+//! without the values. Each value has its own checksum in its head. So the checksummed bytes are many short
+//! parts of the buffer. The writer queues these parts, and hashes many of them in one call.
 //!
 //! Invariant: an entry never takes more than [`FrameEntry::bytes_max`], so the space that the caller reserved
 //! suffices.
@@ -18,10 +33,14 @@ use crate::format::{CHUNK_SIZE, CHUNKED_ABOVE, UNIT, align_up};
 /// Longer ones are written from their own memory.
 const COPIED_BYTES_MAX: usize = 2 << 10;
 
-/// The disk already works on one piece of a long write while the system copies the next.
+/// A long write is split into calls of about this length, so that the disk works on one while the system
+/// copies the next.
 const WRITE_BYTES_MAX: usize = 8 << 20;
 
-/// The checksums of the chunks of a value. Empty for a value that is stored in one piece.
+/// How many queued parts of the buffer are hashed in one call.
+const HASHED_PARTS: usize = 64;
+
+/// The checksums of the 64-KiB chunks of a value. Empty for a value that is stored in one piece.
 #[inline]
 fn chunk_sums(value: &[u8]) -> Vec<u32> {
     if value.len() as u64 <= CHUNKED_ABOVE {
@@ -35,7 +54,7 @@ fn chunk_sums(value: &[u8]) -> Vec<u32> {
 pub(crate) struct EntryPosition {
     pub(crate) start: u64,
     pub(crate) end: u64,
-    /// The length of its value, if that is in a linked segment.
+    /// The length of its value if that is in a linked segment; otherwise 0.
     pub(crate) linked_bytes: u32,
 }
 
@@ -48,9 +67,9 @@ pub(crate) struct Buffers {
 }
 
 impl Buffers {
-    /// The next group finds buffers up to this size.
+    /// Larger buffers are freed after their group, and not reused.
     const BUSY_BYTES_MAX: usize = 16 << 20;
-    /// An idle log keeps no more. A group of a few thousand rows fits.
+    /// An idle log frees larger buffers. A group of a few thousand rows fits into this size.
     pub(crate) const IDLE_BYTES_MAX: usize = 512 << 10;
 
     /// Frees the buffers if they are larger than `bytes`.
@@ -66,18 +85,29 @@ impl Buffers {
 pub(crate) struct FrameWriter<'a> {
     nonce: Nonce,
     alignment: u64,
+    /// The offset in the segment at which the first frame begins.
     start: u64,
     /// Everything except long values.
     buffer: Vec<u8>,
-    /// The long values, each with the position in the buffer before which it belongs.
-    payloads: Vec<(usize, &'a [u8])>,
-    payload_bytes: u64,
-    /// The parts of the buffer that the checksum of the current frame has yet to take.
+    /// The values that are not copied into `buffer`, in order.
+    long_values: Vec<LongValue<'a>>,
+    /// Their total length.
+    long_value_bytes: u64,
+    /// The queued parts of `buffer`, which the body checksum of the current frame has yet to take.
     unhashed: Vec<Range<usize>>,
-    /// The position in the buffer at which the next part for `unhashed` begins.
+    /// The index in `buffer` at which the next part for `unhashed` begins. Moving it past a value leaves that
+    /// value out of the checksum.
     hash_from: usize,
-    /// A buffer to join the salt and the unhashed parts, because a checksum call has a high fixed cost.
+    /// Joins the salt and the queued parts, because a checksum call has a high fixed cost.
     hash_buffer: Vec<u8>,
+}
+
+/// A value that is written from the caller's memory.
+#[derive(Clone, Copy, Debug)]
+struct LongValue<'a> {
+    /// The value belongs right before this index of the writer's buffer.
+    buffer_index: usize,
+    bytes: &'a [u8],
 }
 
 /// A frame that still takes entries.
@@ -86,13 +116,11 @@ pub(crate) struct OpenFrame {
     header: FrameHeader,
     /// The offset of the header in the segment.
     offset: u64,
-    /// The position of the header in the buffer.
-    at: usize,
+    /// The index of the header in the buffer.
+    buffer_index: usize,
+    /// The body checksum so far.
     hasher: crc32fast::Hasher,
 }
-
-/// How many parts of the buffer to hash at a time.
-const HASHED_PARTS: usize = 64;
 
 impl<'a> FrameWriter<'a> {
     /// Begins without frames, at `start` of a segment.
@@ -110,8 +138,8 @@ impl<'a> FrameWriter<'a> {
             alignment,
             start,
             buffer,
-            payloads: Vec::new(),
-            payload_bytes: 0,
+            long_values: Vec::new(),
+            long_value_bytes: 0,
             unhashed,
             hash_buffer,
             hash_from: 0,
@@ -135,17 +163,18 @@ impl<'a> FrameWriter<'a> {
         buffers
     }
 
-    /// The offset of the next frame.
+    /// The offset in the segment after all bytes so far. Between frames, the next frame begins there.
     pub(crate) fn position(&self) -> u64 {
-        self.start + self.buffer.len() as u64 + self.payload_bytes
+        self.start + self.buffer.len() as u64 + self.long_value_bytes
     }
 
+    /// Appends zeros up to an offset in the segment, which is at most 64 bytes ahead.
     #[cfg_attr(optimized, inline(always))]
     fn pad_to(&mut self, position: u64) {
         const ZEROS: [u8; 64] = [0; 64];
         let padding = usize::try_from(position - self.position()).expect("padding is short");
         let end = self.buffer.len() + padding;
-        // A copy of a fixed length needs no call.
+        // Append too many zeros, and cut off the surplus. A copy of a fixed length needs no call of `memcpy`.
         if padding <= 8 {
             self.buffer.extend_from_slice(&ZEROS[..8]);
         } else {
@@ -169,8 +198,8 @@ impl<'a> FrameWriter<'a> {
         self.close(&mut frame);
     }
 
-    /// Appends a frame whose `entries` consist of an encoded head and a stored value. Calls `placed` with the position
-    /// of each entry, in order.
+    /// Appends a frame whose `entries` consist of an encoded head and a stored value. Calls `placed` with the
+    /// position of each entry, in order.
     pub(crate) fn frame_of_encoded(
         &mut self,
         header: FrameHeader,
@@ -181,7 +210,8 @@ impl<'a> FrameWriter<'a> {
         for (head, value) in entries {
             let start = self.position();
             self.buffer.extend_from_slice(head);
-            placed(self.value_after_head(start, value, &chunk_sums(value), &mut frame.hasher));
+            let position = self.value_after_head(start, value, &chunk_sums(value), &mut frame.hasher);
+            placed(position);
             frame.header.entries += 1;
         }
         self.close(&mut frame);
@@ -198,24 +228,28 @@ impl<'a> FrameWriter<'a> {
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn open(&mut self, header: FrameHeader) -> OpenFrame {
         let offset = self.position();
-        let at = self.buffer.len();
+        let buffer_index = self.buffer.len();
         self.buffer.extend_from_slice(&[0; frame::BYTES]);
+        // The body checksum begins with the salt, and skips the header.
         self.hash_from = self.buffer.len();
         self.hash_buffer.extend_from_slice(&header.salt(self.nonce, offset).bytes());
         let hasher = checksum::new_hasher();
-        OpenFrame { header: FrameHeader { entries: 0, ..header }, offset, at, hasher }
+        OpenFrame { header: FrameHeader { entries: 0, ..header }, offset, buffer_index, hasher }
     }
 
     /// Ends a frame, and fills in its header.
     #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn close(&mut self, OpenFrame { header, offset, at, hasher }: &mut OpenFrame) {
+    pub(crate) fn close(&mut self, frame: &mut OpenFrame) {
+        let OpenFrame { header, offset, buffer_index, hasher } = frame;
         self.queue_for_checksum(hasher);
         self.hash_queued_parts(hasher);
         header.body_length = self.position() - *offset - frame::LENGTH;
-        header.encode(&mut self.buffer[*at..], finish_salted(hasher.clone()), self.nonce, *offset);
+        let body_checksum = finish_salted(hasher.clone());
+        header.encode(&mut self.buffer[*buffer_index..], body_checksum, self.nonce, *offset);
     }
 
-    /// Notes the new bytes for the checksum. Reading them right after they were written would stall.
+    /// Queues the bytes from `hash_from` on for the body checksum. They are hashed later, because reading
+    /// them right after they were written would stall the processor.
     #[cfg_attr(optimized, inline(always))]
     fn queue_for_checksum(&mut self, hasher: &mut crc32fast::Hasher) {
         self.unhashed.push(self.hash_from..self.buffer.len());
@@ -239,6 +273,8 @@ impl<'a> FrameWriter<'a> {
     pub(crate) fn append(&mut self, frame: &mut OpenFrame, entry: &FrameEntry<'a>) -> EntryPosition {
         frame.header.entries += 1;
         let hasher = &mut frame.hasher;
+        // The usual entry takes a faster path: it has a user's key or hash and a short value, and is not
+        // moved.
         let name = match entry.subject {
             Subject::Key(key) => Some(PlainName::Key(key)),
             Subject::Named(full) => Some(PlainName::Named(full)),
@@ -252,10 +288,13 @@ impl<'a> FrameWriter<'a> {
         {
             return self.plain_entry(name, bytes, entry, hasher);
         }
-        // A copy, so that the usual entry can stay in registers.
-        self.any_entry(&{ *entry }, hasher)
+        // `any_entry` gets a copy. A reference to the original would force the entry into memory on the fast
+        // path too.
+        let copy = *entry;
+        self.any_entry(&copy, hasher)
     }
 
+    /// Appends an entry of any form.
     fn any_entry(&mut self, entry: &FrameEntry<'a>, hasher: &mut crc32fast::Hasher) -> EntryPosition {
         let start = self.position();
         let value = entry.inline_value();
@@ -265,15 +304,18 @@ impl<'a> FrameWriter<'a> {
         } else if chunk_sums.is_empty() {
             checksum::plain(value)
         } else {
+            // The checksum of the whole value follows from those of its chunks, without a second pass.
             let lengths = value.chunks(CHUNK_SIZE).map(|chunk| chunk.len() as u64);
             checksum::combine(chunk_sums.iter().copied().zip(lengths))
         };
         entry.head_with(checksum).encode(&mut self.buffer);
         let linked_bytes = if let FrameValue::Linked(place) = entry.value { place.length } else { 0 };
-        EntryPosition { linked_bytes, ..self.value_after_head(start, value, &chunk_sums, hasher) }
+        let position = self.value_after_head(start, value, &chunk_sums, hasher);
+        EntryPosition { linked_bytes, ..position }
     }
 
-    /// Ends the entry whose head was just appended at `start`.
+    /// Ends the entry whose head was just appended at `start`: appends the padded value, and then its
+    /// `chunk_sums`.
     #[inline]
     fn value_after_head(
         &mut self,
@@ -283,13 +325,14 @@ impl<'a> FrameWriter<'a> {
         hasher: &mut crc32fast::Hasher,
     ) -> EntryPosition {
         let length = bytes.len() as u64;
-        let Layout { payload, payload_length, end, .. } =
-            Layout::new(start, self.position(), length, length > CHUNKED_ABOVE, self.alignment);
-        self.pad_to(payload);
+        let is_chunked = length > CHUNKED_ABOVE;
+        let Layout { payload: value_start, payload_length, end, .. } =
+            Layout::new(start, self.position(), length, is_chunked, self.alignment);
+        self.pad_to(value_start);
         if !bytes.is_empty() {
             self.queue_for_checksum(hasher);
-            self.payload(bytes);
-            self.pad_to(align_up(payload + payload_length, UNIT));
+            self.append_value(bytes);
+            self.pad_to(align_up(value_start + payload_length, UNIT));
             self.buffer.extend(chunk_sums.iter().flat_map(|sum| sum.to_le_bytes()));
             self.pad_to(end);
         }
@@ -314,9 +357,11 @@ impl<'a> FrameWriter<'a> {
             checksum: checksum::plain(bytes),
         };
         head.encode(&mut self.buffer);
-        let payload = align_up(self.position(), if bytes.is_empty() { UNIT } else { self.alignment });
-        let end = align_up(payload + bytes.len() as u64, UNIT);
-        self.pad_to(payload);
+        let alignment = if bytes.is_empty() { UNIT } else { self.alignment };
+        let value_start = align_up(self.position(), alignment);
+        let end = align_up(value_start + bytes.len() as u64, UNIT);
+        self.pad_to(value_start);
+        // The body checksum takes the head and its padding, and skips the value.
         self.queue_for_checksum(hasher);
         self.buffer.extend_from_slice(bytes);
         self.hash_from = self.buffer.len();
@@ -324,43 +369,45 @@ impl<'a> FrameWriter<'a> {
         EntryPosition { start, end, linked_bytes: 0 }
     }
 
-    /// Appends a value. The checksum of the body continues after it.
-    fn payload(&mut self, bytes: &'a [u8]) {
+    /// Appends a value, and leaves it out of the body checksum. The caller has queued the bytes before it.
+    fn append_value(&mut self, bytes: &'a [u8]) {
         if bytes.len() <= COPIED_BYTES_MAX {
             self.buffer.extend_from_slice(bytes);
             self.hash_from = self.buffer.len();
         } else {
-            self.payloads.push((self.buffer.len(), bytes));
-            self.payload_bytes += bytes.len() as u64;
+            self.long_values.push(LongValue { buffer_index: self.buffer.len(), bytes });
+            self.long_value_bytes += bytes.len() as u64;
         }
     }
 
-    /// Adds all frames to the checksums of their pages.
+    /// Adds all frames to the checksums of the segment's pages, which checkpoints store.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn sum_pages(&self, sums: &mut PageSums) {
         let mut from = 0;
-        let mut at = self.start;
-        for (position, payload) in &self.payloads {
-            sums.append(at, &self.buffer[from..*position]);
-            at += (position - from) as u64;
-            sums.append_ends(at, payload);
-            at += payload.len() as u64;
-            from = *position;
+        let mut offset = self.start;
+        for &LongValue { buffer_index, bytes } in &self.long_values {
+            sums.append(offset, &self.buffer[from..buffer_index]);
+            offset += (buffer_index - from) as u64;
+            // The inner pages of a long value hold no key, so only its ends are summed.
+            sums.append_ends(offset, bytes);
+            offset += bytes.len() as u64;
+            from = buffer_index;
         }
-        sums.append(at, &self.buffer[from..]);
+        sums.append(offset, &self.buffer[from..]);
     }
 
     /// Writes all frames to `file`.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn write_to(&self, file: &dyn File) -> std::io::Result<()> {
-        if self.payloads.is_empty() && self.buffer.len() <= WRITE_BYTES_MAX {
+        if self.long_values.is_empty() && self.buffer.len() <= WRITE_BYTES_MAX {
             return file.write_all_at(&self.buffer, self.start);
         }
         self.write_pieces_to(file)
     }
 
+    /// Writes the pieces with vectored writes, one whenever [`WRITE_BYTES_MAX`] bytes have gathered.
     fn write_pieces_to(&self, file: &dyn File) -> std::io::Result<()> {
-        let mut gathered = Vec::with_capacity(2 * self.payloads.len() + 1);
+        let mut gathered = Vec::with_capacity(2 * self.long_values.len() + 1);
         let mut start = self.start;
         let mut end = start;
         for piece in self.pieces().flat_map(|piece| piece.chunks(WRITE_BYTES_MAX)) {
@@ -377,13 +424,13 @@ impl<'a> FrameWriter<'a> {
 
     /// All bytes in order: the parts of the buffer, and the long values between them.
     pub(crate) fn pieces(&self) -> impl Iterator<Item = &[u8]> {
-        let last_position = self.payloads.last().map_or(0, |(position, _)| *position);
+        let last_part_start = self.long_values.last().map_or(0, |value| value.buffer_index);
         let mut from = 0;
-        let with_payloads = self.payloads.iter().flat_map(move |&(position, payload)| {
-            let before = &self.buffer[from..position];
-            from = position;
-            [before, payload]
+        let up_to_last_value = self.long_values.iter().flat_map(move |&LongValue { buffer_index, bytes }| {
+            let part_before = &self.buffer[from..buffer_index];
+            from = buffer_index;
+            [part_before, bytes]
         });
-        with_payloads.chain([&self.buffer[last_position..]])
+        up_to_last_value.chain([&self.buffer[last_part_start..]])
     }
 }

@@ -1,6 +1,16 @@
-//! The signals between the processes of a store: the words of the file `head`, and the flags on the directory.
+//! The two kinds of signals between the processes that have a store open.
 //!
-//! Neither is durable, and recovery uses neither. `docs/internals/processes.md` has the protocol.
+//! - The *head* is a small file that all processes map. The writer stores the end of the log in its
+//!   [`Word`]s, and readers load them to notice new commits.
+//! - A [`Flag`] is a shared lock on one byte of the directory; outside Linux, on one byte of the head. It
+//!   states a fact about its holder, blocks nobody, and ends with its process. A process *raises* its own
+//!   flags, and tests those of others.
+//!
+//! The *members* of a shared store are the processes that may write. One of them, the *leader*, writes for
+//! all. The *epoch* is a number that grows at each open for writing.
+//!
+//! Neither signal is durable, and neither decides where a recovered log ends. `docs/internals/processes.md`
+//! has the protocol.
 //!
 //! Invariant: each word is valid alone, so a writer may die between any two stores. A reader loads the words
 //! in the reverse order of the writer's stores.
@@ -16,7 +26,8 @@ use crate::format::names;
 use crate::numbers::SegmentId;
 use crate::options::Options;
 
-/// A reader of a store without a head, or with a map that may be stale, looks for a writer again after this time.
+/// A reader of a store without a head, or with a map that may be stale, looks for a writer again after this
+/// time.
 pub(crate) const LEASE: Duration = Duration::from_millis(10);
 
 /// A word of the head, by its index.
@@ -38,7 +49,8 @@ pub(crate) enum Word {
     Shared = 6,
     /// The [`WriterOptions`]. Stored before the epoch.
     Options = 7,
-    /// 1 from before the write of a group until the group is visible. This word has a cache line of its own.
+    /// 1 from before the write of a group until the group is visible. It is not in the cache line of
+    /// `Version`.
     Writing = 8,
     /// A writer on another mount changes this word; see [`ownership`](super::directory::ownership).
     Takeover = 9,
@@ -52,6 +64,11 @@ pub(crate) struct WriterOptions {
 }
 
 impl WriterOptions {
+    // The word has the options in its lowest bits, and the epoch of their writer in its upper half.
+    const COMPRESSES_BIT: u64 = 1;
+    const WHOLE_HISTORY_BIT: u64 = 1 << 1;
+    const EPOCH_SHIFT: u32 = 32;
+
     pub(crate) fn of(options: &Options) -> Self {
         Self {
             compresses: options.compression == Some(Compression::Lz4),
@@ -60,15 +77,27 @@ impl WriterOptions {
     }
 
     pub(super) fn encode(self, epoch: u64) -> u64 {
-        (epoch << 32) | (u64::from(self.whole_history) << 1) | u64::from(self.compresses)
+        let mut word = epoch << Self::EPOCH_SHIFT;
+        if self.compresses {
+            word |= Self::COMPRESSES_BIT;
+        }
+        if self.whole_history {
+            word |= Self::WHOLE_HISTORY_BIT;
+        }
+        word
     }
 
-    /// An older version leaves the word of an earlier epoch, and counts as a writer with the defaults.
+    /// The options of the writer of `epoch`. An older version of Pentad does not store this word, so the word
+    /// may come from an earlier epoch. Such a writer counts as having the defaults.
     pub(crate) fn decode(word: u64, epoch: u64) -> Self {
-        if word >> 32 < epoch {
+        let word_epoch = word >> Self::EPOCH_SHIFT;
+        if word_epoch < epoch {
             return Self::default();
         }
-        Self { compresses: word & 1 != 0, whole_history: word & 2 != 0 }
+        Self {
+            compresses: word & Self::COMPRESSES_BIT != 0,
+            whole_history: word & Self::WHOLE_HISTORY_BIT != 0,
+        }
     }
 }
 
@@ -87,13 +116,14 @@ impl Head {
         self.0.store(word as usize, value)
     }
 
-    /// See [`SharedWords::stores_notify`].
+    /// Whether each store is a write of the file, which wakes the readers that wait for changes in the
+    /// directory.
     #[inline]
     pub(super) fn stores_notify(&self) -> bool {
         self.0.stores_notify()
     }
 
-    /// See [`SharedWords::may_become_stale`].
+    /// Whether this map may miss the stores of a writer that opens the file later.
     pub(crate) fn may_become_stale(&self) -> bool {
         self.0.may_become_stale()
     }
@@ -104,7 +134,8 @@ impl Head {
     }
 }
 
-/// A fact about a living process. A deposed leader keeps its flags while it is paused.
+/// A fact about a living process. A leader that was replaced while it was paused keeps its flags until it
+/// resumes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Flag {
     /// The process holds the lock of the store, and admits no other writer.
@@ -119,16 +150,18 @@ pub(crate) enum Flag {
     Member,
     /// The process follows the log, so recovery must not move a frame.
     Reader,
-    /// The process reads the active segment to the end of its file, or its map may become stale. So no byte of that
-    /// file may change.
+    /// The process reads the active segment to the end of its file, or its map may become stale. So no byte
+    /// of that file may change.
     Scanning,
     /// The process has found no writer without the help of a map, and relies on that for one [`LEASE`].
     Polling,
-    /// The process has raised `Changing`, and has not published yet. Older versions lack this flag and `Epoch`.
+    /// The process has raised `Changing`, and has not published yet. Older versions lack this flag and
+    /// `Epoch`.
     Recovering,
     /// The process has published this epoch.
     Epoch(u64),
-    /// The process has asked the leader of this epoch for the lock of an exclusive transaction, and may hold it.
+    /// The process has asked the leader of this epoch for the lock of an exclusive transaction, and may hold
+    /// it.
     Lock(u64),
     /// The process serves the store to clients.
     Server,
@@ -136,14 +169,25 @@ pub(crate) enum Flag {
     NoSocket,
     /// The process is a backup whose next round comes within seconds.
     FrequentBackup,
-    /// The process may open this segment by its name.
+    /// The process may open this segment by its name, so the writer must not remove the file yet.
     Pin(SegmentId),
     /// The process is a backup that has yet to copy the log from this segment on.
     Backup(SegmentId),
-    /// The process is a member whose receipts have this number.
+    /// The process is a member, and the leader records the results of its commits (*receipts*) under this
+    /// number.
     Slot(u64),
 }
 
+// Each flag with a number has a range of bytes, which begins at one of these offsets. The ranges do not
+// overlap.
+const PINS_START: u64 = 64;
+const EPOCHS_START: u64 = 3 << 60;
+const LOCKS_START: u64 = EPOCHS_START + (1 << 32);
+const BACKUPS_START: u64 = 7 << 59;
+const SLOTS_START: u64 = 1 << 62;
+
+/// The offset of the byte that a flag locks (`docs/format.md` §17). The remainders keep a number within its
+/// range.
 impl From<Flag> for u64 {
     fn from(flag: Flag) -> Self {
         match flag {
@@ -159,11 +203,11 @@ impl From<Flag> for u64 {
             Flag::Server => 9,
             Flag::NoSocket => 10,
             Flag::FrequentBackup => 11,
-            Flag::Epoch(epoch) => (3 << 60) + epoch % (1 << 32),
-            Flag::Lock(epoch) => (3 << 60) + (1 << 32) + epoch % (1 << 32),
-            Flag::Pin(segment) => 64 + segment.0 % (1 << 61),
-            Flag::Backup(segment) => (7 << 59) + segment.0 % (1 << 59),
-            Flag::Slot(number) => (1 << 62) + number,
+            Flag::Epoch(epoch) => EPOCHS_START + epoch % (1 << 32),
+            Flag::Lock(epoch) => LOCKS_START + epoch % (1 << 32),
+            Flag::Pin(segment) => PINS_START + segment.0 % (1 << 61),
+            Flag::Backup(segment) => BACKUPS_START + segment.0 % (1 << 59),
+            Flag::Slot(number) => SLOTS_START + number,
         }
     }
 }
@@ -176,13 +220,15 @@ pub(crate) struct Flags {
 }
 
 impl Flags {
-    /// `None` if processes cannot share a store on this disk. Outside Linux, a writer must have opened it once.
+    /// Opens the flags of the store in `dir`; `None` if processes cannot share a store on this disk. Outside
+    /// Linux the head carries the flags, so a writer must have opened the store once.
     pub(crate) fn open(disk: &dyn Disk, dir: &Path, is_writer: bool) -> Result<Option<Self>> {
         let directory = SharedDirectory::open(disk, dir, names::HEAD, is_writer)
             .map_err(|e| Error::io("open", dir, &e))?;
         Ok(directory.map(|directory| Self { directory, path: dir.to_owned() }))
     }
 
+    /// Converts the error of a call on the directory into an error that names the store.
     pub(super) fn checked<T>(&self, result: io::Result<T>) -> Result<T> {
         result.map_err(|e| Error::io("lock", &self.path, &e))
     }
@@ -195,11 +241,15 @@ impl Flags {
         self.checked(self.directory.lower(flag))
     }
 
+    /// Pins all segments whose ids are below `end`.
     pub(super) fn pin_below(&self, end: SegmentId) -> Result<()> {
-        self.checked(self.directory.raise_all(Flag::Pin(SegmentId(0)).into()..Flag::Pin(end).into()))
+        let first_byte = u64::from(Flag::Pin(SegmentId(0)));
+        let end_byte = u64::from(Flag::Pin(end));
+        self.checked(self.directory.raise_all(first_byte..end_byte))
     }
 
-    /// Whether the writer of this epoch leads the store. If not, only the lock shows whether another one does.
+    /// Whether the writer of this epoch leads the store. After `false`, another writer may lead it; only the
+    /// lock of the store shows that.
     pub(crate) fn has_leader(&self, epoch: u64) -> Result<bool> {
         Ok(self.is_raised(Flag::Leader)? && self.is_raised(Flag::Epoch(epoch))?)
     }
@@ -218,6 +268,7 @@ impl Flags {
     pub(crate) fn take_slot(&self) -> Result<u64> {
         let mut number = 0;
         loop {
+            // The flag is raised before the test, so of two racing holders at least one sees the other.
             self.raise(Flag::Slot(number))?;
             if !self.is_raised(Flag::Slot(number))? {
                 return Ok(number);

@@ -1,4 +1,19 @@
-//! Reads values in memory maps and verifies their checksums.
+//! Reads values in memory maps and verifies their checksums. The *payload* of an entry is its value as
+//! stored, which may be compressed.
+//!
+//! There are two readers:
+//!
+//! - [`MappedValue`] serves the fast paths. It borrows a payload in one piece, and returns `None` for any
+//!   damage.
+//! - [`PayloadRef`] serves the general path. It keeps its segment alive, reads any payload, and explains
+//!   damage.
+//!
+//! A payload over 1 MiB, and any payload in a stream segment, is *chunked*: a table after it has a checksum
+//! for each 64 KiB. So a reader can verify and return one chunk at a time. Other payloads are verified as a
+//! whole.
+//!
+//! A segment remembers its verified parts in a bitmap, so that by default only the first read computes a
+//! checksum. A *part* is a chunk, or an entry from its start to the end of its payload.
 //!
 //! Invariant: no byte is returned before it has been verified since the store was opened, unless
 //! [`VerifyReads`] says otherwise.
@@ -23,25 +38,29 @@ use crate::numbers::Sequence;
 use crate::options::VerifyReads;
 use crate::value::Value;
 
-/// The pages of a value of this length are requested from the disk together.
+/// The pages of a value of at least this length are requested from the disk together.
 pub(crate) const LONG_BYTES: usize = 16 << 10;
+/// The length of one checksum in the table of a chunked payload.
+const SUM_BYTES: usize = 4;
 
 /// The position of a value, and the checksums that it must match.
 #[derive(Clone, Debug)]
 pub(crate) struct PayloadRef {
-    /// The segment of the entry, or the stream.
+    /// The segment of the entry. For a value in a stream segment, that stream segment.
     pub(crate) segment: Arc<Segment>,
-    /// The segment of the payload, if the entry only refers to it.
+    /// The linked segment that has the payload, if the entry only refers to it.
     pub(crate) linked: Option<Arc<Segment>>,
+    /// The map of the file that has the payload.
     pub(crate) map: StoreMap,
     /// Offset of the payload in the map.
     pub(crate) start: u64,
+    /// The length of the payload, which differs from that of the value if the value is compressed.
     pub(crate) length: u64,
+    /// The checksum of the whole payload.
     pub(crate) checksum: u32,
-    /// Offset of the table of chunk checksums, which long values have.
+    /// Offset of the table of chunk checksums, if the payload is chunked.
     pub(crate) table: Option<u64>,
-    /// The offset under which the segment remembers that the value was verified. Values with a table remember
-    /// each chunk.
+    /// The offset of the entry, under which `segment` remembers that a payload without chunks was verified.
     pub(crate) entry_start: u64,
     pub(crate) policy: VerifyReads,
     /// The alignment of values in this store.
@@ -51,7 +70,8 @@ pub(crate) struct PayloadRef {
     /// The key or the hash of the entry, for messages.
     pub(crate) name: Vec<u8>,
     pub(crate) key_hash: u64,
-    /// Set when the table, or a long value without one, has matched the checksum of the whole value.
+    /// Set once this reader has verified `checksum`: against the table of a chunked payload, or against the
+    /// bytes of a payload over 1 MiB that has no table.
     pub(crate) table_verified: OnceLock<()>,
     pub(crate) form: Encoding,
 }
@@ -59,9 +79,11 @@ pub(crate) struct PayloadRef {
 /// The relation between the stored bytes and the value.
 #[derive(Clone, Debug)]
 pub(crate) enum Encoding {
+    /// The payload is the value.
     Plain,
-    /// Reads return the stored bytes, as compaction needs them.
+    /// The payload is compressed. Reads return the stored bytes, as compaction needs them.
     Compressed,
+    /// The payload is compressed. Reads return this verified and expanded value.
     Expanded(Value),
 }
 
@@ -74,14 +96,15 @@ pub(crate) struct MappedValue<'a> {
     pub(crate) start: u64,
     pub(crate) length: u64,
     pub(crate) checksum: u32,
-    /// The offset under which the segment remembers that the value was verified.
+    /// The offset of the entry, under which the segment remembers that the value was verified.
     pub(crate) entry_start: u64,
     /// If the value is compressed, the other fields describe the stored bytes.
     pub(crate) is_compressed: bool,
 }
 
 impl<'a> MappedValue<'a> {
-    /// The value in place. `None` if it is compressed or fails its checksum; the general path reports the error.
+    /// The value in place. `None` if it is compressed or fails its checksum; the general path reports the
+    /// error.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn verified(&self, policy: VerifyReads) -> Option<&'a [u8]> {
         if self.is_compressed { None } else { self.stored(policy) }
@@ -113,19 +136,21 @@ impl<'a> MappedValue<'a> {
         let bytes = likely_some!(self.map.slice(self.start, self.length));
         will_read_value(bytes);
         let is_trusted = match policy {
-            VerifyReads::FirstTouch => {
-                self.segment.verified_values().contains(self.entry_start..self.start + self.length)
-            }
+            VerifyReads::FirstTouch => self.segment.verified_values().contains(self.part()),
             VerifyReads::Always => false,
             VerifyReads::Never => true,
         };
-        if !is_trusted
-            && !verify(self.segment, bytes, self.checksum, self.entry_start..self.start + self.length)
-        {
+        if !is_trusted && !verify_and_remember(self.segment, bytes, self.checksum, self.part()) {
             std::hint::cold_path();
             return None;
         }
         Some(bytes)
+    }
+
+    /// The part of the segment that counts as verified once this value is.
+    #[cfg_attr(optimized, inline(always))]
+    fn part(&self) -> Range<u64> {
+        self.entry_start..self.start + self.length
     }
 }
 
@@ -136,8 +161,8 @@ fn expand(segment: &Segment, stored: &[u8], alignment: u64) -> Option<Value> {
 
 /// Verifies a value, and remembers that for `part` of the segment.
 #[inline(never)]
-fn verify(segment: &Segment, bytes: &[u8], checksum: u32, part: Range<u64>) -> bool {
-    let is_valid = stored_checksum(requested(bytes)) == checksum;
+fn verify_and_remember(segment: &Segment, bytes: &[u8], checksum: u32, part: Range<u64>) -> bool {
+    let is_valid = stored_checksum(with_read_ahead(bytes)) == checksum;
     if is_valid {
         segment.verified_values().insert(part);
     }
@@ -146,11 +171,15 @@ fn verify(segment: &Segment, bytes: &[u8], checksum: u32, part: Range<u64>) -> b
 
 /// Whether the checksum of a chunk equals the one in the table.
 fn chunk_is_valid(chunk: &[u8], table: &[u8], index: usize) -> bool {
-    table.get(index * 4..index * 4 + 4) == Some(&stored_checksum(chunk).to_le_bytes()[..])
+    let at = index * SUM_BYTES;
+    let recorded_sum = table.get(at..at + SUM_BYTES);
+    let actual_sum = stored_checksum(chunk).to_le_bytes();
+    recorded_sum == Some(&actual_sum[..])
 }
 
-/// Requests all pages of a long value from the disk at once. Page faults would read them one by one.
-fn requested(bytes: &[u8]) -> &[u8] {
+/// Returns `bytes`. If they are long, first requests all their pages from the disk at once, because page
+/// faults would read them one by one.
+fn with_read_ahead(bytes: &[u8]) -> &[u8] {
     if bytes.len() >= LONG_BYTES {
         will_read_now(bytes);
     }
@@ -161,7 +190,9 @@ impl PayloadRef {
     /// Verifies and expands a compressed value.
     pub(crate) fn expanded(mut self) -> Result<Self> {
         if let Encoding::Compressed = self.form {
-            let value = self.segment.expand(self.piece(0)?, self.alignment).map_err(|why| {
+            // A compressed payload is never chunked, so its first piece is all of it.
+            let stored = self.piece(0)?;
+            let value = self.segment.expand(stored, self.alignment).map_err(|why| {
                 let text = format!("the value of {} {why}", escape_key(&self.name));
                 Error::damaged(self.path(), self.start, text)
             })?;
@@ -175,6 +206,7 @@ impl PayloadRef {
         &self.linked.as_ref().unwrap_or(&self.segment).path
     }
 
+    /// The length of the bytes that [`Self::value`] returns.
     pub(crate) fn length(&self) -> u64 {
         if let Encoding::Expanded(value) = &self.form { value.len() as u64 } else { self.length }
     }
@@ -184,6 +216,7 @@ impl PayloadRef {
         if let Encoding::Expanded(value) = &self.form { checksum::plain(value) } else { self.checksum }
     }
 
+    /// Bytes of the map, without a verification.
     fn bytes(&self, start: u64, length: u64) -> Result<&[u8]> {
         self.map.slice(start, length).ok_or_else(|| {
             let text =
@@ -198,11 +231,13 @@ impl PayloadRef {
             return Ok(value.with_key_hash(self.key_hash));
         }
         let bytes = self.bytes(self.start, self.length)?;
-        // Longer values may not fit into memory, and their readers may want only a part.
+        // Only a value up to 1 MiB is read ahead. Longer values may not fit into memory, and their readers
+        // may want only a part.
         if self.length <= CHUNKED_ABOVE {
             will_read_value(bytes);
         }
         if self.table.is_some() {
+            // Reading each piece verifies it.
             let mut at = 0;
             while at < self.length {
                 at += self.piece(at)?.len() as u64;
@@ -213,13 +248,12 @@ impl PayloadRef {
         Ok(Value::new(&self.map, self.start, self.length).with_key_hash(self.key_hash))
     }
 
-    /// The verified bytes from `position` to the end of its piece. Empty at the end of the value.
+    /// The verified bytes from `position` in the value to the end of their chunk, or to the end of a value
+    /// without chunks. Empty at the end of the value.
     pub(crate) fn piece(&self, position: u64) -> Result<&[u8]> {
         if let Encoding::Expanded(value) = &self.form {
-            return Ok(usize::try_from(position)
-                .ok()
-                .and_then(|start| value.get(start..))
-                .unwrap_or_default());
+            let start = usize::try_from(position).unwrap_or(usize::MAX);
+            return Ok(value.get(start..).unwrap_or_default());
         }
         if position >= self.length {
             return Ok(&[]);
@@ -230,39 +264,56 @@ impl PayloadRef {
         }
         let chunk = position / CHUNK_BYTES;
         let chunk_start = chunk * CHUNK_BYTES;
-        let chunk_length = CHUNK_BYTES.min(self.length - chunk_start);
-        let bytes = self.bytes(self.start + chunk_start, chunk_length)?;
-        let chunk_at = self.start + chunk_start;
-        if self.must_verify(chunk_at..chunk_at + chunk_length) {
-            let table = self.table_bytes()?;
-            let index = usize::try_from(chunk).unwrap_or(usize::MAX);
-            // The system reads ahead in streams by itself.
-            let bytes = if self.segment.kept_map().is_some() { requested(bytes) } else { bytes };
-            if !chunk_is_valid(bytes, table, index) {
-                return Err(self.corruption_error(chunk_at));
-            }
-            self.segment.verified_values().insert(chunk_at..chunk_at + chunk_length);
-        }
+        let bytes = self.verified_chunk(chunk)?;
         let skipped = usize::try_from(position - chunk_start).expect("a chunk is short");
         Ok(&bytes[skipped..])
     }
 
+    /// The bytes of the chunk with this number.
+    fn verified_chunk(&self, chunk: u64) -> Result<&[u8]> {
+        let offset = self.start + chunk * CHUNK_BYTES;
+        let length = self.chunk_length(chunk);
+        let bytes = self.bytes(offset, length)?;
+        if self.must_verify(offset..offset + length) {
+            let table = self.table_bytes()?;
+            let index = usize::try_from(chunk).unwrap_or(usize::MAX);
+            // A stream segment has no kept map, and the system reads ahead in it by itself.
+            let is_stream = self.segment.kept_map().is_none();
+            let bytes = if is_stream { bytes } else { with_read_ahead(bytes) };
+            if !chunk_is_valid(bytes, table, index) {
+                return Err(self.corruption_error(offset));
+            }
+            self.segment.verified_values().insert(offset..offset + length);
+        }
+        Ok(bytes)
+    }
+
+    /// Only the last chunk may be shorter than [`CHUNK_BYTES`].
+    fn chunk_length(&self, chunk: u64) -> u64 {
+        CHUNK_BYTES.min(self.length - chunk * CHUNK_BYTES)
+    }
+
+    /// Verifies a payload without chunks, if the policy requires that.
     fn verify_whole(&self) -> Result<()> {
-        let end =
+        // A linked payload lies in another file, so its part in `segment` is only the beginning of its entry.
+        let part_end =
             if self.linked.is_some() { self.entry_start + SHORT_BYTES } else { self.start + self.length };
-        let part = self.entry_start..end;
-        if self.must_verify(part.clone()) && self.table_verified.get().is_none() {
-            if stored_checksum(requested(self.bytes(self.start, self.length)?)) != self.checksum {
-                return Err(self.corruption_error(self.start));
-            }
-            // The bitmap takes memory, and compaction reads each value once.
-            if self.policy == VerifyReads::FirstTouch {
-                self.segment.verified_values().insert(part);
-            }
-            // Otherwise a reader would verify all of a long value for each piece.
-            if self.length > CHUNKED_ABOVE {
-                self.table_verified.get_or_init(|| ());
-            }
+        let part = self.entry_start..part_end;
+        if !self.must_verify(part.clone()) || self.table_verified.get().is_some() {
+            return Ok(());
+        }
+        let bytes = with_read_ahead(self.bytes(self.start, self.length)?);
+        if stored_checksum(bytes) != self.checksum {
+            return Err(self.corruption_error(self.start));
+        }
+        // The bitmap takes memory, and only this policy reads it. Compaction, for example, reads each value
+        // once.
+        if self.policy == VerifyReads::FirstTouch {
+            self.segment.verified_values().insert(part);
+        }
+        // Without this, a reader would verify all of a long value again for each piece.
+        if self.length > CHUNKED_ABOVE {
+            self.table_verified.get_or_init(|| ());
         }
         Ok(())
     }
@@ -273,13 +324,14 @@ impl PayloadRef {
     fn table_bytes(&self) -> Result<&[u8]> {
         let Some(at) = self.table else { return Ok(&[]) };
         let chunks = self.length.div_ceil(CHUNK_BYTES);
-        let table = self.bytes(at, chunks * 4)?;
+        let table = self.bytes(at, chunks * SUM_BYTES as u64)?;
         if self.table_verified.get().is_none() {
-            let sums = table.chunks_exact(4).zip(0..).map(|(sum, index): (&[u8], u64)| {
-                let sum = u32::from_le_bytes(sum.try_into().expect("four bytes"));
-                (sum, CHUNK_BYTES.min(self.length - index * CHUNK_BYTES))
+            // The checksums and lengths of the chunks combine into the checksum of the whole payload.
+            let sums_and_lengths = table.chunks_exact(SUM_BYTES).zip(0_u64..).map(|(sum_bytes, chunk)| {
+                let sum = u32::from_le_bytes(sum_bytes.try_into().expect("four bytes"));
+                (sum, self.chunk_length(chunk))
             });
-            if checksum::combine(sums) != self.checksum {
+            if checksum::combine(sums_and_lengths) != self.checksum {
                 return Err(self.corruption_error(at));
             }
             self.table_verified.get_or_init(|| ());
@@ -297,9 +349,9 @@ impl PayloadRef {
 
     fn corruption_error(&self, offset: u64) -> Error {
         let name = escape_key(&self.name);
-        let known = self.sequence.or_else(|| sequence_at(&self.segment, self.alignment, self.entry_start));
-        let sequence = known.map_or_else(|| "unknown".to_owned(), |sequence| sequence.to_string());
-        let what = format!("the value of {name} (sequence {sequence}) fails its checksum");
+        let sequence = self.sequence.or_else(|| sequence_at(&self.segment, self.alignment, self.entry_start));
+        let sequence_text = sequence.map_or_else(|| "unknown".to_owned(), |sequence| sequence.to_string());
+        let what = format!("the value of {name} (sequence {sequence_text}) fails its checksum");
         Error::damaged(self.path(), offset, what)
     }
 }

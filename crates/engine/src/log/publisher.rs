@@ -1,5 +1,15 @@
-//! The writer's duties to other processes: it takes the lock, publishes the end of the log, and keeps the
-//! files that they have pinned.
+//! The writer's duties to the other processes that have its store open.
+//!
+//! The processes signal through the *head*, a small file of words that all of them map, and through *flags*,
+//! which are locks that end with their process. The writer acts in this order:
+//!
+//! 1. [`WriterLock::take`] locks the store. Its flag says whether it is the only writer, or the *leader* of a
+//!    shared store, which writes for the other *members*.
+//! 2. After recovery, [`Publisher::start`] fills the head, and raises the flag that makes the head valid.
+//! 3. After each group of commits, [`LogWriter::publish`] stores the new end of the log in the head.
+//!
+//! A reader *pins* a segment with a flag while it may open that file. If such a segment leaves the catalog,
+//! the [`Publisher`] postpones the removal of its file.
 //!
 //! Invariants: the writer never waits for a reader. A frame is in the head before its commit is acknowledged.
 
@@ -47,41 +57,27 @@ impl Drop for WriterLock {
 impl WriterLock {
     /// Takes the lock, as the only writer or as the leader of a shared store.
     pub(crate) fn take(disk: &Arc<dyn Disk>, dir: &Path, is_shared: bool) -> Result<Self> {
-        let take = || take_both_locks(&**disk, dir, LockMode::Exclusive);
-        let Some(flags) = Flags::open(&**disk, dir, true)? else {
-            return Ok(Self { publisher: None, _lock: Some(take()?) });
+        let is_writer = true;
+        let Some(flags) = Flags::open(&**disk, dir, is_writer)? else {
+            let lock = take_both_locks(&**disk, dir, LockMode::Exclusive)?;
+            return Ok(Self { publisher: None, _lock: Some(lock) });
         };
-        let mut attempts = 0;
-        let lock = loop {
-            if flags.is_raised(Flag::Exclusive)? || (!is_shared && flags.is_raised(Flag::Member)?) {
-                return Err(refusal(dir, flags.is_raised(Flag::NoSocket)?));
-            }
-            match take() {
-                Err(error) if error.kind() == ErrorKind::Locked => {
-                    attempts += 1;
-                    let may_be_reader = attempts == 1 || flags.is_raised(Flag::Scanning)?;
-                    if !may_be_reader || attempts == LOCK_ATTEMPTS_MAX || flags.is_raised(Flag::Leader)? {
-                        return Err(error);
-                    }
-                    std::thread::sleep(Duration::from_millis(1));
-                }
-                lock => break lock?,
-            }
-        };
+        let lock = lock_beside_readers(&**disk, dir, &flags, is_shared)?;
         flags.raise(if is_shared { Flag::Leader } else { Flag::Exclusive })?;
         let disk = Arc::clone(disk);
         let flags = Arc::new(flags);
         let leadership = Arc::new(Leadership::new(Arc::clone(&flags), lock));
-        Ok(Self {
-            publisher: Some(Arc::new(Publisher { flags, leadership, disk, pinned: Mutex::default() })),
-            _lock: None,
-        })
+        let publisher = Arc::new(Publisher { flags, leadership, disk, pinned: Mutex::default() });
+        Ok(Self { publisher: Some(publisher), _lock: None })
     }
 
-    /// Takes the lock as the only writer, in a directory that cannot be shared. Other members fail in the same way at
-    /// about the same time, so their flags do not count.
+    /// Takes the lock as the only writer, after sharing has failed because the directory cannot hold a
+    /// socket.
     pub(crate) fn take_without_socket(disk: &Arc<dyn Disk>, dir: &Path) -> Result<Self> {
-        let lock = Self::take(disk, dir, true)?;
+        // Other members fail in the same way at about the same time, and their flags must not refuse this
+        // writer. So it locks as a leader, and then exchanges that flag.
+        let is_shared = true;
+        let lock = Self::take(disk, dir, is_shared)?;
         if let Some(publisher) = &lock.publisher {
             publisher.flags.raise(Flag::NoSocket)?;
             publisher.flags.raise(Flag::Exclusive)?;
@@ -91,6 +87,36 @@ impl WriterLock {
     }
 }
 
+/// Takes the locks of a writer. Tries again for a while if the holder may be a reader, which only tests the
+/// lock.
+fn lock_beside_readers(disk: &dyn Disk, dir: &Path, flags: &Flags, is_shared: bool) -> Result<StoreLock> {
+    let mut failed_attempts = 0;
+    loop {
+        // An exclusive writer admits no other writer, and members admit only other members.
+        let is_excluded =
+            flags.is_raised(Flag::Exclusive)? || (!is_shared && flags.is_raised(Flag::Member)?);
+        if is_excluded {
+            return Err(refusal(dir, flags.is_raised(Flag::NoSocket)?));
+        }
+        let locked_error = match take_both_locks(disk, dir, LockMode::Exclusive) {
+            Err(error) if error.kind() == ErrorKind::Locked => error,
+            result => return result,
+        };
+        failed_attempts += 1;
+        // A reader raises `Scanning` before it tests the lock. That reader may have finished since the
+        // attempt, so the first failure is retried without the flag.
+        let may_be_reader = failed_attempts == 1 || flags.is_raised(Flag::Scanning)?;
+        let has_attempts_left = failed_attempts < LOCK_ATTEMPTS_MAX;
+        let should_retry = may_be_reader && has_attempts_left && !flags.is_raised(Flag::Leader)?;
+        if !should_retry {
+            return Err(locked_error);
+        }
+        std::thread::sleep(Duration::from_millis(1));
+    }
+}
+
+/// The error for a store that has another writer. `lacks_socket` says that this other writer has tried to
+/// share it.
 fn refusal(dir: &Path, lacks_socket: bool) -> Error {
     let advice = if lacks_socket {
         format!(
@@ -112,6 +138,7 @@ pub(crate) struct Publisher {
     pub(crate) flags: Arc<Flags>,
     pub(crate) leadership: Arc<Leadership>,
     disk: Arc<dyn Disk>,
+    /// The files whose removal waits for the end of a pin.
     pinned: Mutex<Vec<PinnedFile>>,
 }
 
@@ -124,7 +151,8 @@ struct PinnedFile {
 }
 
 impl Publisher {
-    /// Publishes a recovered log. After a failure, readers treat the writer like one of an older version.
+    /// Publishes a recovered log. A failure lowers all flags of this writer, so that readers treat it like a
+    /// writer of an older version, which publishes nothing.
     pub(crate) fn start(&self, writer: &mut LogWriter, segment_bytes: u64, options: &Options) -> Result<()> {
         let started = self.try_start(writer, segment_bytes, options);
         if started.is_err() {
@@ -140,25 +168,32 @@ impl Publisher {
             // A killed leader leaves its socket.
             discard(&self.disk, &self.flags.path.join(names::SOCKET));
         }
-        let describe = || {
-            head.store(Word::Shared, (options.shared && !options.admit_shared).into())?;
+        // With `admit_shared`, the store is shared only to admit others, and not at the user's request.
+        let is_shared_on_request = options.shared && !options.admit_shared;
+        let fill_head = || {
+            head.store(Word::Shared, is_shared_on_request.into())?;
             head.store(Word::SegmentBytes, segment_bytes)?;
             head.store(Word::Catalog, writer.context.catalog.written_generation())?;
             head.store(Word::Options, WriterOptions::of(options).encode(writer.epoch.into()))?;
             head.store(Word::Epoch, writer.epoch.into())?;
             writer.store_end(&head)
         };
-        reserve.overwrite(describe).map_err(|e| writer.head_error(&e))?;
+        // On a copy-on-write file system, even these stores need blocks. The disk reserve supplies them if
+        // necessary.
+        reserve.overwrite(fill_head).map_err(|e| writer.head_error(&e))?;
         writer.head = Some(head);
         self.flags.raise(Flag::Publishing)?;
         self.flags.raise(Flag::Epoch(writer.epoch.into()))?;
         self.flags.lower(Flag::Recovering)?;
+        // A polling reader has found no writer, and relies on that for one lease. No commit may be
+        // acknowledged before the lease has ended.
         if self.flags.is_raised(Flag::Polling)? {
             std::thread::sleep(2 * LEASE);
         }
         Ok(())
     }
 
+    /// Maps the head for writing, and first creates its file if necessary.
     fn create_head(&self, reserve: &Reserve) -> Result<Head> {
         let path = self.flags.path.join(names::HEAD);
         let allocate = || {
@@ -166,21 +201,25 @@ impl Publisher {
                 Err(e) if e.kind() == io::ErrorKind::NotFound => self.disk.open(&path, Access::CreateNew)?,
                 file => file?,
             };
-            // A store to a map cannot report a full disk, so the block must exist. The last byte is unused.
+            // A store to a map cannot report a full disk, so the block must exist. The write goes to the last
+            // byte, which is unused.
             if file.length()? == 0 {
                 file.allocate_whole(0, SharedWords::BYTES as u64)?;
             }
             file.write_all_at(&[0], SharedWords::BYTES as u64 - 1)
         };
         reserve.overwrite(allocate).map_err(|e| Error::io("write", &path, &e))?;
-        self.flags.map_head(true)?.ok_or_else(|| Error::io("map", &path, &io::ErrorKind::NotFound.into()))
+        let is_writable = true;
+        let head = self.flags.map_head(is_writable)?;
+        head.ok_or_else(|| Error::io("map", &path, &io::ErrorKind::NotFound.into()))
     }
 
     fn pinned(&self) -> MutexGuard<'_, Vec<PinnedFile>> {
         self.pinned.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// If the test fails, the file stays until a later one succeeds.
+    /// Whether another holder has pinned the segment. A failed test counts as a pin, so the file stays until
+    /// a later test succeeds.
     fn is_pinned(&self, segment: SegmentId) -> bool {
         self.flags.is_raised(Flag::Pin(segment)).unwrap_or(true)
     }
@@ -212,12 +251,15 @@ impl Publisher {
 }
 
 impl LogWriter {
-    /// Keeps readers awake from the write of a group, which wakes them, until [`Self::publish`].
+    /// Tells readers that a group is about to be written. That write wakes the sleeping readers, but the
+    /// store to the head in [`Self::publish`] does not. So [`Word::Writing`] keeps them awake until then.
+    /// This is needless if each store to the head wakes readers itself.
     #[inline]
     pub(crate) fn announce_group(&self) -> std::result::Result<(), WriteFailure> {
         if let Some(head) = self.head.as_ref().filter(|head| !head.stores_notify()) {
             head.store(Word::Writing, 1).map_err(|e| WriteFailure::Fatal(self.head_error(&e)))?;
-            // A reader subscribes and then loads the word. With both fences, it sees the word or gets the event.
+            // A reader subscribes to the events of the directory, runs a fence, and then loads the word. With
+            // both fences, it sees the word or gets the event of the write.
             std::sync::atomic::fence(std::sync::atomic::Ordering::SeqCst);
         }
         Ok(())
@@ -229,10 +271,13 @@ impl LogWriter {
         let Some(head) = &self.head else { return Ok(()) };
         let stored = self.context.reserve.overwrite(|| self.store_end(head));
         let used_reserve = stored.map_err(|e| WriteFailure::Fatal(self.head_error(&e)))?;
+        // Once the disk reserve had to supply blocks, ordinary commits must not fill the active segment.
         self.active.reserved |= used_reserve;
         Ok(())
     }
 
+    /// Stores the end of the log in the head. The order matters: a reader that sees the new version also sees
+    /// the frame, and one that sees the frame also sees the segment and the catalog that the frame needs.
     #[inline]
     fn store_end(&self, head: &Head) -> io::Result<()> {
         head.store(Word::Catalog, self.context.catalog.written_generation())?;

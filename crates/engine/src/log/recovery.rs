@@ -1,13 +1,24 @@
-//! Recovery: reads the segments at open, and distinguishes a torn write from corruption.
+//! Recovery: reads the segments at every open, passes their frames to a [`Replay`] that builds the indexes,
+//! and distinguishes a torn write from corruption.
 //!
-//! The highest durable watermark decides. An invalid frame above it counts as a torn write, and the log ends
-//! there. An invalid frame at or below it is corruption. Valid frames above it are *undecided*: they may
-//! exist only in the page cache. `docs/format.md` §8 has the rules.
+//! Frames, catalogs and checkpoints record a *durable watermark*: the last frame that was known to be synced.
+//! The highest one decides (`docs/format.md` §8):
 //!
-//! [`listed`] goes through the segments of the catalog. This file replays the sealed segments, and [`active`] reads
-//! the last listed one. [`unlisted`] continues in the segments that the catalog lacks. [`policy`] refuses or skips
-//! corruption. [`without_catalog`] reads a store that has lost both catalogs. [`counter_limits`] refuses
-//! numbers that could overflow. [`resume`] then makes the log writable. [`followed`] covers other processes.
+//! | a frame that is | up to the watermark | above the watermark |
+//! | --- | --- | --- |
+//! | valid | is replayed | is *undecided*: it may exist only in the page cache |
+//! | invalid | is corruption | is a torn write, and the log ends before it |
+//!
+//! The [`policy`] decides whether corruption fails the open, or is skipped. [`recover`] takes these steps:
+//!
+//! 1. It loads the catalog. If both copies are lost, [`without_catalog`] does the rest.
+//! 2. [`listed`] goes through the segments of the catalog. The catalog records the end of each *sealed*
+//!    segment, and this file replays those. [`active`] finds the end of the last, *active* segment.
+//! 3. [`unlisted`] continues in the newer segments that the catalog lacks.
+//!
+//! A reader then calls [`replay_undecided`]. A writer checks the [`counter_limits`] and calls [`resume`],
+//! which makes the undecided frames durable and the log writable. [`followed`] has the parts for stores that
+//! several processes use.
 //!
 //! Invariant: only [`resume`] changes the disk.
 
@@ -18,6 +29,7 @@ use self::policy::{RecoveryPolicy, Skipped};
 use super::checkpoint::coverage::Coverage;
 use super::frame_reader::MapSource;
 use super::frame_reader::{FrameReader, FrameStatus, VerifyDepth};
+use super::sealing::unlisted::Unlisted;
 use super::segment::Segment;
 use crate::env::{Access, Disk, StoreMap};
 use crate::error::{Error, Result};
@@ -47,10 +59,10 @@ use self::unlisted::Unsynced;
 pub(crate) trait Replay {
     /// A valid frame. Its entries follow.
     fn frame(&mut self, segment: &Arc<Segment>, offset: u64, header: &FrameHeader);
-    /// An entry of the last frame.
+    /// An entry of the frame that was passed last.
     fn entry(&mut self, segment: &Arc<Segment>, head: &EntryHead<'_>, layout: &Layout);
-    /// The number in the last frame. Retention watermarks need no handling, because the state of the log
-    /// tracks them.
+    /// The body of the frame that was passed last, if that body is a number: a retention watermark, or the
+    /// truncation of a record log. Recovery tracks retention watermarks itself, in [`LogState`].
     fn number(&mut self, _segment: &Arc<Segment>, _kind: FrameKind, _number: u64) {}
 }
 
@@ -59,10 +71,12 @@ pub(crate) trait Replay {
 pub(crate) struct Recovered {
     pub(crate) catalog: Catalog,
     pub(crate) segments: Vec<Arc<Segment>>,
+    /// The end of the active segment; `None` if no such segment was read.
     pub(crate) active: Option<ActiveTail>,
-    /// The state of the log up to the last frame that was certainly durable, or lies in `unsynced`.
+    /// The state of the log before the undecided frames of `active`.
     pub(crate) state: LogState,
-    /// The segments that `catalog` seals, unlike the catalog on disk.
+    /// The segments that step 3 has sealed in `catalog`, and that the catalog on disk does not seal. Their
+    /// frames are all replayed, but some may not be durable.
     pub(crate) unsynced: Vec<Unsynced>,
 }
 
@@ -71,7 +85,8 @@ struct Files<'a> {
     disk: &'a Arc<dyn Disk>,
     dir: &'a Path,
     identity: &'a Identity,
-    /// The least length of the map of a file that may grow.
+    /// The least length of the map of a file that may grow. It is 0 unless another process may append to the
+    /// log.
     map_bytes: u64,
 }
 
@@ -83,7 +98,8 @@ pub(crate) struct Checkpointed {
     pub(crate) durable_watermark: FrameNumber,
     /// The checkpoint from which the open continues.
     pub(crate) covered: Option<Coverage>,
-    /// The state that a reader without the lock has chosen the checkpoint for.
+    /// For a reader without the lock: the catalog and the end of the log that it has observed. The checkpoint
+    /// was chosen for that catalog, so recovery must use the same one.
     pub(crate) observed: Option<followed::Observed>,
 }
 
@@ -92,10 +108,12 @@ pub(crate) struct Checkpointed {
 pub(crate) struct LogState {
     pub(crate) last_frame: FrameNumber,
     pub(crate) last_sequence: Sequence,
+    /// The greatest store time so far.
     pub(crate) time: Timestamp,
     pub(crate) durable_watermark: FrameNumber,
+    /// The oldest commit that the log retains for watches and other readers of commits.
     pub(crate) retention_watermark: Sequence,
-    /// The highest epoch of a frame.
+    /// The highest epoch of a frame. Each open for writing begins a new epoch.
     pub(crate) epoch: u32,
 }
 
@@ -123,18 +141,10 @@ pub(crate) fn recover(
     for (path, what) in faults {
         policy.report_recovered(Skipped::at(path, 0, what));
     }
+
     let published_frame = observed.and_then(|observed| observed.frame);
     let has_writer = published_frame.is_some();
-    // An observed catalog has the unlisted segments of a running writer already.
-    let mut unlisted = if has_writer || identity.log_kind() != LogKind::Commits {
-        Vec::new()
-    } else {
-        super::sealing::unlisted::find(&**disk, dir, &catalog)?
-    };
-    if observed.is_some() {
-        // A writer may have started since the observation. Its segments are not pinned, and may shrink under a map.
-        unlisted.retain(|segment| segment.first_frame.is_none_or(|first| first.epoch <= catalog.epoch));
-    }
+    let unlisted = find_unlisted(&**disk, dir, identity, &catalog, observed)?;
     let mut highest_watermark = catalog.durable_watermark.max(checkpoint.durable_watermark);
     // The only record of the last sync may be in an unlisted segment.
     for first_frame in unlisted.iter().filter_map(|segment| segment.first_frame.as_ref()) {
@@ -143,7 +153,7 @@ pub(crate) fn recover(
 
     let files = Files { disk, dir, identity, map_bytes };
     let covered = checkpoint.covered.as_ref();
-    let reader = ListedReader {
+    let listed_reader = ListedReader {
         files: &files,
         catalog: &catalog,
         covered,
@@ -152,7 +162,7 @@ pub(crate) fn recover(
         policy,
         replay,
     };
-    let ListedSegments { segments, active, state } = reader.read()?;
+    let ListedSegments { segments, active, state } = listed_reader.read()?;
     let mut recovered = Recovered { catalog, segments, active, state, unsynced: Vec::new() };
     if has_writer {
         unlisted::add_last_sequences(&mut recovered);
@@ -162,28 +172,52 @@ pub(crate) fn recover(
     Ok(recovered)
 }
 
+/// The log segments after the active segment of `catalog`, in which the log may continue.
+fn find_unlisted(
+    disk: &dyn Disk,
+    dir: &Path,
+    identity: &Identity,
+    catalog: &Catalog,
+    observed: Option<&followed::Observed>,
+) -> Result<Vec<Unlisted>> {
+    // Beside a running writer, the observed catalog has these segments already. A record log never has any.
+    let has_writer = observed.is_some_and(|observed| observed.frame.is_some());
+    if has_writer || identity.log_kind() != LogKind::Commits {
+        return Ok(Vec::new());
+    }
+    let mut segments = super::sealing::unlisted::find(disk, dir, catalog)?;
+    if observed.is_some() {
+        // A writer with a newer epoch may have started since the observation. This reader has not pinned its
+        // segments, and they may shrink under a map.
+        segments.retain(|segment| segment.first_frame.is_none_or(|first| first.epoch <= catalog.epoch));
+    }
+    Ok(segments)
+}
+
 /// Reports frames with an epoch that the catalog does not know. A new epoch is in both copies of the catalog
 /// before its first frame is written. So these copies are out of date, and so is their list of segments.
 fn check_epoch(dir: &Path, recovered: &Recovered, policy: &mut RecoveryPolicy) -> Result<()> {
-    let known = recovered.catalog.epoch;
+    let catalog_epoch = recovered.catalog.epoch;
     let undecided = recovered.active.iter().flat_map(|active| &active.undecided);
-    let epoch = undecided.map(|(_, header)| header.epoch).chain([recovered.state.epoch]).max().unwrap_or(0);
-    if epoch <= known {
+    let frame_epoch = undecided.map(|(_, header)| header.epoch).fold(recovered.state.epoch, u32::max);
+    if frame_epoch <= catalog_epoch {
         return Ok(());
     }
-    let what =
-        format!("the catalog has epoch {known}, but a frame has epoch {epoch}: this catalog is an older one");
+    let what = format!(
+        "the catalog has epoch {catalog_epoch}, but a frame has epoch {frame_epoch}: \
+         this catalog is an older one"
+    );
     policy.report(Skipped::at(dir.join(names::CATALOGS[0]), 0, what))
 }
 
 /// The state of the log before the first frame of a segment. Only the frame number is known.
-fn at_start_of(record: &SegmentRecord) -> LogState {
+fn state_before(record: &SegmentRecord) -> LogState {
     LogState { last_frame: FrameNumber(record.first_frame.0.saturating_sub(1)), ..LogState::default() }
 }
 
 /// Reports that the frames between the log so far and `segment`, which begins with frame `first`, are
 /// missing.
-fn hole_before(
+fn report_hole_before(
     segment: &Segment,
     first: FrameNumber,
     state: &LogState,
@@ -197,9 +231,9 @@ fn hole_before(
     policy.report(Skipped::at(&segment.path, 0, what).frames(state.last_frame.next(), last))
 }
 
-/// Checks the file of a stream. If it is missing or too short, reports that and returns true. Its entries can
-/// then be listed but not read.
-fn stream_is_missing(
+/// Checks the file of a stream segment, which holds one long value. If the file is missing or too short,
+/// reports that and returns `true`. The entries that refer to it can then be listed but not read.
+fn report_if_stream_is_missing(
     disk: &Arc<dyn Disk>,
     dir: &Path,
     record: &SegmentRecord,
@@ -219,7 +253,7 @@ fn stream_is_missing(
     Ok(true)
 }
 
-/// Passes the undecided frames to `replay` from their current position, and adds them to `state`.
+/// Passes the undecided frames to `replay` without writing them again, and adds them to `state`.
 pub(crate) fn replay_undecided(
     tail: &ActiveTail,
     identity: &Identity,
@@ -231,7 +265,7 @@ pub(crate) fn replay_undecided(
     let map = segment.map()?;
     let mut frames = frames_of(segment, &map, tail.end, identity);
     for (offset, header) in &tail.undecided {
-        if advance(segment, *offset, header, identity, state, policy)? {
+        if advance_state(segment, *offset, header, identity, state, policy)? {
             replay_frame(segment, &mut frames, *offset, header, state, replay)?;
         }
     }
@@ -250,7 +284,7 @@ pub(crate) fn state_with_undecided(
     let mut frames = frames_of(segment, &map, tail.end, identity);
     let mut state = state;
     for (offset, header) in &tail.undecided {
-        advance(segment, *offset, header, identity, &mut state, &mut RecoveryPolicy::Refuse)?;
+        advance_state(segment, *offset, header, identity, &mut state, &mut RecoveryPolicy::Refuse)?;
         if header.kind == FrameKind::RetentionWatermark {
             let retention_watermark =
                 frames.number(*offset).map_err(|e| Error::io("read", &segment.path, &e))?;
@@ -269,20 +303,19 @@ fn frames_of<'a>(
     FrameReader::up_to(segment, map, identity.alignment.bytes(), end)
 }
 
-/// Opens and maps a segment that is not a stream. Returns it with the length of its file, or `None` if it is
-/// skipped. If the file may grow, its map has at least `map_bytes`.
+/// Opens and maps a segment that is not a stream. Returns the segment with the length of its file, or `None`
+/// if the policy skips it. If `coverage` includes the segment, the segment takes its facts from that
+/// checkpoint.
 fn open_segment(
-    disk: &Arc<dyn Disk>,
-    dir: &Path,
-    identity: &Identity,
+    files: &Files<'_>,
     record: &SegmentRecord,
-    covered: Option<&Coverage>,
-    map_bytes: u64,
+    coverage: Option<&Coverage>,
     policy: &mut RecoveryPolicy,
 ) -> Result<Option<(Arc<Segment>, u64)>> {
+    let Files { disk, dir, identity, map_bytes } = *files;
     let path = dir.join(names::segment(record.id, record.kind));
-    let skipped = |offset, what: String| {
-        let skipped = Skipped::at(&path, offset, what);
+    let whole_segment_lost = |what: &str| {
+        let skipped = Skipped::at(&path, 0, what);
         match (record.kind, record.sealed) {
             (SegmentKind::Log, Some(sealed)) => skipped.frames(record.first_frame, sealed.last_frame),
             _ => skipped,
@@ -291,16 +324,21 @@ fn open_segment(
     let file = match disk.open(&path, Access::Read) {
         Ok(file) => file,
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => {
-            policy.report(skipped(0, "the file is missing".to_owned()))?;
+            policy.report(whole_segment_lost("the file is missing"))?;
             return Ok(None);
         }
         Err(e) => return Err(Error::io("open", &path, &e)),
     };
+
+    // A sealed segment must have its recorded length. An active one must have the part that the checkpoint
+    // covers, and at least its header, which was durable before the catalog listed the segment.
     let length = file.length().map_err(|e| Error::io("read the length of", &path, &e))?;
-    // The header was durable before the catalog listed the segment.
-    let covered = covered.and_then(|covered| covered.segments.get(&record.id));
-    let written = covered.map_or(segment_header::LENGTH, |(covered, _)| covered.end);
-    let needed = record.sealed.map_or(written, |sealed| sealed.length);
+    let covered = coverage.and_then(|coverage| coverage.segments.get(&record.id));
+    let needed = match (record.sealed, covered) {
+        (Some(sealed), _) => sealed.length,
+        (None, Some((covered, _))) => covered.end,
+        (None, None) => segment_header::LENGTH,
+    };
     if length < needed {
         let what = format!("the file ends here; {needed} bytes were written");
         policy.report(Skipped::at(&path, length, what))?;
@@ -308,6 +346,7 @@ fn open_segment(
     if length < segment_header::LENGTH {
         return Ok(None);
     }
+
     let mut header = [0; segment_header::BYTES];
     let read = file.read_full_at(&mut header, 0).map_err(|e| Error::io("read", &path, &e))?;
     // The catalog replaces a damaged header. A valid header of another segment means that the files were
@@ -315,25 +354,25 @@ fn open_segment(
     if let Some(header) = SegmentHeader::decode(&header[..read])
         && !record.has_header(&header, identity.store_id)
     {
-        policy.report(skipped(0, "the file belongs to another store or another segment".to_owned()))?;
+        policy.report(whole_segment_lost("the file belongs to another store or another segment"))?;
         return Ok(None);
     }
-    // A linked segment has grown since the catalog recorded it.
-    let mapped = if record.sealed.is_some() && record.kind != SegmentKind::Linked {
-        needed.min(length)
-    } else {
-        length
-    };
+
+    // An active segment may be longer than the catalog knows. So may a linked one, which belongs to a record
+    // log.
     let may_grow = record.sealed.is_none() || record.kind == SegmentKind::Linked;
-    let map = if may_grow && map_bytes > mapped {
+    let readable_length = if may_grow { length } else { needed.min(length) };
+    let map = if may_grow && map_bytes > readable_length {
         file.map_ahead_for_store(map_bytes)
     } else {
-        file.map_for_store(mapped)
+        file.map_for_store(readable_length)
     };
     let map = map.map_err(|e| Error::io("map", &path, &e))?;
+
+    // The segment takes its end from this record, and that end must agree with the file.
     let mut record = record.clone();
     if let Some(sealed) = &mut record.sealed {
-        sealed.length = mapped;
+        sealed.length = readable_length;
     }
     let segment = Segment::mapped(dir, &record, map);
     let segment = match covered {
@@ -343,8 +382,9 @@ fn open_segment(
     Ok(Some((Arc::new(segment), length)))
 }
 
-/// Reads a complete segment, all of which was acknowledged, from the frame at `offset` on. That frame must
-/// follow `state`. The segment's own length is authoritative.
+/// Replays a sealed segment from the frame at `offset` on, which must follow `state`. All frames of a sealed
+/// segment were durable, so any damage is corruption. The replay ends at `segment.end()`, which is less than
+/// the length in `record` if the file was cut short.
 fn replay_sealed(
     segment: &Arc<Segment>,
     record: &SegmentRecord,
@@ -371,35 +411,36 @@ fn replay_sealed(
             }
             FrameStatus::NoFrame => {
                 let next = frames.find_header(offset + UNIT).map_err(io)?;
-                if let Some(next @ (next_offset, _)) = &next
-                    && policy.skips()
-                {
-                    let last = (state.last_frame, state.last_sequence);
-                    let reconstructed =
-                        frames.verify_without_header(offset, last, next, VerifyDepth::Keys).map_err(io)?;
-                    if let FrameStatus::Valid(header) = reconstructed {
-                        policy.report_recovered(reconstructed_header(segment, offset, &header));
-                        if advance(segment, offset, &header, identity, state, policy)? {
-                            replay_frame(segment, &mut frames, offset, &header, state, replay)?;
-                        }
-                        offset = *next_offset;
-                        continue;
+                let reconstructed = match &next {
+                    Some(next) if policy.skips() => {
+                        let before = (state.last_frame, state.last_sequence);
+                        frames.verify_without_header(offset, before, next, VerifyDepth::Keys).map_err(io)?
                     }
-                }
-                let last = next.map_or(sealed.last_frame, |(_, header)| FrameNumber(header.number.0 - 1));
-                policy.report(bad_header(segment, offset, state, last))?;
-                state.last_frame = state.last_frame.max(last);
-                offset = next.map_or(length, |(at, _)| at);
-                continue;
+                    _ => FrameStatus::NoFrame,
+                };
+                let FrameStatus::Valid(header) = reconstructed else {
+                    // All frames up to the next valid header, or else up to the end, are lost.
+                    let (next_offset, last_lost) = match next {
+                        Some((at, next_header)) => (at, FrameNumber(next_header.number.0 - 1)),
+                        None => (length, sealed.last_frame),
+                    };
+                    policy.report(bad_header(segment, offset, state, last_lost))?;
+                    state.last_frame = state.last_frame.max(last_lost);
+                    offset = next_offset;
+                    continue;
+                };
+                policy.report_recovered(reconstructed_header(segment, offset, &header));
+                header
             }
         };
+        // No key depends on a dictionary, so its damage never fails an open.
         if policy.skips()
-            && let Some((offset, what)) = frames.dictionary_damage(&header).map_err(io)?
+            && let Some((damage_offset, what)) = frames.dictionary_damage(&header).map_err(io)?
         {
             let made_up_for = segment.dictionary().is_some();
-            policy.report(Skipped { made_up_for, ..Skipped::at(&segment.path, offset, what) })?;
+            policy.report(Skipped { made_up_for, ..Skipped::at(&segment.path, damage_offset, what) })?;
         }
-        if advance(segment, offset, &header, identity, state, policy)? {
+        if advance_state(segment, offset, &header, identity, state, policy)? {
             replay_frame(segment, &mut frames, offset, &header, state, replay)?;
         }
         offset += header.frame_length();
@@ -411,9 +452,9 @@ fn replay_sealed(
     Ok(())
 }
 
-/// Checks that a frame is the next one, and adds it to the state. Returns `false` if the frame is skipped.
-/// After skipped frames, sequences may be missing too, so they only have to increase.
-fn advance(
+/// Checks that a frame belongs in its segment, and has the next frame number and the next sequence. If so,
+/// adds it to `state` and returns `true`. Returns `false` if the policy skips the frame.
+fn advance_state(
     segment: &Segment,
     offset: u64,
     header: &FrameHeader,
@@ -435,7 +476,10 @@ fn advance(
         return Ok(false);
     }
     let next = state.last_sequence.next();
-    if header.kind == FrameKind::Commit && state.last_sequence.0 != 0 {
+    // Compaction may have removed the earlier commits, so the first commit of a replay may have any sequence.
+    let is_first_commit = state.last_sequence == Sequence(0);
+    if header.kind == FrameKind::Commit && !is_first_commit {
+        // After skipped frames, sequences may be missing too, so they only have to increase.
         let follows = if policy.skips() { header.sequence >= next } else { header.sequence == next };
         if !follows {
             let what = format!("found commit {}, expected commit {next}", header.sequence);
@@ -445,6 +489,7 @@ fn advance(
             return Ok(false);
         }
     }
+
     state.last_frame = header.number;
     state.durable_watermark = state.durable_watermark.max(header.durable_watermark);
     state.time = state.time.max(header.time);
@@ -455,6 +500,8 @@ fn advance(
     Ok(true)
 }
 
+/// Passes a verified frame and its contents to `replay`, and extends the segment's published end over the
+/// frame.
 fn replay_frame(
     segment: &Arc<Segment>,
     frames: &mut FrameReader<MapSource<'_>>,
@@ -499,12 +546,15 @@ fn bad_header(segment: &Segment, offset: u64, state: &LogState, last: FrameNumbe
     Skipped::at(&segment.path, offset, what).frames(first, last).sequence(sequence)
 }
 
+/// A finding for a frame with a valid header and an invalid body. `fault` completes the sentence about its
+/// keys.
 fn bad_body(segment: &Segment, offset: u64, header: &FrameHeader, fault: &str) -> Skipped {
     let what = format!("the keys of frame {} (sequence {}) {fault}", header.number, header.sequence);
     let skipped = Skipped::at(&segment.path, offset, what).frames(header.number, header.number);
     if header.kind == FrameKind::Commit { skipped.sequence(header.sequence) } else { skipped }
 }
 
+/// A finding for a log or a segment that ends with the frame `last`, and not with `expected`.
 fn missing_frames(path: &Path, offset: u64, last: FrameNumber, expected: FrameNumber) -> Skipped {
     let what = format!("it ends with frame {last}, and frame {expected} was acknowledged");
     Skipped::at(path, offset, what).frames(last.next(), expected)

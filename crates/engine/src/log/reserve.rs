@@ -1,6 +1,14 @@
-//! Disk blocks that are kept for work that frees space. Without them, a full disk could not be emptied.
+//! The reserve: a file whose blocks are kept for work that frees space. Without them, a full disk could not
+//! be emptied, because deletes and compaction write before they free anything.
 //!
-//! The contents of the reserve file do not matter, and it may be missing or short. [`budget`] computes its size.
+//! Writers come here before they allocate blocks. The *available* bytes are the free bytes plus the reserve.
+//!
+//! - New data must pass [`Reserve::admit`], which first refills the reserve to its wanted size. The reserve
+//!   is then *whole*. If that fails, or too few bytes are available, the put is refused.
+//! - Deletes, compaction, opens and closes pass their work to one of the `run` methods. If the disk refuses
+//!   the work, the method truncates the reserve file, runs the work again, and refills the reserve.
+//!
+//! The contents of the file do not matter, and it may be missing or short. [`budget`] computes its size.
 //!
 //! Invariants:
 //! - A write that adds data gets new blocks only while the reserve is whole. So it never gets blocks that the
@@ -11,18 +19,6 @@
 //!
 //! Another program can take blocks between their release and their use. So the reserve releases few blocks at
 //! first, and takes the rest back at once.
-//!
-//! # Size
-//!
-//! | part | size | reason |
-//! | --- | --- | --- |
-//! | for compaction | the longest segment, plus 1/128 of the log | Compaction copies each segment into the space of the previous one. |
-//! | for deletes | 3/32 of the disk, at most 48 MiB | A delete writes its keys to the log before anything is freed. |
-//!
-//! The reserve is smaller while sixteen more segments fit on the disk: at most 768 KiB for deletes, and 1 MiB
-//! in all for a store of fewer than sixteen segments. If another program suddenly fills the disk, you may have
-//! to free one segment's space elsewhere. The same holds under a quota that the file system does not report as
-//! its size.
 
 mod budget;
 
@@ -39,27 +35,26 @@ use crate::env::lock::{Mutex, MutexGuard};
 use crate::env::{Access, Disk, FileSystem, uninterrupted};
 use crate::error::{Error, ErrorKind, is_full};
 use crate::format::identity::LogKind;
-use crate::format::segment_header::SegmentKind;
 use crate::format::{align_up, names};
 
 /// The first release for some work. Each further one is four times as large.
 const RELEASE_BYTES_MIN: u64 = 2 << 20;
 /// Where files cannot grow under their maps, segments start at this length and get longer as the store grows.
 const WHOLE_SEGMENT_BYTES_MIN: u64 = 4 << 20;
-/// See [`Reserve::affords_whole_segment`].
+/// Only segments of at least this length may get all their blocks at once.
 const LONG_SEGMENT_BYTES: u64 = 64 << 20;
-/// See [`Reserve::range_tombstone_keys`].
+/// On a nearly full disk, a range of this many keys is always deleted with one range tombstone.
 const RANGE_TOMBSTONE_KEYS: usize = 512;
 
 /// The space on the disk of a store; see [`Store::disk_space`](crate::Store::disk_space).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DiskSpace {
-    /// The free bytes on the disk, including the store's reserve; `None` if the file system does not report them.
+    /// The free bytes on the disk, including the store's reserve; `None` if they are not reported.
     pub free_bytes: Option<u64>,
-    /// The part of the free bytes that the store keeps for deletes and compaction. It refuses puts below that.
+    /// The part of the free bytes that the store keeps for deletes and compaction. Puts must leave it free.
     pub kept_bytes: u64,
-    /// Whether the store refuses puts for lack of space. Short ones may still fit into a file that has its blocks.
+    /// Whether the store refuses puts for lack of space. Short puts may still fit into allocated blocks.
     pub is_full: bool,
 }
 
@@ -77,18 +72,19 @@ pub(crate) struct Reserve {
     allocation: Mutex<Allocation>,
     /// A copy of [`Allocation::bytes`]. Relaxed: it serves only the statistics.
     reported_bytes: AtomicU64,
-    /// After a refused put: the available bytes with which it would have fitted. A quota shows only here. Relaxed: it
-    /// changes under the lock, and only the statistics read it without.
+    /// After a refused put: the available bytes with which it would have fitted; otherwise 0. A quota shows
+    /// only here. Relaxed: it changes under the lock, and only the statistics read it without.
     refused_below: AtomicU64,
-    /// Whether the disk was nearly full at the last measurement. Relaxed: it only chooses the form of a delete.
+    /// Whether the disk was nearly full when last measured. Relaxed: it only chooses the form of a delete.
     is_nearly_full: AtomicBool,
-    /// Whether the reserve was whole at its last check, and nothing has been released or refused since. It changes
-    /// under the lock. Relaxed: a late `true` admits one write, as if that write had come earlier.
+    /// Whether the reserve was whole at its last check, and nothing has been released or refused since. It
+    /// changes under the lock. Relaxed: a late `true` admits one write, as if that write had come earlier.
     is_whole: AtomicBool,
     is_kept_small: bool,
 }
 
-#[derive(Debug)]
+/// The state of the reserve file. Its lock is held during every change of that file.
+#[derive(Debug, Default)]
 struct Allocation {
     /// The length of the reserve file.
     bytes: u64,
@@ -125,13 +121,7 @@ impl Reserve {
         let path = dir.join(names::RESERVE);
         // If the file cannot be opened, there is no reserve. The next write will report a failing disk.
         let bytes = length_of(&**disk, &path).unwrap_or(0);
-        let allocation = Mutex::new(Allocation {
-            bytes,
-            peak_bytes: bytes,
-            is_allocated: false,
-            over_quota_bytes: 0,
-            loans: 0,
-        });
+        let allocation = Mutex::new(Allocation { bytes, peak_bytes: bytes, ..Allocation::default() });
         Self {
             disk: Arc::clone(disk),
             dir: dir.to_owned(),
@@ -149,19 +139,19 @@ impl Reserve {
         }
     }
 
-    /// For a store whose files have a limit: while the disk has plenty of space, a small store holds a quarter of the usual
-    /// reserve, and gives up a surplus sooner.
+    /// For a store whose files have a size limit. While the disk has plenty of space, a small store then
+    /// holds a quarter of the usual reserve, and gives up a surplus sooner.
     pub(crate) fn kept_small(self, is_kept_small: bool) -> Self {
         Self { is_kept_small, ..self }
     }
 
     /// Reads the size again, which another process may have changed.
     pub(crate) fn reload(&self) {
-        let found = Self::open(&self.disk, &self.dir, self.kind, self.segment_bytes, &self.segments);
-        std::mem::swap(&mut *self.allocation(), &mut *found.allocation());
+        let reopened = Self::open(&self.disk, &self.dir, self.kind, self.segment_bytes, &self.segments);
+        std::mem::swap(&mut *self.allocation(), &mut *reopened.allocation());
         self.is_whole.store(false, Ordering::Relaxed);
         self.set_refused_below(0);
-        self.reported_bytes.store(found.bytes(), Ordering::Relaxed);
+        self.reported_bytes.store(reopened.bytes(), Ordering::Relaxed);
     }
 
     /// The size of the reserve in bytes. This never waits for the disk.
@@ -187,8 +177,8 @@ impl Reserve {
         self.disk.free_bytes(&self.dir).ok().flatten()
     }
 
-    /// Measures the disk. Another process may be the writer, so this reads the length of the file. It takes no lock, and
-    /// so waits for no sync.
+    /// Measures the disk. Another process may be the writer, so this reads the length of the file. It takes
+    /// no lock, and so waits for no sync.
     pub(crate) fn disk_space(&self) -> DiskSpace {
         let usage = self.usage(length_of(&*self.disk, &self.path).unwrap_or(self.bytes()));
         let kept_bytes = usage.scarce_reserve_bytes();
@@ -197,7 +187,7 @@ impl Reserve {
         DiskSpace { free_bytes, kept_bytes, is_full: usage.available_bytes() < needed }
     }
 
-    /// How much ordinary work may use.
+    /// The budget for a new segment that does not use the reserve.
     pub(crate) fn ordinary(&self) -> SpaceBudget {
         let usage = self.usage(0);
         let mut segment_bytes = usage.new_segment_bytes();
@@ -208,7 +198,7 @@ impl Reserve {
         SpaceBudget { segment_bytes, reserved: false }
     }
 
-    /// How much an ordinary log segment may use. It must leave space for the catalog that lists it.
+    /// Like [`Self::ordinary`], but the segment also leaves space for the catalog that will list it.
     fn ordinary_beside_catalog(&self) -> SpaceBudget {
         let usage = self.usage(0);
         let ordinary = self.ordinary();
@@ -216,14 +206,15 @@ impl Reserve {
         SpaceBudget { segment_bytes: ordinary.segment_bytes.min(whole_pages(spare)), ..ordinary }
     }
 
-    /// Whether a new segment may get all its blocks at once. A store with short segments is meant to take little space.
+    /// Whether a new segment may get all its blocks at once. A store with short segments is meant to take
+    /// little space.
     pub(crate) fn affords_whole_segment(&self) -> bool {
         self.segment_bytes >= LONG_SEGMENT_BYTES
             && self.usage(0).has_space_for(2 * SEGMENTS_LEFT * self.segment_bytes)
     }
 
-    /// Whether the reserve is whole, and the disk has so much space beside `bytes` that its growth can wait for
-    /// [`Self::replenish`]. This takes no lock, and never syncs.
+    /// Whether the reserve is whole, and the disk has so much space beside `bytes` that its growth can wait
+    /// for [`Self::replenish`]. This takes no lock, and never syncs.
     pub(crate) fn has_plenty(&self, bytes: u64) -> bool {
         let segment_bytes = self.segment_bytes.max(LONG_SEGMENT_BYTES).max(bytes);
         self.is_whole.load(Ordering::Relaxed)
@@ -241,8 +232,8 @@ impl Reserve {
         bytes <= usage.new_segment_bytes() && usage.has_space_for(2 * bytes)
     }
 
-    /// The number of keys from which a range is deleted with one range tombstone. A tombstone for each key takes far
-    /// more space, so a nearly full disk lowers the `usual` number.
+    /// The number of keys from which a range is deleted with one range tombstone. A tombstone for each key
+    /// takes far more space, so a nearly full disk lowers the `usual` number.
     pub(crate) fn range_tombstone_keys(&self, usual: usize) -> usize {
         if self.is_nearly_full.load(Ordering::Relaxed) { usual.min(RANGE_TOMBSTONE_KEYS) } else { usual }
     }
@@ -253,7 +244,7 @@ impl Reserve {
         usage.available_bytes().saturating_sub(usage.kept_from_compaction())
     }
 
-    /// The usage with the present reserve. It may wait for the disk.
+    /// Updates the free bytes, and returns the usage with the present reserve. This may wait for the disk.
     fn measure(&self) -> Usage {
         self.update_free_bytes();
         let reserve_bytes = self.allocation().bytes;
@@ -264,6 +255,7 @@ impl Reserve {
         self.file_system.update_free_bytes(&*self.disk, &self.dir);
     }
 
+    /// The sizes of the store and the disk. `reserve_bytes` count as available, so 0 leaves the reserve out.
     fn usage(&self, reserve_bytes: u64) -> Usage {
         let free_bytes = self.free_bytes();
         let mut usage = Usage {
@@ -276,14 +268,7 @@ impl Reserve {
             ..Usage::default()
         };
         for segment in self.segments.held().all() {
-            usage.segments += 1;
-            usage.store_bytes += segment.end();
-            if segment.kind.has_frames() {
-                usage.longest_bytes = usage.longest_bytes.max(segment.disk_bytes());
-            }
-            if segment.kind == SegmentKind::Log {
-                usage.log_bytes += segment.disk_bytes();
-            }
+            usage.add_segment(segment);
         }
         usage
     }
@@ -293,13 +278,21 @@ impl Reserve {
     pub(crate) fn replenish(&self) {
         let allocation = &mut self.allocation();
         let (usage, is_short) = self.refill(allocation);
-        // The free bytes do not show a raised quota, so this tries whether the refused put would fit now.
+        let is_over_quota = allocation.over_quota_bytes > 0 && usage.available_bytes() < self.refused_below();
+        if is_over_quota && !is_short {
+            self.test_quota(allocation, &usage);
+        }
+    }
+
+    /// Tests whether a put that a quota has refused would fit now. The free bytes do not show a raised quota,
+    /// so this extends the reserve for a moment.
+    fn test_quota(&self, allocation: &mut Allocation, usage: &Usage) {
         let trial_bytes = align_up(allocation.over_quota_bytes, PAGE_BYTES).max(RELEASE_BYTES_MIN);
-        let is_in_doubt = allocation.over_quota_bytes > 0 && usage.available_bytes() < self.refused_below();
-        let has_space = usage.free_bytes.is_some_and(|free| free >= 2 * trial_bytes);
+        if usage.free_bytes.is_none_or(|free| free < 2 * trial_bytes) {
+            return;
+        }
         let length = allocation.bytes;
-        let should_try = is_in_doubt && has_space && !is_short;
-        if should_try && self.extend(length + trial_bytes, allocation).is_ok() {
+        if self.extend(length + trial_bytes, allocation).is_ok() {
             self.set_bytes(allocation, length + trial_bytes);
             if self.shrink_to(allocation, length).is_ok() {
                 self.set_refused_below(0);
@@ -324,8 +317,8 @@ impl Reserve {
         Err(self.refusal(kept_bytes))
     }
 
-    /// Refuses a new stream on a disk that is plainly full. Unlike [`Self::admit`] it takes no lock and never syncs,
-    /// because an asynchronous caller begins a stream on its own thread.
+    /// Refuses a new stream on a disk that is plainly full. Unlike [`Self::admit`] it takes no lock and never
+    /// syncs, because an asynchronous caller begins a stream on its own thread.
     pub(crate) fn check_space(&self) -> Result<(), Error> {
         let usage = self.usage(length_of(&*self.disk, &self.path).unwrap_or(0));
         if usage.has_space_for(0) { Ok(()) } else { Err(self.refusal(usage.scarce_reserve_bytes())) }
@@ -340,18 +333,18 @@ impl Reserve {
         self.no_space(&text)
     }
 
-    /// Whether the active segment may grow by `bytes` to `segment_bytes`. If not, [`Self::run`] decides about a new
-    /// segment.
+    /// Whether the active segment may grow by `bytes` to `segment_bytes`. If not, [`Self::run`] decides about
+    /// a new segment.
     pub(crate) fn may_grow(&self, purpose: WritePurpose, bytes: u64, segment_bytes: u64) -> bool {
         if purpose == WritePurpose::Ordinary {
             return self.admit(bytes, segment_bytes).is_ok();
         }
-        // Puts could fill the new blocks too.
+        // Later puts could fill the new blocks too, so even a delete must leave the whole reserve here.
         self.measure().has_space_for(bytes)
     }
 
-    /// Runs `work`, which writes `bytes` into a new segment, with as much of the reserve as its purpose allows.
-    /// Work that fails must leave nothing behind.
+    /// Runs `work`, which writes `bytes` into a new segment, with as much of the reserve as its purpose
+    /// allows. Work that fails must leave nothing behind.
     pub(crate) fn run<T>(
         &self,
         purpose: WritePurpose,
@@ -380,7 +373,7 @@ impl Reserve {
         self.run_leaving(0, |_, _| 0, work)
     }
 
-    /// Runs `work` that writes the output of a compaction. It may use the reserve down to what compaction must leave.
+    /// Runs `work` that writes the output of a compaction. It must leave [`Usage::kept_from_compaction`].
     pub(crate) fn run_compaction<T>(
         &self,
         work: impl FnMut(SpaceBudget) -> Result<T, WriteFailure>,
@@ -388,14 +381,16 @@ impl Reserve {
         self.run_leaving(0, |usage, _| usage.kept_from_compaction(), work)
     }
 
-    /// Runs `work`, and releases more and more of the reserve while the disk refuses it. `kept` computes the bytes that
-    /// must stay available, from the usage and the peak of the reserve.
+    /// Runs `work`, which writes `bytes` (0 if unknown), and releases more and more of the reserve while the
+    /// disk refuses it. `must_leave` computes the bytes that must stay available, from the usage and the
+    /// greatest length that the reserve has had.
     fn run_leaving<T>(
         &self,
         bytes: u64,
-        kept: fn(&Usage, u64) -> u64,
+        must_leave: fn(&Usage, u64) -> u64,
         mut work: impl FnMut(SpaceBudget) -> Result<T, WriteFailure>,
     ) -> Result<T, WriteFailure> {
+        // First try without the reserve.
         if self.measure().has_space_for(bytes) {
             let result = work(self.ordinary());
             if !is_refused_as_full(&result) {
@@ -405,7 +400,8 @@ impl Reserve {
         // Locked until the work is done, so that nobody takes the reserve back before it is used.
         let mut allocation = self.allocation();
         let usage = self.usage(allocation.bytes);
-        let kept_bytes = kept(&usage, allocation.peak_bytes);
+        let kept_bytes = must_leave(&usage, allocation.peak_bytes);
+        // Only a delete passes its `bytes`.
         if bytes > 0 && usage.available_bytes() < kept_bytes + bytes {
             let text = format!(
                 "the delete needs {} KiB for its keys, and {} KiB are left for deletes; prune and compact the \
@@ -416,13 +412,13 @@ impl Reserve {
             return Err(WriteFailure::Refused(self.no_space(&text)));
         }
         let budget = usage.reserved_segment(allocation.peak_bytes);
-        // The creation of a file needs these bytes free, and gives them back.
+        // The creation of a file needs `creation_bytes` only for a moment, so they may be released too.
         let kept_bytes = kept_bytes.saturating_sub(usage.creation_bytes);
         let mut release_bytes = RELEASE_BYTES_MIN.max(align_up(bytes, PAGE_BYTES));
         let result = loop {
-            let rest = allocation.bytes.saturating_sub(release_bytes).max(kept_bytes);
-            if rest < allocation.bytes
-                && let Err(e) = self.shrink_to(&mut allocation, rest)
+            let new_length = allocation.bytes.saturating_sub(release_bytes).max(kept_bytes);
+            if new_length < allocation.bytes
+                && let Err(e) = self.shrink_to(&mut allocation, new_length)
             {
                 break Err(WriteFailure::Refused(Error::io("release the reserve", &self.path, &e)));
             }
@@ -436,8 +432,8 @@ impl Reserve {
         result
     }
 
-    /// Runs a repeatable `write` to bytes that have their blocks. It still needs new ones if the file system copies
-    /// on write, or shares them with a snapshot or a reflink. Returns whether the reserve had to supply these.
+    /// Runs a repeatable `write` to allocated bytes. A file system that copies on write, or has a snapshot or
+    /// a reflink of them, still needs new blocks. Returns whether the reserve had to supply these.
     #[inline]
     pub(crate) fn overwrite(&self, mut write: impl FnMut() -> io::Result<()>) -> io::Result<bool> {
         match write() {
@@ -448,27 +444,28 @@ impl Reserve {
         }
     }
 
+    /// Repeats `write`, which the disk has refused, and releases more of the reserve before each attempt.
     #[cold]
     fn release_for(&self, write: &mut dyn FnMut() -> io::Result<()>, refusal: io::Error) -> io::Result<()> {
         let mut allocation = self.allocation();
         let mut release_bytes = RELEASE_BYTES_MIN;
         let mut written = Err(refusal);
         while allocation.bytes > 0 && written.as_ref().is_err_and(is_full) {
-            let rest = allocation.bytes.saturating_sub(release_bytes);
-            written = self.shrink_to(&mut allocation, rest).and_then(|()| write());
+            let new_length = allocation.bytes.saturating_sub(release_bytes);
+            written = self.shrink_to(&mut allocation, new_length).and_then(|()| write());
             release_bytes = release_bytes.saturating_mul(4);
         }
         self.refill(&mut allocation);
         written
     }
 
-    /// Releases some blocks for work outside the store that frees space. The next use of the reserve after the loan
-    /// takes them back.
+    /// Releases some blocks for work outside the store that frees space. The next use of the reserve after
+    /// the loan takes them back.
     pub(crate) fn lend(self: &Arc<Self>) -> Result<Loan, Error> {
         let mut allocation = self.allocation();
         if allocation.bytes > 0 {
-            let rest = allocation.bytes.saturating_sub(RELEASE_BYTES_MIN);
-            self.shrink_to(&mut allocation, rest)
+            let new_length = allocation.bytes.saturating_sub(RELEASE_BYTES_MIN);
+            self.shrink_to(&mut allocation, new_length)
                 .map_err(|e| Error::io("release the reserve", &self.path, &e))?;
         }
         allocation.loans += 1;
@@ -481,7 +478,8 @@ impl Reserve {
         Error::new(ErrorKind::DiskFull, text)
     }
 
-    /// Remembers a refused put for [`Self::disk_space`]. One that exceeds a segment says little about others.
+    /// Remembers a refused put for [`Self::disk_space`]. A put that is longer than a segment is not
+    /// remembered, because shorter ones may still fit.
     fn note_refusal(&self, bytes: u64) {
         let mut allocation = self.allocation();
         self.is_whole.store(false, Ordering::Relaxed);
@@ -494,6 +492,7 @@ impl Reserve {
             self.set_refused_below(needed);
             allocation.over_quota_bytes = 0;
         } else {
+            // The disk has refused the put although it reports enough space, so it must have a quota.
             self.set_refused_below(usage.available_bytes().saturating_add(bytes.max(PAGE_BYTES)));
             allocation.over_quota_bytes = bytes.max(PAGE_BYTES);
         }
@@ -503,10 +502,10 @@ impl Reserve {
         self.allocation.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Frees all blocks but `kept` bytes. The sync is needed because a journal may keep the blocks until
-    /// then.
+    /// Frees all blocks but `kept` bytes. Syncs the file, because a journal may keep the blocks until then.
     fn shrink_to(&self, allocation: &mut Allocation, kept: u64) -> io::Result<()> {
         self.is_whole.store(false, Ordering::Relaxed);
+        // Btrfs frees only whole extents. So the file may be cut below `kept`, and is then extended again.
         let length = self.file_system.extent_start(&*self.disk, &self.dir, names::RESERVE, kept);
         self.set_bytes(allocation, length);
         let file = self.disk.open(&self.path, Access::Write)?;
@@ -524,8 +523,8 @@ impl Reserve {
         Ok(())
     }
 
-    /// Gives the reserve its wanted size, or as much of it as possible. Returns the usage before, and whether the
-    /// disk is too full for the whole reserve.
+    /// Gives the reserve its wanted size, or as much of it as possible. Returns the usage before, and whether
+    /// the disk is too full for the whole reserve.
     fn refill(&self, allocation: &mut Allocation) -> (Usage, bool) {
         let (usage, is_short) = self.resize(allocation);
         let is_whole = !is_short && allocation.loans == 0 && self.refused_below() == 0;
@@ -533,39 +532,38 @@ impl Reserve {
         (usage, is_short)
     }
 
-    /// Does the work of [`Self::refill`].
+    /// Shrinks or grows the file for [`Self::refill`], and returns its result.
     fn resize(&self, allocation: &mut Allocation) -> (Usage, bool) {
         self.update_free_bytes();
         let usage = self.usage(allocation.bytes);
         self.is_nearly_full.store(!usage.has_space_for(usage.scarce_reserve_bytes()), Ordering::Relaxed);
-        let whole = usage.wanted_reserve_bytes();
+        let whole_bytes = usage.wanted_reserve_bytes();
         if allocation.loans > 0 {
-            return (usage, allocation.bytes < whole);
+            return (usage, allocation.bytes < whole_bytes);
         }
-        if allocation.is_allocated && allocation.bytes >= whole {
-            // A failure is retried later.
-            if usage.is_reserve_too_long() && self.shrink_to(allocation, whole).is_ok() {
-                allocation.peak_bytes = whole;
+        if allocation.is_allocated && allocation.bytes >= whole_bytes {
+            // If the shrinking fails, a later refill repeats it.
+            if usage.is_reserve_too_long() && self.shrink_to(allocation, whole_bytes).is_ok() {
+                allocation.peak_bytes = whole_bytes;
             }
             return (usage, false);
         }
-        // If puts are refused anyway, other programs keep half of the space that the reserve never had.
-        let available = whole_pages(usage.available_bytes());
-        let most = if available >= whole { whole } else { allocation.peak_bytes.max(half(available)) };
-        let mut wanted = whole.min(most).min(available).max(allocation.bytes);
-        let step = whole_pages(whole / 16).max(PAGE_BYTES);
-        while wanted > 0 && (wanted > allocation.bytes || !allocation.is_allocated) {
-            match self.extend(wanted, allocation) {
+        // Grow the file. While the disk refuses that, lower the target by steps, and at last by halves.
+        let mut target = usage.affordable_reserve_bytes(allocation.peak_bytes).max(allocation.bytes);
+        let step = whole_pages(whole_bytes / 16).max(PAGE_BYTES);
+        while target > 0 && (target > allocation.bytes || !allocation.is_allocated) {
+            match self.extend(target, allocation) {
                 Ok(()) => {
-                    self.set_bytes(allocation, wanted);
-                    allocation.peak_bytes = allocation.peak_bytes.max(wanted);
+                    self.set_bytes(allocation, target);
+                    allocation.peak_bytes = allocation.peak_bytes.max(target);
                     allocation.is_allocated = true;
                 }
-                Err(e) if is_full(&e) => wanted = if wanted > step { wanted - step } else { half(wanted) },
+                Err(e) if is_full(&e) => target = if target > step { target - step } else { half(target) },
+                // Any other error is no sign of a full disk. The next write will report a failing one.
                 Err(_) => return (usage, false),
             }
         }
-        (usage, !allocation.is_allocated || allocation.bytes < whole)
+        (usage, !allocation.is_allocated || allocation.bytes < whole_bytes)
     }
 
     /// Extends the file to `wanted` bytes. Leaves it unchanged if that fails.
@@ -578,11 +576,12 @@ impl Reserve {
             }
             opened => opened?,
         };
-        let longer = || {
-            file.allocate_whole(if allocation.is_allocated { allocation.bytes } else { 0 }, wanted)?;
+        let allocated_bytes = if allocation.is_allocated { allocation.bytes } else { 0 };
+        let allocate = || {
+            file.allocate_whole(allocated_bytes, wanted)?;
             if wanted > allocation.bytes { file.sync_whole() } else { Ok(()) }
         };
-        let extended = longer();
+        let extended = allocate();
         if extended.is_err() {
             file.set_length(allocation.bytes)?;
         }
