@@ -1,5 +1,19 @@
-//! Finds the end of the log in a segment whose end is not recorded, and distinguishes a torn write from
-//! corruption.
+//! Finds the end of the log in the *active* segment, the last one, whose end is not recorded. Distinguishes a
+//! torn write from corruption.
+//!
+//! Each frame header records a *durable watermark*: the last frame that was synced when this frame was
+//! written. So a later frame can prove that an earlier one was durable, and [`read_active`] takes three
+//! passes:
+//!
+//! 1. It collects the consecutive frames, the *candidates*.
+//! 2. It searches the rest of the file for further headers. After this, it knows the highest watermark.
+//! 3. It replays the candidates up to that watermark. It lists the valid ones above it as *undecided*,
+//!    because they may exist only in the page cache.
+//!
+//! ```text
+//! | durable frames | undecided frames | torn bytes | zeros |
+//!                  ^ durable_end      ^ end
+//! ```
 //!
 //! Invariant: a missing frame at or below the highest durable watermark is reported as corruption. Above that
 //! watermark, the log ends before the first incomplete frame.
@@ -7,7 +21,7 @@
 use std::sync::Arc;
 
 use super::policy::RecoveryPolicy;
-use super::{FrameHeader, FrameKind, LogState, Replay, advance, frames_of, replay_frame};
+use super::{FrameHeader, FrameKind, LogState, Replay, advance_state, frames_of, replay_frame};
 use super::{bad_body, bad_header, reconstructed_header};
 use crate::error::{Error, Result};
 use crate::format::bytes::trailing_zeros;
@@ -25,30 +39,43 @@ pub(crate) struct ActiveTail {
     pub(crate) segment: Arc<Segment>,
     /// The end of the last frame that was certainly durable.
     pub(crate) durable_end: u64,
+    /// The state of the log at `durable_end`.
     pub(crate) durable: LogState,
-    /// Valid frames after that, in order, which may not be durable.
+    /// The offsets and headers of the valid frames after `durable_end`, in order. They may not be durable.
     pub(crate) undecided: Vec<(u64, FrameHeader)>,
     /// The end of the last undecided frame, or `durable_end` if there is none.
     pub(crate) end: u64,
-    /// Bytes of unfinished writes after that.
+    /// Bytes of unfinished writes after `end`.
     pub(crate) torn_bytes: u64,
+}
+
+impl ActiveTail {
+    /// The number of the last undecided frame. Without one, the last frame of `state`, the log before this
+    /// tail.
+    pub(super) fn last_valid_frame(&self, state: &LogState) -> FrameNumber {
+        self.undecided.last().map_or(state.last_frame, |(_, header)| header.number)
+    }
 }
 
 /// How to read a segment without a recorded end.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ActiveScan<'a> {
-    /// Where to begin: after the header, or after the part that a checkpoint covers. `epoch` is the epoch of
-    /// the last covered frame.
+    /// Where to begin: after the segment's header, or after the frames that need no replay.
     pub(super) start: u64,
+    /// The epoch of the log at `start`, or 0 if it is unknown. Each open for writing begins a new epoch, so a
+    /// frame with a lower one is a stale leftover.
     pub(super) epoch: u32,
     /// The length of the file.
     pub(super) length: u64,
-    /// The last sequence in the catalog.
-    pub(super) recorded: Sequence,
-    /// Frames from this number on are void, because a later segment has them.
-    pub(super) before: FrameNumber,
+    /// The last sequence of the log, in case no frame shows it.
+    pub(super) fallback_sequence: Sequence,
+    /// Frames from this number on are void, because a later segment has them. Usually [`NO_VOID_FRAMES`].
+    pub(super) void_from: FrameNumber,
     pub(super) identity: &'a Identity,
 }
+
+/// The value of [`ActiveScan::void_from`] if no later segment replaces a frame.
+pub(super) const NO_VOID_FRAMES: FrameNumber = FrameNumber(u64::MAX);
 
 /// A frame that may belong to the log.
 struct Candidate {
@@ -60,7 +87,9 @@ struct Candidate {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Validity {
     Valid,
+    /// The keys are valid, but at least one value fails its checksum.
     BadPayloads,
+    /// Only the header is valid.
     BadBody,
 }
 
@@ -73,11 +102,11 @@ struct Candidates {
     bad_body_at_end: Option<FrameHeader>,
 }
 
-/// Collects all consecutive frames, even those with damaged values, and raises the durable watermark of `state` to
-/// the highest one in their headers.
+/// Collects all consecutive frames, even those with damaged values, and raises the durable watermark of
+/// `state` to the highest one in their headers.
 ///
-/// Under [`RecoveryPolicy::Skip`], the search continues after unreadable bytes. Frames there cannot be stale, because
-/// a segment with an unfinished write is never continued.
+/// Under [`RecoveryPolicy::Skip`], the search continues after unreadable bytes. Frames there cannot be stale,
+/// because a segment with an unfinished write is never continued.
 fn collect_candidates(
     segment: &Segment,
     frames: &mut FrameReader<MapSource<'_>>,
@@ -85,9 +114,9 @@ fn collect_candidates(
     state: &mut LogState,
     policy: &mut RecoveryPolicy,
 ) -> std::io::Result<Candidates> {
-    let mut found: Vec<Candidate> = Vec::new();
+    let mut candidates: Vec<Candidate> = Vec::new();
     let mut offset = scan.start;
-    let mut number = state.last_frame;
+    let mut last_frame = state.last_frame;
     let mut epoch = scan.epoch;
     let mut bad_body_at_end = None;
     loop {
@@ -100,50 +129,67 @@ fn collect_candidates(
                 break;
             }
             FrameStatus::NoFrame if planted(Bug::ZerosValid) && offset + frame::LENGTH <= scan.length => {
-                (header_from_zeros(number, state), Validity::Valid)
+                (header_from_zeros(last_frame, state), Validity::Valid)
             }
             FrameStatus::NoFrame if policy.skips() => {
-                // Try to reconstruct the header from the frames around it.
                 let Some(next) = frames.find_header(offset + UNIT)? else { break };
-                let (next_offset, next_header) = next;
-                let last_commit = found.iter().rev().find(|frame| frame.header.kind == FrameKind::Commit);
-                let sequence = last_commit.map_or(state.last_sequence, |commit| commit.header.sequence);
-                let status =
-                    frames.verify_without_header(offset, (number, sequence), &next, VerifyDepth::Payloads)?;
-                let (header, validity) = match status {
-                    FrameStatus::Valid(header) => (header, Validity::Valid),
-                    FrameStatus::BadPayloads(header, _) => (header, Validity::BadPayloads),
-                    FrameStatus::NoFrame | FrameStatus::BadBody(_) => {
-                        offset = next_offset;
-                        continue;
-                    }
-                };
-                // Above the durable watermark, this is a torn write.
-                if header.number > state.durable_watermark.max(next_header.durable_watermark) {
+                let (next_offset, _) = next;
+                let last_commit =
+                    candidates.iter().rev().find(|frame| frame.header.kind == FrameKind::Commit);
+                let last_sequence = last_commit.map_or(state.last_sequence, |commit| commit.header.sequence);
+                let before = LogState { last_frame, last_sequence, ..*state };
+                let Some((header, validity)) = reconstruct_durable_frame(frames, offset, &before, &next)?
+                else {
                     offset = next_offset;
                     continue;
-                }
+                };
                 policy.report_recovered(reconstructed_header(segment, offset, &header));
                 (header, validity)
             }
             FrameStatus::NoFrame => break,
         };
-        let stale = header.epoch < epoch && !planted(Bug::StaleFramesValid);
-        let follows = if policy.skips() { header.number > number } else { header.number == number.next() };
-        if !follows || stale || header.number >= scan.before {
+
+        let is_stale = header.epoch < epoch && !planted(Bug::StaleFramesValid);
+        // Frames may be missing if the policy skips damage.
+        let follows =
+            if policy.skips() { header.number > last_frame } else { header.number == last_frame.next() };
+        let is_void = header.number >= scan.void_from;
+        if !follows || is_stale || is_void {
             break;
         }
-        number = header.number;
+        last_frame = header.number;
         epoch = header.epoch;
         state.durable_watermark = state.durable_watermark.max(header.durable_watermark);
-        found.push(Candidate { offset, header, validity });
+        candidates.push(Candidate { offset, header, validity });
         offset += header.frame_length();
     }
-    Ok(Candidates { frames: found, end: offset, bad_body_at_end })
+    Ok(Candidates { frames: candidates, end: offset, bad_body_at_end })
 }
 
-/// Raises the durable watermark of `state` to the highest one in the valid headers from `start` on. Their frames do not
-/// belong to the log, but their watermarks are true. Returns the end of the last such frame, or `start` if there is none.
+/// Reconstructs the damaged header at `offset` from the log `before` it, and from the offset and header of
+/// the `next` valid frame. Returns `None` if that fails, or if the frame is not known to have been durable.
+fn reconstruct_durable_frame(
+    frames: &mut FrameReader<MapSource<'_>>,
+    offset: u64,
+    before: &LogState,
+    next: &(u64, FrameHeader),
+) -> std::io::Result<Option<(FrameHeader, Validity)>> {
+    let previous = (before.last_frame, before.last_sequence);
+    let (header, validity) =
+        match frames.verify_without_header(offset, previous, next, VerifyDepth::Payloads)? {
+            FrameStatus::Valid(header) => (header, Validity::Valid),
+            FrameStatus::BadPayloads(header, _) => (header, Validity::BadPayloads),
+            FrameStatus::NoFrame | FrameStatus::BadBody(_) => return Ok(None),
+        };
+    // Above the durable watermark, a damaged header is a torn write.
+    let (_, next_header) = next;
+    let was_durable = header.number <= before.durable_watermark.max(next_header.durable_watermark);
+    Ok(was_durable.then_some((header, validity)))
+}
+
+/// Raises the durable watermark of `state` to the highest one in the valid headers from `start` on. Their
+/// frames do not belong to the log, but their watermarks are true. Returns the end of the last such frame, or
+/// `start` if there is none.
 fn read_watermarks_from(
     frames: &mut FrameReader<MapSource<'_>>,
     start: u64,
@@ -161,10 +207,8 @@ fn read_watermarks_from(
     Ok(last_end)
 }
 
-/// Reads the active segment and decides where the log ends.
-///
-/// Two passes find the highest durable watermark. A third pass replays the frames up to that watermark, and lists the
-/// valid frames above it as undecided.
+/// Reads the active segment and decides where the log ends. Replays the durable frames, and adds only these
+/// to `state`.
 pub(super) fn read_active(
     segment: Arc<Segment>,
     scan: &ActiveScan<'_>,
@@ -174,69 +218,98 @@ pub(super) fn read_active(
 ) -> Result<ActiveTail> {
     let io = |e| Error::io("read", &segment.path, &e);
     let map = segment.map()?;
-    let length = scan.length;
-    let mut frames = frames_of(&segment, &map, length, scan.identity);
+    let mut frames = frames_of(&segment, &map, scan.length, scan.identity);
     let candidates = collect_candidates(&segment, &mut frames, scan, state, policy).map_err(io)?;
-    let last_seen = read_watermarks_from(&mut frames, candidates.end, state).map_err(io)?;
+    let claimed_end = read_watermarks_from(&mut frames, candidates.end, state).map_err(io)?;
 
-    let mut durable_end = scan.start;
-    let mut durable = *state;
-    let mut undecided: Vec<(u64, FrameHeader)> = Vec::new();
-    let mut end = durable_end;
-    for Candidate { offset, header, validity } in candidates.frames {
-        // Only [`RecoveryPolicy::Skip`] can find a hole here. Frames up to the durable watermark were
-        // acknowledged, so their loss is a finding. A hole above the durable watermark is the end of the log.
-        let hole_end = FrameNumber(header.number.0 - 1).min(state.durable_watermark);
-        if undecided.is_empty() && state.last_frame < hole_end {
-            policy.report(bad_header(&segment, end, state, hole_end))?;
-            state.last_frame = hole_end;
+    let mut tail = ActiveTail {
+        segment: Arc::clone(&segment),
+        durable_end: scan.start,
+        durable: *state,
+        undecided: Vec::new(),
+        end: scan.start,
+        torn_bytes: 0,
+    };
+    replay_candidates(candidates.frames, &mut frames, &mut tail, scan.identity, state, policy, replay)?;
+
+    if state.last_sequence == Sequence(0) {
+        // The log has no durable commit, for example because everything was compacted. The first undecided
+        // commit then shows the sequence, if there is one.
+        let first_commit = tail.undecided.iter().find(|(_, header)| header.kind == FrameKind::Commit);
+        state.last_sequence =
+            first_commit.map_or(scan.fallback_sequence, |(_, header)| Sequence(header.sequence.0 - 1));
+        tail.durable.last_sequence = state.last_sequence;
+    }
+
+    // A log that ends below the durable watermark has lost acknowledged frames.
+    let last_valid_frame = tail.last_valid_frame(state);
+    if last_valid_frame < state.durable_watermark && !planted(Bug::TrimOnAnyError) {
+        let durable_watermark = state.durable_watermark;
+        let finding = match candidates.bad_body_at_end {
+            Some(header) if header.number == last_valid_frame.next() => {
+                let fault = frames.body_fault(tail.end, &header).map_err(io)?;
+                bad_body(&segment, tail.end, &header, fault)
+            }
+            _ => bad_header(&segment, tail.end, state, durable_watermark),
+        };
+        policy.report(finding)?;
+        state.last_frame = durable_watermark;
+        tail.durable.last_frame = durable_watermark;
+    }
+    if planted(Bug::RefuseOnAnyGap) && claimed_end > tail.end {
+        policy.report(bad_header(&segment, tail.end, state, state.last_frame))?;
+    }
+
+    tail.durable.durable_watermark = state.durable_watermark;
+    tail.torn_bytes = torn_bytes(&mut frames, tail.end, claimed_end.min(scan.length)).map_err(io)?;
+    Ok(tail)
+}
+
+/// The third pass: replays the candidates up to the durable watermark of `state`, and lists the valid ones
+/// after them as undecided. Extends `tail` over both.
+fn replay_candidates(
+    candidates: Vec<Candidate>,
+    frames: &mut FrameReader<MapSource<'_>>,
+    tail: &mut ActiveTail,
+    identity: &Identity,
+    state: &mut LogState,
+    policy: &mut RecoveryPolicy,
+    replay: &mut dyn Replay,
+) -> Result<()> {
+    let segment = Arc::clone(&tail.segment);
+    let io = |e| Error::io("read", &segment.path, &e);
+    for Candidate { offset, header, validity } in candidates {
+        // Frames can be missing before this one only under `RecoveryPolicy::Skip`. Those up to the durable
+        // watermark were acknowledged, so their loss is a finding. A hole above the watermark ends the log
+        // below.
+        let last_lost = FrameNumber(header.number.0 - 1).min(state.durable_watermark);
+        if tail.undecided.is_empty() && state.last_frame < last_lost {
+            policy.report(bad_header(&segment, tail.end, state, last_lost))?;
+            state.last_frame = last_lost;
         }
+
+        let frame_end = offset + header.frame_length();
         if header.number <= state.durable_watermark {
+            // A durable frame with damaged values is replayed. Only the reads of those values fail.
             if validity == Validity::BadBody {
                 let fault = frames.body_fault(offset, &header).map_err(io)?;
                 policy.report(bad_body(&segment, offset, &header, fault))?;
                 state.last_frame = header.number;
-            } else if advance(&segment, offset, &header, scan.identity, state, policy)? {
-                replay_frame(&segment, &mut frames, offset, &header, state, replay)?;
+            } else if advance_state(&segment, offset, &header, identity, state, policy)? {
+                replay_frame(&segment, frames, offset, &header, state, replay)?;
             }
-            durable_end = offset + header.frame_length();
-            durable = *state;
+            tail.durable_end = frame_end;
+            tail.durable = *state;
         } else {
-            let last = undecided.last().map_or(state.last_frame, |(_, header)| header.number);
-            if validity != Validity::Valid || header.number != last.next() {
+            // Above the watermark, any damage is a torn write, and the log ends before it.
+            if validity != Validity::Valid || header.number != tail.last_valid_frame(state).next() {
                 break;
             }
-            undecided.push((offset, header));
+            tail.undecided.push((offset, header));
         }
-        end = offset + header.frame_length();
+        tail.end = frame_end;
     }
-    if state.last_sequence.0 == 0 {
-        // The log has no durable commit, for example because everything was compacted. The next commit, or
-        // else the catalog, has the sequence.
-        let first = undecided.iter().find(|(_, header)| header.kind == FrameKind::Commit);
-        state.last_sequence = first.map_or(scan.recorded, |(_, header)| Sequence(header.sequence.0 - 1));
-        durable.last_sequence = state.last_sequence;
-    }
-    let accepted = undecided.last().map_or(state.last_frame, |(_, header)| header.number);
-    if accepted < state.durable_watermark && !planted(Bug::TrimOnAnyError) {
-        let durable_watermark = state.durable_watermark;
-        let finding = match candidates.bad_body_at_end {
-            Some(header) if header.number == accepted.next() => {
-                let fault = frames.body_fault(end, &header).map_err(io)?;
-                bad_body(&segment, end, &header, fault)
-            }
-            _ => bad_header(&segment, end, state, durable_watermark),
-        };
-        policy.report(finding)?;
-        state.last_frame = durable_watermark;
-        durable.last_frame = durable_watermark;
-    }
-    if planted(Bug::RefuseOnAnyGap) && last_seen > end {
-        policy.report(bad_header(&segment, end, state, state.last_frame))?;
-    }
-    durable.durable_watermark = state.durable_watermark;
-    let torn_bytes = torn_bytes(&mut frames, end, last_seen.min(length)).map_err(io)?;
-    Ok(ActiveTail { segment, durable_end, durable, undecided, end, torn_bytes })
+    Ok(())
 }
 
 /// Planted bug: the empty commit that a reader sees if it accepts zeros as a valid header.
@@ -254,20 +327,21 @@ fn header_from_zeros(last: FrameNumber, state: &LogState) -> FrameHeader {
     }
 }
 
-/// How many bytes were written after `end`: up to the last non-zero byte, or up to the end that a frame
-/// claims.
-fn torn_bytes(frames: &mut FrameReader<MapSource<'_>>, end: u64, claimed: u64) -> std::io::Result<u64> {
-    let mut last = claimed.max(end);
-    let mut at = frames.end;
-    while at > last {
-        let start = at.saturating_sub(CHUNK_BYTES).max(last);
-        let window = frames.source.slice(start, at - start)?;
+/// How many bytes were written after `end`: up to the last non-zero byte, and at least up to `claimed_end`,
+/// where the last valid header says that its frame ends.
+fn torn_bytes(frames: &mut FrameReader<MapSource<'_>>, end: u64, claimed_end: u64) -> std::io::Result<u64> {
+    let least_end = claimed_end.max(end);
+    // Search backwards from the end of the file.
+    let mut window_end = frames.end;
+    while window_end > least_end {
+        let window_start = window_end.saturating_sub(CHUNK_BYTES).max(least_end);
+        let window = frames.source.slice(window_start, window_end - window_start)?;
         let zeros = trailing_zeros(window);
         if zeros < window.len() {
-            last = at - zeros as u64;
-            break;
+            let written_end = window_end - zeros as u64;
+            return Ok(written_end - end);
         }
-        at = start;
+        window_end = window_start;
     }
-    Ok(last - end)
+    Ok(least_end - end)
 }

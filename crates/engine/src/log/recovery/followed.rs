@@ -1,4 +1,16 @@
-//! Reads a log that another process writes, and recovers a log that other processes read.
+//! The parts of recovery for a store that several processes have open. A reader without the lock *follows*
+//! the log: the writer *publishes* the number of its last visible frame, and the reader replays up to that
+//! frame.
+//!
+//! | who | needs |
+//! | --- | --- |
+//! | a reader that opens | [`Observed`], [`load_catalog`], [`read_published`] |
+//! | a reader that catches up | [`open_new_segment`], [`replay_next`] |
+//! | a reader that takes over as the writer | [`find_last_frame`], [`durable_prefix`] |
+//! | a writer that recovers the log | [`settle_in_place`], [`write_again`] |
+//!
+//! The *undecided* frames are the valid frames at the end of the log that may not be durable. The indexes of
+//! readers refer to them, so a recovering writer makes them durable in their place.
 //!
 //! Invariants: a reader touches no byte after the published frame. While a store has readers, no valid frame
 //! moves or changes.
@@ -7,11 +19,11 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::active::{ActiveScan, read_active};
+use super::active::{ActiveScan, NO_VOID_FRAMES, read_active};
 use super::policy::RecoveryPolicy;
 use super::{
-    ActiveTail, LogState, Recovered, Replay, advance, bad_body, bad_header, frames_of, open_segment,
-    replay_frame, replay_undecided,
+    ActiveTail, Files, LogState, Recovered, Replay, advance_state, bad_body, bad_header, frames_of,
+    open_segment, replay_frame, replay_undecided,
 };
 use crate::env::{Access, Disk};
 use crate::error::{Error, Result};
@@ -30,7 +42,7 @@ use crate::planted::{Bug, planted};
 /// The state of a store that a reader without the lock has observed.
 #[derive(Clone, Debug)]
 pub(crate) struct Observed {
-    /// All segments of this catalog are pinned.
+    /// The reader has pinned all segments of this catalog, so no writer removes their files.
     pub(crate) catalog: Catalog,
     /// The last visible frame, which lies in these segments. `None` if no writer was running.
     pub(crate) frame: Option<FrameNumber>,
@@ -38,7 +50,8 @@ pub(crate) struct Observed {
     pub(crate) map_bytes: u64,
 }
 
-/// Opens a log segment or a linked one that has entered the catalog.
+/// Opens a log segment or a linked segment that has entered the catalog since the reader's open. If the file
+/// may grow, its map has at least `map_bytes`.
 pub(crate) fn open_new_segment(
     disk: &Arc<dyn Disk>,
     dir: &Path,
@@ -46,7 +59,9 @@ pub(crate) fn open_new_segment(
     record: &SegmentRecord,
     map_bytes: u64,
 ) -> Result<Arc<Segment>> {
-    let opened = open_segment(disk, dir, identity, record, None, map_bytes, &mut RecoveryPolicy::Refuse)?;
+    let files = Files { disk, dir, identity, map_bytes };
+    let coverage = None;
+    let opened = open_segment(&files, record, coverage, &mut RecoveryPolicy::Refuse)?;
     let (segment, _) = opened.expect("this policy skips nothing");
     Ok(segment)
 }
@@ -63,21 +78,25 @@ pub(crate) fn replay_next(
     let mut frames = frames_of(segment, &map, end.min(map.length()), identity);
     let io = |e| Error::io("read", &segment.path, &e);
     let policy = &mut RecoveryPolicy::Refuse;
-    let fault = match frames.verify(offset, VerifyDepth::Keys).map_err(io)? {
+    // The writer has published this frame, so any damage is corruption. Values are verified when they are
+    // read.
+    let finding = match frames.verify(offset, VerifyDepth::Keys).map_err(io)? {
         FrameStatus::Valid(header) | FrameStatus::BadPayloads(header, _) => {
-            advance(segment, offset, &header, identity, state, policy)?;
+            advance_state(segment, offset, &header, identity, state, policy)?;
             replay_frame(segment, &mut frames, offset, &header, state, replay)?;
             return Ok(header);
         }
         FrameStatus::BadBody(header) => {
-            bad_body(segment, offset, &header, frames.body_fault(offset, &header).map_err(io)?)
+            let fault = frames.body_fault(offset, &header).map_err(io)?;
+            bad_body(segment, offset, &header, fault)
         }
         FrameStatus::NoFrame => bad_header(segment, offset, state, state.last_frame.next()),
     };
-    Err(policy.report(fault).expect_err("this policy skips nothing"))
+    Err(policy.report(finding).expect_err("this policy skips nothing"))
 }
 
-/// Replays the active segment up to the frame `last`.
+/// Replays the active segment of a running writer up to the frame `last`, which that writer has published.
+/// The result has no undecided frames, because this reader has nothing to decide.
 pub(super) fn read_published(
     segment: Arc<Segment>,
     scan: &ActiveScan<'_>,
@@ -87,7 +106,8 @@ pub(super) fn read_published(
 ) -> Result<ActiveTail> {
     let mut end = scan.start;
     while state.last_frame < last {
-        end += replay_next(&segment, (end, scan.length), scan.identity, state, replay)?.frame_length();
+        let header = replay_next(&segment, (end, scan.length), scan.identity, state, replay)?;
+        end += header.frame_length();
     }
     Ok(ActiveTail { segment, durable_end: end, durable: *state, undecided: Vec::new(), end, torn_bytes: 0 })
 }
@@ -101,8 +121,8 @@ impl Replay for Ignore {
     fn entry(&mut self, _: &Arc<Segment>, _: &EntryHead<'_>, _: &Layout) {}
 }
 
-/// The last valid frame of an active segment whose writer has ended. `state` is that of the log at `start`, and
-/// `length` that of the file.
+/// The last valid frame of an active segment whose writer has ended. Replays nothing. The search begins at
+/// the offset `start`, where the log has `state`. The file has `length` bytes.
 pub(crate) fn find_last_frame(
     segment: &Arc<Segment>,
     (start, length): (u64, u64),
@@ -113,28 +133,32 @@ pub(crate) fn find_last_frame(
         start,
         epoch: 0,
         length,
-        recorded: state.last_sequence,
-        before: FrameNumber(u64::MAX),
+        fallback_sequence: state.last_sequence,
+        void_from: NO_VOID_FRAMES,
         identity,
     };
     let tail = read_active(Arc::clone(segment), &scan, &mut state, &mut RecoveryPolicy::Refuse, &mut Ignore)?;
-    Ok(tail.undecided.last().map_or(state.last_frame, |(_, header)| header.number))
+    Ok(tail.last_valid_frame(&state))
 }
 
-/// An offset in a replayed segment before which all frames are durable.
+/// An offset in a replayed segment before which all frames are durable. It may be lower than necessary,
+/// because only the frame starts that the segment remembers are tested.
 pub(crate) fn durable_prefix(segment: &Segment, identity: &Identity, state: &LogState) -> Result<u64> {
     let map = segment.map()?;
     let mut frames = frames_of(segment, &map, segment.end(), identity);
-    let mut starts = segment.frame_starts().all().into_iter().rev().map(|start| u64::from(start) * UNIT);
-    let is_durable = |start: &u64| match frames.header(*start) {
-        Ok(Some((header, _))) => header.number <= state.durable_watermark,
-        Ok(None) | Err(_) => false,
-    };
-    Ok(starts.find(is_durable).unwrap_or(segment_header::LENGTH))
+    for start_in_units in segment.frame_starts().all().into_iter().rev() {
+        let start = u64::from(start_in_units) * UNIT;
+        if let Ok(Some((header, _))) = frames.header(start)
+            && header.number <= state.durable_watermark
+        {
+            return Ok(start);
+        }
+    }
+    Ok(segment_header::LENGTH)
 }
 
-/// Makes `bytes` of a segment durable. A sync alone would skip pages whose writeback has failed, so the same bytes are
-/// written again first.
+/// Makes `bytes` of a segment durable. A sync alone would skip pages whose writeback has failed, so the same
+/// bytes are written again first.
 pub(super) fn write_again(context: &LogContext, segment: &Segment, bytes: Range<u64>) -> Result<()> {
     const PIECE_BYTES: usize = 1 << 20;
     let map = segment.map()?;
@@ -142,7 +166,7 @@ pub(super) fn write_again(context: &LogContext, segment: &Segment, bytes: Range<
         let file = context.environment.disk.open(&segment.path, Access::Write)?;
         for at in bytes.clone().step_by(PIECE_BYTES) {
             let piece = map.slice(at, (bytes.end - at).min(PIECE_BYTES as u64));
-            // The source of a write must not be its target.
+            // The map shows the very pages that the write changes, so the write needs a copy as its source.
             let copy = piece.ok_or(std::io::ErrorKind::UnexpectedEof)?.to_vec();
             context.reserve.overwrite(|| file.write_all_at(&copy, at))?;
         }
@@ -151,15 +175,17 @@ pub(super) fn write_again(context: &LogContext, segment: &Segment, bytes: Range<
     write().map_err(|e| Error::io("write to", &segment.path, &e))
 }
 
-/// Makes the undecided frames durable in their place, and replays them.
+/// Makes the undecided frames durable in their place, and replays them. Afterwards `recovered` has no
+/// undecided frames.
 pub(super) fn settle_in_place(
     context: &LogContext,
     recovered: &mut Recovered,
     replay: &mut dyn Replay,
 ) -> Result<()> {
-    let Some(tail) = recovered.active.as_mut().filter(|tail| tail.durable_end < tail.end) else {
+    let Some(tail) = &mut recovered.active else { return Ok(()) };
+    if tail.durable_end >= tail.end {
         return Ok(());
-    };
+    }
     write_again(context, &tail.segment, tail.durable_end..tail.end)?;
     let state = &mut recovered.state;
     replay_undecided(tail, &context.identity, state, &mut RecoveryPolicy::Refuse, replay)?;
@@ -167,6 +193,8 @@ pub(super) fn settle_in_place(
     tail.durable_end = tail.end;
     tail.durable = *state;
     tail.undecided = Vec::new();
+    // A log that had frames to settle does not count as cleanly closed, so the writer will begin a new
+    // segment.
     recovered.catalog.closed = false;
     Ok(())
 }

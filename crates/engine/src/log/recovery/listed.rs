@@ -1,20 +1,29 @@
-//! Opens the segments that the catalog lists, and replays them: first the compacted segments, then the log in order.
+//! The main step of recovery: opens the segments that the catalog lists, and replays them.
 //!
-//! Invariant: the frames that a checkpoint covers are not read. The checkpoint has the state of the log after them.
+//! [`ListedReader::read`] takes the segments by kind:
+//!
+//! 1. Stream and linked segments hold only values, so they are opened and not replayed.
+//! 2. Compacted segments are replayed, unless a checkpoint covers them.
+//! 3. Log segments are replayed in order, from the end of the checkpoint on. The catalog records the end of
+//!    the *sealed* ones. The end of the last, *active* one must be found in its file, unless a running writer
+//!    has published it.
+//!
+//! Invariant: the frames that a checkpoint covers are not read. The checkpoint has the state of the log after
+//! them.
 
 use std::sync::{Arc, Weak};
 
-use super::active::{ActiveScan, ActiveTail, read_active};
+use super::active::{ActiveScan, ActiveTail, NO_VOID_FRAMES, read_active};
 use super::followed::read_published;
 use super::policy::RecoveryPolicy;
-use super::{Files, LogState, Replay, at_start_of, hole_before, missing_frames};
-use super::{open_segment, replay_sealed, stream_is_missing};
+use super::{Files, LogState, Replay, missing_frames, report_hole_before, state_before};
+use super::{open_segment, replay_sealed, report_if_stream_is_missing};
 use crate::error::Result;
 use crate::format::catalog::{Catalog, SegmentRecord};
 use crate::format::segment_header::{self, SegmentKind};
 use crate::log::checkpoint::coverage::Coverage;
 use crate::log::segment::Segment;
-use crate::numbers::FrameNumber;
+use crate::numbers::{FrameNumber, Sequence};
 
 /// One pass over the segments of a catalog.
 pub(super) struct ListedReader<'a> {
@@ -24,7 +33,8 @@ pub(super) struct ListedReader<'a> {
     pub(super) covered: Option<&'a Coverage>,
     /// The last frame that a running writer has published; `None` if no writer runs.
     pub(super) published_frame: Option<FrameNumber>,
-    /// The highest durable watermark so far, from any source.
+    /// The last frame that is known to have been durable, from any source: the catalog, a checkpoint, an
+    /// unlisted segment, or a sealed segment.
     pub(super) highest_watermark: FrameNumber,
     pub(super) policy: &'a mut RecoveryPolicy,
     pub(super) replay: &'a mut dyn Replay,
@@ -57,7 +67,7 @@ impl ListedReader<'_> {
             self.end_without_active_segment(&mut listed.state)?;
         }
         // After a compaction, the newest sequence and time may be in no log frame, but the catalog has them.
-        if listed.state.last_sequence.0 == 0 {
+        if listed.state.last_sequence == Sequence(0) {
             listed.state.last_sequence = catalog.last_sequence;
         }
         Ok(listed)
@@ -69,18 +79,23 @@ impl ListedReader<'_> {
         record: &SegmentRecord,
         covered: Option<&Coverage>,
     ) -> Result<Option<(Arc<Segment>, u64)>> {
-        let Files { disk, dir, identity, map_bytes } = *self.files;
-        open_segment(disk, dir, identity, record, covered, map_bytes, self.policy)
+        open_segment(self.files, record, covered, self.policy)
     }
 
     /// Adds the stream and linked segments. They only hold values, so there is nothing to replay.
     fn add_value_segments(&mut self, segments: &mut Vec<Arc<Segment>>) -> Result<()> {
         let Files { disk, dir, .. } = *self.files;
         for record in self.catalog.of_kind(SegmentKind::Stream) {
-            if self.policy.skips() && stream_is_missing(disk, dir, record, self.policy)? {
-                continue;
+            // A normal open does not look at the file, because a stream is mapped only when it is read.
+            if self.policy.skips() {
+                let is_missing = report_if_stream_is_missing(disk, dir, record, self.policy)?;
+                if is_missing {
+                    continue;
+                }
             }
-            segments.push(Arc::new(Segment::stream(dir, record, Arc::clone(disk), Weak::new())));
+            // A lease protects a stream for a commit that is still under way, and there is none.
+            let no_lease = Weak::new();
+            segments.push(Arc::new(Segment::stream(dir, record, Arc::clone(disk), no_lease)));
         }
         for record in self.catalog.of_kind(SegmentKind::Linked) {
             if let Some((segment, _)) = self.open(record, None)? {
@@ -92,9 +107,10 @@ impl ListedReader<'_> {
 
     fn read_compacted(&mut self, record: &SegmentRecord, listed: &mut ListedSegments) -> Result<()> {
         let Some((segment, _)) = self.open(record, self.covered)? else { return Ok(()) };
+        // A checkpoint is used only if it covers all compacted segments.
         if self.covered.is_none() {
             // A compacted segment numbers its frames independently of the log.
-            let mut own_state = at_start_of(record);
+            let mut own_state = state_before(record);
             let start = segment_header::LENGTH;
             replay_sealed(
                 &segment,
@@ -122,11 +138,13 @@ impl ListedReader<'_> {
             }
             return Ok(());
         };
-        if state.last_frame.0 != 0 && record.first_frame != state.last_frame.next() {
-            hole_before(&segment, record.first_frame, state, self.policy)?;
+        // Compaction removes the beginning of the log, so the first segment may begin with any frame.
+        let is_first_segment = state.last_frame == FrameNumber(0);
+        if !is_first_segment && record.first_frame != state.last_frame.next() {
+            report_hole_before(&segment, record.first_frame, state, self.policy)?;
         }
 
-        // Skip the frames that the checkpoint covers.
+        // Skip the frames that the checkpoint covers: the whole segment, its beginning, or none.
         let mut start = segment_header::LENGTH;
         let mut epoch = 0;
         match (self.covered, record.sealed) {
@@ -140,7 +158,7 @@ impl ListedReader<'_> {
                 start = covered.end_offset();
                 epoch = covered.epoch;
             }
-            _ => state.last_frame = at_start_of(record).last_frame,
+            _ => state.last_frame = state_before(record).last_frame,
         }
 
         let identity = self.files.identity;
@@ -150,8 +168,14 @@ impl ListedReader<'_> {
             segments.push(segment);
         } else {
             state.durable_watermark = self.highest_watermark;
-            let recorded = self.catalog.last_sequence;
-            let scan = ActiveScan { start, epoch, length, recorded, before: FrameNumber(u64::MAX), identity };
+            let scan = ActiveScan {
+                start,
+                epoch,
+                length,
+                fallback_sequence: self.catalog.last_sequence,
+                void_from: NO_VOID_FRAMES,
+                identity,
+            };
             let tail = match self.published_frame {
                 Some(last) => read_published(segment, &scan, last, state, self.replay)?,
                 None => read_active(segment, &scan, state, self.policy, self.replay)?,
@@ -168,12 +192,8 @@ impl ListedReader<'_> {
         state.last_sequence = state.last_sequence.max(self.catalog.last_sequence);
         state.durable_watermark = self.highest_watermark;
         if state.last_frame < state.durable_watermark {
-            self.policy.report(missing_frames(
-                self.files.dir,
-                0,
-                state.last_frame,
-                state.durable_watermark,
-            ))?;
+            let finding = missing_frames(self.files.dir, 0, state.last_frame, state.durable_watermark);
+            self.policy.report(finding)?;
         }
         Ok(())
     }

@@ -1,10 +1,15 @@
-//! The recovery policy for unreadable acknowledged bytes: refuse the store, or skip and report them.
+//! The recovery policy: what happens when bytes that were acknowledged as durable cannot be read.
 //!
-//! A damaged store can be read with `Options::open_damaged`. The same recovery code then reports and skips
-//! bad frames, missing segments and a lost copy of the catalog. After a gap it accepts only frames below the
-//! durable watermark, and the frames that directly follow them. If both catalogs are lost, it finds the
-//! segments by their headers. The handle is read-only, has no batch log, and reports whether values may be
-//! older than the acknowledged ones.
+//! Recovery describes each piece of damage, a *finding*, as a [`Skipped`], and passes it to
+//! [`RecoveryPolicy::report`]. A normal open refuses the store at the first finding. `Options::open_damaged`
+//! runs the same code, but collects the findings and goes on:
+//!
+//! - It skips bad frames and missing segments.
+//! - After a gap, it accepts only the frames that are known to have been synced, and their direct successors.
+//! - If both catalogs are lost, it finds the segments by their headers.
+//!
+//! The handle of such an open is read-only and retains no commits for watches. It reports whether values may
+//! be older than the acknowledged ones.
 //!
 //! Invariant: nothing is skipped silently. Under [`RecoveryPolicy::Refuse`] the first finding is an error;
 //! under [`RecoveryPolicy::Skip`] every finding is in the list of the store's handle.
@@ -57,7 +62,7 @@ impl Skipped {
 pub(crate) enum RecoveryPolicy {
     /// The open fails, because otherwise nobody would notice the missing data.
     Refuse,
-    /// They are skipped and added to this list.
+    /// Recovery skips the bytes, and adds a finding to this list.
     Skip(Vec<Skipped>),
 }
 
@@ -78,7 +83,8 @@ impl RecoveryPolicy {
         }
     }
 
-    /// Reports damage that another copy replaces. It is an item in the list and never an error.
+    /// Reports damage that loses nothing, because another copy replaces the damaged part. It is never an
+    /// error: [`Self::Refuse`] ignores it, and [`Self::Skip`] adds it to the list.
     pub(crate) fn report_recovered(&mut self, skipped: Skipped) {
         if let Self::Skip(list) = self {
             list.push(Skipped { made_up_for: true, ..skipped });

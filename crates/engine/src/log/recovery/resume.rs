@@ -1,13 +1,23 @@
-//! Makes a recovered log writable. These are the only steps of an open that change the disk.
+//! Makes a recovered log writable, for an open for writing. These are the only steps of recovery that change
+//! the disk.
 //!
-//! The order (`docs/format.md` §8):
+//! Recovery has read the log, and may have left two things that are not surely durable. The *undecided*
+//! frames are the valid frames after the last known sync. The *unlisted* segments continue the log, but the
+//! catalog on disk lacks them. Reading either proves nothing, because it may exist only in the page cache.
+//!
+//! [`resume`] keeps this order (`docs/format.md` §8):
+//!
 //! 1. Sync the unlisted segments.
-//! 2. Record them and the new epoch in both catalogs.
-//! 3. Write the undecided frames again, in their place or into a new segment, and sync them.
-//! 4. Write a catalog that seals the old segment and lists the new one.
+//! 2. Record them and a new *epoch* in both catalogs. Each frame carries its epoch, which distinguishes new
+//!    frames from stale ones.
+//! 3. Write the undecided frames again, and sync them. A store does that in their place. A record log copies
+//!    them into a new segment, and so may a store on a full disk.
+//! 4. Write a catalog that seals the old segment and lists a new one. After a clean close, the writer
+//!    continues in the old segment instead.
 //! 5. Only then remove files. On a full disk, the files that no durable catalog lists are removed earlier.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -34,34 +44,39 @@ use crate::log::reserve::SpaceBudget;
 use crate::log::segment::Segment;
 use crate::log::writer::WriteFailure;
 use crate::log::writer::{LogContext, LogWriter, PAGE_BYTES, activate, new_log_segment};
-use crate::numbers::{FrameNumber, LogOffset, SegmentId};
+use crate::numbers::{FrameNumber, LogOffset, SegmentId, Sequence};
 use crate::planted::{Bug, NewerBug, planted};
 use crate::value::Value;
 
-/// How long an open waits for readers that scan the end of the log.
+/// An open pauses at most this long and this often for the readers that scan the end of the log.
 const SCAN_PAUSE: Duration = Duration::from_millis(1);
 const SCAN_PAUSES_MAX: u32 = 50;
 
-/// The other processes that may use the active segment. Each variant adds a duty.
+/// The readers in other processes that may use the active segment. The variants are ordered: each restricts
+/// the writer more than the one before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Readers {
-    /// The lock excludes them.
+    /// The lock of this log excludes readers.
     Excluded,
-    /// Values outlive the close of their reader, so every valid frame must stay in its file.
+    /// No reader is open. But the mapped values of a closed reader may still be in use, so every valid frame
+    /// must stay in its file.
     Closed,
-    /// Their indexes refer to the undecided frames, so these must keep their addresses.
+    /// A reader follows the log. Its indexes refer to the undecided frames, so these must keep their
+    /// addresses.
     Following,
-    /// They read the bytes after the last frame too.
+    /// A reader also reads the bytes after the last frame, so the file must not be truncated or appended to.
     Scanning,
 }
 
 impl Readers {
-    /// Raises the writer's flag first. So a reader that this call misses waits for the recovery.
-    fn of(context: &LogContext, was_closed: bool) -> Result<Self> {
+    /// Tests the flags of the readers. It first raises the writer's own flags, so a reader that this call
+    /// misses waits for the recovery. `was_closed` says that the last writer closed the log cleanly.
+    fn detect(context: &LogContext, was_closed: bool) -> Result<Self> {
         let Some(publisher) = context.catalog.publisher.get() else { return Ok(Self::Excluded) };
         publisher.flags.raise(Flag::Changing)?;
         publisher.flags.raise(Flag::Recovering)?;
-        // A scan usually ends within a moment, and the open then needs no new segment.
+        // A cleanly closed segment can be continued unless a reader scans it. A scan usually ends within a
+        // moment, so a short wait saves a new segment.
         let mut pauses = 0;
         while was_closed && pauses < SCAN_PAUSES_MAX && publisher.flags.is_raised(Flag::Scanning)? {
             context.environment.clock.sleep(SCAN_PAUSE);
@@ -83,50 +98,66 @@ pub(crate) fn resume(
     mut recovered: Recovered,
     replay: &mut dyn Replay,
 ) -> Result<LogWriter> {
-    let readers = Readers::of(&context, recovered.catalog.closed)?;
-    let epoch = recovered.catalog.epoch.checked_add(1).ok_or_else(|| {
-        let text = format!(
-            "{} was opened for writing 2^32 times, the limit of its format; `pentad repair` copies it into a new store",
-            context.dir.display()
-        );
-        Error::new(ErrorKind::LimitExceeded, text)
-    })?;
-    let epoch = if planted(Bug::ReusedEpoch) { recovered.catalog.epoch.max(1) } else { epoch };
+    let readers = Readers::detect(&context, recovered.catalog.closed)?;
+    let epoch = next_epoch(&context, &recovered.catalog)?;
     init_next_segment_id(&context)?;
-    // The catalog in memory lists these segments, and the next step writes it.
-    let may_trim = readers < Readers::Scanning;
+
+    // Steps 1 and 2. The catalog in memory already lists the unlisted segments, and `record_epoch` writes
+    // that catalog. So they must be durable first.
+    let is_scanned = readers == Readers::Scanning;
+    let may_trim = !is_scanned;
     super::unlisted::settle(&context, &recovered.unsynced, recovered.active.as_ref(), may_trim)?;
     record_epoch(&context, epoch)?;
     if context.reserve.disk_space().is_full {
-        // The output of an interrupted compaction has the blocks of the reserve, and the next steps need them.
+        // The output of an interrupted compaction has the blocks of the reserve, and the next steps need
+        // them.
         remove_orphans(&context)?;
     }
 
-    // A backup may have the undecided frames of a store, and can go on only if they keep their place.
+    // Step 3. A backup may have the undecided frames of a store, and can go on only if they keep their place.
     if context.identity.log_kind() == LogKind::Commits {
+        let may_move_frames = readers < Readers::Following;
         match settle_in_place(&context, &mut recovered, replay) {
-            // A copy-on-write file system needs blocks for that. The reserve may have only enough for a new segment.
-            Err(error) if error.kind() == ErrorKind::DiskFull && readers < Readers::Following => {}
+            // On a copy-on-write file system the overwrite needs blocks, and the disk reserve may have only
+            // enough for a new segment. The frames then stay undecided, and `replace_segment` moves them.
+            Err(error) if error.kind() == ErrorKind::DiskFull && may_move_frames => {}
             settled => settled?,
         }
     }
-    let closed = recovered.catalog.closed && readers < Readers::Scanning;
+
+    // Step 4.
+    let may_continue = recovered.catalog.closed && !is_scanned;
     let state = recovered.state;
     let writer = match recovered.active {
-        Some(tail) if closed && tail.undecided.is_empty() && tail.torn_bytes == 0 => {
+        Some(tail) if may_continue && tail.undecided.is_empty() && tail.torn_bytes == 0 => {
             let active = continue_segment(&context, tail)?;
             new_writer(context, active, epoch, state)
         }
         Some(tail) => replace_segment(context, &tail, epoch, readers, replay)?,
         None => {
+            // The log has no active segment, as in a new store.
             let base = log_end(&context);
-            let (new, budget) = new_segment(&context, base, state.last_frame.next(), 0)?;
+            let content_bytes = 0;
+            let (new, budget) = new_segment(&context, base, state.last_frame.next(), content_bytes)?;
             add_to_catalog(context, new, budget, state, epoch, None)?
         }
     };
+
+    // Step 5.
     remove_orphans(&writer.context)?;
     writer.context.reserve.replenish();
     Ok(writer)
+}
+
+fn next_epoch(context: &LogContext, catalog: &Catalog) -> Result<u32> {
+    let Some(epoch) = catalog.epoch.checked_add(1) else {
+        let text = format!(
+            "{} was opened for writing 2^32 times, the limit of its format; `pentad repair` copies it into a new store",
+            context.dir.display()
+        );
+        return Err(Error::new(ErrorKind::LimitExceeded, text));
+    };
+    Ok(if planted(Bug::ReusedEpoch) { catalog.epoch.max(1) } else { epoch })
 }
 
 fn new_writer(context: LogContext, active: ActiveSegment, epoch: u32, state: LogState) -> LogWriter {
@@ -153,7 +184,8 @@ fn record_epoch(context: &LogContext, epoch: u32) -> Result<()> {
     let record = || context.reserve.run_with_reserve(|_| context.catalog.update(new_epoch));
     match record() {
         Err(WriteFailure::Refused(error)) if error.kind() == ErrorKind::DiskFull => {
-            // The leftovers of a compaction can have the last blocks. They may go once the catalog is durable.
+            // The leftovers of a compaction can have the last blocks. They may be removed only once the
+            // catalog that omits them is durable, so the directory is synced first.
             uninterrupted(|| context.environment.disk.sync_dir(&context.dir))
                 .map_err(|e| Error::io("sync the directory", &context.dir, &e))?;
             remove_orphans(context)?;
@@ -163,12 +195,15 @@ fn record_epoch(context: &LogContext, epoch: u32) -> Result<()> {
     }
 }
 
-/// Sets the next segment id above the ids of all files in the directory, listed or not.
+/// Sets the next segment id above the ids of all segment files in the directory, listed or not. Checkpoints
+/// take their ids from the same counter, so they count too.
 fn init_next_segment_id(context: &LogContext) -> Result<()> {
     let mut next = context.catalog.current().next_segment.0;
     let checkpoints = checkpoint::reader::list(&*context.environment.disk, &context.dir)?;
     let checkpoints = checkpoints.into_iter().map(|(id, _)| (id.0, names::checkpoint(id)));
     for (id, name) in segment_files(context)?.into_iter().chain(checkpoints) {
+        // The upper half of all numbers is kept free, so that the counter cannot run out while the store is
+        // open.
         if id >= NUMBERS_END / 2 {
             let path = context.dir.join(name);
             let text = format!("{} has a number that no store reaches; move it away", path.display());
@@ -180,21 +215,27 @@ fn init_next_segment_id(context: &LogContext) -> Result<()> {
     Ok(())
 }
 
+/// The id and the name of each segment file in the directory.
 fn segment_files(context: &LogContext) -> Result<Vec<(u64, String)>> {
-    let listed =
+    let file_names =
         context.environment.disk.list(&context.dir).map_err(|e| Error::io("list", &context.dir, &e))?;
-    Ok(listed
-        .into_iter()
-        .filter_map(|name| name.into_string().ok())
-        .filter_map(|name| names::parse_segment(&name).map(|(id, _)| (id.0, name)))
-        .collect())
+    let mut files = Vec::new();
+    for name in file_names {
+        if let Ok(name) = name.into_string()
+            && let Some((id, _)) = names::parse_segment(&name)
+        {
+            files.push((id.0, name));
+        }
+    }
+    Ok(files)
 }
 
 /// The log offset after all log segments.
 fn log_end(context: &LogContext) -> LogOffset {
     let catalog = context.catalog.current();
-    let ends =
-        catalog.of_kind(SegmentKind::Log).map(|s| s.base.0 + s.sealed.map_or(0, |sealed| sealed.length));
+    let ends = catalog
+        .of_kind(SegmentKind::Log)
+        .map(|record| record.base.0 + record.sealed.map_or(0, |sealed| sealed.length));
     LogOffset(ends.max().unwrap_or(0))
 }
 
@@ -204,19 +245,23 @@ fn continue_segment(context: &LogContext, tail: ActiveTail) -> Result<ActiveSegm
     let path = &segment.path;
     let disk = &context.environment.disk;
     let file = disk.open(path, Access::Write).map_err(|e| Error::io("open", path, &e))?;
-    // The file grows at the first commit, so that a full disk does not prevent the open.
-    let longest = align_up(tail.end.max(context.reserve.ordinary().segment_bytes), PAGE_BYTES);
-    let map = file.map_for_appends(longest, &**disk, &context.dir).map_err(|e| Error::io("map", path, &e))?;
+    // Only the map gets the full length now. The file grows at the first commit, so that a full disk does not
+    // prevent the open.
+    let wanted_length = align_up(tail.end.max(context.reserve.ordinary().segment_bytes), PAGE_BYTES);
+    let map =
+        file.map_for_appends(wanted_length, &**disk, &context.dir).map_err(|e| Error::io("map", path, &e))?;
     let longest = map.length();
     let segment = Arc::new(segment.remapped(map));
     context.segments.change([Arc::clone(&segment)], &[]);
-    let mut active = ActiveSegment::new(segment, file, tail.end, longest, tail.end);
+    let capacity = tail.end;
+    let mut active = ActiveSegment::new(segment, file, capacity, longest, tail.end);
+    // A segment also counts as full if the streams to which it refers are as long as a segment.
     active.is_full = context.streams_fill(&active.segment);
     Ok(active)
 }
 
-/// Seals a segment that was not closed cleanly at its last durable frame, and writes the following frames
-/// into a new one.
+/// Seals the old active segment after its last durable frame, and continues in a new segment. Any frames that
+/// are still undecided move into the new segment.
 fn replace_segment(
     context: LogContext,
     tail: &ActiveTail,
@@ -225,12 +270,13 @@ fn replace_segment(
     replay: &mut dyn Replay,
 ) -> Result<LogWriter> {
     let old = &tail.segment;
-    let undecided = tail.end - tail.durable_end;
     let base = LogOffset(old.base.0 + tail.durable_end);
     // Padding depends on the position, so each frame and entry may need one more alignment.
-    let count: u64 = tail.undecided.iter().map(|(_, header)| 1 + u64::from(header.entries)).sum();
-    let bytes = undecided + count * context.identity.alignment.bytes();
-    let (new, budget) = new_segment(&context, base, tail.durable.last_frame.next(), bytes)?;
+    let frames_and_entries: u64 =
+        tail.undecided.iter().map(|(_, header)| 1 + u64::from(header.entries)).sum();
+    let undecided_bytes = tail.end - tail.durable_end;
+    let content_bytes = undecided_bytes + frames_and_entries * context.identity.alignment.bytes();
+    let (new, budget) = new_segment(&context, base, tail.durable.last_frame.next(), content_bytes)?;
 
     let mut state = tail.durable;
     let end = rewrite(&context, tail, &new, epoch, &mut state)?;
@@ -240,24 +286,43 @@ fn replace_segment(
     let mut writer = add_to_catalog(context, new, budget, state, epoch, Some(tail))?;
     writer.active.tail = end;
     replay_rewritten(&writer, replay)?;
-    // A store may have values in frames that were synced after the last recorded durable watermark.
-    let identity = &writer.context.identity;
-    let may_be_linked = identity.log_kind() == LogKind::Records && identity.features.has_linked_segments();
-    if readers < Readers::Scanning
-        && tail.durable_end > segment_header::LENGTH
-        && (!may_be_linked || planted(NewerBug::LinkedSegmentCut))
-    {
-        let truncate = || {
-            let file = writer.context.environment.disk.open(&old.path, Access::Write)?;
-            file.trim(if readers == Readers::Excluded { tail.durable_end } else { tail.end })?;
-            if planted(Bug::NoSyncAfterRecovery) { Ok(()) } else { file.sync_whole() }
-        };
-        truncate().map_err(|e| Error::io("truncate", &old.path, &e))?;
-    }
+    trim_old_segment(&writer.context, tail, readers)?;
     Ok(writer)
 }
 
-/// Writes the undecided frames into `new` and syncs them. Returns their end.
+/// Frees the end of the segment that [`replace_segment`] has sealed, unless somebody may still read those
+/// bytes.
+fn trim_old_segment(context: &LogContext, tail: &ActiveTail, readers: Readers) -> Result<()> {
+    // A segment without a durable frame has left the catalog, and will be removed as a whole.
+    if readers == Readers::Scanning || !has_durable_frames(tail) {
+        return Ok(());
+    }
+    // A store may have linked this segment of a record log. It may then have values in frames that were
+    // synced after the last recorded durable watermark.
+    let identity = &context.identity;
+    let may_be_linked = identity.log_kind() == LogKind::Records && identity.features.has_linked_segments();
+    if may_be_linked && !planted(NewerBug::LinkedSegmentCut) {
+        return Ok(());
+    }
+    // Other processes may still map the old copies of the undecided frames.
+    let length = if readers == Readers::Excluded { tail.durable_end } else { tail.end };
+    let path = &tail.segment.path;
+    let truncate = || {
+        let file = context.environment.disk.open(path, Access::Write)?;
+        file.trim(length)?;
+        if planted(Bug::NoSyncAfterRecovery) { Ok(()) } else { file.sync_whole() }
+    };
+    truncate().map_err(|e| Error::io("truncate", path, &e))
+}
+
+fn has_durable_frames(tail: &ActiveTail) -> bool {
+    tail.durable_end > segment_header::LENGTH
+}
+
+/// Writes the undecided frames into `new`, syncs them, and adds them to `state`. Returns their end in `new`.
+///
+/// The frames keep their numbers, sequences and times. They must be encoded anew, because their checksums
+/// depend on the segment, the offset and the epoch.
 fn rewrite(
     context: &LogContext,
     tail: &ActiveTail,
@@ -269,21 +334,24 @@ fn rewrite(
     let alignment = context.identity.alignment.bytes();
     let map = tail.segment.map()?;
     let mut frames = FrameReader::up_to(&tail.segment, &map, alignment, tail.end);
-    let read = |e| Error::io("read", &tail.segment.path, &e);
-    let mut entries = Vec::with_capacity(tail.undecided.len());
+    let read_error = |e| Error::io("read", &tail.segment.path, &e);
+
+    // The frame writer borrows the entries until its write, so all of them are collected first.
+    let mut entries_by_frame = Vec::with_capacity(tail.undecided.len());
     for (offset, header) in &tail.undecided {
         let mut owned_entries = Vec::new();
         if header.kind.has_entries() {
-            let mut owned = |head: &EntryHead<'_>, layout: &Layout| {
+            let mut collect = |head: &EntryHead<'_>, layout: &Layout| {
                 owned_entries.push(owned_entry_of(head, layout, &map))
             };
-            frames.entries(*offset, header, &mut owned).map_err(read)?;
+            frames.entries(*offset, header, &mut collect).map_err(read_error)?;
         }
-        entries.push(owned_entries);
+        entries_by_frame.push(owned_entries);
     }
+
     let mut writer = FrameWriter::new(new.record.nonce, alignment, segment_header::LENGTH);
-    for ((offset, header), owned_entries) in tail.undecided.iter().zip(&entries) {
-        let again = FrameHeader {
+    for ((offset, header), owned_entries) in tail.undecided.iter().zip(&entries_by_frame) {
+        let new_header = FrameHeader {
             epoch,
             durable_watermark: tail.durable.durable_watermark,
             body_length: 0,
@@ -291,21 +359,22 @@ fn rewrite(
         };
         match header.kind {
             kind if kind.has_number() => {
-                let number = frames.number(*offset).map_err(read)?;
+                let number = frames.number(*offset).map_err(read_error)?;
                 if kind == FrameKind::RetentionWatermark {
-                    state.retention_watermark.0 = state.retention_watermark.0.max(number);
+                    state.retention_watermark = state.retention_watermark.max(Sequence(number));
                 }
-                writer.plain_frame(again, &number.to_le_bytes());
+                writer.plain_frame(new_header, &number.to_le_bytes());
             }
             kind if kind.has_entries() => {
-                writer.frame(again, owned_entries.iter().map(OwnedEntry::entry), |_| {});
+                writer.frame(new_header, owned_entries.iter().map(OwnedEntry::entry), |_| {});
             }
-            _ => writer.plain_frame(again, &[]),
+            _ => writer.plain_frame(new_header, &[]),
         }
         state.last_frame = header.number;
         state.last_sequence = state.last_sequence.max(header.sequence);
         state.time = state.time.max(header.time);
     }
+
     writer.write_to(&*new.file).map_err(|e| Error::io("write to", &path, &e))?;
     if !tail.undecided.is_empty() && !planted(Bug::NoSyncAfterRecovery) {
         new.file.sync_whole().map_err(|e| Error::io("sync", &path, &e))?;
@@ -328,7 +397,8 @@ pub(crate) fn owned_entry_of(head: &EntryHead<'_>, layout: &Layout, map: &StoreM
     OwnedEntry { subject, value, deadline: head.deadline, moved: head.moved, revision: head.revision }
 }
 
-/// Creates the next segment, from the reserve if necessary.
+/// Creates the next log segment, with space for `bytes` after its header. Uses the disk reserve if necessary,
+/// and returns the budget that says so.
 fn new_segment(
     context: &LogContext,
     base: LogOffset,
@@ -336,12 +406,14 @@ fn new_segment(
     bytes: u64,
 ) -> Result<(NewSegment, SpaceBudget)> {
     let create = |budget: SpaceBudget| {
-        Ok((new_log_segment(context, base, first_frame, budget.lengths(bytes))?, budget))
+        let new = new_log_segment(context, base, first_frame, budget.lengths(bytes))?;
+        Ok((new, budget))
     };
     context.reserve.run_with_reserve(create).map_err(WriteFailure::into_error)
 }
 
-/// Adds the new segment to the catalog, and seals or drops the previous active one.
+/// Records `state` and the new segment in both catalogs, and returns the writer for that segment. `tail` is
+/// the end of the previous active segment, if there is one.
 fn add_to_catalog(
     context: LogContext,
     new: NewSegment,
@@ -352,46 +424,53 @@ fn add_to_catalog(
 ) -> Result<LogWriter> {
     let record = new.record.clone();
     let path = context.dir.join(names::segment(record.id, record.kind));
-    let last_durable = tail.map_or(FrameNumber(0), |tail| tail.durable.last_frame);
     let change = |catalog: &mut Catalog| {
         if let Some(tail) = tail {
-            if tail.durable_end > segment_header::LENGTH {
-                if let Some(old) = catalog.record_mut(tail.segment.id) {
-                    old.sealed = Some(Sealed {
-                        length: tail.durable_end,
-                        last_frame: last_durable,
-                        last_sequence: tail.durable.last_sequence,
-                    });
-                }
-            } else {
-                catalog.segments.retain(|segment| segment.id != tail.segment.id);
-            }
+            seal_or_drop(catalog, tail);
         }
         catalog.last_frame = state.last_frame;
         catalog.last_sequence = state.last_sequence;
         catalog.time = state.time;
         catalog.durable_watermark = state.durable_watermark;
         catalog.retention_watermark = catalog.retention_watermark.max(state.retention_watermark);
-        if catalog.history.0 == 0 {
+        // If no program has recorded where historical reads begin, only the newest versions are sure to
+        // exist.
+        if catalog.history == Sequence(0) {
             catalog.history = state.last_sequence.next();
         }
         catalog.add(record.clone());
     };
-    let listed = context.reserve.run_with_reserve(|_| context.catalog.update(change));
-    if let Err(failure) = listed {
-        // After a partial failure, one copy of the catalog may list the file, so it must stay.
+    let updated = context.reserve.run_with_reserve(|_| context.catalog.update(change));
+    if let Err(failure) = updated {
+        // A refusal has changed no catalog. After any other failure, one copy may list the file, so the file
+        // must stay.
         if matches!(failure, WriteFailure::Refused(_)) {
             discard(&context.environment.disk, &path);
         }
         return Err(failure.into_error());
     }
     if let Some(tail) = tail
-        && tail.durable_end == segment_header::LENGTH
+        && !has_durable_frames(tail)
     {
+        // The catalog has dropped the old segment, so it leaves the segment table too.
         context.segments.change([], &[tail.segment.id]);
     }
     let active = activate(&context, new, budget);
     Ok(new_writer(context, active, epoch, state))
+}
+
+/// Seals the old active segment after its last durable frame. Drops it from the catalog if it has no such
+/// frame.
+fn seal_or_drop(catalog: &mut Catalog, tail: &ActiveTail) {
+    if !has_durable_frames(tail) {
+        catalog.segments.retain(|record| record.id != tail.segment.id);
+    } else if let Some(record) = catalog.record_mut(tail.segment.id) {
+        record.sealed = Some(Sealed {
+            length: tail.durable_end,
+            last_frame: tail.durable.last_frame,
+            last_sequence: tail.durable.last_sequence,
+        });
+    }
 }
 
 /// Reads the rewritten frames back, which verifies them, and passes them to `replay`.
@@ -427,23 +506,26 @@ fn replay_rewritten(writer: &LogWriter, replay: &mut dyn Replay) -> Result<()> {
 /// Removes temporary files and segment files that the catalog does not list.
 fn remove_orphans(context: &LogContext) -> Result<()> {
     let disk = &context.environment.disk;
-    let known: BTreeSet<u64> =
+    let listed_ids: BTreeSet<u64> =
         context.catalog.current().segments.iter().map(|segment| segment.id.0).collect();
-    let orphans = segment_files(context)?
-        .into_iter()
-        .filter(|(id, _)| !known.contains(id))
-        .filter(|(id, name)| !context.catalog.keeps(SegmentId(*id), &context.dir.join(name)))
-        .map(|(_, name)| name);
-    let temporary = names::CATALOGS_NEW
-        .iter()
-        .chain([&names::IDENTITY_NEW, &names::CREATING, &names::CHECKPOINT_NEW, &names::SEGMENT_NEW])
-        .map(|&name| name.to_owned());
-    for name in orphans.chain(temporary) {
-        let path = context.dir.join(name);
-        match disk.remove_file(&path) {
-            Err(e) if e.kind() != std::io::ErrorKind::NotFound => return Err(Error::io("remove", &path, &e)),
-            _ => {}
+    let remove = |path: &Path| match disk.remove_file(path) {
+        Err(e) if e.kind() != std::io::ErrorKind::NotFound => Err(Error::io("remove", path, &e)),
+        _ => Ok(()),
+    };
+    for (id, name) in segment_files(context)? {
+        if listed_ids.contains(&id) {
+            continue;
         }
+        let path = context.dir.join(name);
+        // If a reader in another process has pinned the file, `keeps` schedules its removal for later.
+        let is_pinned = context.catalog.keeps(SegmentId(id), &path);
+        if !is_pinned {
+            remove(&path)?;
+        }
+    }
+    let other_temporaries = [names::IDENTITY_NEW, names::CREATING, names::CHECKPOINT_NEW, names::SEGMENT_NEW];
+    for name in names::CATALOGS_NEW.into_iter().chain(other_temporaries) {
+        remove(&context.dir.join(name))?;
     }
     Ok(())
 }

@@ -1,7 +1,17 @@
-//! Continues a recovery in the [unlisted segments](crate::log::sealing::unlisted) of a writer that has crashed.
+//! Continues a recovery in the [unlisted segments](crate::log::sealing::unlisted) of a writer that has
+//! crashed.
 //!
-//! Invariant: an unlisted segment belongs to the log only if its predecessor is whole up to the exact offset and frame
-//! at which the segment begins. So the log is always a prefix of the commits.
+//! When a segment is full, the writer goes on in a new one at once, and the catalog lists that one only
+//! later. So after a crash, the log may continue beyond the catalog's active segment. There are two steps:
+//!
+//! 1. [`follow`] reads the unlisted segments in order. For each, it seals the predecessor in the catalog in
+//!    memory, and reads the segment as the new active one.
+//! 2. In an open for writing, [`settle`] makes these segments durable before that catalog is written.
+//!
+//! The *undecided* frames of a segment are its valid frames after the last known sync.
+//!
+//! Invariant: an unlisted segment belongs to the log only if its predecessor is whole up to the exact offset
+//! and frame at which the segment begins. So the log is always a prefix of the commits.
 
 use std::io;
 use std::ops::Range;
@@ -9,7 +19,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::Files;
-use super::active::{ActiveScan, read_active};
+use super::active::{ActiveScan, NO_VOID_FRAMES, read_active};
 use super::followed::write_again;
 use super::policy::{RecoveryPolicy, Skipped};
 use super::{ActiveTail, Recovered, Replay, open_segment, replay_undecided};
@@ -22,19 +32,21 @@ use crate::format::{CHUNK_BYTES, CHUNK_SIZE, names};
 use crate::log::sealing::unlisted::Unlisted;
 use crate::log::segment::Segment;
 use crate::log::writer::LogContext;
-use crate::numbers::{FrameNumber, Sequence};
+use crate::numbers::Sequence;
 use crate::planted::{NewerBug, planted};
 
 /// A segment that recovery has sealed in memory only.
 #[derive(Debug)]
 pub(crate) struct Unsynced {
     segment: Arc<Segment>,
-    /// The frames that may exist only in the page cache.
+    /// The offsets of its undecided frames, which may exist only in the page cache. They reach to its sealed
+    /// end.
     undecided: Range<u64>,
 }
 
-/// Adds the segments that continue the active one to `recovered`, whose catalog then seals their predecessors. The
-/// others count as a part of the torn tail.
+/// Adds the unlisted segments that continue the log to `recovered`, whose catalog then seals their
+/// predecessors. An unlisted segment that does not continue the log counts as a part of the torn write at its
+/// end.
 pub(super) fn follow(
     files: &Files<'_>,
     unlisted: &[Unlisted],
@@ -42,20 +54,20 @@ pub(super) fn follow(
     policy: &mut RecoveryPolicy,
     replay: &mut dyn Replay,
 ) -> Result<()> {
-    let Files { disk, dir, identity, map_bytes } = *files;
+    let Files { disk, dir, identity, .. } = *files;
     let path_of = |record: &SegmentRecord| dir.join(names::segment(record.id, record.kind));
-    let written =
+    let records_with_frames =
         unlisted.iter().filter(|segment| segment.first_frame.is_some()).map(|segment| &segment.record);
     let Recovered { catalog, segments, active: Some(tail), state, unsynced } = recovered else {
         let what = "continues a segment that cannot be read, so its commits are left out";
-        for record in written {
+        for record in records_with_frames {
             policy.report(Skipped::at(path_of(record), 0, what))?;
         }
         return Ok(());
     };
     let mut dropped_bytes = 0;
-    for record in written {
-        let last_frame = tail.undecided.last().map_or(state.last_frame, |(_, header)| header.number);
+    for record in records_with_frames {
+        let last_frame = tail.last_valid_frame(state);
         let continues =
             record.base == tail.segment.log_offset(tail.end) && record.first_frame == last_frame.next();
         if !continues || planted(NewerBug::UnlistedSegmentIgnored) {
@@ -63,10 +75,10 @@ pub(super) fn follow(
             dropped_bytes += written_bytes(&**disk, &path).map_err(|e| Error::io("read", &path, &e))?;
             continue;
         }
-        let Some((segment, length)) = open_segment(disk, dir, identity, record, None, map_bytes, policy)?
-        else {
-            continue;
-        };
+        // No checkpoint covers an unlisted segment.
+        let Some((segment, length)) = open_segment(files, record, None, policy)? else { continue };
+
+        // Seal the predecessor, including its undecided frames.
         replay_undecided(tail, identity, state, policy, replay)?;
         let last_sequence = Sequence(tail.segment.last_sequence());
         catalog.seal_log(Sealed { length: tail.end, last_frame, last_sequence }, record.clone());
@@ -74,12 +86,13 @@ pub(super) fn follow(
         catalog.last_sequence = state.last_sequence;
         unsynced.push(Unsynced { segment: Arc::clone(&tail.segment), undecided: tail.durable_end..tail.end });
 
+        // Read the segment as the new active one.
         let scan = ActiveScan {
             start: segment_header::LENGTH,
             epoch: state.epoch,
             length,
-            recorded: state.last_sequence,
-            before: FrameNumber(u64::MAX),
+            fallback_sequence: state.last_sequence,
+            void_from: NO_VOID_FRAMES,
             identity,
         };
         segments.push(Arc::clone(&segment));
@@ -97,6 +110,7 @@ fn written_bytes(disk: &dyn Disk, path: &Path) -> io::Result<u64> {
         opened => opened?,
     };
     let mut buffer = vec![0; CHUNK_SIZE];
+    // Search backwards from the end of the file.
     let mut end = file.length()?;
     while end > segment_header::LENGTH {
         let start = end.saturating_sub(CHUNK_BYTES).max(segment_header::LENGTH);
@@ -111,10 +125,14 @@ fn written_bytes(disk: &dyn Disk, path: &Path) -> io::Result<u64> {
     Ok(0)
 }
 
-/// Completes the records that a reader beside a writer has sealed from the headers of their successors.
+/// Fills in the last sequence of the sealed log segments that lack it, after their replay.
+///
+/// A reader beside a running writer seals a segment in its own copy of the catalog, from the header of the
+/// unlisted successor. That header does not give the sequence.
 pub(super) fn add_last_sequences(recovered: &mut Recovered) {
     for log in recovered.segments.iter().filter(|segment| segment.kind == SegmentKind::Log) {
-        if let Some(sealed) = recovered.catalog.record_mut(log.id).and_then(|record| record.sealed.as_mut())
+        let Some(record) = recovered.catalog.record_mut(log.id) else { continue };
+        if let Some(sealed) = &mut record.sealed
             && sealed.last_sequence == Sequence(0)
         {
             sealed.last_sequence = Sequence(log.last_sequence());
@@ -122,8 +140,9 @@ pub(super) fn add_last_sequences(recovered: &mut Recovered) {
     }
 }
 
-/// Makes the segments of [`follow`] durable, so that the next catalog may seal and list them. With `may_trim`, also frees
-/// the unwritten ends of the sealed ones.
+/// Makes the segments that [`follow`] has sealed durable, and also the header and the name of the new
+/// `active` segment. The next catalog may then list them. With `may_trim`, also frees the unwritten ends of
+/// the sealed segments.
 pub(super) fn settle(
     context: &LogContext,
     unsynced: &[Unsynced],
@@ -141,7 +160,7 @@ pub(super) fn settle(
             let trim = || disk.open(&segment.path, Access::Write)?.trim(undecided.end);
             trim().map_err(|e| Error::io("truncate", &segment.path, &e))?;
         }
-        // Only the first segment was listed, so the headers of the others are undecided too.
+        // Only the first segment was listed, so the others may not be durable from their first byte on.
         let start = if position == 0 { undecided.start } else { header.start };
         write_again(context, segment, start..undecided.end)?;
     }

@@ -1,4 +1,12 @@
-//! Recovers a store that has lost both catalogs. It finds the segments by their names and headers.
+//! Recovers a store that has lost both catalogs, for an open that skips damage. It builds a catalog in
+//! memory:
+//!
+//! 1. It finds the segments by their file names and headers.
+//! 2. It opens the linked segments, which hold only values.
+//! 3. It replays the compacted segments, and then the log segments. No segment has a recorded end, so it
+//!    searches each file for its last frame.
+//! 4. It adds the stream segments, which hold one long value each. They come last, because only the replayed
+//!    entries record their lengths and checksums.
 //!
 //! The result may be incomplete. A missing segment is noticed only between two other segments, and segments
 //! that the catalog had dropped may return.
@@ -9,11 +17,11 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
-use super::active::{ActiveScan, read_active};
+use super::active::{ActiveScan, NO_VOID_FRAMES, read_active};
 use super::policy::{RecoveryPolicy, Skipped};
 use super::{
-    LogState, Recovered, Replay, at_start_of, frames_of, hole_before, open_segment, replay_sealed,
-    replay_undecided,
+    Files, LogState, Recovered, Replay, frames_of, open_segment, replay_sealed, replay_undecided,
+    report_hole_before, report_if_stream_is_missing, state_before,
 };
 use crate::env::{Access, Disk};
 use crate::error::{Error, Result};
@@ -23,10 +31,15 @@ use crate::format::frame::FrameHeader;
 use crate::format::identity::Identity;
 use crate::format::names;
 use crate::format::segment_header::{self, SegmentHeader, SegmentKind, stream_file_length};
+use crate::log::checkpoint::coverage::Coverage;
 use crate::log::segment::Segment;
 use crate::numbers::{FrameNumber, SegmentId, Sequence, Timestamp};
 
-/// Reads the store in `dir`, including undecided frames, so [`Recovered::active`] is `None`.
+/// A checkpoint is usable only together with a catalog that it matches.
+const NO_CHECKPOINT: Option<&Coverage> = None;
+
+/// Reads the store in `dir`. It also replays the valid frames that may not be durable, so
+/// [`Recovered::active`] is `None`.
 pub(super) fn recover(
     disk: &Arc<dyn Disk>,
     dir: &Path,
@@ -34,87 +47,147 @@ pub(super) fn recover(
     policy: &mut RecoveryPolicy,
     replay: &mut dyn Replay,
 ) -> Result<Recovered> {
-    let mut replay = StreamCollector { inner: replay, streams: BTreeMap::new() };
-    let records = records(&**disk, dir, identity, policy)?;
-    let mut catalog = empty_catalog(identity);
-    let mut segments = Vec::new();
-    let mut state = LogState::default();
+    let files = Files { disk, dir, identity, map_bytes: 0 };
+    let mut collector = StreamCollector { inner: replay, streams: BTreeMap::new() };
+    let records = find_records(&**disk, dir, identity, policy)?;
+    let mut recovered = Recovered {
+        catalog: empty_catalog(identity),
+        segments: Vec::new(),
+        active: None,
+        state: LogState::default(),
+        unsynced: Vec::new(),
+    };
 
     for record in of_kind(&records, SegmentKind::Linked) {
-        if let Some((segment, _)) = open_segment(disk, dir, identity, &record, None, 0, policy)? {
-            segments.push(segment);
+        if let Some((segment, _)) = open_segment(&files, &record, NO_CHECKPOINT, policy)? {
+            recovered.segments.push(segment);
         }
-        catalog.add(record);
+        recovered.catalog.add(record);
     }
-    for mut record in of_kind(&records, SegmentKind::Compacted) {
-        let Some((segment, length)) = open_segment(disk, dir, identity, &record, None, 0, policy)? else {
-            continue;
-        };
-        let Some((end, last_frame)) = last_frame(&segment, length, identity)? else { continue };
+    replay_compacted(&files, &records, &mut recovered, policy, &mut collector)?;
+    let logs = open_logs(&files, &records, policy)?;
+    replay_logs(&logs, identity, &mut recovered, policy, &mut collector)?;
+    add_streams(&files, &records, &collector.streams, &mut recovered, policy)?;
+
+    recovered.state.durable_watermark = recovered.state.last_frame;
+    recovered.catalog.last_frame = recovered.state.last_frame;
+    recovered.catalog.last_sequence = recovered.state.last_sequence;
+    Ok(recovered)
+}
+
+/// Replays the compacted segments. Each counts as sealed after its last valid header.
+fn replay_compacted(
+    files: &Files<'_>,
+    records: &[SegmentRecord],
+    recovered: &mut Recovered,
+    policy: &mut RecoveryPolicy,
+    replay: &mut dyn Replay,
+) -> Result<()> {
+    let identity = files.identity;
+    for mut record in of_kind(records, SegmentKind::Compacted) {
+        let Some((segment, length)) = open_segment(files, &record, NO_CHECKPOINT, policy)? else { continue };
+        let Some((end, last_frame)) = find_last_frame(&segment, length, identity)? else { continue };
         record.sealed = Some(Sealed { length: end, last_frame, last_sequence: Sequence(0) });
         segment.set_end(end);
-        let mut own = at_start_of(&record);
-        replay_sealed(&segment, &record, segment_header::LENGTH, identity, &mut own, policy, &mut replay)?;
-        segments.push(segment);
-        catalog.add(record);
+        // A compacted segment numbers its frames independently of the log.
+        let mut own_state = state_before(&record);
+        replay_sealed(&segment, &record, segment_header::LENGTH, identity, &mut own_state, policy, replay)?;
+        recovered.segments.push(segment);
+        recovered.catalog.add(record);
     }
+    Ok(())
+}
+
+/// A log segment with at least one frame.
+struct LogFile {
+    record: SegmentRecord,
+    segment: Arc<Segment>,
+    /// The length of the file.
+    length: u64,
+}
+
+/// Opens the log segments. Leaves out those without frames: they were never used, so they must not make the
+/// frames of an earlier segment void.
+fn open_logs(
+    files: &Files<'_>,
+    records: &[SegmentRecord],
+    policy: &mut RecoveryPolicy,
+) -> Result<Vec<LogFile>> {
     let mut logs = Vec::new();
-    for record in of_kind(&records, SegmentKind::Log) {
-        let Some((segment, length)) = open_segment(disk, dir, identity, &record, None, 0, policy)? else {
-            continue;
-        };
-        // A segment without frames was never used, and does not limit the segment before it.
-        if last_frame(&segment, length, identity)?.is_some() {
-            logs.push((record, segment, length));
+    for record in of_kind(records, SegmentKind::Log) {
+        let Some((segment, length)) = open_segment(files, &record, NO_CHECKPOINT, policy)? else { continue };
+        if find_last_frame(&segment, length, files.identity)?.is_some() {
+            logs.push(LogFile { record, segment, length });
         }
     }
-    for at in 0..logs.len() {
-        let (record, segment, length) = &logs[at];
-        if state.last_frame.0 != 0 && record.first_frame > state.last_frame.next() {
-            hole_before(segment, record.first_frame, &state, policy)?;
+    Ok(logs)
+}
+
+/// Replays the log segments in order. Each is read like an active segment, up to its last valid frame.
+fn replay_logs(
+    logs: &[LogFile],
+    identity: &Identity,
+    recovered: &mut Recovered,
+    policy: &mut RecoveryPolicy,
+    replay: &mut dyn Replay,
+) -> Result<()> {
+    let Recovered { catalog, segments, state, .. } = recovered;
+    for (index, LogFile { record, segment, length }) in logs.iter().enumerate() {
+        let is_first_segment = state.last_frame == FrameNumber(0);
+        if !is_first_segment && record.first_frame > state.last_frame.next() {
+            report_hole_before(segment, record.first_frame, state, policy)?;
         }
-        // A segment that was not closed cleanly is replaced by one that begins with the first frame that was
-        // not certainly durable. From that frame on, the older segment is void.
-        let later = logs[at + 1..].iter().map(|(record, ..)| record.first_frame).min();
-        let before = later.unwrap_or(FrameNumber(u64::MAX));
-        state.last_frame = FrameNumber(record.first_frame.0.saturating_sub(1));
+        // An earlier recovery may have moved the last frames of this segment into a new segment. So the
+        // frames here are void from the first frame of any later segment on.
+        let later_first_frame = logs[index + 1..].iter().map(|later| later.record.first_frame).min();
+        state.last_frame = state_before(record).last_frame;
         // Only the durable watermarks in this segment prove that frames after a hole in it were acknowledged.
         state.durable_watermark = FrameNumber(0);
         let scan = ActiveScan {
             start: segment_header::LENGTH,
             epoch: 0,
             length: *length,
-            recorded: state.last_sequence,
-            before,
+            fallback_sequence: state.last_sequence,
+            void_from: later_first_frame.unwrap_or(NO_VOID_FRAMES),
             identity,
         };
-        let tail = read_active(Arc::clone(segment), &scan, &mut state, policy, &mut replay)?;
-        replay_undecided(&tail, identity, &mut state, policy, &mut replay)?;
+        let tail = read_active(Arc::clone(segment), &scan, state, policy, replay)?;
+        replay_undecided(&tail, identity, state, policy, replay)?;
         segments.push(Arc::clone(segment));
         catalog.add(record.clone());
     }
-    state.durable_watermark = state.last_frame;
+    Ok(())
+}
 
-    let referred_streams = replay.streams;
-    for mut record in of_kind(&records, SegmentKind::Stream) {
-        // Only entries record the length and the checksum of a stream.
-        let Some(&(length, checksum)) = referred_streams.get(&record.id) else { continue };
-        record.sealed = Some(Sealed { length: stream_file_length(length), ..Sealed::default() });
-        record.payload_length = length;
-        record.payload_checksum = checksum;
-        if crate::log::recovery::stream_is_missing(disk, dir, &record, policy)? {
+/// Adds the stream segments to which entries refer, and reports those that are missing.
+fn add_streams(
+    files: &Files<'_>,
+    records: &[SegmentRecord],
+    referred_streams: &BTreeMap<SegmentId, StreamValue>,
+    recovered: &mut Recovered,
+    policy: &mut RecoveryPolicy,
+) -> Result<()> {
+    let Files { disk, dir, .. } = *files;
+    for mut record in of_kind(records, SegmentKind::Stream) {
+        let Some(value) = referred_streams.get(&record.id) else { continue };
+        record.sealed = Some(Sealed { length: stream_file_length(value.length), ..Sealed::default() });
+        record.payload_length = value.length;
+        record.payload_checksum = value.checksum;
+        if report_if_stream_is_missing(disk, dir, &record, policy)? {
             continue;
         }
-        segments.push(Arc::new(Segment::stream(dir, &record, Arc::clone(disk), Weak::new())));
-        catalog.add(record);
+        let no_lease = Weak::new();
+        recovered.segments.push(Arc::new(Segment::stream(dir, &record, Arc::clone(disk), no_lease)));
+        recovered.catalog.add(record);
     }
-    for segment in referred_streams.keys().filter(|id| !records.iter().any(|record| record.id == **id)) {
-        let path = dir.join(names::segment(*segment, SegmentKind::Stream));
-        policy.report(Skipped::at(path, 0, "a stream that entries refer to is missing or unreadable"))?;
+    for &id in referred_streams.keys() {
+        let has_record = records.iter().any(|record| record.id == id);
+        if !has_record {
+            let path = dir.join(names::segment(id, SegmentKind::Stream));
+            policy.report(Skipped::at(path, 0, "a stream that entries refer to is missing or unreadable"))?;
+        }
     }
-    catalog.last_frame = state.last_frame;
-    catalog.last_sequence = state.last_sequence;
-    Ok(Recovered { catalog, segments, active: None, state, unsynced: Vec::new() })
+    Ok(())
 }
 
 fn empty_catalog(identity: &Identity) -> Catalog {
@@ -139,16 +212,17 @@ fn of_kind(records: &[SegmentRecord], kind: SegmentKind) -> impl Iterator<Item =
     records.iter().filter(move |record| record.kind == kind).cloned()
 }
 
-/// The headers of all segment files, ascending by id. They do not record lengths.
-fn records(
+/// Builds a catalog record from the header of each segment file, ascending by id. A header has no length, so
+/// these records have none either. Reports the files that do not have the right header.
+fn find_records(
     disk: &dyn Disk,
     dir: &Path,
     identity: &Identity,
     policy: &mut RecoveryPolicy,
 ) -> Result<Vec<SegmentRecord>> {
-    let listed = disk.list(dir).map_err(|e| Error::io("list", dir, &e))?;
+    let file_names = disk.list(dir).map_err(|e| Error::io("list", dir, &e))?;
     let mut ids: Vec<_> =
-        listed.iter().filter_map(|name| names::parse_segment(&name.to_string_lossy())).collect();
+        file_names.iter().filter_map(|name| names::parse_segment(&name.to_string_lossy())).collect();
     ids.sort_by_key(|(id, kind)| (*id, kind.code()));
     let mut records: Vec<SegmentRecord> = Vec::new();
     for (id, kind) in ids {
@@ -157,10 +231,11 @@ fn records(
         let mut bytes = [0; segment_header::BYTES];
         let read = file.read_full_at(&mut bytes, 0).map_err(|e| Error::io("read", &path, &e))?;
         let what = match SegmentHeader::decode(&bytes[..read]) {
-            // The entries have the checksums of its values, so its header does not matter.
+            // The header of a linked segment belongs to a record log, and may even be damaged. That does no
+            // harm, because the entries have the checksums of the values there.
             header if kind == SegmentKind::Linked => {
-                records
-                    .push(SegmentRecord::linked(id, header.map(|header| header.nonce).unwrap_or_default()));
+                let nonce = header.map(|header| header.nonce).unwrap_or_default();
+                records.push(SegmentRecord::linked(id, nonce));
                 continue;
             }
             Some(header) if header.store_id != identity.store_id => "the file belongs to another store",
@@ -177,25 +252,35 @@ fn records(
 }
 
 /// The end and the number of the last frame with a valid header; `None` if there is none.
-fn last_frame(segment: &Segment, length: u64, identity: &Identity) -> Result<Option<(u64, FrameNumber)>> {
+fn find_last_frame(
+    segment: &Segment,
+    length: u64,
+    identity: &Identity,
+) -> Result<Option<(u64, FrameNumber)>> {
     let map = segment.map()?;
     let mut frames = frames_of(segment, &map, length, identity);
     let mut last = None;
-    let mut at = segment_header::LENGTH;
-    while let Some((found, header)) =
-        frames.find_header(at).map_err(|e| Error::io("read", &segment.path, &e))?
+    let mut search_from = segment_header::LENGTH;
+    while let Some((start, header)) =
+        frames.find_header(search_from).map_err(|e| Error::io("read", &segment.path, &e))?
     {
-        at = found + header.frame_length();
-        last = Some((at.min(length), header.number));
+        search_from = start + header.frame_length();
+        // The file may end inside the frame.
+        last = Some((search_from.min(length), header.number));
     }
     Ok(last)
 }
 
-/// Passes everything on, and collects the facts about streams from the entries.
+/// The value of a stream segment, as an entry describes it.
+struct StreamValue {
+    length: u64,
+    checksum: u32,
+}
+
+/// Passes the frames and entries on to `inner`, and collects the streams to which the entries refer.
 struct StreamCollector<'a> {
     inner: &'a mut dyn Replay,
-    /// The length and the checksum of each stream.
-    streams: BTreeMap<SegmentId, (u64, u32)>,
+    streams: BTreeMap<SegmentId, StreamValue>,
 }
 
 impl Replay for StreamCollector<'_> {
@@ -205,7 +290,7 @@ impl Replay for StreamCollector<'_> {
 
     fn entry(&mut self, segment: &Arc<Segment>, head: &EntryHead<'_>, layout: &Layout) {
         if let Place::External { segment: stream, length, checksum } = head.place {
-            self.streams.insert(stream, (length, checksum));
+            self.streams.insert(stream, StreamValue { length, checksum });
         }
         self.inner.entry(segment, head, layout);
     }
