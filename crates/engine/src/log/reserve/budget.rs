@@ -1,39 +1,57 @@
-//! Computes the size of the reserve and of new segments from the space that a store and its disk have.
+//! The arithmetic of the disk reserve: computes the size of the reserve and of new segments, without any I/O.
 //!
-//! The reserve has two parts. The *floor* lets compaction copy any one segment, and so all of them in turn, even
-//! if the garbage lies at the end of the log. The rest is for deletes.
+//! The reserve is a file whose blocks are released for work that frees space. [`Reserve`](super::Reserve)
+//! measures the store and its disk into a [`Usage`], and asks that for each limit. The *available* bytes are
+//! the free bytes plus the reserve. Space is *scarce* if they do not hold sixteen of the longest segments, or
+//! twice the full reserve. The full reserve has two shares:
+//!
+//! | share | size | reason |
+//! | --- | --- | --- |
+//! | the *floor*, for compaction | the longest segment, plus 1/128 of the log | Compaction copies each segment into the space of the previous one. |
+//! | three *parts*, for deletes | 3/32 of the disk, at most 48 MiB | A delete writes its keys to the log before anything is freed. |
+//!
+//! The floor lets compaction copy any one segment, and so all of them in turn, even if the garbage lies at
+//! the end of the log.
+//!
+//! The reserve is smaller while space is not scarce. It then has at most 768 KiB for deletes. A store of
+//! fewer than sixteen segments has a fourth part in place of the floor, so at most 1 MiB in all. If another
+//! program suddenly fills the disk, the user may have to free one segment's space elsewhere. The same holds
+//! under a quota that the file system does not report as its size.
 //!
 //! Invariant: a compaction never lowers the available space by more than it lowers the floor.
-//!
-//! A small store on a disk with much free space has a small reserve, which is less than the floor.
 
 use crate::format::align_up;
 use crate::format::catalog::Catalog;
+use crate::format::segment_header::SegmentKind;
 use crate::log::create::Lengths;
+use crate::log::segment::Segment;
 use crate::log::writer::PAGE_BYTES;
 
-/// The disk has little free space when fewer than this many of the longest segments fit on it. A store with this
-/// many is large.
+/// Space is scarce when fewer than this many of the longest segments fit on the disk. The same number of
+/// segments makes a store large enough to keep the floor at all times.
 pub(crate) const SEGMENTS_LEFT: u64 = 16;
-/// A segment takes at most this fraction of the store and the free space together, but may always have the
-/// least length.
+/// A new segment takes at most one part in this many of the store and the available bytes together, but may
+/// always have [`SEGMENT_BYTES_MIN`].
 const SEGMENTS_PER_DISK_MIN: u64 = 32;
 const SEGMENT_BYTES_MIN: u64 = 64 << 10;
 /// The longest log segment that is created from the reserve.
 const RESERVED_SEGMENT_BYTES_MAX: u64 = 1 << 20;
-/// The small reserve has this many parts. Deletes may use all but one.
+/// The reserve of a small store has this many parts. Every reserve has all but one of them for deletes.
 const PARTS: u64 = 4;
-/// The size of a part while the disk has much free space: 1/32 of the store, within these limits.
+/// The size of a part while space is not scarce: 1/32 of the store, within these limits.
 const PART_BYTES_MIN: u64 = 16 << 10;
 const PART_BYTES_MAX: u64 = 256 << 10;
-/// The greatest size of a part when the disk has little free space.
+/// The greatest size of a part when space is scarce.
 const SCARCE_PART_BYTES_MAX: u64 = 16 << 20;
-/// A snapshot links the sealed segments, and needs at most this much for the rest.
+/// The snapshot of a cluster node hard-links the sealed segments, and needs at most this much for its other
+/// files.
 const SNAPSHOT_BYTES: u64 = 256 << 10;
 /// A compaction allocates up to this much more for a frame than it then writes.
 const FRAME_SURPLUS_BYTES: u64 = 40 << 10;
 /// The copy of a log segment is longer by at most this fraction, because of its frame headers.
 const GROWTH_DIVISOR: u64 = 128;
+/// Stands for an unknown free space. It is more than any disk has, and still leaves room for sums.
+const UNKNOWN_FREE_BYTES: u64 = u64::MAX / 4;
 
 /// How much of the disk some work may use.
 #[derive(Clone, Copy, Debug)]
@@ -47,9 +65,12 @@ pub(crate) struct SpaceBudget {
 impl SpaceBudget {
     /// The lengths of a segment with space for `bytes` after its header.
     pub(crate) fn lengths(self, bytes: u64) -> Lengths {
-        // The reserve is held again at once, so all blocks must be allocated now.
-        let lengths = if self.reserved { Lengths::whole } else { Lengths::growing };
-        lengths(bytes, self.segment_bytes)
+        if self.reserved {
+            // The reserve takes the free blocks back at once, so the segment could not grow later.
+            Lengths::whole(bytes, self.segment_bytes)
+        } else {
+            Lengths::growing(bytes, self.segment_bytes)
+        }
     }
 }
 
@@ -61,27 +82,44 @@ pub(super) struct Usage {
     pub(super) reserve_bytes: u64,
     /// The usual length of a segment.
     pub(super) segment_bytes: u64,
+    /// The number of segments of all kinds.
     pub(super) segments: usize,
+    /// Their total length.
     pub(super) store_bytes: u64,
+    /// The length of the log segments, with the linked segments that belong to them.
     pub(super) log_bytes: u64,
     /// The longest segment that compaction may have to copy.
     pub(super) longest_bytes: u64,
     /// False for a record log, which frees its segments without a copy.
     pub(super) is_compacted: bool,
-    /// See [`FileSystem::creation_bytes`](crate::env::FileSystem::creation_bytes).
+    /// The free space that the creation of a file needs for a moment; 0 except on XFS.
     pub(super) creation_bytes: u64,
-    /// See [`Reserve::kept_small`](super::Reserve::kept_small).
+    /// Whether the files of the store have a size limit. Its parts are then smaller while space is not
+    /// scarce.
     pub(super) is_kept_small: bool,
 }
 
 impl Usage {
-    /// The free space and the reserve together.
-    pub(super) fn available_bytes(&self) -> u64 {
-        let unknown = u64::MAX / 4;
-        self.free_bytes.map_or(unknown, |free| free.min(unknown) + self.reserve_bytes)
+    pub(super) fn add_segment(&mut self, segment: &Segment) {
+        self.segments += 1;
+        self.store_bytes += segment.end();
+        if segment.kind.has_frames() {
+            self.longest_bytes = self.longest_bytes.max(segment.disk_bytes());
+        }
+        if segment.kind == SegmentKind::Log {
+            self.log_bytes += segment.disk_bytes();
+        }
     }
 
-    /// Whether `bytes` fit beside the whole reserve.
+    /// The free space and the reserve together.
+    pub(super) fn available_bytes(&self) -> u64 {
+        match self.free_bytes {
+            Some(free) => free.min(UNKNOWN_FREE_BYTES) + self.reserve_bytes,
+            None => UNKNOWN_FREE_BYTES,
+        }
+    }
+
+    /// Whether `bytes` fit beside the full reserve.
     pub(super) fn has_space_for(&self, bytes: u64) -> bool {
         self.available_bytes() >= self.scarce_reserve_bytes() + bytes
     }
@@ -91,38 +129,40 @@ impl Usage {
         self.disk_share_bytes().max(SEGMENT_BYTES_MIN).min(self.segment_bytes)
     }
 
+    /// 1/32 of the disk, as far as the store could use the disk.
     fn disk_share_bytes(&self) -> u64 {
         whole_pages((self.available_bytes() + self.store_bytes) / SEGMENTS_PER_DISK_MIN)
     }
 
     /// The space for a short segment and two new copies of the catalog that list it.
     pub(super) fn catalog_change_bytes(&self) -> u64 {
-        2 * align_up(Catalog::length_with(self.segments + 2), PAGE_BYTES)
-            + 2 * PAGE_BYTES
-            + self.creation_bytes
+        let catalog_bytes = align_up(Catalog::length_with(self.segments + 2), PAGE_BYTES);
+        let short_segment_bytes = 2 * PAGE_BYTES;
+        2 * catalog_bytes + short_segment_bytes + self.creation_bytes
     }
 
-    /// The floor, if the longest segment has `longest_bytes`. Besides the copy, it covers the roll of the log before
-    /// a compaction, and the catalog after it.
+    /// The floor, if the longest segment has `longest_bytes`. Besides the copy, it covers the new log segment
+    /// before a compaction, and the catalog after the compaction.
     fn floor_bytes(&self, longest_bytes: u64) -> u64 {
         let growth_bytes = self.log_bytes / GROWTH_DIVISOR + longest_bytes.min(FRAME_SURPLUS_BYTES);
         let copy_bytes = if self.is_compacted { longest_bytes + growth_bytes } else { 0 };
         align_up(copy_bytes, PAGE_BYTES) + self.catalog_change_bytes() + self.kept_from_compaction()
     }
 
-    /// The space that a compaction must leave: for its catalog, and for the snapshot with which a node releases its
-    /// inputs.
+    /// The space that a compaction must leave: for its catalog, and for the snapshot with which a node
+    /// releases its inputs.
     pub(super) fn kept_from_compaction(&self) -> u64 {
         let snapshot_bytes = self.longest_bytes / 8;
         self.catalog_change_bytes() + whole_pages(snapshot_bytes.min(SNAPSHOT_BYTES))
     }
 
-    /// The size of the reserve on a disk with little free space. Puts leave this much on every disk.
+    /// The size of the full reserve, which a store keeps while space is scarce. Puts leave this much
+    /// available on every disk.
     pub(super) fn scarce_reserve_bytes(&self) -> u64 {
         let part =
             self.disk_share_bytes().clamp(PART_BYTES_MIN, SCARCE_PART_BYTES_MAX).min(self.segment_bytes);
         let longest = self.longest_bytes.max(self.new_segment_bytes());
-        coarse(self.floor_bytes(longest) + (PARTS - 1) * part)
+        round_up_coarsely(self.floor_bytes(longest) + (PARTS - 1) * part)
     }
 
     fn is_scarce(&self) -> bool {
@@ -135,15 +175,30 @@ impl Usage {
             return self.scarce_reserve_bytes();
         }
         let divisor = if self.is_kept_small { 128 } else { 32 };
-        // Powers of two, because each change costs a sync.
-        let share = (self.store_bytes / divisor).checked_ilog2().map_or(0, |log| 1 << log);
-        let part = share.clamp(PART_BYTES_MIN, PART_BYTES_MAX).min(self.segment_bytes);
-        if self.store_bytes < SEGMENTS_LEFT * self.longest_bytes.max(SEGMENT_BYTES_MIN) {
-            // Deletes and compaction each create files.
+        // The share is rounded down to a power of two, because each change of the reserve costs a sync.
+        let store_share = (self.store_bytes / divisor).checked_ilog2().map_or(0, |log| 1 << log);
+        let part = store_share.clamp(PART_BYTES_MIN, PART_BYTES_MAX).min(self.segment_bytes);
+        let is_small_store = self.store_bytes < SEGMENTS_LEFT * self.longest_bytes.max(SEGMENT_BYTES_MIN);
+        if is_small_store {
+            // Deletes and compaction each create a file.
             return PARTS * part + 2 * self.creation_bytes;
         }
-        // A large store can afford the floor at all times, so another program cannot fill the disk too fast for it.
-        coarse(self.floor_bytes(self.longest_bytes) + (PARTS - 1) * part).max(PARTS * part)
+        // A large store can afford the floor at all times, so another program cannot fill the disk too fast
+        // for it.
+        round_up_coarsely(self.floor_bytes(self.longest_bytes) + (PARTS - 1) * part).max(PARTS * part)
+    }
+
+    /// How much of the wanted size the reserve may take now. `peak_bytes` is the greatest length that it has
+    /// had.
+    pub(super) fn affordable_reserve_bytes(&self, peak_bytes: u64) -> u64 {
+        let wanted = self.wanted_reserve_bytes();
+        let available = whole_pages(self.available_bytes());
+        if available >= wanted {
+            return wanted;
+        }
+        // Puts are refused anyway. So the reserve leaves half of the space to other programs, unless it had
+        // more before.
+        peak_bytes.max(half(available)).min(available)
     }
 
     /// Whether the reserve should shrink. It tolerates a surplus, so that it does not oscillate.
@@ -156,31 +211,38 @@ impl Usage {
 
     /// The space that deletes must leave. `peak_bytes` is the greatest length that the reserve has had.
     pub(super) fn kept_from_deletes(&self, peak_bytes: u64) -> u64 {
-        let least = self.catalog_change_bytes();
-        // If another program has taken the floor, only further deletes can make a segment cheap enough to copy.
+        let catalog_change_bytes = self.catalog_change_bytes();
+        // Deletes leave the floor only if it can serve a compaction. If another program has taken that space,
+        // only further deletes can make a segment cheap enough to copy.
         let can_copy = self.available_bytes() >= self.longest_bytes + self.kept_from_compaction();
-        // Without a log, no deletes wait for a compaction. A tiny store never had the floor.
-        let can_gain = self.log_bytes >= least - self.creation_bytes && self.store_bytes >= PART_BYTES_MAX;
-        if can_copy && can_gain {
-            self.floor_bytes(self.longest_bytes)
-        } else {
-            whole_pages(peak_bytes.min(self.available_bytes()) / PARTS).max(least.min(half(peak_bytes)))
+        // With next to no log, no deletes wait for a compaction. A tiny store never had the floor.
+        let has_log = self.log_bytes >= catalog_change_bytes - self.creation_bytes;
+        let is_tiny = self.store_bytes < PART_BYTES_MAX;
+        if can_copy && has_log && !is_tiny {
+            return self.floor_bytes(self.longest_bytes);
         }
+        // Otherwise they leave one part, and at least enough for a change of the catalog, up to half of the
+        // reserve.
+        let part = whole_pages(peak_bytes.min(self.available_bytes()) / PARTS);
+        part.max(catalog_change_bytes.min(half(peak_bytes)))
     }
 
-    /// A log segment from the reserve. It takes a part of the space for deletes, and one page if none is left.
+    /// The budget for a log segment from the reserve: a quarter of the space that is left for deletes, and at
+    /// least one page. `peak_bytes` is the greatest length that the reserve has had.
     pub(super) fn reserved_segment(&self, peak_bytes: u64) -> SpaceBudget {
         let spare =
             self.available_bytes().saturating_sub(self.kept_from_deletes(peak_bytes) + self.creation_bytes);
-        let segment_bytes = whole_pages(spare.min(self.reserve_bytes) / PARTS).max(PAGE_BYTES);
-        let segment_bytes = segment_bytes.min(self.segment_bytes).min(RESERVED_SEGMENT_BYTES_MAX);
+        let quarter = whole_pages(spare.min(self.reserve_bytes) / PARTS).max(PAGE_BYTES);
+        let segment_bytes = quarter.min(self.segment_bytes).min(RESERVED_SEGMENT_BYTES_MAX);
         SpaceBudget { segment_bytes, reserved: true }
     }
 }
 
-/// Rounds a size up by at most a sixteenth, so that it seldom changes.
-fn coarse(bytes: u64) -> u64 {
-    align_up(bytes, (bytes.next_power_of_two() / 32).max(PAGE_BYTES))
+/// Rounds a size up by at most a sixteenth or one page, so that it seldom changes.
+fn round_up_coarsely(bytes: u64) -> u64 {
+    // The next power of two is less than twice the size.
+    let step = (bytes.next_power_of_two() / 32).max(PAGE_BYTES);
+    align_up(bytes, step)
 }
 
 /// Half of a length, in whole pages; 0 for a single page.
