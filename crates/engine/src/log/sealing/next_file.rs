@@ -1,11 +1,18 @@
-//! Allocates the file of the next log segment in advance. That can take the file system tens of milliseconds, for which the
-//! commit that fills a segment should not wait.
+//! Allocates the file of the next log segment in advance. That can take the file system tens of milliseconds,
+//! for which the commit that fills a segment should not wait.
 //!
-//! The writer asks for the file some time before its segment is full, and a task prepares it under a temporary name. If the
-//! task is late, the writer creates a file itself.
+//! The writer asks for the file some time before its segment is full. A background task prepares the file
+//! under a temporary name, and the writer renames it:
 //!
-//! Invariants: the temporary name belongs to the ready file, or to none. An unused file is removed when the writer begins
-//! another segment, becomes idle, or closes the log.
+//! ```text
+//! Unwanted --request--> Requested --prepare--> Preparing --> Ready --take--> Unwanted
+//! ```
+//!
+//! `take` and `cancel` lead to `Unwanted` from every state. So if the task is late, the writer creates a file
+//! itself, and the task removes the file that it was preparing.
+//!
+//! Invariants: the temporary name belongs to the ready file, or to none. An unused file is removed when the
+//! writer begins another segment, becomes idle, or closes the log.
 
 use std::io;
 use std::path::Path;
@@ -21,7 +28,7 @@ pub(crate) struct NextFile {
     state: Mutex<State>,
     /// Held throughout [`Self::prepare`]. A second caller could otherwise give the name to another file.
     preparing: Mutex<()>,
-    /// Fires at each request.
+    /// Wakes the task at each new request.
     pub(crate) is_requested: Trigger,
 }
 
@@ -44,7 +51,8 @@ impl NextFile {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// For the writer. A repeated request changes nothing.
+    /// Asks for a file of `length` bytes. The writer calls this. It changes nothing while an earlier request
+    /// is open.
     pub(in crate::log) fn request(&self, length: u64) {
         let mut state = self.state();
         if matches!(*state, State::Unwanted) {
@@ -62,6 +70,7 @@ impl NextFile {
         *state = State::Preparing;
         drop(state);
 
+        // The state is unlocked meanwhile, so that the writer never waits for the allocation.
         let created = create(disk, dir, length);
         let mut state = self.state();
         if let Ok(file) = created
@@ -70,11 +79,13 @@ impl NextFile {
             *state = State::Ready { file, length };
             return;
         }
+        // The creation has failed, or the writer has ended the request meanwhile.
         drop(state);
         remove(disk, dir);
     }
 
-    /// For the writer: renames the file to `path`, if it is ready and has this length. Otherwise ends the request.
+    /// Ends the request, for the writer. If the file is ready and has `wanted_length`, renames it to `path`
+    /// and returns it. Any other ready file is removed.
     pub(in crate::log) fn take(
         &self,
         disk: &dyn Disk,
@@ -82,9 +93,13 @@ impl NextFile {
         path: &Path,
         wanted_length: u64,
     ) -> Option<Box<dyn File>> {
-        let State::Ready { file, length } = std::mem::take(&mut *self.state()) else { return None };
-        if length == wanted_length && disk.rename(&dir.join(names::SEGMENT_NEW), path).is_ok() {
-            return Some(file);
+        let previous = std::mem::take(&mut *self.state());
+        let State::Ready { file, length } = previous else { return None };
+        if length == wanted_length {
+            let renamed = disk.rename(&dir.join(names::SEGMENT_NEW), path);
+            if renamed.is_ok() {
+                return Some(file);
+            }
         }
         drop(file);
         remove(disk, dir);
@@ -106,7 +121,7 @@ fn create(disk: &dyn Disk, dir: &Path, length: u64) -> io::Result<Box<dyn File>>
     Ok(file)
 }
 
-/// If this fails, the next open removes the file.
+/// Removes the temporary file. If this fails, the next open removes it.
 fn remove(disk: &dyn Disk, dir: &Path) {
     drop(disk.remove_file(&dir.join(names::SEGMENT_NEW)));
 }

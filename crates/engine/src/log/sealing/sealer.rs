@@ -1,14 +1,24 @@
-//! Seals full segments while the writer goes on in the next one, so that a commit without a sync waits for none.
+//! Seals full segments while the writer goes on in the next one, so that a commit without a sync waits for
+//! none.
 //!
-//! The writer creates the next segment without a sync, and leaves the full one in the [backlog](super::backlog). A seal truncates
-//! and syncs the full segment, syncs its successor and the directory, and then updates the catalog. Until then the
-//! successor is [unlisted](super::unlisted). If the disk is slower than the writer, [the throttle](super::throttle) slows the writer down.
+//! The writer creates the next segment, the *successor*, without a sync. It leaves the full segment in the
+//! [backlog](super::backlog), a queue. A background task, or the next sync of the log, then *seals* the full
+//! segment:
 //!
-//! Invariants: the durable watermark never covers a frame of an unlisted segment, because every sync of the log first
-//! seals the segments before it. After a failed sync of any segment, no later one succeeds.
+//! 1. It truncates and syncs the full segment.
+//! 2. It syncs the successor and the directory.
+//! 3. It writes a catalog that records the end of the full segment, and lists the successor.
 //!
-//! Lock order: `is_stopped`, the backlog's lock for syncs, the reserve, the catalog. A roll that holds the reserve
-//! also syncs, but only once the backlog is empty.
+//! Until step 3 the successor is [unlisted](super::unlisted). If the disk is slower than the writer, [the
+//! throttle](super::throttle) slows the writer down. [`Sealer`] holds the state. The steps are methods of
+//! [`LogContext`], which has the directory and the catalog.
+//!
+//! Invariants: the durable watermark never covers a frame of an unlisted segment, because every sync of the
+//! log first seals the segments before it. After a failed sync of any segment, no later one succeeds.
+//!
+//! Lock order: `is_stopped`, the backlog's lock for syncs, the disk reserve, the catalog. There is one
+//! exception: a writer that seals its segment itself syncs while it holds the reserve. It does so only once
+//! the backlog is empty.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
@@ -30,8 +40,8 @@ use crate::planted::{Bug, NewerBug, planted};
 /// When a log seals its full segments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sealing {
-    /// Before the next segment takes a frame. A record log syncs all the time anyway, and the leader of a shared store
-    /// may lose its lock whenever it is idle.
+    /// Before the next segment takes a frame. A record log syncs all the time anyway, and the leader of a
+    /// shared store may lose its lock whenever it is idle.
     AtOnce,
     /// At the next sync or maintenance, in a store without threads.
     OnDemand,
@@ -44,9 +54,11 @@ pub(crate) enum Sealing {
 pub(in crate::log) struct FullSegment {
     pub(in crate::log) segment: Arc<Segment>,
     pub(in crate::log) file: Arc<dyn File>,
+    /// Its length, last frame and last sequence, as the catalog will record them.
     pub(in crate::log) sealed: Sealed,
     /// The state of the log after its last frame.
     pub(in crate::log) state: LogState,
+    /// The catalog record of the segment in which the writer has gone on.
     pub(in crate::log) successor: SegmentRecord,
     pub(in crate::log) successor_file: Arc<dyn File>,
 }
@@ -57,20 +69,23 @@ pub(crate) struct Sealer {
     pub(in crate::log) sealing: Sealing,
     backlog: Backlog<FullSegment>,
     pub(in crate::log) throttle: Throttle,
+    /// The file for the next segment, which a task allocates in advance.
     pub(crate) next_file: NextFile,
-    /// Threads other than the writer hold this lock while they change files.
+    /// Set when the log is being closed. Threads other than the writer hold the read lock while they change
+    /// files.
     is_stopped: RwLock<bool>,
-    /// Fires when a segment is full, or the reserve may have to grow.
+    /// Wakes the background task when a segment is full, or when the disk reserve may have to grow.
     pub(crate) is_due: Trigger,
 }
 
 impl Sealer {
     /// `segment_bytes` is the usual length of a segment.
     pub(crate) fn new(sealing: Sealing, segment_bytes: u64) -> Self {
+        let has_task = sealing == Sealing::InBackground;
         Self {
             sealing,
             backlog: Backlog::new(),
-            throttle: Throttle::new(segment_bytes, memory_limit(), sealing == Sealing::InBackground),
+            throttle: Throttle::new(segment_bytes, memory_limit(), has_task),
             next_file: NextFile::default(),
             is_stopped: RwLock::new(false),
             is_due: Trigger::default(),
@@ -91,13 +106,15 @@ impl Sealer {
         self.backlog.sync(sync)
     }
 
-    /// Runs `work` on a thread that does not lead the commits. Returns `None` once the log is being closed.
+    /// Runs `work`, which changes files beside the writer, and makes [`Self::stop`] wait for it. Once the log
+    /// is being closed, returns `None` without running `work`.
     pub(crate) fn unless_stopped<T>(&self, work: impl FnOnce() -> T) -> Option<T> {
         let is_stopped = self.is_stopped.read().unwrap_or_else(PoisonError::into_inner);
         if *is_stopped { None } else { Some(work()) }
     }
 
-    /// Waits for the work of [`Self::unless_stopped`], and allows no more. The store can then release its lock.
+    /// Waits for the work of [`Self::unless_stopped`], and allows no more. The store can then release its
+    /// lock.
     pub(crate) fn stop(&self) {
         *self.is_stopped.write().unwrap_or_else(PoisonError::into_inner) = true;
     }
@@ -111,7 +128,8 @@ impl LogContext {
 
     /// Seals the segments that are full now.
     pub(crate) fn seal_full_segments(&self) -> Result<(), WriteFailure> {
-        self.seal_before(SegmentId(self.next_segment.load(Ordering::Relaxed)))
+        let next_id = SegmentId(self.next_segment.load(Ordering::Relaxed));
+        self.seal_before(next_id)
     }
 
     /// Allocates the file of the next segment, if the writer has asked for it.
@@ -132,7 +150,8 @@ impl LogContext {
         self.sealer.backlog.seal_while(|_| self.sealer.throttle.is_backlog_full(), |full| self.seal(full))
     }
 
-    /// Makes the frames in the log segment `segment` and in all earlier ones durable. The writer may go on meanwhile.
+    /// Makes the frames in the log segment `segment` and in all earlier ones durable. The writer may go on
+    /// meanwhile.
     pub(crate) fn sync_through(&self, segment: &Segment, file: &dyn File) -> Result<(), WriteFailure> {
         self.seal_before(segment.id)?;
         self.sealer.sync(|| file.sync_whole().map_err(|e| fatal("sync", &segment.path, &e)))
@@ -142,11 +161,13 @@ impl LogContext {
         let clock = &*self.environment.clock;
         self.sealer.throttle.time_seal(clock, full.sealed.length, || {
             self.sync_files(full)?;
-            let list = |catalog: &mut Catalog| self.record_seal(catalog, full);
-            self.reserve.run_with_reserve(|_| self.catalog.update(list))
+            let change = |catalog: &mut Catalog| self.record_seal(catalog, full);
+            // A full disk must not prevent the seal, so the new catalog may use the reserve.
+            self.reserve.run_with_reserve(|_| self.catalog.update(change))
         })
     }
 
+    /// Steps 1 and 2 of a seal.
     fn sync_files(&self, full: &FullSegment) -> Result<(), WriteFailure> {
         let path = &full.segment.path;
         full.file.trim(full.sealed.length).map_err(|e| fatal("truncate the unwritten end of", path, &e))?;
@@ -159,11 +180,13 @@ impl LogContext {
         if planted(Bug::NoDirectorySync) {
             return Ok(());
         }
-        // A failure that may have lost a name poisons the store through its disk.
+        // This failure only refuses the seal. If it may have lost the name of a file, the store's disk
+        // poisons the store by itself.
         uninterrupted(|| self.environment.disk.sync_dir(&self.dir))
             .map_err(|e| WriteFailure::Refused(Error::io("sync the directory", &self.dir, &e)))
     }
 
+    /// The change of the catalog in step 3.
     fn record_seal(&self, catalog: &mut Catalog, full: &FullSegment) {
         let state = &full.state;
         catalog.last_frame = state.last_frame;

@@ -1,9 +1,16 @@
-//! Finds the log segments that a writer has begun, and that the catalog does not list yet.
+//! Finds the *unlisted* log segments: those that a writer has begun, and that the catalog does not list yet.
 //!
-//! The [sealer](super::sealer) lists them within moments. A reader beside the writer learns of them from the head, and
-//! recovery looks for them after a crash. The header of such a segment says where its predecessor ends.
+//! When a segment is full, the writer goes on in a new file at once. The [sealer](super::sealer) records the
+//! end of the full segment and lists the new one within moments. Until then, the header of the new segment
+//! says where its predecessor ends. These callers cannot wait for the catalog:
 //!
-//! Invariant: no frame of an unlisted segment was acknowledged as durable, so a power cut may take any of them.
+//! - Recovery looks for unlisted segments after a crash, with [`find`]. An open for writing first calls
+//!   [`renew_names`].
+//! - A reader beside a running writer learns the newest segment from that writer, and calls [`load_catalog`].
+//! - A backup asks [`first_unsealed`] which segments may not be durable.
+//!
+//! Invariant: no frame of an unlisted segment was acknowledged as durable, so a power cut may take any of
+//! them.
 
 use std::io;
 use std::path::Path;
@@ -21,16 +28,18 @@ use crate::numbers::{FrameNumber, SegmentId, Sequence};
 /// A log segment after the active one of the catalog.
 #[derive(Debug)]
 pub(crate) struct Unlisted {
+    /// The record that would list it as the active segment.
     pub(crate) record: SegmentRecord,
-    /// `None` if the segment is empty, like the leftover of a failed roll.
+    /// The header of its first frame. `None` if it has no valid one, like the leftover of a failed attempt to
+    /// begin a segment.
     pub(crate) first_frame: Option<FrameHeader>,
 }
 
 /// The unlisted log segments of this store after the active one, ascending by id.
 pub(crate) fn find(disk: &dyn Disk, dir: &Path, catalog: &Catalog) -> Result<Vec<Unlisted>> {
-    let (Some(active), Ok(identity)) = (catalog.active(), Identity::decode(&catalog.identity)) else {
-        return Ok(Vec::new());
-    };
+    let Some(active) = catalog.active() else { return Ok(Vec::new()) };
+    let Ok(identity) = Identity::decode(&catalog.identity) else { return Ok(Vec::new()) };
+    // A clean close has listed all segments.
     if catalog.closed {
         return Ok(Vec::new());
     }
@@ -41,8 +50,9 @@ pub(crate) fn find(disk: &dyn Disk, dir: &Path, catalog: &Catalog) -> Result<Vec
             continue;
         }
         let path = dir.join(name);
-        match read(disk, &path, id, identity.store_id) {
-            Ok(unlisted) => found.extend(unlisted),
+        match read_headers(disk, &path, id, identity.store_id) {
+            Ok(Some(unlisted)) => found.push(unlisted),
+            Ok(None) => {}
             // A running writer has removed it.
             Err(e) if e.kind() == io::ErrorKind::NotFound => {}
             Err(e) => return Err(Error::io("read", &path, &e)),
@@ -52,25 +62,32 @@ pub(crate) fn find(disk: &dyn Disk, dir: &Path, catalog: &Catalog) -> Result<Vec
     Ok(found)
 }
 
-/// `None` unless the file has the header of this segment.
-fn read(disk: &dyn Disk, path: &Path, id: SegmentId, store_id: [u8; 16]) -> io::Result<Option<Unlisted>> {
+/// Reads the header of a segment and of its first frame; `None` unless the file is the log segment `id` of
+/// this store.
+fn read_headers(
+    disk: &dyn Disk,
+    path: &Path,
+    id: SegmentId,
+    store_id: [u8; 16],
+) -> io::Result<Option<Unlisted>> {
     let mut bytes = [0; segment_header::BYTES + frame::BYTES];
     disk.open(path, Access::Read)?.read_full_at(&mut bytes, 0)?;
-    let (header, frame) = bytes.split_at(segment_header::BYTES);
-    let Some(header) = SegmentHeader::decode(header) else { return Ok(None) };
+    let (header_bytes, frame_bytes) = bytes.split_at(segment_header::BYTES);
+    let Some(header) = SegmentHeader::decode(header_bytes) else { return Ok(None) };
     let record = SegmentRecord::active(&header);
-    if header.id != id || header.store_id != store_id || header.kind != SegmentKind::Log || !record.is_valid()
-    {
+    let is_this_segment = header.id == id && header.store_id == store_id && header.kind == SegmentKind::Log;
+    if !is_this_segment || !record.is_valid() {
         return Ok(None);
     }
-    let first_frame = FrameHeader::decode(frame, header.nonce, segment_header::LENGTH)
+    let first_frame = FrameHeader::decode(frame_bytes, header.nonce, segment_header::LENGTH)
         .map(|(first, _)| first)
         .filter(|first| first.number == header.first_frame);
     Ok(Some(Unlisted { record, first_frame }))
 }
 
-/// Reads the catalog beside a running writer, and adds the unlisted segments up to `newest`, which the writer has
-/// published. The records of their predecessors lack the last sequence. `None` if both copies are lost.
+/// Reads the catalog beside a running writer, and adds the unlisted segments up to `newest`, the active
+/// segment that the writer has published. This seals their predecessors in the result, but with 0 as their
+/// last sequence. Returns `None` if both copies of the catalog are lost.
 pub(crate) fn load_catalog(disk: &dyn Disk, dir: &Path, newest: SegmentId) -> Result<Option<Catalog>> {
     let mut loaded = catalog_file::load(disk, dir)?.catalog;
     loop {
@@ -79,16 +96,20 @@ pub(crate) fn load_catalog(disk: &dyn Disk, dir: &Path, newest: SegmentId) -> Re
             return Ok(Some(catalog));
         }
         let found = find(disk, dir, &catalog)?;
-        // While the catalog stays the same, no compaction has removed one of the segments.
+        // A compaction could have removed one of the segments during the search, but only after it has
+        // written a new catalog. In that case the search starts again.
         loaded = catalog_file::load(disk, dir)?.catalog;
-        if loaded.as_ref().is_some_and(|again| again.generation == catalog.generation) {
-            for Unlisted { record, first_frame } in found {
-                if record.id == newest || (record.id < newest && first_frame.is_some()) {
-                    append(&mut catalog, record);
-                }
-            }
-            return Ok(Some(catalog));
+        let is_unchanged = loaded.as_ref().is_some_and(|again| again.generation == catalog.generation);
+        if !is_unchanged {
+            continue;
         }
+        for Unlisted { record, first_frame } in found {
+            // The newest segment may have no frame yet. An older one without a frame is a leftover.
+            if record.id == newest || (record.id < newest && first_frame.is_some()) {
+                add_successor(&mut catalog, record);
+            }
+        }
+        return Ok(Some(catalog));
     }
 }
 
@@ -98,8 +119,9 @@ pub(crate) fn first_unsealed(disk: &dyn Disk, dir: &Path) -> Result<SegmentId> {
     Ok(catalog.active().map_or(catalog.next_segment, |active| active.id))
 }
 
-/// Before an open for writing: replaces each unlisted segment by a copy. A failed sync of the directory may have dropped
-/// its name for good, and only a new name is sure to reach the disk with the next sync. The caller holds the lock.
+/// Before an open for writing: replaces each unlisted segment by a copy. A failed sync of the directory may
+/// have dropped its name for good, and only a new name is sure to reach the disk with the next sync. The
+/// caller holds the lock.
 pub(crate) fn renew_names(disk: &dyn Disk, dir: &Path) -> Result<()> {
     let Some(catalog) = catalog_file::load(disk, dir)?.catalog else { return Ok(()) };
     let temporary = dir.join(names::SEGMENT_NEW);
@@ -108,8 +130,9 @@ pub(crate) fn renew_names(disk: &dyn Disk, dir: &Path) -> Result<()> {
             continue;
         }
         let path = dir.join(names::segment(record.id, record.kind));
-        if let Err(e) = copy(disk, &path, &temporary).and_then(|()| disk.rename(&temporary, &path)) {
-            // The next open removes the copy otherwise.
+        let replaced = copy(disk, &path, &temporary).and_then(|()| disk.rename(&temporary, &path));
+        if let Err(e) = replaced {
+            // If this removal fails too, the next open repeats it.
             drop(disk.remove_file(&temporary));
             // A full disk must not prevent an open.
             if !is_full(&e) {
@@ -141,8 +164,11 @@ fn copy(disk: &dyn Disk, from: &Path, to: &Path) -> io::Result<()> {
     }
 }
 
-fn append(catalog: &mut Catalog, successor: SegmentRecord) {
+/// Seals the active segment of `catalog` where `successor` begins, and lists `successor` as the active one.
+/// Does nothing if the sealed segment would have no frame.
+fn add_successor(catalog: &mut Catalog, successor: SegmentRecord) {
     let Some(active) = catalog.active() else { return };
+    // `base` is the offset of a segment in the whole log.
     let length = successor.base.0.saturating_sub(active.base.0);
     if length <= segment_header::LENGTH || successor.first_frame <= active.first_frame {
         return;
