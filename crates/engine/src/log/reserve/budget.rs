@@ -5,13 +5,11 @@
 //! the free bytes plus the reserve. Space is *scarce* if they do not hold sixteen of the longest segments, or
 //! twice the full reserve. The full reserve has two shares:
 //!
-//! | share | size | reason |
-//! | --- | --- | --- |
-//! | the *floor*, for compaction | the longest segment, plus 1/128 of the log | Compaction copies each segment into the space of the previous one. |
-//! | three *parts*, for deletes | 3/32 of the disk, at most 48 MiB | A delete writes its keys to the log before anything is freed. |
-//!
-//! The floor lets compaction copy any one segment, and so all of them in turn, even if the garbage lies at
-//! the end of the log.
+//! - The *floor* is for compaction: the longest segment, plus 1/128 of the log. Compaction copies each
+//!   segment into the space of the previous one. So the floor lets it copy all of them in turn, even if the
+//!   garbage lies at the end of the log.
+//! - Three *parts* are for deletes: together 3/32 of the disk, and at most 48 MiB. A delete writes its keys
+//!   to the log before anything is freed.
 //!
 //! The reserve is smaller while space is not scarce. It then has at most 768 KiB for deletes. A store of
 //! fewer than sixteen segments has a fourth part in place of the floor, so at most 1 MiB in all. If another
