@@ -1,5 +1,14 @@
 //! Repair: copies all provably good entries of a damaged store into a new one.
 //!
+//! The public function `repair` takes these steps:
+//!
+//! 1. It opens the damaged store, the *source*, and skips the parts that cannot be read.
+//! 2. It creates the new store, the *target*, under a temporary name beside the destination.
+//! 3. It visits all entries of the source in the order of the files, and selects the live ones.
+//! 4. It copies the live entries in batches, in the order in which they were written. The *system entries*,
+//!    which a store keeps about itself, come first, because they register the namespaces.
+//! 5. It closes the target, which makes it durable, and renames it to the destination.
+//!
 //! Invariants: the damaged store is only read. The new store gets its name once it is complete and durable,
 //! so an interrupted copy cannot be mistaken for a finished one. Everything that is missing from the new
 //! store is in the report.
@@ -34,12 +43,16 @@ use crate::state::store_state::StoreState;
 use crate::write::batch::{Batch, Expiry, Payload, StoreKeyspace};
 
 /// The name of the directory in which the new store is built, before a random suffix.
-const REPAIRING_SIBLING: &str = ".pentad-repairing-";
+const TEMPORARY_PREFIX: &str = ".pentad-repairing-";
 /// Limits on one commit of the copy. An entry with more bytes gets a commit of its own.
 const BATCH_ENTRIES: usize = 4_096;
 const BATCH_BYTES: u64 = 4 << 20;
 /// The name for a namespace whose name is lost, before its number.
-const RECOVERED: &str = "recovered-";
+const RECOVERED_PREFIX: &str = "recovered-";
+/// The longest varint of a `u64`.
+const VARINT_BYTES_MAX: u32 = 10;
+/// This bit of a sort key puts the entries of log segments after those of compacted segments.
+const IN_LOG_BIT: u64 = 1 << 63;
 
 /// The result of a repair.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -98,35 +111,40 @@ pub fn repair<A: Answer>(
     let disk = &environment.disk;
     // The checksum of every value is verified, once.
     let source = options.clone().verify_reads(VerifyReads::Always).open_damaged(from)?;
-    let inside = (source.path(), "it is inside the damaged store, which is not written to");
-    let parent = free_parent(&*options.environment.disk, to, "make a store at", inside)?;
+    let reason_if_inside = "it is inside the damaged store, which is not written to";
+    let parent =
+        free_parent(&*options.environment.disk, to, "make a store at", (source.path(), reason_if_inside))?;
     let mut suffix = [0; 8];
     environment.random.fill(&mut suffix).map_err(|e| Error::io("draw a name for", to, &e))?;
-    let sibling = parent.join(format!("{REPAIRING_SIBLING}{:016x}", u64::from_le_bytes(suffix)));
-    let mut flow = |done| progress(done).flow();
-    let made = fill(&source, &sibling, options, &mut flow).and_then(|report| {
-        disk.rename(&sibling, to).map_err(|e| Error::io("move the new store to", to, &e))?;
+    let temporary_dir = parent.join(format!("{TEMPORARY_PREFIX}{:016x}", u64::from_le_bytes(suffix)));
+
+    let mut on_progress = |done| progress(done).flow();
+    let copied = copy_into_new_store(&source, &temporary_dir, options, &mut on_progress);
+    let repaired = copied.and_then(|report| {
+        disk.rename(&temporary_dir, to).map_err(|e| Error::io("move the new store to", to, &e))?;
         uninterrupted(|| disk.sync_dir(&parent)).map_err(|e| Error::io("sync the directory", &parent, &e))?;
         Ok(report)
     });
-    if made.is_err() {
-        remove_known(&**disk, &sibling);
+    if repaired.is_err() {
+        remove_known(&**disk, &temporary_dir);
     }
+
+    // The source is closed in any case. An error of the repair takes precedence over an error of the close.
     let closed = source.close();
-    let report = made?;
+    let report = repaired?;
     closed?;
     Ok(report)
 }
 
 /// Creates the new store at `path`, copies the entries of `source` into it, and closes it.
-fn fill(
+fn copy_into_new_store(
     source: &Store,
     path: &Path,
     options: &Options,
     progress: &mut OnProgress<'_>,
 ) -> Result<RepairReport> {
-    let recorded = source.handle.current().committer.settings();
-    let options = recorded
+    let source_settings = source.handle.current().committer.settings();
+    let target_options = source_settings
         .complete(options)
         // Damage can bring deleted entries back, and the copy must neither refuse nor evict any.
         .without_size_checks()
@@ -136,16 +154,24 @@ fn fill(
         .value_bytes_max(VALUE_BYTES_MAX)
         // Closing the store syncs everything, and it has no other user before that.
         .durability(Durability::Os);
-    let target = options.open(path)?;
+    let target = target_options.open(path)?;
     if !source.clock_offset().is_zero() {
-        // The deadlines are in the time of the source.
+        // The store time of the source is ahead of the wall clock. The copied deadlines are in that time, so
+        // the target must continue from it.
         target.state().time.raise(source.now());
     }
+
     let mut copier = Copier::new(source, &target, progress);
-    let copied = copier.run().and_then(|()| target.compress_load(target.sequence(), &mut |_| copier.flow()));
+    // After the copy, the target compacts itself if dictionaries would shrink it.
+    let copied = copier
+        .run()
+        .and_then(|()| target.compress_load(target.sequence(), &mut |_| copier.report_finished()));
     let report = copier.report;
+
+    // The target is closed in any case, before the first error is returned.
     let closed = target.close();
     copied?;
+    // If the source has lost a part of its index meanwhile, the copy may lack entries.
     source.state().scratch.check()?;
     closed?;
     Ok(report)
@@ -156,17 +182,40 @@ struct Copier<'a> {
     source: &'a Store,
     target: &'a Store,
     progress: &'a mut OnProgress<'a>,
+    /// An estimate of the bytes to copy, for the progress.
     total_bytes: u64,
     /// Bytes of the keys and values processed so far.
     done_bytes: u64,
+    /// The entries for the next commit into the target.
     batch: Batch,
+    /// Bytes of the keys and values in `batch`.
     batch_bytes: u64,
     report: RepairReport,
 }
 
+/// The result of reading a value of the damaged store.
+enum ValueRead {
+    Intact(Payload<'static>),
+    /// The value is damaged from this offset within the value on.
+    Damaged {
+        offset: u64,
+        error: Error,
+    },
+}
+
+impl ValueRead {
+    /// The result of a read that failed at `offset`. The copy continues after damage, but not after any other
+    /// error.
+    fn from_error(offset: u64, error: Error) -> Result<Self> {
+        if error.kind() == ErrorKind::Damaged { Ok(Self::Damaged { offset, error }) } else { Err(error) }
+    }
+}
+
 /// An entry of the damaged store.
 struct Entry {
+    /// The kind of the key: a user's key, a hash alone, or the key of a system entry.
     space: Space,
+    /// The key as the index has it. In a namespace it begins with the number of that namespace.
     key: Box<[u8]>,
     version: Version,
 }
@@ -178,6 +227,7 @@ struct Location {
     address: Address,
 }
 
+/// Lets a `Sorter` sort locations, of which there may be more than fit into memory.
 impl Item for Location {
     fn rank(&self) -> impl Ord + use<> {
         self.address
@@ -189,12 +239,15 @@ impl Item for Location {
     }
 
     fn decode(bytes: &mut &[u8]) -> Option<Self> {
-        let space = *Space::ALL.get(usize::from(*bytes.split_off_first()?))?;
-        Some(Self { space, address: Address::checked(take_varint(bytes, 10)?)? })
+        let space_number = *bytes.split_off_first()?;
+        let space = *Space::ALL.get(usize::from(space_number))?;
+        let address = Address::checked(take_varint(bytes, VARINT_BYTES_MAX)?)?;
+        Some(Self { space, address })
     }
 }
 
-/// Visits the entries at sorted locations, and overlaps their disk reads.
+/// Sorts `locations`, and calls `visit` with the entry at each of them. Prefetches a few entries ahead, so
+/// that their disk reads overlap.
 fn each_entry(
     state: &StoreState,
     locations: Sorter<Location>,
@@ -202,12 +255,16 @@ fn each_entry(
 ) -> Result<()> {
     let mut reader = state.index.reader();
     let read = |Location { space, address }| {
-        let entry = |entry: &index::Entry<'_>| Entry {
+        let to_owned = |entry: &index::Entry<'_>| Entry {
             space,
             key: entry.key.into(),
             version: Version::of(address, entry),
         };
-        state.index.show(address, entry).map_or(Ok(()), &mut visit)
+        match state.index.show(address, to_owned) {
+            Some(entry) => visit(entry),
+            // The store has no segment for this address.
+            None => Ok(()),
+        }
     };
     locations.finish().merge_ahead(
         |_, location| {
@@ -236,13 +293,14 @@ impl<'a> Copier<'a> {
         }
     }
 
+    /// Copies all live entries, and commits the last batch.
     fn run(&mut self) -> Result<()> {
         let state = &self.source.state();
-        let mut has_namespaces = false;
+        let mut has_loaded_namespaces = false;
         each_entry(state, self.live_locations()?, |entry| {
             // The system entries come first. After the last of them, the new store can load its namespaces.
-            if entry.space != Space::System && !has_namespaces {
-                has_namespaces = true;
+            if entry.space != Space::System && !has_loaded_namespaces {
+                has_loaded_namespaces = true;
                 self.commit()?;
                 load_namespaces(&self.target.state())?;
             }
@@ -251,8 +309,8 @@ impl<'a> Copier<'a> {
         self.commit()
     }
 
-    /// The locations of all versions: first the moved entries, then the log in its order. The log may be
-    /// larger than memory, so it is never read in key order.
+    /// The locations of all versions, in the order of the files: first the entries that compaction has moved,
+    /// then the log. The log may be larger than memory, so it is never read in key order.
     fn all_locations(&self) -> Sorter<Location> {
         let state = &self.source.state();
         let table = state.log.segments.now();
@@ -261,7 +319,7 @@ impl<'a> Copier<'a> {
             state.index.each_address(space, |address| {
                 let sort_key = match table.in_slot(address.segment_slot()) {
                     Some(segment) if segment.kind == SegmentKind::Log => {
-                        1 << 63 | segment.log_offset(address.offset()).0
+                        IN_LOG_BIT | segment.log_offset(address.offset()).0
                     }
                     _ => address.get(),
                 };
@@ -277,13 +335,16 @@ impl<'a> Copier<'a> {
         let state = &self.source.state();
         let view = state.view();
         let range_deletes = state.index.range_tombstones();
-        let mut ranker = state.index.entries.ranker();
+        // The rank of an entry is its place in the order of the writes: its commit, and its position in that
+        // commit.
+        let mut rank_of = state.index.entries.ranker();
         let mut live = Sorter::new(0, &state.scratch);
-        let mut count = 0;
+        let mut live_count = 0;
         let mut highest_rank = Rank::default();
         each_entry(state, self.all_locations(), |Entry { space, key, version }| {
             let is_visible = || match space {
-                // A moved system entry has the number of its frame, which no view can judge.
+                // A moved system entry has the number of its frame in place of a sequence, so it cannot be
+                // compared with a view.
                 Space::System => !version.is_tombstone(),
                 _ => version.visibility((space, &key), view, &range_deletes) == Visibility::Live,
             };
@@ -292,20 +353,27 @@ impl<'a> Copier<'a> {
                     && state.namespaces.copy_needs(space, &key, view)
                     && is_visible()
             };
-            // The copy reports an entry that has become unreadable since the open.
+            // An entry that has become unreadable since the open is kept, so that `copy_entry` reports it.
             if version.is_readable() && !is_live() {
                 return Ok(());
             }
-            let mut rank = ranker(version.address).unwrap_or_default();
-            // If the frame of an entry is unreadable, its position in the log says which entries are older.
-            if space != Space::System && matches!(version.commit_position, CommitPosition::Offset(_)) {
+
+            let is_user_entry = space != Space::System;
+            let is_in_log = matches!(version.commit_position, CommitPosition::Offset(_));
+            let mut rank = rank_of(version.address).unwrap_or_default();
+            // An entry in an unreadable frame has no rank. The log is visited in the order of the writes, so
+            // such an entry takes the highest rank so far.
+            if is_user_entry && is_in_log {
                 highest_rank = highest_rank.max(rank);
                 rank = highest_rank;
             }
-            count += 1;
+
+            // The first word puts the system entries first. The last word keeps entries of equal rank in
+            // their order.
+            live_count += 1;
             let (sequence, ordinal) = rank;
             let sort_key =
-                [u64::from(space != Space::System), sequence.0, ordinal.into(), count].map(u64::to_be_bytes);
+                [u64::from(is_user_entry), sequence.0, ordinal.into(), live_count].map(u64::to_be_bytes);
             live.push(sort_key.as_flattened(), Location { space, address: version.address });
             Ok(())
         })?;
@@ -327,18 +395,23 @@ impl<'a> Copier<'a> {
                 return self.leave_out(entry, file, entry.version.address.offset(), error);
             }
         };
+
         let bytes = entry.key.len() as u64 + payload.length();
         let is_stream = payload.segment.kind == SegmentKind::Stream;
         let file = payload.path().to_owned();
-        let start = payload.start;
-        let value = if is_stream { self.stream(payload) } else { self.inline(payload, bytes) };
+        let value_start = payload.start;
+        let read_result =
+            if is_stream { self.copy_stream(payload) } else { self.read_inline(payload, bytes) };
         self.done_bytes += bytes;
-        let value = value?;
+        let value_read = read_result?;
         self.report_progress(self.done_bytes)?;
-        let value = match value {
-            Copied::Good(value) => value,
-            Copied::Bad { at, error } => return self.leave_out(entry, file, start + at, error),
+        let value = match value_read {
+            ValueRead::Intact(value) => value,
+            ValueRead::Damaged { offset, error } => {
+                return self.leave_out(entry, file, value_start + offset, error);
+            }
         };
+
         self.put(entry, value)?;
         self.report.entries += 1;
         self.report.bytes += bytes;
@@ -363,7 +436,10 @@ impl<'a> Copier<'a> {
                 self.batch.put_expiring(keyspace.strip(&entry.key), value, expiry);
             }
             Space::Hashes | Space::NamedHashes => {
-                self.batch.put_hashed(keyspace.mixed(entry.space.hash(&entry.key)), value);
+                // `mixed` converts the hash that the index uses back to the hash under which the user put the
+                // value.
+                let key_hash = keyspace.mixed(entry.space.hash(&entry.key));
+                self.batch.put_hashed(key_hash, value);
             }
             Space::System => {
                 self.batch.contents.put_system(&entry.key, value);
@@ -376,7 +452,8 @@ impl<'a> Copier<'a> {
     fn register_unnamed(&mut self, keyspace: Keyspace, entry: &Entry) -> Result<()> {
         let number = keyspace.number();
         let namespaces = &self.target.state().namespaces;
-        let mut name = format!("{RECOVERED}{number}");
+        let mut name = format!("{RECOVERED_PREFIX}{number}");
+        // Another namespace may have this name already.
         while namespaces.find(&name)?.is_some() {
             name.push('\'');
         }
@@ -391,45 +468,48 @@ impl<'a> Copier<'a> {
         Ok(())
     }
 
-    /// A value that is part of its frame.
-    fn inline(&mut self, payload: PayloadRef, bytes: u64) -> Result<Copied> {
-        if self.batch_bytes + bytes > BATCH_BYTES {
+    /// Verifies and returns a value that is part of its frame. First commits the batch, if the `entry_bytes`
+    /// of key and value do not fit into it.
+    fn read_inline(&mut self, payload: PayloadRef, entry_bytes: u64) -> Result<ValueRead> {
+        if self.batch_bytes + entry_bytes > BATCH_BYTES {
             self.commit()?;
         }
-        let mut at = 0;
-        while at < payload.length() {
-            match payload.piece(at) {
-                Ok(piece) => at += piece.len() as u64,
-                Err(error) => return Copied::bad(at, error),
+        // Reading piece by piece finds the offset of any damage.
+        let mut offset = 0;
+        while offset < payload.length() {
+            match payload.piece(offset) {
+                Ok(piece) => offset += piece.len() as u64,
+                Err(error) => return ValueRead::from_error(offset, error),
             }
         }
         match payload.value() {
-            Ok(value) => Ok(Copied::Good(value.into())),
-            Err(error) => Copied::bad(0, error),
+            Ok(value) => Ok(ValueRead::Intact(value.into())),
+            Err(error) => ValueRead::from_error(0, error),
         }
     }
 
-    /// A value in a stream segment, copied piece by piece.
-    fn stream(&mut self, payload: PayloadRef) -> Result<Copied> {
+    /// Copies a value from a stream segment into a new stream of the target, piece by piece. First commits
+    /// the batch, if the value does not fit into it.
+    fn copy_stream(&mut self, payload: PayloadRef) -> Result<ValueRead> {
         if self.batch_bytes + payload.length() > BATCH_BYTES {
             self.commit()?;
         }
         let mut writer = self.target.stream()?;
-        let mut at = 0;
-        while at < payload.length() {
-            let piece = match payload.piece(at) {
+        let mut offset = 0;
+        while offset < payload.length() {
+            let piece = match payload.piece(offset) {
                 Ok(piece) => piece,
-                Err(error) => return Copied::bad(at, error),
+                Err(error) => return ValueRead::from_error(offset, error),
             };
             writer.write_all(piece).map_err(|e| Error::io("write to", self.target.path(), &e))?;
-            at += piece.len() as u64;
-            self.report_progress(self.done_bytes + at)?;
+            offset += piece.len() as u64;
+            self.report_progress(self.done_bytes + offset)?;
         }
-        Ok(Copied::Good(writer.finish()?.into()))
+        Ok(ValueRead::Intact(writer.finish()?.into()))
     }
 
-    /// Asks the callback whether to go on after the copy.
-    fn flow(&mut self) -> ControlFlow<()> {
+    /// Reports that all bytes are copied, and returns whether the callback wants the repair to go on.
+    fn report_finished(&mut self) -> ControlFlow<()> {
         (self.progress)(Progress { done_bytes: self.total_bytes, total_bytes: self.total_bytes })
     }
 
@@ -452,6 +532,8 @@ impl<'a> Copier<'a> {
         state.segment_of(&entry.version).map_or_else(|| state.dir.clone(), |segment| segment.path.clone())
     }
 
+    /// Lists an entry in the report, because it is damaged at `offset` of `file`. Fails with `error` if that
+    /// is not damage.
     fn leave_out(&mut self, entry: &Entry, file: PathBuf, offset: u64, error: Error) -> Result<()> {
         if error.kind() != ErrorKind::Damaged {
             return Err(error);
@@ -472,26 +554,10 @@ impl<'a> Copier<'a> {
         Ok(())
     }
 
+    /// Commits the batch to the target, and begins a new one.
     fn commit(&mut self) -> Result<()> {
         let batch = std::mem::take(&mut self.batch);
         self.batch_bytes = 0;
         if batch.is_empty() { Ok(()) } else { self.target.commit(batch).map(drop) }
-    }
-}
-
-/// The result of reading a value.
-enum Copied {
-    Good(Payload<'static>),
-    /// The value is damaged from this offset on.
-    Bad {
-        at: u64,
-        error: Error,
-    },
-}
-
-impl Copied {
-    /// The copy continues after damage, but not after any other error.
-    fn bad(at: u64, error: Error) -> Result<Self> {
-        if error.kind() == ErrorKind::Damaged { Ok(Self::Bad { at, error }) } else { Err(error) }
     }
 }

@@ -1,4 +1,5 @@
-//! Values in place: they borrow from the memory map of their segment and are never copied.
+//! [`Value`], the result of a read. It points into the memory map of its segment, and keeps that map alive,
+//! so a read copies nothing. A value that was stored compressed has memory of its own instead.
 
 use std::fmt;
 use std::ops::Deref;
@@ -15,7 +16,7 @@ use crate::env::StoreMap;
 #[derive(Clone)]
 pub struct Value {
     bytes: Bytes,
-    /// Every public read sets it. Inside the engine it may still be 0.
+    /// The hash of the key. The constructors leave it 0, and every public read sets it with `with_key_hash`.
     key_hash: u64,
 }
 
@@ -26,13 +27,16 @@ impl Value {
         Self { bytes: map.share(start, length), key_hash: 0 }
     }
 
-    /// A value with memory of its own. Copies the bytes if they lack the alignment, which is a power of two.
+    /// A value with memory of its own. Copies the bytes if their address is not a multiple of `alignment`,
+    /// which must be a power of two.
     #[inline]
     pub(crate) fn owning(bytes: Vec<u8>, alignment: usize) -> Self {
+        // The distance to the next aligned address is the negated address modulo `alignment`.
         let padding_for = |memory: &[u8]| memory.as_ptr().addr().wrapping_neg() & (alignment - 1);
         if padding_for(&bytes) == 0 {
             return Self { bytes: bytes.into(), key_hash: 0 };
         }
+        // The capacity covers any padding, so the vector never moves to another address.
         let mut memory = Vec::with_capacity(bytes.len() + alignment);
         let start = padding_for(&memory);
         memory.resize(start, 0);
@@ -57,8 +61,8 @@ impl Value {
         self.key_hash
     }
 
-    /// The CRC-32 of the value. Each call computes it; [`Store::entry_info`](crate::Store::entry_info) returns the
-    /// stored checksum.
+    /// The CRC-32 of the value. Each call computes it; [`Store::entry_info`](crate::Store::entry_info)
+    /// returns the stored checksum.
     pub fn checksum(&self) -> u32 {
         crc32fast::hash(self)
     }
