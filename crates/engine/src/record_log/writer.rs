@@ -1,12 +1,22 @@
-//! Writes groups of calls as frames, and frees the segments that hold only purged records.
+//! Writes the calls of a record log to its segments, and frees the segments that hold only purged records.
 //!
-//! The writer tracks the log as written, which lags behind the readers' index. Only the thread that runs the
-//! queue uses it.
+//! A record log holds numbered *records*, and a few *small records* that are stored under keys. A
+//! *truncation* removes the newest records. A *purge* drops the oldest ones: it raises the *retention
+//! watermark*, the number of the first retained record.
 //!
-//! Invariants: frames have the order of the calls. Only the oldest segments are freed, so no hole appears.
-//! Their small records and retention watermark are first synced in a later segment. Then both copies of the
-//! catalog drop the segments, and then the files are removed. A refusal on the way changes nothing, and the
-//! next purge tries again.
+//! Only the thread that runs the queue of the log uses the writer. That thread passes all waiting calls to
+//! `RecordWriter::write`, which plans their frames and writes the frames in chunks. Readers see a call as
+//! soon as it is queued, so the writer lags behind their index and has its own account of the segments.
+//!
+//! After a purge, the same thread calls `RecordWriter::free_segments`:
+//!
+//! 1. It finds the oldest segments whose records are all purged.
+//! 2. It copies their small records and their retention watermark to the active segment, and syncs.
+//! 3. It removes the segments from both copies of the catalog.
+//! 4. It removes their files.
+//!
+//! Invariants: frames have the order of the calls. Only the oldest segments are freed, so no hole appears. If
+//! a step is refused, for example on a full disk, the segments stay and the next purge tries again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -44,14 +54,15 @@ const FRAME_RECORDS: usize = 8192;
 pub(super) struct RecordWriter {
     pub(super) writer: LogWriter,
     pub(super) clock: Arc<dyn Clock>,
+    /// What the segments hold so far. It leaves out the calls that are still queued.
     pub(super) written: SegmentContents,
-    /// Set if the log waits on a full disk. Becomes true when the log is closed, which ends the wait.
+    /// `Some` if writes wait for space on a full disk. The close of the log sets the flag to end the wait.
     pub(super) stop_waiting: Option<Arc<AtomicBool>>,
     /// Whether a purge of all records seals the active segment.
     pub(super) erases_purged: bool,
 }
 
-/// The contents of the segments.
+/// Which segment holds what. The writer needs this to decide which segments it can free.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SegmentContents {
     /// For each segment with records, the number after the highest one.
@@ -72,61 +83,72 @@ pub(super) struct SmallRecord {
 /// A finished write that the readers' index must learn.
 #[derive(Debug)]
 pub(super) enum WriteEvent {
-    /// The addresses of the records from `first` on.
+    /// The records from the number `first` on were written at these addresses.
     Written { first: u64, addresses: Vec<Address> },
     /// The oldest waiting truncation was written.
     Truncated,
 }
 
-/// The contents of a future frame.
+/// The contents of a frame that is yet to be written.
 #[derive(Debug)]
 pub(super) enum PendingFrame<'a> {
+    /// Consecutive records, numbered from `first`. `bytes` is their total length.
     Records { first: u64, records: Vec<&'a Bytes>, bytes: u64 },
+    /// Removes the records from this number on.
     Truncate(u64),
+    /// Drops the records before this number.
     Purge(u64),
+    /// The keys and values of small records.
     Small(Vec<(&'a Bytes, &'a Bytes)>),
 }
 
 impl<'a> PendingFrame<'a> {
-    /// Converts the calls of a group to frames. Consecutive calls of the same kind share frames.
-    fn of(calls: &'a [Call]) -> Vec<Self> {
-        let mut planned: Vec<Self> = Vec::new();
-        for (at, call) in calls.iter().enumerate() {
+    /// Converts the calls of a group to frames. Consecutive appends share frames, and so do consecutive small
+    /// records.
+    fn plan(calls: &'a [Call]) -> Vec<Self> {
+        let mut frames: Vec<Self> = Vec::new();
+        for (position, call) in calls.iter().enumerate() {
             match &call.operation {
                 Operation::Append { first, records } => {
                     for (number, record) in (*first..).zip(records) {
-                        match planned.last_mut() {
-                            Some(Self::Records { records, bytes, .. })
-                                if *bytes < FRAME_BYTES && records.len() < FRAME_RECORDS =>
-                            {
-                                records.push(record);
-                                *bytes += record.len() as u64;
-                            }
-                            _ => {
-                                let bytes = record.len() as u64;
-                                planned.push(Self::Records { first: number, records: vec![record], bytes });
-                            }
-                        }
+                        Self::add_record(&mut frames, number, record);
                     }
                 }
-                Operation::Truncate { first } => planned.push(Self::Truncate(*first)),
-                Operation::Purge { first_retained } => planned.push(Self::Purge(*first_retained)),
-                // Nobody waits for this record and a later one replaces it. Without it, there are fewer and
-                // larger frames.
-                Operation::Small { key, .. } if call.lazy && is_replaced(key, &calls[at + 1..]) => {}
-                Operation::Small { key, value } => match planned.last_mut() {
+                Operation::Truncate { first } => frames.push(Self::Truncate(*first)),
+                Operation::Purge { first_retained } => frames.push(Self::Purge(*first_retained)),
+                // Nobody waits for a lazy call, so its small record is left out if a later call replaces it.
+                // That gives fewer and larger frames.
+                Operation::Small { key, .. }
+                    if call.lazy && is_replaced_later(key, &calls[position + 1..]) => {}
+                Operation::Small { key, value } => match frames.last_mut() {
                     Some(Self::Small(small)) => small.push((key, value)),
-                    _ => planned.push(Self::Small(vec![(key, value)])),
+                    _ => frames.push(Self::Small(vec![(key, value)])),
                 },
             }
         }
-        planned
+        frames
+    }
+
+    /// Adds a record to the last frame, if that frame holds records and is not full. Otherwise begins a new
+    /// frame.
+    fn add_record(frames: &mut Vec<Self>, number: u64, record: &'a Bytes) {
+        let length = record.len() as u64;
+        match frames.last_mut() {
+            Some(Self::Records { records, bytes, .. })
+                if *bytes < FRAME_BYTES && records.len() < FRAME_RECORDS =>
+            {
+                records.push(record);
+                *bytes += length;
+            }
+            _ => frames.push(Self::Records { first: number, records: vec![record], bytes: length }),
+        }
     }
 
     /// The most bytes that the frame can take.
     fn bytes_max(&self, alignment: u64) -> u64 {
         let body = match self {
             Self::Records { records, .. } => {
+                // The key of a record is its number. Only the length of that key matters here.
                 records.iter().map(|record| entry(&[0; 8], record).bytes_max(alignment)).sum()
             }
             Self::Truncate(_) | Self::Purge(_) => NUMBER_BODY,
@@ -147,9 +169,10 @@ impl<'a> PendingFrame<'a> {
     }
 }
 
-/// Whether a later call replaces the small record under this key, before any call that removes records. The
-/// small record may describe these records, so a crash must not preserve the removal without it.
-fn is_replaced(key: &Bytes, later: &[Call]) -> bool {
+/// Whether one of the `later` calls replaces the small record under `key`, before any call that removes
+/// records. A small record may describe the removed records, so the removal must not survive a crash without
+/// that small record.
+fn is_replaced_later(key: &Bytes, later: &[Call]) -> bool {
     let removes_records =
         |call: &&Call| matches!(call.operation, Operation::Truncate { .. } | Operation::Purge { .. });
     let replaces =
@@ -166,65 +189,81 @@ fn entry<'a>(key: &'a [u8], value: &'a [u8]) -> FrameEntry<'a> {
 }
 
 impl RecordWriter {
-    /// Writes a group. Calls `report` when records become readable from the segments. Nothing is durable
-    /// before [`LogWriter::sync`].
+    /// Writes the frames of `calls`. Calls `report` after each chunk, whose records are then readable from
+    /// the segments. Nothing is durable before [`LogWriter::sync`].
     pub(super) fn write(
         &mut self,
         calls: &[Call],
         report: &mut dyn FnMut(Vec<WriteEvent>),
     ) -> Result<(), WriteFailure> {
-        let planned = PendingFrame::of(calls);
-        self.write_frames(&planned, report)
+        let pending_frames = PendingFrame::plan(calls);
+        self.write_frames(&pending_frames, report)
     }
 
+    /// Writes frames in chunks of at most `CHUNK_BYTES_MAX`. A longer frame is a chunk of its own.
     pub(super) fn write_frames(
         &mut self,
-        mut planned: &[PendingFrame<'_>],
+        mut unwritten: &[PendingFrame<'_>],
         report: &mut dyn FnMut(Vec<WriteEvent>),
     ) -> Result<(), WriteFailure> {
         let alignment = self.writer.context.identity.alignment.bytes();
-        while !planned.is_empty() {
-            let mut count = 0;
-            let mut bytes = 0;
-            while let Some(pending) = planned.get(count) {
-                let more = pending.bytes_max(alignment);
-                if count > 0 && bytes + more > CHUNK_BYTES_MAX {
+        while !unwritten.is_empty() {
+            let mut chunk_length = 0;
+            let mut chunk_bytes = 0;
+            for pending in unwritten {
+                let frame_bytes = pending.bytes_max(alignment);
+                if chunk_length > 0 && chunk_bytes + frame_bytes > CHUNK_BYTES_MAX {
                     break;
                 }
-                count += 1;
-                bytes += more;
+                chunk_length += 1;
+                chunk_bytes += frame_bytes;
             }
-            let (chunk, rest) = planned.split_at(count);
-            report(self.write_chunk(chunk, bytes)?);
-            planned = rest;
+            let (chunk, later_frames) = unwritten.split_at(chunk_length);
+            let events = self.write_chunk(chunk, chunk_bytes)?;
+            report(events);
+            unwritten = later_frames;
         }
         Ok(())
     }
 
-    /// Writes frames of at most `bytes` bytes into one segment.
+    /// The purpose of writing these frames, which decides how much of the disk reserve the write may use.
+    fn purpose_of(&self, pending_frames: &[PendingFrame<'_>]) -> WritePurpose {
+        let has_records =
+            pending_frames.iter().any(|pending| matches!(pending, PendingFrame::Records { .. }));
+        let waits_for_space = self.stop_waiting.is_some();
+        if !has_records {
+            WritePurpose::Maintenance
+        } else if waits_for_space {
+            // The program that uses such a log refuses puts before the disk is full. The records that still
+            // arrive are deletes, which free the disk.
+            WritePurpose::Delete
+        } else {
+            WritePurpose::Ordinary
+        }
+    }
+
+    /// Writes frames that take at most `bytes` together into one segment. Returns the events for the readers'
+    /// index.
     fn write_chunk(
         &mut self,
-        planned: &[PendingFrame<'_>],
+        pending_frames: &[PendingFrame<'_>],
         bytes: u64,
     ) -> Result<Vec<WriteEvent>, WriteFailure> {
-        let grows = planned.iter().any(|pending| matches!(pending, PendingFrame::Records { .. }));
-        let purpose = match (grows, &self.stop_waiting) {
-            (false, _) => WritePurpose::Maintenance,
-            // The owner of a waiting log refuses puts early. Its remaining records are deletes, which free the disk.
-            (true, Some(_)) => WritePurpose::Delete,
-            (true, None) => WritePurpose::Ordinary,
-        };
+        let purpose = self.purpose_of(pending_frames);
         self.reserve(bytes, purpose)?;
+
         let segment = Arc::clone(&self.writer.active.segment);
         let time = Timestamp(self.clock.wall_ns());
-        let keys: Vec<Vec<[u8; 8]>> = planned.iter().map(number_keys).collect();
+        // The entries borrow their keys, so the keys are built before the frames.
+        let keys_by_frame: Vec<Vec<[u8; 8]>> = pending_frames.iter().map(number_keys).collect();
         let mut frames = self.writer.begin();
         let mut events = Vec::new();
-        for (pending, keys) in planned.iter().zip(&keys) {
+        for (pending, keys) in pending_frames.iter().zip(&keys_by_frame) {
             if matches!(pending, PendingFrame::Truncate(_)) {
                 events.push(WriteEvent::Truncated);
                 inject!(Bug::TruncationNotLogged, continue);
             }
+            // The frames of a record log are not commits, so they have no sequence.
             let header = self.writer.next_header(pending.kind(), Sequence(0), time);
             match pending {
                 PendingFrame::Records { first, records, .. } => {
@@ -251,8 +290,9 @@ impl RecordWriter {
                 }
             }
         }
+
         self.writer.write(frames)?;
-        // No thread would free the buffers later.
+        // A record log has no background task that would shrink the buffers later.
         self.writer.buffers.trim(Buffers::IDLE_BYTES_MAX);
         segment.set_end(self.writer.active.tail);
         Ok(events)
@@ -262,18 +302,20 @@ impl RecordWriter {
     /// safe because none of these frames was written yet.
     fn reserve(&mut self, bytes: u64, purpose: WritePurpose) -> Result<(), WriteFailure> {
         loop {
-            let refused = match self.writer.reserve(bytes, purpose) {
+            let disk_full = match self.writer.reserve(bytes, purpose) {
                 Err(WriteFailure::Refused(error)) if error.kind() == ErrorKind::DiskFull => error,
                 result => return result,
             };
-            if self.stop_waiting.as_ref().is_none_or(|stop_waiting| stop_waiting.load(Ordering::Relaxed)) {
-                return Err(WriteFailure::Refused(refused));
+            let may_wait = self.stop_waiting.as_ref().is_some_and(|stop| !stop.load(Ordering::Relaxed));
+            if !may_wait {
+                return Err(WriteFailure::Refused(disk_full));
             }
             std::thread::sleep(DISK_FULL_RETRY);
         }
     }
 
-    /// Appends a sync marker if no later frame has recorded the last sync.
+    /// Appends a sync marker, a frame that records how far the log is durable, unless another frame has
+    /// recorded the last sync already.
     pub(super) fn append_marker_if_due(&mut self) -> Result<(), WriteFailure> {
         if self.writer.state.durable_watermark <= self.writer.written_watermark {
             return Ok(());
@@ -283,7 +325,7 @@ impl RecordWriter {
         Ok(())
     }
 
-    /// Frees the unneeded segments. All written frames must be synced.
+    /// Frees the oldest segments whose records are all purged. All written frames must be synced.
     ///
     /// # Errors
     ///
@@ -301,8 +343,9 @@ impl RecordWriter {
         let (Some(first), Some(last)) = (freed.first(), freed.last()) else { return Ok(()) };
         let is_freed = |segment| (*first..=*last).contains(&segment);
         if !planted(Bug::CutBeforeSmall) {
-            self.rewrite_needed(&is_freed)?;
+            self.copy_out_of_freed(&is_freed)?;
         }
+
         let context = &self.writer.context;
         context.reserve.run_with_reserve(|_| {
             context.catalog.update(|catalog| {
@@ -310,28 +353,33 @@ impl RecordWriter {
                 catalog.segments.retain(|segment| !freed.contains(&segment.id));
             })
         })?;
-        let held = context.segments.held();
+
+        // The table from before the change still has the paths of the freed segments.
+        let old_table = context.segments.held();
         context.segments.change([], &freed);
-        for segment in held.logs().iter().filter(|segment| freed.contains(&segment.id)) {
+        for segment in old_table.logs().iter().filter(|segment| freed.contains(&segment.id)) {
             self.written.ends.remove(&segment.id);
             // If this fails, the next open removes the file. Readers keep their maps.
             drop(context.environment.disk.remove_file(&segment.path));
         }
         // Restores the reserve before more of the disk is used.
         self.writer.context.reserve.replenish();
-        inject!(Bug::CutBeforeSmall, self.rewrite_needed(&is_freed)?);
+        inject!(Bug::CutBeforeSmall, self.copy_out_of_freed(&is_freed)?);
         Ok(())
     }
 
-    /// Seals the active segment once all its records are purged. They would stay on the disk for as long as the log is
-    /// quiet, and may hold secrets.
+    /// If `erases_purged` is set, seals the active segment once all its records are purged, so that it can be
+    /// freed. Otherwise those records, which may hold secrets, would stay on the disk for as long as the log
+    /// is quiet.
     fn roll_if_purged(&mut self) -> Result<(), WriteFailure> {
-        let end = self.written.ends.get(&self.writer.active.segment.id);
-        if !self.erases_purged || end.is_none_or(|end| *end > self.writer.state.retention_watermark.0) {
+        let first_retained = self.writer.state.retention_watermark.0;
+        let records_end = self.written.ends.get(&self.writer.active.segment.id);
+        let is_purged = records_end.is_some_and(|end| *end <= first_retained);
+        if !self.erases_purged || !is_purged {
             return Ok(());
         }
         match self.writer.roll(0, WritePurpose::Ordinary) {
-            // A full disk must not keep the earlier segments.
+            // If the disk has no space for a new segment, the caller must still free the earlier ones.
             Err(WriteFailure::Refused(_)) => Ok(()),
             rolled => rolled,
         }
@@ -341,15 +389,15 @@ impl RecordWriter {
     fn purged_segments(&self) -> Vec<SegmentId> {
         let first_retained = self.writer.state.retention_watermark.0;
         let active = self.writer.active.segment.id;
-        let held = self.writer.context.segments.held();
-        let is_below =
+        let table = self.writer.context.segments.held();
+        let is_purged =
             |segment: &SegmentId| self.written.ends.get(segment).is_none_or(|&end| end <= first_retained);
-        let logs = held.logs().iter().map(|segment| segment.id);
-        logs.take_while(|segment| *segment != active && is_below(segment)).collect()
+        let logs = table.logs().iter().map(|segment| segment.id);
+        logs.take_while(|segment| *segment != active && is_purged(segment)).collect()
     }
 
     /// Copies the small records and the retention watermark out of the segments to be freed, and syncs them.
-    fn rewrite_needed(&mut self, is_freed: &dyn Fn(SegmentId) -> bool) -> Result<(), WriteFailure> {
+    fn copy_out_of_freed(&mut self, is_freed: &dyn Fn(SegmentId) -> bool) -> Result<(), WriteFailure> {
         let small: Vec<(Bytes, Bytes)> = self
             .written
             .small
@@ -357,15 +405,15 @@ impl RecordWriter {
             .filter(|(_, record)| is_freed(record.segment))
             .map(|(key, record)| (key.clone(), record.value.clone()))
             .collect();
-        let mut planned = Vec::new();
+        let mut pending_frames = Vec::new();
         if !small.is_empty() {
-            planned.push(PendingFrame::Small(small.iter().map(|(key, value)| (key, value)).collect()));
+            pending_frames.push(PendingFrame::Small(small.iter().map(|(key, value)| (key, value)).collect()));
         }
         let first_retained = self.writer.state.retention_watermark.0;
         if first_retained > 0 && self.written.watermark_segment.is_none_or(is_freed) {
-            planned.push(PendingFrame::Purge(first_retained));
+            pending_frames.push(PendingFrame::Purge(first_retained));
         }
-        self.write_frames(&planned, &mut |_| {})?;
+        self.write_frames(&pending_frames, &mut |_| {})?;
         self.writer.sync()
     }
 }
