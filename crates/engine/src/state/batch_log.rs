@@ -1,6 +1,10 @@
-//! The two ends of the batch log, which determine the retained commits.
+//! The two ends of the batch log: the range of recent commits that watches and programs can still read by
+//! sequence.
 //!
-//! The commits themselves are frames in the log and are found there by sequence (`log/commit_search.rs`).
+//! Each commit extends the range at its end. The retention and explicit prunes move its beginning, the
+//! *retention watermark*. The commits themselves are frames in the log, where `log/commit_search.rs` finds
+//! them by sequence.
+//!
 //! Invariants: the retention watermark never moves back, and a commit is added before it is published.
 
 use std::sync::PoisonError;
@@ -17,17 +21,19 @@ pub(crate) struct BatchLog {
     retention_watermark: AtomicU64,
     /// The sequence of the next commit.
     next: AtomicU64,
-    /// The last known position of the oldest retained commit. The lock is held while the retention watermark is moved.
-    oldest: Mutex<Option<CommitLocation>>,
+    /// The last known position of the oldest retained commit. The lock is held while the retention watermark
+    /// is moved.
+    oldest_location: Mutex<Option<CommitLocation>>,
 }
 
 impl BatchLog {
-    /// Retains the commits from `retention_watermark` up to `next`, which does not exist yet.
+    /// Retains the commits from `retention_watermark` on. `next` is the sequence that the next commit will
+    /// take.
     pub(crate) fn new(retention_watermark: Sequence, next: Sequence) -> Self {
         Self {
             retention_watermark: AtomicU64::new(retention_watermark.0),
             next: AtomicU64::new(next.0.max(retention_watermark.0)),
-            oldest: Mutex::default(),
+            oldest_location: Mutex::default(),
         }
     }
 
@@ -47,10 +53,11 @@ impl BatchLog {
         Sequence(self.retention_watermark.load(Ordering::Acquire))
     }
 
-    /// The oldest retained commit, if it is published.
+    /// The oldest retained commit. Returns `None` if there is none up to `published`, the last visible
+    /// commit.
     pub(crate) fn oldest(&self, published: Sequence) -> Option<Sequence> {
-        let retention_watermark = self.oldest_or_next();
-        (self.retains(retention_watermark) && retention_watermark <= published).then_some(retention_watermark)
+        let oldest = self.oldest_or_next();
+        if self.retains(oldest) && oldest <= published { Some(oldest) } else { None }
     }
 
     /// Whether a commit is retained.
@@ -60,7 +67,8 @@ impl BatchLog {
 
     /// Drops the commits before `retention_watermark`.
     pub(crate) fn prune(&self, retention_watermark: Sequence) {
-        self.retention_watermark.fetch_max(retention_watermark.0.min(self.next().0), Ordering::AcqRel);
+        let clamped = retention_watermark.min(self.next());
+        self.retention_watermark.fetch_max(clamped.0, Ordering::AcqRel);
     }
 
     /// Drops all but the newest `count` commits.
@@ -68,9 +76,9 @@ impl BatchLog {
         self.prune(Sequence(self.next().0.saturating_sub(count)));
     }
 
-    /// The last known position of the oldest retained commit, for a caller that moves the retention
-    /// watermark.
+    /// Locks the cached position of the oldest retained commit. The position may be out of date, so the
+    /// caller must compare its sequence with the retention watermark.
     pub(crate) fn oldest_location(&self) -> MutexGuard<'_, Option<CommitLocation>> {
-        self.oldest.lock().unwrap_or_else(PoisonError::into_inner)
+        self.oldest_location.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,5 +1,8 @@
 //! Counts commits, syncs and the work of compactions for the statistics.
 //!
+//! The *group leader*, the one thread that commits for all waiting writers, reports each group of commits. A
+//! compaction reports its beginning, each write, the swap of its segments, and its end.
+//!
 //! The counters are independent, so a reader may see them at slightly different moments.
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,10 +14,12 @@ use crate::progress::Progress;
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     commits: AtomicU64,
+    /// The groups of commits that were written together.
     groups: AtomicU64,
     syncs: AtomicU64,
     /// The end of the log when the store was opened.
-    opened_at: AtomicU64,
+    tail_at_open: AtomicU64,
+    /// The compactions that have swapped their segments.
     compactions: AtomicU64,
     /// The bytes that the running compaction has written; 0 if none is running.
     running_written_bytes: AtomicU64,
@@ -35,7 +40,7 @@ pub(crate) struct Counters {
 impl Counters {
     /// Records a published group of `commits` commits, and the total number of syncs.
     pub(crate) fn group(&self, commits: u64, syncs: u64) {
-        // Only the group leader counts these, so a plain store loses nothing.
+        // Only the group leader changes these counters, so a separate load and store lose no update.
         self.commits.store(self.commits.load(Ordering::Relaxed) + commits, Ordering::Relaxed);
         self.groups.store(self.groups.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
         self.syncs.store(syncs, Ordering::Relaxed);
@@ -43,19 +48,20 @@ impl Counters {
 
     /// Records the end of the log after the open.
     pub(crate) fn opened(&self, tail: LogOffset) {
-        self.opened_at.store(tail.0, Ordering::Relaxed);
+        self.tail_at_open.store(tail.0, Ordering::Relaxed);
     }
 
     /// Bytes appended since the open, if the log now ends at `tail`.
     pub(crate) fn appended(&self, tail: LogOffset) -> u64 {
-        tail.0.saturating_sub(self.opened_at.load(Ordering::Relaxed))
+        tail.0.saturating_sub(self.tail_at_open.load(Ordering::Relaxed))
     }
 
-    /// Records the start of a compaction that reads `bytes` and will write about `live`.
-    pub(crate) fn compaction_began(&self, bytes: u64, live: u64) {
+    /// Records the start of a compaction that reads `read_bytes` and will write about `expected_bytes`.
+    pub(crate) fn compaction_began(&self, read_bytes: u64, expected_bytes: u64) {
         self.running_written_bytes.store(0, Ordering::Relaxed);
-        self.running_expected_bytes.store(live.max(1), Ordering::Relaxed);
-        self.compaction_read_bytes.fetch_add(bytes, Ordering::Relaxed);
+        // At least 1, because 0 means that no compaction is running.
+        self.running_expected_bytes.store(expected_bytes.max(1), Ordering::Relaxed);
+        self.compaction_read_bytes.fetch_add(read_bytes, Ordering::Relaxed);
     }
 
     /// Records that the compaction has written `bytes` more.
@@ -64,7 +70,7 @@ impl Counters {
         self.compaction_written_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Records a finished compaction that has freed `reclaimed` bytes.
+    /// Records that a compaction has replaced its input segments, and has freed `reclaimed` bytes.
     pub(crate) fn compaction_swapped(&self, reclaimed: u64) {
         self.compactions.fetch_add(1, Ordering::Relaxed);
         self.compaction_reclaimed_bytes.fetch_add(reclaimed, Ordering::Relaxed);

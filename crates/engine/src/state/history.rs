@@ -1,18 +1,30 @@
-//! Reads at an older sequence: how far back they reach, and the view that they get.
+//! The history: the recent commits at which a snapshot can still be taken.
 //!
-//! Expired entries are not kept for the commit that is the base of a history. Its view therefore judges
-//! deadlines at the time of the next commit, or at the current time if there is none.
+//! Two ranges of commits end at the newest one. The *batch log* is the range whose frames are retained. The
+//! *history* is the part of it for which the index also keeps the replaced versions. A *view* is a sequence,
+//! the end of the log after it, and a time.
 //!
-//! Two rules bound the cost of the history. Only versions that were replaced within the window cost anything,
-//! so a load costs nothing. When dead entries exceed a limit, the history begins later, while the batch log
-//! stays.
+//! ```text
+//! commits    1  2  3  4  5  6  7  8  9
+//! batch log        [-----------------]
+//! history                   [--------]    the index keeps all versions that the view after 5 sees
+//! ```
+//!
+//! `trim_history` moves the beginning of the history, mostly after commits. The beginning follows that of the
+//! batch log. It moves further when the replaced versions exceed a limit; the bytes above the limit are the
+//! *surplus*. A load replaces no version, so its history costs nothing. Reads of the commits 3 to 5 above
+//! may need a replay of the log (`replayed_history.rs`).
+//!
+//! A history can also *end*. The newest commit then becomes the *base* of the next history. Expired entries
+//! are not kept for the base. Its view therefore judges deadlines at the time of the next commit, or at the
+//! current time if there is none.
 //!
 //! Invariants:
 //! - The history begins with a commit that the batch log retains, and its beginning never moves back.
 //! - Versions that a view within the history sees, and versions that its first commit replaced, are not
 //!   dropped: the view before that commit counts as pinned (`pins.rs`).
-//! - The newest commit is always readable. When a history ends, that commit becomes the base of the next one,
-//!   and stays readable until retention or the limit on the size passes it.
+//! - The newest commit is always readable. A base stays readable until the retention or the limit on the size
+//!   passes it.
 //! - The beginning of the history is in the catalog before anything older is removed from the disk.
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -29,21 +41,26 @@ const HISTORY_BYTES_MIN: u64 = 64 << 20;
 /// The beginning of the history may lag by its length divided by this, so that not every commit reads the
 /// log.
 const LAG_DIVISOR: u64 = 64;
+/// The default limit gets a margin of itself divided by this.
+const MARGIN_DIVISOR: u64 = 16;
 
-/// A time no later than that of the group that is being written; zero between groups.
+/// A lower bound on the time of the group of commits that is being written; zero between groups.
 ///
-/// The history may begin with that group, so garbage collection must not pass its time during its sync.
+/// The history may begin with that group. So while the group is written and synced, garbage collection must
+/// not drop an entry that expires after this time.
 #[derive(Debug, Default)]
 pub(crate) struct CommitTime(AtomicU64);
 
-/// Holds the time until it is dropped.
+/// Resets the `CommitTime` to zero when it is dropped.
 pub(crate) struct HeldTime<'a>(&'a AtomicU64);
 
 impl CommitTime {
-    /// The group leader calls this with the time of the last frame, before it reads the clock.
+    /// Sets the lower bound until the result is dropped. The group leader calls this before it reads the
+    /// clock.
     #[inline]
-    pub(crate) fn hold(&self, earlier: Timestamp) -> HeldTime<'_> {
-        self.0.store(earlier.0.max(1), Ordering::SeqCst);
+    pub(crate) fn hold(&self, last_frame_time: Timestamp) -> HeldTime<'_> {
+        // At least 1, because 0 means that no group is being written.
+        self.0.store(last_frame_time.0.max(1), Ordering::SeqCst);
         HeldTime(&self.0)
     }
 
@@ -95,22 +112,26 @@ impl StoreState {
         (oldest <= newest).then_some(oldest)
     }
 
-    /// The oldest readable sequence, with or without a replay.
+    /// The oldest sequence at which a snapshot can be taken, with or without a replay of the log.
     pub(crate) fn oldest_view(&self) -> Sequence {
         let oldest = self.oldest_replayable().unwrap_or_else(|| self.oldest_indexed());
+        // If that commit is a range delete that can be undone, the state before it is readable too.
         if self.keeps_undo_of(oldest) { Sequence(oldest.0 - 1) } else { oldest }
     }
 
-    /// The oldest sequence at which a view of this state can be pinned.
+    /// The oldest sequence that is readable without a replay: the base, or else the first commit of the
+    /// history, or else the newest commit.
     pub(super) fn oldest_indexed(&self) -> Sequence {
-        let base = self.pins.base(self.batches.oldest_or_next());
-        base.or_else(|| self.oldest_readable()).unwrap_or_else(|| self.published.sequence())
+        if let Some(base) = self.pins.base(self.batches.oldest_or_next()) {
+            return base;
+        }
+        self.oldest_readable().unwrap_or_else(|| self.published.sequence())
     }
 
-    /// The oldest commit that an open with the whole history can read; `None` if there is no commit.
+    /// The oldest commit that an open with the option `whole_history` can read; `None` if there is no commit.
     pub(crate) fn oldest_on_disk(&self) -> Option<Sequence> {
         let newest = self.published.sequence();
-        // A catalog from before the history records none.
+        // An old catalog does not record the beginning of the history, and has 0 here.
         let recorded = self.log.catalog.summary().history;
         let oldest = if recorded.0 == 0 { newest } else { recorded.max(self.batches.oldest_or_next()) };
         (newest.0 > 0).then_some(oldest.min(newest))
@@ -123,58 +144,74 @@ impl StoreState {
         self.changed.fire();
     }
 
-    /// Ends the history, unless a commit after `newest` is visible by now. The leader of that commit then decides anew.
+    /// Ends the history, unless a commit after `newest` is visible by now. The group leader of that later
+    /// commit then decides about the history again.
     fn end_history_at(&self, newest: Sequence) {
-        let now = || Some(self.view()).filter(|view| view.sequence == newest);
-        self.pins.end_history(self.batches.oldest_or_next(), now);
+        let view_if_still_newest = || {
+            let present = self.view();
+            if present.sequence == newest { Some(present) } else { None }
+        };
+        self.pins.end_history(self.batches.oldest_or_next(), view_if_still_newest);
     }
 
-    /// Moves the beginning of the history as far as retention and the limit on its size require, and at least to
-    /// `first`. Only the retention moves it past the [commits of an undo](super::undo).
-    pub(crate) fn trim_history(&self, first: Sequence) -> Result<()> {
+    /// Moves the beginning of the history as far as the retention and the limit on its size require, and at
+    /// least to `requested`. Only the retention moves it past a range delete that [can be
+    /// undone](super::undo).
+    pub(crate) fn trim_history(&self, requested: Sequence) -> Result<()> {
         let newest = self.published.sequence();
         let old_begin = self.pins.history_begin();
-        let retained = self.batches.oldest_or_next().max(old_begin);
+        let first_retained = self.batches.oldest_or_next().max(old_begin);
         let mut surplus = self.history_surplus();
-        let window = if first > retained || surplus > 0 { self.undo_window() } else { None };
-        let begin_max = window.map_or(Sequence(u64::MAX), |window| window.first);
-        let first = first.min(begin_max);
-        let mut begin = retained.max(first);
+
+        // Neither the request nor the surplus may move the beginning past the first commit of an undo.
+        let goes_beyond_retention = requested > first_retained || surplus > 0;
+        let undo_window = if goes_beyond_retention { self.undo_window() } else { None };
+        let begin_max = undo_window.map_or(Sequence(u64::MAX), |window| window.first);
+
+        // Apply the retention and the request.
+        let begin_min = requested.min(begin_max);
+        let mut begin = first_retained.max(begin_min);
         if begin >= begin_max || self.tolerates_surplus(surplus) {
             surplus = 0;
         }
-        if first > old_begin {
-            self.replayed.forget_before(first);
+        if begin_min > old_begin {
+            self.replayed.forget_before(begin_min);
         }
         if begin > newest || self.history_limit() == Some(0) {
             self.end_history_at(newest);
             return Ok(());
         }
+
+        // Apply the limit on the size. A limit that the user has set also ends the replays of older commits.
         if surplus > 0 {
-            begin = begin.max(self.begin_without(surplus, newest).min(begin_max));
+            let begin_within_limit = self.begin_without_surplus(surplus, newest);
+            begin = begin.max(begin_within_limit.min(begin_max));
             if self.history_bytes.is_some() {
                 self.replayed.forget_before(begin);
             }
         }
+
+        // A move reads the log, so a short move that only follows the retention is put off.
         let is_short_move = begin.0 - old_begin.0 <= (newest.0 - old_begin.0) / LAG_DIVISOR;
-        let is_only_for_retention = surplus == 0 && first <= old_begin;
+        let is_only_for_retention = surplus == 0 && begin_min <= old_begin;
         if is_short_move && is_only_for_retention && self.pins.history().is_some() {
             return Ok(());
         }
         self.begin_history_at(begin, newest)
     }
 
-    /// Begins the history with the commit `begin`. If the view before that commit cannot be served, ends the history at
-    /// `newest` instead.
+    /// Begins the history with the commit `begin`. If the view before that commit cannot be served, ends the
+    /// history at `newest` instead.
     fn begin_history_at(&self, begin: Sequence, newest: Sequence) -> Result<()> {
-        // Before the history began, only present views were in use, and entries that expired for them may be
-        // gone.
+        // Entries that had expired for the oldest snapshot may be gone, so a view with an earlier time could
+        // miss them.
         let expired_until = self.index.oldest_snapshot().time;
         match self.view_before(begin) {
             Ok(Some(view)) if view.time >= expired_until => self.pins.begin_history(view),
             Ok(_) => self.end_history_at(newest),
             Err(error) => {
-                // Otherwise the base would hold every replaced version for as long as the frame is unreadable.
+                // Without a history, ending it again moves the base to `newest`. The old base would keep
+                // every replaced version for as long as the frame is unreadable.
                 if self.pins.history().is_none() {
                     self.end_history_at(newest);
                 }
@@ -184,11 +221,15 @@ impl StoreState {
         Ok(())
     }
 
-    /// The commit with which the history must begin to lose `surplus` bytes. Watches keep the commit that crosses the
-    /// limit, so they get its previous values however long those are.
-    fn begin_without(&self, surplus: u64, newest: Sequence) -> Sequence {
+    /// The commit with which the history must begin to lose `surplus` bytes.
+    ///
+    /// The *crossing* commit is the one whose replaced versions complete these bytes. The history usually
+    /// begins after that commit. While there are watches, it begins with that commit, so that the watches get
+    /// its previous values however long those are.
+    fn begin_without_surplus(&self, surplus: u64, newest: Sequence) -> Sequence {
         match self.index.due_for(surplus) {
             Some(crossing) if self.wakeups.has_watches() => {
+                // If the history begins with the crossing commit already, the surplus has to stay.
                 let tolerated = if crossing <= self.pins.history_begin() { surplus } else { 0 };
                 self.watch_window.tolerated_surplus.store(tolerated, Ordering::Relaxed);
                 crossing
@@ -199,8 +240,9 @@ impl StoreState {
         }
     }
 
-    /// Whether the surplus is still about that of the commit that stays for the watches. The search for that commit
-    /// visits all its versions, so not every later commit may repeat it.
+    /// Whether `surplus` is close to the surplus that `begin_without_surplus` last had to leave for the
+    /// watches. That function visits all versions of the crossing commit, which is too slow to repeat at
+    /// every later commit.
     fn tolerates_surplus(&self, surplus: u64) -> bool {
         if surplus == 0 || !self.wakeups.has_watches() {
             return false;
@@ -209,7 +251,9 @@ impl StoreState {
         surplus.abs_diff(tolerated) < tolerated / LAG_DIVISOR
     }
 
-    /// The first sequence that stays readable on disk if everything after the oldest snapshot is removed.
+    /// The beginning of the history that a compaction records in the catalog. It is the first sequence that
+    /// stays readable once the compaction has dropped the versions that no view in use sees.
+    ///
     /// Every commit that was running when the oldest snapshot was last raised is visible by now.
     pub(crate) fn history_on_disk(&self) -> Sequence {
         match self.pins.history() {
@@ -227,35 +271,42 @@ impl StoreState {
 
     /// By how many bytes the versions kept for older views exceed the limit.
     fn history_surplus(&self) -> u64 {
-        let held = self.index.held_bytes();
-        // The cheap test first: summing up the live bytes takes longer.
-        if self.history_bytes.is_none() && (self.options.whole_history || held <= HISTORY_BYTES_MIN) {
+        let old_version_bytes = self.index.held_bytes();
+        let has_default_limit = self.history_bytes.is_none();
+        // The cheap test first: the default limit sums up the live bytes, which takes longer.
+        if has_default_limit && (self.options.whole_history || old_version_bytes <= HISTORY_BYTES_MIN) {
             return 0;
         }
         let mut limit = self.history_bytes_max();
-        if self.history_bytes.is_none() {
-            // The batch log may exceed its window a little. Overwrites alone must not shorten the history.
+        if has_default_limit {
+            // Overwrites alone must not make the history shorter than the batch log. So the limit covers a
+            // retention in bytes, with a margin because the batch log may exceed its retention a little.
             limit = limit.max(self.retention_bytes().unwrap_or(0));
-            limit = limit.saturating_add(limit / 16);
+            limit = limit.saturating_add(limit / MARGIN_DIVISOR);
         }
-        held.saturating_sub(limit)
+        old_version_bytes.saturating_sub(limit)
     }
 
-    /// The limit on the size of the history. In a whole history, the default limits only old streams.
+    /// The limit on the size of the history: the one that the user has set, or else the default. With the
+    /// option `whole_history`, the default limits only the replaced and deleted streams.
     pub(crate) fn history_bytes_max(&self) -> u64 {
-        self.history_limit().unwrap_or_else(|| {
-            if self.options.whole_history {
-                return self.retention_bytes().unwrap_or(u64::MAX);
-            }
-            HISTORY_BYTES_MIN.max(self.live_bytes().saturating_sub(self.index.held_bytes()) / 4)
-        })
+        if let Some(limit) = self.history_limit() {
+            return limit;
+        }
+        if self.options.whole_history {
+            return self.retention_bytes().unwrap_or(u64::MAX);
+        }
+        let current_bytes = self.live_bytes().saturating_sub(self.index.held_bytes());
+        HISTORY_BYTES_MIN.max(current_bytes / 4)
     }
 
     /// Bytes of replaced and deleted entries that pinned views need and the history does not.
     pub(crate) fn snapshot_bytes(&self) -> u64 {
-        let before = self.pins.history().unwrap_or(self.published.sequence());
+        let before_history = self.pins.history().unwrap_or(self.published.sequence());
         match self.pins.oldest() {
-            Some((oldest, _)) if oldest < before => self.index.held_bytes_until(before),
+            Some((oldest_pinned, _)) if oldest_pinned < before_history => {
+                self.index.held_bytes_until(before_history)
+            }
             _ => 0,
         }
     }

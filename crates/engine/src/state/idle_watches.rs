@@ -1,9 +1,18 @@
-//! `IdleWatches`: the asynchronous watches that wait for a change, by their keys. The dispatcher
-//! (`read/watch/dispatcher.rs`) passes it the keys of each commit.
+//! `IdleWatches`: the asynchronous watches that wait for a change, indexed by their keys.
+//!
+//! A commit should wake only the watches of its keys. So one *dispatcher* (`read/watch/dispatcher.rs`) reads
+//! each commit and each expiry for all of them:
+//!
+//! 1. A watch that has read all events calls `insert`, and is *idle* from then on.
+//! 2. The dispatcher calls `step` for each commit and expiry, and `take_affected` for each changed key. That
+//!    removes the watches of the key, and the dispatcher wakes them.
+//! 3. A watch calls `position_of`, and skips the commits and expiries that the dispatcher passed while the
+//!    watch was idle.
 //!
 //! Invariant: an idle watch has no event between its own position and the position of the dispatcher.
 //!
-//! **Locks**, in order: `dispatching` for a whole commit, then `registry` for one key. Watches take only the second.
+//! **Locks**, in order: `dispatching` for a whole commit, then `registry` for one key. Watches take only
+//! `registry`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError};
@@ -18,15 +27,16 @@ use crate::numbers::{SegmentId, Sequence};
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Position {
     pub(crate) commit: Sequence,
-    /// The place in the log at which to look for the commit first.
+    /// The segment and the offset at which to look for the commit first.
     pub(crate) hint: Option<(SegmentId, u64)>,
-    /// Counted from the first expiry that the index ever reported.
+    /// The number of the expiry, counted from the first one that the index ever reported.
     pub(crate) expiry: u64,
 }
 
 /// The key or the prefix that a watch waits for, in a form that each changed key can look up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Interest {
+    /// The hash of the key or the prefix, within its keyspace.
     hash: u64,
     /// `None` for a whole key.
     prefix_length: Option<usize>,
@@ -51,8 +61,9 @@ pub(crate) struct IdleWatches {
 
 #[derive(Debug, Default)]
 struct Registry {
+    /// The next commit and expiry that the dispatcher has not finished.
     position: Position,
-    /// The position after the commit or the expiry that the dispatcher is reading.
+    /// During a step of the dispatcher, the position after that step.
     target: Option<Position>,
     /// The idle watches by their numbers.
     idle: BTreeMap<u64, IdleWatch>,
@@ -75,32 +86,38 @@ impl IdleWatches {
         self.registry().idle.is_empty()
     }
 
-    /// Whether all `watches` of the store are idle, and none was woken since the last call.
+    /// Whether all watches are idle, and none was woken since the last call. `watches` is the number of open
+    /// watches.
     pub(crate) fn have_stayed_idle(&self, watches: u64) -> bool {
         let mut registry = self.registry();
         let has_woken = std::mem::take(&mut registry.has_woken);
         !has_woken && registry.idle.len() as u64 == watches
     }
 
-    /// Stores the waker of a watch, unless the watch has more to read. The caller must then check for that.
+    /// Makes the watch with the number `watch` idle at `position`. Does nothing if the watch is behind the
+    /// dispatcher, because it then has more to read. So the caller must check for events afterwards.
     pub(crate) fn insert(&self, watch: u64, keys: &Arc<WatchedKeys>, position: Position, waker: Waker) {
         let mut registry = self.registry();
-        let passed = registry.target.unwrap_or(registry.position);
-        if registry.idle.is_empty() && registry.target.is_none() {
+        // A step that is under way may have passed the keys of this watch already.
+        let dispatched = registry.target.unwrap_or(registry.position);
+        let is_dispatcher_unused = registry.idle.is_empty() && registry.target.is_none();
+        if is_dispatcher_unused {
+            // No other watch depends on the position of the dispatcher, so it starts over at this watch.
             registry.position = position;
             registry.prefix_lengths.clear();
-        } else if position.commit < passed.commit || position.expiry < passed.expiry {
+        } else if position.commit < dispatched.commit || position.expiry < dispatched.expiry {
             return;
         }
         let interest = interest_of(keys);
         registry.by_interest.insert((interest, watch));
         registry.prefix_lengths.extend(interest.prefix_length);
         let _replaced = registry.idle.insert(watch, IdleWatch { keys: Arc::clone(keys), waker });
-        // The drop of a waker must not run under the lock.
+        // The replaced waker is dropped after the lock, because the drop of a waker runs foreign code.
         drop(registry);
     }
 
-    /// The position up to which a watch may skip.
+    /// The position up to which a watch may skip, because the dispatcher has found no event for it before
+    /// that position.
     pub(crate) fn position_of(&self, watch: u64) -> Position {
         let registry = self.registry();
         if registry.idle.contains_key(&watch) {
@@ -118,10 +135,12 @@ impl IdleWatches {
         waker
     }
 
-    /// Passes the next expiry or commit before `end`, and returns the wakers of its watches. `None` at the end.
+    /// Moves the dispatcher past one expiry or commit; expiries come first. Returns the wakers of the
+    /// affected watches, or `None` if the dispatcher has reached `end` or no watch is idle.
     ///
-    /// `read` gets the positions before and after the step, and calls [`Self::take_affected`] for each key. It returns
-    /// the latter position with its hint, or `None` if all watches must look for themselves.
+    /// `read` gets the positions before and after the step, and calls [`Self::take_affected`] for each
+    /// changed key. It returns the position after the step, with a hint for the next commit. If it cannot
+    /// tell the changed keys, it returns `None`, and all watches are affected.
     pub(crate) fn step(
         &self,
         end: Position,
@@ -141,44 +160,57 @@ impl IdleWatches {
             return None;
         };
         registry.target = Some(target);
+        // `read` takes this lock again for each key.
         drop(registry);
+
         let mut wakers = Vec::new();
         let reached = read(from, target, &mut wakers);
         if reached.is_none() {
             wakers.extend(self.take_all());
         }
+
         let mut registry = self.registry();
         registry.position = reached.unwrap_or(target);
         registry.target = None;
         Some(wakers)
     }
 
-    /// Takes the wakers of the watches of a key.
+    /// Removes the idle watches that include `key`, and adds their wakers to `wakers`.
     pub(crate) fn take_affected(&self, keyspace: Keyspace, key: &[u8], wakers: &mut Vec<Waker>) {
         let mut registry = self.registry();
         let mut affected = Vec::new();
         // Looks up each prefix of the key that has a watched length, and then the whole key.
-        let prefix_lengths = registry.prefix_lengths.range(..=key.len()).copied();
-        for prefix_length in prefix_lengths.map(Some).chain([None]) {
-            let hash = keyspace.hash(&key[..prefix_length.unwrap_or(key.len())]);
-            let interest = Interest { hash, prefix_length };
-            for (_, watch) in registry.by_interest.range((interest, 0)..=(interest, u64::MAX)) {
-                if registry.idle[watch].keys.contains(key) {
-                    affected.push(*watch);
-                }
-            }
+        for &length in registry.prefix_lengths.range(..=key.len()) {
+            let prefix = Interest { hash: keyspace.hash(&key[..length]), prefix_length: Some(length) };
+            registry.find_watches(prefix, key, &mut affected);
         }
-        wakers.extend(affected.into_iter().filter_map(|watch| registry.take(watch)));
+        let whole_key = Interest { hash: keyspace.hash(key), prefix_length: None };
+        registry.find_watches(whole_key, key, &mut affected);
+        for watch in affected {
+            wakers.extend(registry.take(watch));
+        }
     }
 
+    /// Removes all idle watches, and returns their wakers.
     pub(crate) fn take_all(&self) -> Vec<Waker> {
         let mut registry = self.registry();
-        let all = Vec::from_iter(registry.idle.keys().copied());
-        all.into_iter().filter_map(|watch| registry.take(watch)).collect()
+        let watches = Vec::from_iter(registry.idle.keys().copied());
+        watches.into_iter().filter_map(|watch| registry.take(watch)).collect()
     }
 }
 
 impl Registry {
+    /// Adds to `found` the numbers of the idle watches that have this interest and include `key`.
+    fn find_watches(&self, interest: Interest, key: &[u8], found: &mut Vec<u64>) {
+        for (_, watch) in self.by_interest.range((interest, 0)..=(interest, u64::MAX)) {
+            // Hashes can collide, and a watch may have bounds within its prefix.
+            if self.idle[watch].keys.contains(key) {
+                found.push(*watch);
+            }
+        }
+    }
+
+    /// Removes an idle watch, records the position at which it is woken, and returns its waker.
     fn take(&mut self, watch: u64) -> Option<Waker> {
         let IdleWatch { keys, waker } = self.idle.remove(&watch)?;
         self.by_interest.remove(&(interest_of(&keys), watch));

@@ -1,4 +1,14 @@
-//! Tracks whether a store is open, read-only, poisoned or closed, and holds the lock on its directory.
+//! Tracks whether a store accepts reads and writes, and holds the lock on its directory.
+//!
+//! Reads call `check_open`, and writes call `check_writable`. A store is in one of these states:
+//!
+//! - *Open*: it accepts both.
+//! - *Read-only*: it refuses writes, until `begin_writing` is called.
+//! - *Poisoned*: a write or a sync has failed, or a thread has panicked. It refuses writes, and still serves
+//!   reads.
+//! - *Suspended*: it follows the log of another process, and cannot read the newest commits. Reads fail until
+//!   the suspension ends.
+//! - *Closed*, or *failed* because a part of its index is lost: it refuses both for good.
 //!
 //! Invariant: a poisoned or closed store never accepts a write again.
 
@@ -18,12 +28,15 @@ pub(crate) struct Lifecycle {
     /// The directory of the store, for messages.
     dir: PathBuf,
     read_only: AtomicBool,
-    /// Whether a newer generation of a follower has taken the place of this one.
+    /// Whether this state followed another process, and a newer open of the store has taken its place.
     pub(crate) is_replaced: AtomicBool,
-    /// Whether the store has a server, on a disk without flags.
+    /// Whether a server serves the store. Only used on a disk without the flags by which processes signal
+    /// that to each other.
     pub(crate) is_served: Arc<AtomicBool>,
-    /// Why the store accepts no more writes. The disk shares it, and sets it when the sync of a directory fails.
+    /// Why the store accepts no more writes. The disk shares it, and sets it when the sync of a directory
+    /// fails.
     pub(crate) poisoned: Arc<OnceLock<Error>>,
+    /// Stops the writes of this process once another process has taken the store over.
     pub(crate) fence: Arc<Fence>,
     /// Set when a close begins, to stop long work.
     pub(crate) closing: AtomicBool,
@@ -68,13 +81,14 @@ impl Lifecycle {
         self.read_only.load(Ordering::Acquire)
     }
 
-    /// Accepts writes from now on, under this lock.
+    /// Makes a read-only store accept writes. `lock` replaces its lock on the directory.
     pub(crate) fn begin_writing(&self, lock: Box<dyn Lock>) {
         *self.lock.lock().unwrap_or_else(PoisonError::into_inner) = Some(lock);
         self.read_only.store(false, Ordering::Release);
     }
 
-    /// Makes all reads fail with `cause`, or work again. Does nothing once a close has begun.
+    /// With `Some`, makes all reads fail with that error. With `None`, lets them work again. Does nothing
+    /// once a close has begun.
     pub(crate) fn suspend(&self, cause: Option<Error>) {
         let mut suspension = self.suspension.lock().unwrap_or_else(PoisonError::into_inner);
         if !self.closing.load(Ordering::Acquire) {
@@ -87,7 +101,9 @@ impl Lifecycle {
     pub(crate) fn fail(&self, cause: Error) {
         self.poison(&cause);
         let mut suspension = self.suspension.lock().unwrap_or_else(PoisonError::into_inner);
-        if !self.closing.swap(true, Ordering::AcqRel) {
+        let was_closing = self.closing.swap(true, Ordering::AcqRel);
+        // After a close or an earlier failure, reads keep the error that they have.
+        if !was_closing {
             *suspension = Some(cause);
         }
         self.closed.store(true, Ordering::Release);
@@ -117,6 +133,7 @@ impl Lifecycle {
         }
     }
 
+    /// The slow path of `check_writable`: returns the error that says why the store refuses a write.
     #[cold]
     fn explain_refusal(&self) -> Result<()> {
         if self.is_read_only() {
@@ -137,6 +154,7 @@ impl Lifecycle {
         }
     }
 
+    /// Fails if the store is closed, failed or suspended.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn check_open(&self) -> Result<()> {
         if self.closed.load(Ordering::Acquire) {
@@ -155,6 +173,8 @@ impl Lifecycle {
         Err(Error::new(ErrorKind::Closed, text))
     }
 
+    /// The error of a store that refuses reads: the cause of its suspension or failure, or else that it was
+    /// closed.
     #[cold]
     pub(crate) fn closed_error(&self) -> Error {
         let suspension = self.suspension.lock().unwrap_or_else(PoisonError::into_inner).clone();
@@ -168,7 +188,8 @@ impl Lifecycle {
         self.poisoned.get_or_init(|| error.clone());
     }
 
-    /// Runs `work`. If it panics, poisons the store before the panic continues.
+    /// Runs `work`. If it panics, poisons the store before the panic continues. `doing` names the work in the
+    /// error, as in "writing to the log".
     pub(crate) fn poison_on_panic<T>(&self, doing: &str, work: impl FnOnce() -> T) -> T {
         catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
             self.poison_by_panic(doing, panic_message(&*panic));
@@ -187,6 +208,8 @@ impl Lifecycle {
 
 /// The message of a panic.
 pub(crate) fn panic_message(panic: &(dyn Any + Send)) -> &str {
-    let text = panic.downcast_ref::<String>().map(String::as_str);
-    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("(it left no message)")
+    if let Some(text) = panic.downcast_ref::<String>() {
+        return text;
+    }
+    panic.downcast_ref::<&str>().copied().unwrap_or("(it left no message)")
 }

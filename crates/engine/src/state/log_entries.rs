@@ -1,7 +1,14 @@
-//! Implements the index's [`Entries`] on the segments of the log.
+//! Lets the index read entries from the segments, by implementing its trait [`Entries`].
 //!
-//! The index stores addresses, and reads keys and versions through this module. Plain entries take an inlined
-//! fast path; all others are decoded in full.
+//! The index stores an *address* for each entry: the slot of a segment in the *segment table*, and an offset
+//! in that segment. A read looks up the segment, decodes the *head* of the entry (the part before its value)
+//! in the memory map, and verifies its key. There are two decoders:
+//!
+//! - Nearly every entry is *plain*: a tombstone or a value in one piece, under a user's key. The `plain_*`
+//!   functions decode those on an inlined fast path, and return `None` for all others.
+//! - `any_head` and `entry_of` decode an entry of any kind.
+//!
+//! The file has `LogEntries` first, then its two readers, then the prefetches, and last the decoders.
 //!
 //! Invariant: an entry whose key fails verification is reported as damaged, never as another key.
 
@@ -31,7 +38,9 @@ use crate::numbers::Sequence;
 #[derive(Clone, Debug)]
 pub(crate) struct LogEntries {
     pub(crate) segments: Arc<SegmentTable>,
+    /// The alignment of the store, in bytes, which the layout of an entry depends on.
     pub(crate) alignment: u64,
+    /// Holds the long arrays of the index.
     scratch: Scratch,
 }
 
@@ -40,50 +49,52 @@ impl LogEntries {
         Self { segments, alignment, scratch }
     }
 
-    /// Verifies the frames of a segment up to `end`, and calls `visit` with their entries. `unreadable` describes
-    /// a damaged frame.
+    /// Verifies the frames of a segment up to the offset `end`, and calls `visit` with each of their entries.
+    /// Fails at a damaged frame, with `damage_text` as the reason. Values are not verified.
     pub(crate) fn scan(
         &self,
         segment: &Segment,
         end: u64,
-        unreadable: &str,
+        damage_text: &str,
         visit: &mut dyn FnMut(Space, &[u8], ScannedEntry),
     ) -> Result<()> {
         let map = segment.map()?;
-        let io = |e| Error::io("read", &segment.path, &e);
+        let io_error = |e| Error::io("read", &segment.path, &e);
         map.fetch(0, end);
         let mut frames = FrameReader::up_to(segment, &map, self.alignment, end);
         let mut offset = segment_header::LENGTH;
         while offset < end {
-            let (FrameStatus::Valid(header) | FrameStatus::BadPayloads(header, _)) =
-                frames.verify(offset, VerifyDepth::Keys).map_err(io)?
-            else {
-                return Err(Error::damaged(&segment.path, offset, unreadable));
+            let status = frames.verify(offset, VerifyDepth::Keys).map_err(io_error)?;
+            let (FrameStatus::Valid(header) | FrameStatus::BadPayloads(header, _)) = status else {
+                return Err(Error::damaged(&segment.path, offset, damage_text));
             };
-            let mut position = 0;
+            let mut position_in_frame = 0;
             let visited = frames.entries(offset, &header, &mut |head, layout| {
                 let mut key_buffer = KeyBuffer::default();
                 let (space, key) = IndexKey::encode(head.subject, &mut key_buffer);
+                // An entry that compaction has moved records its original commit and position.
                 let (sequence, ordinal) = match head.moved {
                     Some(moved) => (moved.sequence, moved.ordinal),
-                    None => (header.rank_of(head.subject), position),
+                    None => (header.rank_of(head.subject), position_in_frame),
                 };
-                position += 1;
+                position_in_frame += 1;
                 let address = segment.address(layout.start);
                 let bytes = head.disk_bytes(layout);
                 let size = entry_of(segment, (space, key), head, layout).size();
                 let kind = VersionKind::of(head);
                 visit(space, key, ScannedEntry { address, sequence, ordinal, bytes, size, kind });
             });
-            visited.map_err(io)?;
+            visited.map_err(io_error)?;
             offset += header.frame_length();
         }
         Ok(())
     }
 
-    /// Finds the ranks of entries. For ascending addresses it walks each frame only once.
+    /// Returns a function that finds the *rank* of an entry: its commit, and its position in that commit. The
+    /// function returns `None` if the entry or its frame is unreadable. It remembers the last frame, so for
+    /// ascending addresses it walks each frame only once.
     pub(crate) fn ranker(&self) -> impl FnMut(Address) -> Option<Rank> {
-        let mut last: Option<(Arc<Segment>, EnclosingFrame)> = None;
+        let mut last_frame: Option<(Arc<Segment>, EnclosingFrame)> = None;
         move |address| {
             let segment = Arc::clone(self.segments.now().in_slot(address.segment_slot())?);
             let offset = address.offset();
@@ -91,14 +102,14 @@ impl LogEntries {
             if let Some(moved) = head.moved {
                 return Some((moved.sequence, moved.ordinal));
             }
-            let is_in_last_frame = last.as_ref().is_some_and(|(last_segment, frame)| {
+            let is_in_last_frame = last_frame.as_ref().is_some_and(|(last_segment, frame)| {
                 Arc::ptr_eq(last_segment, &segment) && frame.ordinal(offset).is_some()
             });
             if !is_in_last_frame {
                 let Ok(Some(frame)) = frame_of(&segment, self.alignment, offset) else { return None };
-                last = Some((Arc::clone(&segment), frame));
+                last_frame = Some((Arc::clone(&segment), frame));
             }
-            let (_, frame) = last.as_ref()?;
+            let (_, frame) = last_frame.as_ref()?;
             Some((frame.header.rank_of(head.subject), frame.ordinal(offset)?))
         }
     }
@@ -118,7 +129,7 @@ impl Entries for LogEntries {
     }
 
     fn reader(&self) -> impl LogReader {
-        PinnedReader { held: self.segments.for_reads(), alignment: self.alignment }
+        PinnedReader { cached: self.segments.for_reads(), alignment: self.alignment }
     }
 
     #[inline]
@@ -131,58 +142,58 @@ impl Entries for LogEntries {
     }
 }
 
-/// A reader that holds the segment table.
+/// A reader for a series of reads. It keeps the same segment table until it is renewed.
 #[derive(Debug)]
 struct PinnedReader<'t> {
-    held: CachedTable<'t>,
+    cached: CachedTable<'t>,
     alignment: u64,
 }
 
 impl LogReader for PinnedReader<'_> {
     #[cfg_attr(optimized, inline(always))]
     fn plain(&self, address: Address) -> Option<Entry<'_>> {
-        plain_in(self.held.table(), address, self.alignment)
+        plain_in(self.cached.table(), address, self.alignment)
     }
 
     #[inline]
     fn latest_position(&self, address: Address) -> Option<CommitPosition> {
-        latest_position_in(self.held.table(), address)
+        latest_position_in(self.cached.table(), address)
     }
 
     #[cfg_attr(optimized, inline(always))]
     fn reach(&self, address: Address) {
-        reach_in(self.held.table(), address);
+        reach_in(self.cached.table(), address);
     }
 
     #[cfg_attr(optimized, inline(always))]
     fn fetch(&mut self, address: Address) {
-        fetch_in(self.held.table(), address);
+        fetch_in(self.cached.table(), address);
     }
 
     #[cfg_attr(optimized, inline(always))]
     fn fetch_key(&mut self, address: Address) {
-        if let Some(segment) = self.held.table().in_slot(address.segment_slot())
+        if let Some(segment) = self.cached.table().in_slot(address.segment_slot())
             && let Some(map) = segment.kept_map()
         {
             map.read_ahead(address.offset(), address.segment_slot(), move || {
                 segment.before_cold_read(address.offset())
             });
-            map.prefetch::<2>(address.offset());
+            map.prefetch::<KEY_LINES_AHEAD>(address.offset());
         }
     }
 
     fn revision(&self, address: Address) -> Option<KeyRevision> {
-        revision_in(self.held.table(), address)
+        revision_in(self.cached.table(), address)
     }
 
     #[inline]
     fn is_current(&self) -> bool {
-        self.held.is_current()
+        self.cached.is_current()
     }
 
     #[cold]
     fn renew(&mut self) {
-        self.held.renew();
+        self.cached.renew();
     }
 }
 
@@ -197,7 +208,8 @@ struct OneShotReader<'t> {
 impl OneShotReader<'_> {
     #[cfg_attr(optimized, inline(always))]
     fn table(&self) -> &Table {
-        // `get_or_init` takes the first call for a rare one, and does not inline it.
+        // `OnceCell::get_or_init` treats the initialisation as cold and does not inline it. A short-lived
+        // reader initialises the cell at nearly every use.
         if self.table.get().is_none() {
             self.table.set(self.segments.now()).ok();
         }
@@ -238,11 +250,14 @@ impl LogReader for OneShotReader<'_> {
     }
 }
 
+/// The entry at an address, if it is plain and the table has its segment.
 #[cfg_attr(optimized, inline(always))]
 fn plain_in(table: &Table, address: Address, alignment: u64) -> Option<Entry<'_>> {
     plain_entry(likely_some!(table.in_slot(address.segment_slot())), address.offset(), alignment)
 }
 
+/// The position of an entry in the log, or the last commit of its segment if compaction has moved it. Does
+/// not read the entry.
 #[inline]
 fn latest_position_in(table: &Table, address: Address) -> Option<CommitPosition> {
     let segment = table.in_slot(address.segment_slot())?;
@@ -252,6 +267,8 @@ fn latest_position_in(table: &Table, address: Address) -> Option<CommitPosition>
     })
 }
 
+/// The key revision of an entry that does not record one. A key revision says which version of its key an
+/// entry is.
 fn revision_in(table: &Table, address: Address) -> Option<KeyRevision> {
     Some(implied_revision(table.in_slot(address.segment_slot())?, address.offset()))
 }
@@ -264,7 +281,10 @@ const LINES_AHEAD: usize = 3;
 /// Cache lines to prefetch per row of a range, whose key may have several parts. Its first read verifies the
 /// whole value.
 const ROW_LINES_AHEAD: usize = 4;
+/// Cache lines to prefetch per entry if only its key will be read.
+const KEY_LINES_AHEAD: usize = 2;
 
+/// Calls `reach_entry` for an address, if the table has its segment.
 #[cfg_attr(optimized, inline(always))]
 fn reach_in(table: &Table, address: Address) {
     if let Some(segment) = table.in_slot(address.segment_slot()) {
@@ -272,7 +292,8 @@ fn reach_in(table: &Table, address: Address) {
     }
 }
 
-/// See [`LogReader::reach`].
+/// Prefetches the entry at `offset`, and the word that says whether its value is verified. The caller is
+/// about to read both, so their cache misses overlap.
 #[cfg_attr(optimized, inline(always))]
 pub(crate) fn reach_entry(segment: &Segment, offset: u64) {
     if let Some(map) = segment.kept_map() {
@@ -290,6 +311,7 @@ pub(crate) fn reach_key(segment: &Segment, offset: u64) {
     }
 }
 
+/// Prefetches a row that a range will read soon. Unlike `reach_entry`, it also hints at a read from the disk.
 #[cfg_attr(optimized, inline(always))]
 pub(crate) fn fetch_in(table: &Table, address: Address) {
     let Some(segment) = table.in_slot(address.segment_slot()) else { return };
@@ -319,13 +341,16 @@ fn with_entry_in<R>(
     answer.expect("even a damaged entry is passed to the reader")
 }
 
-/// The head of the entry at `offset`, if it is [plain](Plain) and its key is verified, with the place of its value.
+/// The head of the entry at `offset`, and the place of its value. Returns `None` unless the entry is
+/// [plain](Plain) and its key passes verification.
 #[cfg_attr(optimized, inline(always))]
 pub(crate) fn plain_head(segment: &Segment, offset: u64, alignment: u64) -> Option<(Plain, MappedValue<'_>)> {
     let map = likely_some!(segment.kept_map());
+    // The segment requires this call before the head is read.
     let verified_end = segment.verified_end(offset);
     let plain = likely_some!(Plain::decode(|at, length| map.slice(at, length), offset, alignment));
-    if !segment.verify_head(offset..plain.key + plain.key_length, verified_end, alignment) {
+    let key_end = plain.key + plain.key_length;
+    if !segment.verify_head(offset..key_end, verified_end, alignment) {
         std::hint::cold_path();
 
         return None;
@@ -335,7 +360,7 @@ pub(crate) fn plain_head(segment: &Segment, offset: u64, alignment: u64) -> Opti
     Some((plain, MappedValue { segment, map, start, length, checksum, entry_start: offset, is_compressed }))
 }
 
-/// The entry at `offset`, if it is [plain](Plain), without its key revision.
+/// The head and the entry at `offset`, if the entry is [plain](Plain). The entry lacks its key revision.
 #[cfg_attr(optimized, inline(always))]
 pub(crate) fn plain_parts(segment: &Segment, offset: u64, alignment: u64) -> Option<(Plain, Entry<'_>)> {
     let (plain, value) = likely_some!(plain_head(segment, offset, alignment));
@@ -358,16 +383,16 @@ pub(crate) fn plain_parts(segment: &Segment, offset: u64, alignment: u64) -> Opt
     Some((plain, entry))
 }
 
+/// The entry at `offset` with its key revision, if the entry is [plain](Plain).
 #[cfg_attr(optimized, inline(always))]
 pub(crate) fn plain_entry(segment: &Segment, offset: u64, alignment: u64) -> Option<Entry<'_>> {
     let (plain, entry) = likely_some!(plain_parts(segment, offset, alignment));
-    Some(Entry {
-        revision: likely_some!(plain.key_revision(|at, length| segment.kept_map()?.slice(at, length))),
-        ..entry
-    })
+    let revision = likely_some!(plain.key_revision(|at, length| segment.kept_map()?.slice(at, length)));
+    Some(Entry { revision, ..entry })
 }
 
-/// The head of an entry of any kind.
+/// The head of an entry of any kind, and the offsets of its parts. Returns `None` if the segment is not
+/// mapped or the entry is damaged.
 pub(crate) fn any_head(
     segment: &Segment,
     address: Address,
@@ -381,6 +406,8 @@ pub(crate) fn any_head(
     segment.head_at(map, offset, alignment)
 }
 
+/// The slow path of `with_entry_in`. If the entry is unreadable, `read` gets a placeholder that is marked as
+/// damaged.
 #[cold]
 fn with_any_entry(segment: &Segment, address: Address, alignment: u64, read: &mut dyn FnMut(&Entry<'_>)) {
     let Some((head, layout)) = any_head(segment, address, alignment) else {
@@ -416,7 +443,7 @@ pub(crate) fn readable_entry<'a>(
     Some(entry_of(segment, IndexKey::encode(head.subject, key_buffer), &head, &layout))
 }
 
-/// The entry with this name and head.
+/// Builds the entry for the index from a decoded head. `space` and `key` are its key as the index has it.
 pub(crate) fn entry_of<'a>(
     segment: &'a Segment,
     (space, key): (Space, &'a [u8]),
@@ -427,6 +454,7 @@ pub(crate) fn entry_of<'a>(
         Some(moved) => CommitPosition::Sequence(moved.sequence),
         None => CommitPosition::Offset(segment.log_offset(layout.start)),
     };
+    // The entry carries its value only if the value lies in one piece in this segment.
     let value = match (head.place, segment.kept_map()) {
         (Place::Inline { length, checksum } | Place::Compressed { length, checksum }, Some(map))
             if layout.table.is_none() =>

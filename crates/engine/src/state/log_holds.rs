@@ -1,9 +1,13 @@
 //! Keeps compaction away from the log that a continuous backup has not copied yet.
 //!
-//! A *hold* names the last log segment that a backup has seen. Compaction takes the log from its beginning, so it
-//! stops there. Another process holds a segment with a flag, and a client of a server with a lease.
+//! A continuous backup copies the new part of the log in *rounds*. Its *hold* names the last log segment that
+//! it has seen. Compaction takes log segments only from the oldest on, so it stops at the first held segment.
 //!
-//! Invariant: a hold never costs a write. The store ignores it when it takes too much of the disk.
+//! A hold has one of two forms:
+//! - A backup in another process raises a *flag* for the segment, which this process can test.
+//! - A backup that is a client of a server has a *lease* in this module, which `hold_log` renews.
+//!
+//! Invariant: a hold never makes a write fail. The store ignores a hold that keeps too much of the disk.
 
 use std::collections::BTreeMap;
 use std::sync::PoisonError;
@@ -19,7 +23,8 @@ use crate::numbers::SegmentId;
 const HELD_BYTES_MAX: u64 = 4 << 30;
 /// A lease ends an hour after its last renewal.
 const LEASE_NS: u64 = 3_600 * 1_000_000_000;
-/// A requested compaction waits for a backup with at most this time between its rounds. The default is ten seconds.
+/// A backup is *frequent* if at most this time lies between its rounds; the default is ten seconds. A
+/// compaction that the user requests waits for the next round of such a backup.
 pub(crate) const FREQUENT_INTERVAL_MAX: Duration = Duration::from_secs(12);
 
 /// The leases, by the name of their backup.
@@ -29,30 +34,33 @@ pub(crate) struct LogHolds(Mutex<BTreeMap<String, Lease>>);
 #[derive(Debug)]
 struct Lease {
     segment: SegmentId,
-    /// In monotonic time.
+    /// The monotonic time of the last renewal.
     renewed_ns: u64,
 }
 
 impl StoreState {
+    /// Locks the leases, and removes those that have ended.
     fn leases(&self) -> MutexGuard<'_, BTreeMap<String, Lease>> {
         let mut leases = self.log_holds.0.lock().unwrap_or_else(PoisonError::into_inner);
         leases.retain(|_, lease| lease.renewed_ns + LEASE_NS > self.environment.clock.monotonic_ns());
         leases
     }
 
-    /// Renews the lease of a backup, and returns whether the log has the segment `copied`. If not, the lease stays
-    /// where it is, or begins at the end of the log.
+    /// Renews the lease of a backup, and moves it to the segment `copied`. Returns whether the log still has
+    /// that segment. If not, the lease stays on its segment, or goes to the active segment if the log lacks
+    /// that one too.
     pub(crate) fn hold_log(&self, backup: &str, copied: SegmentId) -> bool {
         let table = self.log.segments.held();
-        let is_listed = |id: &SegmentId| table.logs().iter().any(|log| log.id == *id);
+        let is_in_log = |id: &SegmentId| table.logs().iter().any(|log| log.id == *id);
         let mut leases = self.leases();
-        let earlier = leases.get(backup).map(|lease| lease.segment);
+        let leased = leases.get(backup).map(|lease| lease.segment);
         let active = table.logs().last().map(|log| log.id);
-        if let Some(segment) = [Some(copied), earlier, active].into_iter().flatten().find(is_listed) {
+        let by_preference = [Some(copied), leased, active];
+        if let Some(segment) = by_preference.into_iter().flatten().find(is_in_log) {
             let renewed_ns = self.environment.clock.monotonic_ns();
             leases.insert(backup.to_owned(), Lease { segment, renewed_ns });
         }
-        is_listed(&copied)
+        is_in_log(&copied)
     }
 
     /// Whether compaction must leave this log segment, and so all later ones, to a backup.
@@ -62,13 +70,17 @@ impl StoreState {
             return false;
         }
         let table = self.log.segments.held();
-        let held = table.logs().iter().filter(|log| log.id >= segment.id);
-        let held_bytes: u64 = held.map(|log| log.disk_bytes() + table.stream_bytes(log)).sum();
-        let free_bytes = self.log.reserve.free_bytes();
-        held_bytes <= free_bytes.map_or(HELD_BYTES_MAX, |free| HELD_BYTES_MAX.min(free / 2))
+        let held_logs = table.logs().iter().filter(|log| log.id >= segment.id);
+        let held_bytes: u64 = held_logs.map(|log| log.disk_bytes() + table.stream_bytes(log)).sum();
+        let held_bytes_max = match self.log.reserve.free_bytes() {
+            Some(free_bytes) => HELD_BYTES_MAX.min(free_bytes / 2),
+            None => HELD_BYTES_MAX,
+        };
+        held_bytes <= held_bytes_max
     }
 
-    /// Whether a flag is raised. A failed test counts as no, because the backup then reports a gap at worst.
+    /// Whether another process has raised a flag. If the test fails, the answer is no; at worst, the backup
+    /// then reports a gap.
     fn has_flag(&self, flag: Flag) -> bool {
         let Some(publisher) = self.log.catalog.publisher.get() else { return false };
         publisher.flags.is_raised(flag).unwrap_or(false)
@@ -82,10 +94,10 @@ impl StoreState {
             || self.leases().values().any(|lease| age(lease) <= FREQUENT_INTERVAL_MAX)
     }
 
-    /// Whether a hold keeps a segment that has left the batch log.
+    /// Whether a hold keeps a sealed segment whose commits the store itself no longer retains.
     pub(crate) fn waits_for_backup(&self) -> bool {
         let table = self.log.segments.held();
-        let sealed = table.logs().split_last().map_or(&[][..], |(_, sealed)| sealed);
+        let Some((_active, sealed)) = table.logs().split_last() else { return false };
         let mut unretained =
             sealed.iter().take_while(|log| log.last_sequence() < self.batches.oldest_or_next().0);
         unretained.any(|log| self.is_held_for_backup(log))

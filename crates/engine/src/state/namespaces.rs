@@ -1,8 +1,16 @@
 //! Namespaces: named keyspaces in one store, which share its sequences and its log.
 //!
-//! System entries record the names and numbers of namespaces, and which commit dropped which number; this
-//! module keeps a copy in memory. A handle of a namespace is a [`Store`](crate::Store) that reads and writes
-//! the keys of the namespace.
+//! A `Keyspace` is a number: either that of the store's own keys, or that of a namespace. A handle of a
+//! namespace is a [`Store`](crate::Store) that reads and writes the keys of that number. System entries in
+//! the log record the name of each number, and which commit dropped which number. This module keeps a copy of
+//! them in memory.
+//!
+//! A namespace passes through these states:
+//!
+//! 1. *Registered*: a system entry has given its name the next number.
+//! 2. *Dropped*: the name is free again, but older views still see the entries.
+//! 3. *Deducted*: the entries no longer count towards the size of the store.
+//! 4. *Swept*: no view sees the entries any more, and the sweep has removed them from the index.
 //!
 //! Invariants:
 //! - A number is never reused. So nobody can see the entries that a dropped namespace leaves in the log: no
@@ -51,23 +59,27 @@ struct State {
     unswept: BTreeSet<(Sequence, Keyspace)>,
     /// The unswept drops that still count towards the size of the store.
     undeducted: BTreeSet<(Sequence, Keyspace)>,
-    /// The drops in their order. A name is missing after the sweep, and if the drop came before the open.
-    drops: BTreeMap<(Sequence, Keyspace), Option<String>>,
-    /// The highest number of which there was an entry at the open, if registrations may be missing.
-    highest: Option<Keyspace>,
+    /// The name that each dropped namespace had, in the order of the drops. It is `None` after the sweep, and
+    /// if the drop came before the open.
+    dropped_names: BTreeMap<(Sequence, Keyspace), Option<String>>,
+    /// The highest number that had an entry in the index at the open. Only set if registrations may be
+    /// missing.
+    highest_in_index: Option<Keyspace>,
     /// Why registrations may be missing. If set, unknown names cannot be resolved and no number can be
     /// assigned.
     fault: Option<Error>,
 }
 
 impl State {
+    /// The highest number that was ever assigned, even if its namespace was dropped or its registration is
+    /// lost.
     fn last(&self) -> Keyspace {
         let registered = self.names.keys().next_back().copied();
         if planted(Bug::NamespaceNumberReused) {
             return registered.unwrap_or(Keyspace::OWN);
         }
         let dropped = self.dropped.keys().next_back().copied();
-        let highest = if planted(Bug::RegistrationPassedOver) { None } else { self.highest };
+        let highest = if planted(Bug::RegistrationPassedOver) { None } else { self.highest_in_index };
         registered.max(dropped).max(highest).unwrap_or(Keyspace::OWN)
     }
 
@@ -88,9 +100,9 @@ pub(crate) fn registration<'k>(key: &'k [u8], value: &[u8]) -> Option<(&'k str, 
     Some((name, Keyspace::numbered(u32::from_le_bytes(value.try_into().ok()?))?))
 }
 
-/// The system entry that records that a commit dropped a namespace.
-pub(crate) fn dropped_entry(keyspace: Keyspace, by: Sequence) -> (Vec<u8>, Vec<u8>) {
-    ([DROPPED, &keyspace.number().to_be_bytes()].concat(), by.0.to_le_bytes().to_vec())
+/// The key and the value of the system entry that records the drop of a namespace.
+pub(crate) fn dropped_entry(keyspace: Keyspace, drop_commit: Sequence) -> (Vec<u8>, Vec<u8>) {
+    ([DROPPED, &keyspace.number().to_be_bytes()].concat(), drop_commit.0.to_le_bytes().to_vec())
 }
 
 impl Namespaces {
@@ -117,17 +129,17 @@ impl Namespaces {
         self.read(|state| state.by_name.keys().cloned().collect())
     }
 
-    /// Records that the commit `by`, which is about to become visible, drops a namespace.
-    pub(crate) fn mark_dropped(&self, keyspace: Keyspace, by: Sequence) {
+    /// Records that the commit `drop_commit`, which is about to become visible, drops a namespace.
+    pub(crate) fn mark_dropped(&self, keyspace: Keyspace, drop_commit: Sequence) {
         self.change(|state| {
             let name = state.names.remove(&keyspace);
             if let Some(name) = &name {
                 state.by_name.remove(name);
             }
-            state.drops.insert((by, keyspace), name);
-            state.dropped.insert(keyspace, by);
-            state.unswept.insert((by, keyspace));
-            state.undeducted.insert((by, keyspace));
+            state.dropped_names.insert((drop_commit, keyspace), name);
+            state.dropped.insert(keyspace, drop_commit);
+            state.unswept.insert((drop_commit, keyspace));
+            state.undeducted.insert((drop_commit, keyspace));
         });
         self.any_dropped.store(true, Ordering::Release);
     }
@@ -135,7 +147,7 @@ impl Namespaces {
     /// Whether a view can see a keyspace: it was not dropped by a commit that the view sees.
     #[inline]
     pub(crate) fn is_visible(&self, keyspace: Keyspace, view: View) -> bool {
-        self.dropped_by(keyspace).is_none_or(|by| view.sequence < by)
+        self.dropped_by(keyspace).is_none_or(|drop_commit| view.sequence < drop_commit)
     }
 
     /// The commit that dropped a keyspace. It may not be published yet.
@@ -152,12 +164,20 @@ impl Namespaces {
         self.read(|state| state.dropped.get(&keyspace).copied())
     }
 
-    /// The drops after `sequence` that may be of `name`, oldest first. The flag says whether that is certain.
+    /// The drops after `sequence` that may have dropped the namespace `name`, oldest first. Each has its
+    /// commit, its keyspace, and whether the name is certain. A drop whose name is no longer known is
+    /// included as uncertain.
     pub(crate) fn drops_after(&self, sequence: Sequence, name: &str) -> Vec<(Sequence, Keyspace, bool)> {
         self.read(|state| {
-            let drops = state.drops.range((Sequence(sequence.0.saturating_add(1)), Keyspace::OWN)..);
-            let drops = drops.filter(|(_, known)| known.as_ref().is_none_or(|known| known == name));
-            drops.map(|(&(by, keyspace), known)| (by, keyspace, known.is_some())).collect()
+            let first_later = (Sequence(sequence.0.saturating_add(1)), Keyspace::OWN);
+            let mut drops = Vec::new();
+            for (&(drop_commit, keyspace), dropped_name) in state.dropped_names.range(first_later..) {
+                let is_certain = dropped_name.is_some();
+                if !is_certain || dropped_name.as_deref() == Some(name) {
+                    drops.push((drop_commit, keyspace, is_certain));
+                }
+            }
+            drops
         })
     }
 
@@ -171,10 +191,11 @@ impl Namespaces {
         self.change(|state| state.register(name, keyspace));
     }
 
-    /// Records the highest number that the index has an entry of, and why registrations may be missing.
+    /// Records what the open has found. If registrations may be missing, `fault` says why, and `highest` is
+    /// the highest number that has an entry in the index.
     pub(crate) fn set_recovered(&self, highest: Option<Keyspace>, fault: Option<Error>) {
         self.change(|state| {
-            state.highest = highest;
+            state.highest_in_index = highest;
             state.fault = fault;
         });
     }
@@ -213,8 +234,8 @@ impl Namespaces {
             && self.read(|state| state.names.get(&keyspace).is_some_and(|name| is_wanted(name)))
     }
 
-    /// Whether a copy of the store at this view needs an entry. It needs neither the entries of dropped
-    /// namespaces nor the records of their drops.
+    /// Whether a copy of the store at `view` needs the entry with this key. A copy needs neither the entries
+    /// of dropped namespaces nor the system entries that record their drops.
     pub(crate) fn copy_needs(&self, space: Space, key: &[u8], view: View) -> bool {
         match space {
             // The records of deleted ranges are left out too, because they refer to commits of this store.
@@ -233,20 +254,23 @@ impl Namespaces {
     /// The dropped namespaces that are still in the index, although no view from `oldest` on sees them.
     pub(crate) fn unswept(&self, oldest: Sequence) -> Vec<Keyspace> {
         self.read(|state| {
-            let is_seen_by_none = |by: Sequence| by <= oldest || planted(Bug::NamespaceSweptTooEarly);
-            let due = state.unswept.iter().take_while(|(by, _)| is_seen_by_none(*by));
+            let is_seen_by_none =
+                |drop_commit: Sequence| drop_commit <= oldest || planted(Bug::NamespaceSweptTooEarly);
+            let due = state.unswept.iter().take_while(|(drop_commit, _)| is_seen_by_none(*drop_commit));
             due.map(|(_, keyspace)| *keyspace).collect()
         })
     }
 
-    /// Calls `deduct` once for each unswept namespace that a commit up to `published` has dropped. Other callers wait
-    /// meanwhile.
+    /// Calls `deduct` for each namespace that a commit up to `published` has dropped, unless it is deducted
+    /// or swept already. `deduct` runs under the write lock, so no other caller returns before it has
+    /// finished.
     pub(super) fn deduct_drops(&self, published: Sequence, deduct: impl Fn(Keyspace)) {
         if self.read(|state| state.undeducted.is_empty()) {
             return;
         }
         self.change(|state| {
-            for (_, keyspace) in state.undeducted.extract_if(.., |(by, _)| *by <= published) {
+            for (_, keyspace) in state.undeducted.extract_if(.., |(drop_commit, _)| *drop_commit <= published)
+            {
                 deduct(keyspace);
             }
         });
@@ -255,10 +279,10 @@ impl Namespaces {
     /// Records that the index has no entry of a dropped namespace any more.
     pub(crate) fn note_swept(&self, keyspace: Keyspace) {
         self.change(|state| {
-            if let Some(&by) = state.dropped.get(&keyspace) {
-                state.unswept.remove(&(by, keyspace));
-                state.undeducted.remove(&(by, keyspace));
-                state.drops.insert((by, keyspace), None);
+            if let Some(&drop_commit) = state.dropped.get(&keyspace) {
+                state.unswept.remove(&(drop_commit, keyspace));
+                state.undeducted.remove(&(drop_commit, keyspace));
+                state.dropped_names.insert((drop_commit, keyspace), None);
             }
         });
     }
@@ -266,7 +290,8 @@ impl Namespaces {
     /// Whether no view from `oldest` on can see the entries of a namespace.
     pub(crate) fn is_unreachable(&self, keyspace: Keyspace, oldest: Sequence) -> bool {
         self.any_dropped.load(Ordering::Acquire)
-            && self.read(|state| state.dropped.get(&keyspace).is_some_and(|by| *by <= oldest))
+            && self
+                .read(|state| state.dropped.get(&keyspace).is_some_and(|drop_commit| *drop_commit <= oldest))
     }
 }
 
@@ -283,7 +308,7 @@ mod tests {
         assert_eq!(state.last(), number(3));
         state.dropped.insert(number(5), Sequence(1));
         assert_eq!(state.last(), number(5));
-        state.highest = Some(number(7));
+        state.highest_in_index = Some(number(7));
         assert_eq!(state.last(), number(7), "the number of a namespace without a registration");
     }
 }

@@ -1,8 +1,19 @@
-//! The views that snapshots and ranges use, and the history.
+//! Tracks the views that are in use, so that the index keeps the versions that they see.
+//!
+//! A *view* is a sequence, the end of the log after that commit, and a time. A snapshot or a range *pins* its
+//! view, and unpins it when it is dropped. Garbage collection calls `Pins::oldest_snapshot`, and drops only
+//! the versions that no view from there on can see.
+//!
+//! The *history* is the range of recent commits at which a new snapshot can be taken. `history.rs` decides
+//! where it begins, and this module stores that decision in one of two forms:
+//!
+//! - While there is a history, the view before its first commit counts as pinned.
+//! - When a history ends, the newest commit becomes the *base* of the next one. The base stays readable, and
+//!   keeps its replaced versions as a pinned view does, but no expired ones.
 //!
 //! Invariant: a view is pinned before its sequence can fall behind the oldest snapshot, because both happen
-//! under one lock. The same is true for an older view within the history. `pins/tests.rs` checks this with
-//! Loom.
+//! under one lock. That is why the methods take the present view as a closure, which they call under that
+//! lock. The invariant also holds for an older view within the history. `pins/tests.rs` checks it with Loom.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +26,7 @@ use crate::index::View;
 use crate::numbers::{LogOffset, Sequence, Timestamp};
 use crate::planted::{Bug, planted};
 
-/// A view in the order of commits. The end of the log grows with the sequence.
+/// A view as a tuple that sorts in the order of commits. The end of the log grows with the sequence.
 type ViewKey = (Sequence, LogOffset, Timestamp);
 
 /// The pins of one view.
@@ -29,7 +40,7 @@ struct PinCount {
 /// The pinned views of a store, and its history.
 #[derive(Debug)]
 pub(crate) struct Pins {
-    held: Mutex<PinState>,
+    state: Mutex<PinState>,
     /// Fires when the oldest pinned view is released, because that may free garbage.
     pub(crate) oldest_released: Trigger,
 }
@@ -38,21 +49,23 @@ pub(crate) struct Pins {
 struct PinState {
     /// How often each view is pinned, and since when.
     views: BTreeMap<ViewKey, PinCount>,
-    /// The pinned views in the order of their times. That order differs from the order of commits, because views of
-    /// older commits can be pinned late. The set may be empty while there is only one view.
+    /// The pinned views in the order of their times. That order differs from the order of commits, because
+    /// views of older commits can be pinned late. The set is filled only when a second pin arrives, so it may
+    /// be empty while there is only one view.
     by_time: BTreeSet<(Timestamp, Sequence, LogOffset)>,
     /// The total number of pins.
     count: u64,
     /// The first commit of the history, or of the next one. It never moves back.
     begin: Sequence,
     /// The view before the commit `begin`; `None` while there is no history.
-    before: Option<View>,
+    before_history: Option<View>,
     /// The commit that was the newest one when the last history ended; `None` once the next history has moved
     /// its beginning.
     base: Option<Base>,
 }
 
-/// The state on which a history builds. Readers may have learned its sequence while it was the present one.
+/// The commit that was the newest one when a history ended. Readers may have learned its sequence then, so it
+/// stays readable.
 #[derive(Clone, Copy, Debug)]
 struct Base {
     sequence: Sequence,
@@ -72,10 +85,12 @@ impl PinState {
         self.base.filter(|base| retention_watermark <= base.retention_watermark_max)
     }
 
+    /// Adds one pin of a view. `now` is the current time.
     fn pin(&mut self, view: View, now: Timestamp) {
         self.count += 1;
         let has_others = !self.views.is_empty();
         if has_others && self.by_time.is_empty() {
+            // The first view was left out of `by_time` while it was alone.
             self.by_time.extend(self.views.keys().map(|&(sequence, tail, time)| (time, sequence, tail)));
         }
         let pins = match self.views.entry((view.sequence, view.tail, view.time)) {
@@ -109,163 +124,177 @@ impl PinState {
 impl Pins {
     /// Begins without pins, and without a history before the commit `begin`.
     pub(crate) fn new(begin: Sequence) -> Self {
-        let held = Mutex::new(PinState {
+        let state = Mutex::new(PinState {
             views: BTreeMap::new(),
             by_time: BTreeSet::new(),
             count: 0,
             begin,
-            before: None,
+            before_history: None,
             base: None,
         });
-        Self { held, oldest_released: Trigger::default() }
+        Self { state, oldest_released: Trigger::default() }
     }
 
-    fn held(&self) -> MutexGuard<'_, PinState> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, PinState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Pins the view that `now` returns.
-    pub(crate) fn pin(&self, now: impl FnOnce() -> View) -> View {
-        let mut held = self.held();
-        let view = now();
-        held.pin(view, view.time);
+    /// Pins the view that `present_view` returns.
+    pub(crate) fn pin(&self, present_view: impl FnOnce() -> View) -> View {
+        let mut state = self.lock();
+        let view = present_view();
+        state.pin(view, view.time);
         view
     }
 
-    /// Pins the view that `now` returns, unless there are `max` pins already. The error is their number.
-    pub(crate) fn pin_below(&self, max: u64, now: impl FnOnce() -> View) -> Result<View, u64> {
-        let mut held = self.held();
-        if held.count >= max {
-            return Err(held.count);
+    /// Pins the view that `present_view` returns, unless there are `max` pins already. The error is their
+    /// number.
+    pub(crate) fn pin_below(&self, max: u64, present_view: impl FnOnce() -> View) -> Result<View, u64> {
+        let mut state = self.lock();
+        if state.count >= max {
+            return Err(state.count);
         }
-        let view = now();
-        held.pin(view, view.time);
+        let view = present_view();
+        state.pin(view, view.time);
         Ok(view)
     }
 
-    /// Pins an older view, unless it is older than the history. `now` is the current time.
+    /// Pins an older view, unless it is older than the history. Returns whether it did. `now` is the current
+    /// time.
     pub(crate) fn pin_in_history(&self, view: View, now: Timestamp) -> bool {
-        let mut held = self.held();
-        let is_in_history = held.before.is_some_and(|before| {
+        let mut state = self.lock();
+        let is_in_history = state.before_history.is_some_and(|before| {
             before.sequence <= view.sequence && before.tail <= view.tail && before.time <= view.time
         });
         if is_in_history {
-            held.pin(view, now);
+            state.pin(view, now);
         }
         is_in_history
     }
 
     /// Pins the view at `sequence` if that is the newest commit or the base of the history.
-    /// `now` returns the present view.
     ///
-    /// Entries that expired soon after the commit may be gone. So the view has the time of the next commit,
-    /// or the present time while there is no history.
+    /// Entries that expired soon after the base may be gone. So the view of the base has the time of the next
+    /// commit, or the present time while there is no history.
     pub(crate) fn pin_newest_or_base(
         &self,
         sequence: Sequence,
         retention_watermark: Sequence,
-        now: impl FnOnce() -> View,
+        present_view: impl FnOnce() -> View,
     ) -> Option<View> {
-        let mut held = self.held();
-        let now = now();
-        let view = if sequence == now.sequence {
-            now
+        let mut state = self.lock();
+        let present = present_view();
+        let view = if sequence == present.sequence {
+            present
         } else {
-            let base = held.readable_base(retention_watermark).filter(|base| base.sequence == sequence)?;
-            held.before.unwrap_or(base.view(now.time))
+            let base = state.readable_base(retention_watermark).filter(|base| base.sequence == sequence)?;
+            // While there are both a base and a history, the history begins right after the base.
+            state.before_history.unwrap_or(base.view(present.time))
         };
-        held.pin(view, now.time);
+        state.pin(view, present.time);
         Some(view)
     }
 
     /// The base of the history, if it is readable with this retention watermark.
     pub(crate) fn base(&self, retention_watermark: Sequence) -> Option<Sequence> {
-        self.held().readable_base(retention_watermark).map(|base| base.sequence)
+        self.lock().readable_base(retention_watermark).map(|base| base.sequence)
     }
 
     /// Pins an already pinned view once more.
     pub(crate) fn pin_again(&self, view: View) {
-        self.held().pin(view, view.time);
+        self.lock().pin(view, view.time);
     }
 
-    /// Begins the history with the commit after this view, unless it begins later.
+    /// Begins the history with the commit after the view `before`, unless the history begins later already.
     pub(crate) fn begin_history(&self, before: View) {
-        let mut held = self.held();
+        let mut state = self.lock();
         let begin = before.sequence.next();
-        if begin >= held.begin {
-            held.begin = begin;
-            held.before = Some(before);
-            held.base = held.base.filter(|base| base.sequence == before.sequence);
+        if begin >= state.begin {
+            state.begin = begin;
+            state.before_history = Some(before);
+            // The base stays only if the history begins right after it.
+            state.base = state.base.filter(|base| base.sequence == before.sequence);
         }
     }
 
-    /// Ends the history, and makes the present view the base of the next one. Does nothing if `now` returns
-    /// no view.
-    pub(crate) fn end_history(&self, retention_watermark: Sequence, now: impl FnOnce() -> Option<View>) {
-        let mut held = self.held();
-        let Some(View { sequence, tail, .. }) = now() else { return };
-        held.begin = held.begin.max(sequence.next());
-        held.before = None;
-        held.base = Some(Base { sequence, tail, retention_watermark_max: retention_watermark.max(sequence) });
+    /// Ends the history, and makes the present view the base of the next one. Does nothing if `present_view`
+    /// returns no view.
+    pub(crate) fn end_history(
+        &self,
+        retention_watermark: Sequence,
+        present_view: impl FnOnce() -> Option<View>,
+    ) {
+        let mut state = self.lock();
+        let Some(View { sequence, tail, .. }) = present_view() else { return };
+        state.begin = state.begin.max(sequence.next());
+        state.before_history = None;
+        state.base =
+            Some(Base { sequence, tail, retention_watermark_max: retention_watermark.max(sequence) });
     }
 
     /// The first commit of the history. If there is none, the first commit with which the next one may begin.
     pub(crate) fn history_begin(&self) -> Sequence {
-        self.held().begin
+        self.lock().begin
     }
 
     /// Releases a pinned view.
     pub(crate) fn unpin(&self, view: View) {
-        let mut held = self.held();
-        if !held.unpin(view) {
+        let mut state = self.lock();
+        let was_last_pin = state.unpin(view);
+        if !was_last_pin {
             return;
         }
-        let was_oldest = held.by_time.first().is_none_or(|(time, ..)| *time > view.time)
-            || held.views.keys().next().is_none_or(|(_, tail, _)| *tail > view.tail);
-        if was_oldest {
+        let had_oldest_time = state.by_time.first().is_none_or(|(time, ..)| *time > view.time);
+        let had_oldest_commit = || state.views.keys().next().is_none_or(|(_, tail, _)| *tail > view.tail);
+        if had_oldest_time || had_oldest_commit() {
             self.oldest_released.fire();
         }
     }
 
-    /// The oldest view in use: a pinned one, the one before the history, or the one that `now` returns.
-    /// Sequence, tail and time are each the minimum.
-    pub(crate) fn oldest_snapshot(&self, now: impl FnOnce() -> View) -> View {
-        let held = self.held();
-        let now = now();
+    /// The oldest view in use, among the pinned views, the view before the history, and the present view.
+    /// Sequence, tail and time are each the minimum, so they may come from different views.
+    pub(crate) fn oldest_snapshot(&self, present_view: impl FnOnce() -> View) -> View {
+        let state = self.lock();
+        let present = present_view();
         let oldest_commit =
-            held.views.keys().next().map(|&(sequence, tail, time)| View { sequence, tail, time });
-        let oldest_time = held.by_time.first().map(|&(time, ..)| View { time, ..now });
-        // The base keeps replaced versions until the history begins, but no expired ones.
-        let before = held.before.or(held.base.map(|base| base.view(now.time)));
+            state.views.keys().next().map(|&(sequence, tail, time)| View { sequence, tail, time });
+        let oldest_time = state.by_time.first().map(|&(time, ..)| View { time, ..present });
+        // The base has the present time, so it keeps replaced versions until the history begins, but no
+        // expired ones.
+        let before = state.before_history.or(state.base.map(|base| base.view(present.time)));
         let before = if planted(Bug::HistoryNotHeld) { None } else { before };
-        [oldest_commit, oldest_time, before].into_iter().flatten().fold(now, |least, view| View {
-            sequence: least.sequence.min(view.sequence),
-            tail: least.tail.min(view.tail),
-            time: least.time.min(view.time),
-        })
+
+        let mut oldest = present;
+        for view in [oldest_commit, oldest_time, before].into_iter().flatten() {
+            oldest.sequence = oldest.sequence.min(view.sequence);
+            oldest.tail = oldest.tail.min(view.tail);
+            oldest.time = oldest.time.min(view.time);
+        }
+        oldest
     }
 
     /// Whether a view of one of these commits is pinned.
     pub(crate) fn is_pinned(&self, commits: &RangeInclusive<Sequence>) -> bool {
-        let held = self.held();
-        let mut later = held.views.range((*commits.start(), LogOffset(0), Timestamp(0))..);
-        later.next().is_some_and(|((pinned, ..), _)| commits.contains(pinned))
+        let state = self.lock();
+        let first_possible = (*commits.start(), LogOffset(0), Timestamp(0));
+        let mut views_from_start = state.views.range(first_possible..);
+        views_from_start.next().is_some_and(|((pinned, ..), _)| commits.contains(pinned))
     }
 
     /// The number of pins.
     pub(crate) fn count(&self) -> u64 {
-        self.held().count
+        self.lock().count
     }
 
     /// The oldest pinned commit, and since when it has been pinned.
     pub(crate) fn oldest(&self) -> Option<(Sequence, Timestamp)> {
-        let held = self.held();
-        held.views.first_key_value().map(|((sequence, ..), pins)| (*sequence, pins.since))
+        let state = self.lock();
+        state.views.first_key_value().map(|((sequence, ..), pins)| (*sequence, pins.since))
     }
 
-    /// The commit before the history, if there is one.
+    /// The commit just before the history; `None` while there is no history.
     pub(crate) fn history(&self) -> Option<Sequence> {
-        self.held().before.map(|before| before.sequence)
+        self.lock().before_history.map(|before| before.sequence)
     }
 }
 
@@ -287,11 +316,14 @@ mod order_tests {
         for view in [view(1, 50), view(2, 20), view(2, 20), view(3, 30)] {
             pins.pin_again(view);
         }
-        for (released, oldest) in
-            [(view(2, 20), view(1, 20)), (view(2, 20), view(1, 30)), (view(3, 30), view(1, 50))]
-        {
-            pins.unpin(released);
-            assert_eq!(pins.oldest_snapshot(|| view(9, 90)), oldest);
-        }
+        let oldest_snapshot = || pins.oldest_snapshot(|| view(9, 90));
+
+        // Commit 1 stays the oldest throughout. The time 20 lasts until both of its pins are released.
+        pins.unpin(view(2, 20));
+        assert_eq!(oldest_snapshot(), view(1, 20));
+        pins.unpin(view(2, 20));
+        assert_eq!(oldest_snapshot(), view(1, 30));
+        pins.unpin(view(3, 30));
+        assert_eq!(oldest_snapshot(), view(1, 50));
     }
 }

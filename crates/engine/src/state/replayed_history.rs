@@ -1,12 +1,14 @@
-//! The retained commits before the history: which of them the disk still has, and the index that reads them.
+//! Tracks the retained commits that only a replay of the log can read, and caches the result of that replay.
 //!
-//! The history in memory begins with an open from a checkpoint, and after a large delete. The log has the older
-//! versions until a compaction drops them. `open/history.rs` replays it into a second, read-only state. This module
-//! caches that state.
+//! The *history* is the range of commits whose versions the index keeps. It can be shorter than the range of
+//! retained commits: after an open from a checkpoint, and after a large delete. The log still has the older
+//! versions until a compaction drops them. To read them, `open/history.rs` replays the log into a second,
+//! read-only `StoreState`, the *replayed state*. This module caches that state for later reads.
 //!
 //! Invariants:
-//! - No compaction has dropped a version that a retained commit from `first` on sees.
-//! - The cache ends with a compaction, and after a minute without use, so it keeps neither files nor memory for long.
+//! - No compaction has dropped a version that a retained commit from `ReplayedHistory::first` on sees.
+//! - The cached state is released by a compaction, and after a minute without use, so it keeps neither files
+//!   nor memory for long.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, Weak};
@@ -17,7 +19,7 @@ use crate::env::lock::{Mutex, MutexGuard};
 use crate::env::{Lane, Task};
 use crate::numbers::Sequence;
 
-/// The cache ends at the first check that finds it unused since the previous one.
+/// A timer runs with this period, and releases the cached state if nobody has used it since the previous run.
 const CHECK_PERIOD: Duration = Duration::from_secs(30);
 
 /// The part of the batch log that only a replay can read.
@@ -31,14 +33,18 @@ pub(crate) struct ReplayedHistory {
 #[derive(Debug, Default)]
 struct States {
     cached: Option<Arc<StoreState>>,
+    /// Whether the cached state was used since the timer last ran.
     is_used: bool,
+    /// Whether the timer is running.
     has_timer: bool,
-    /// Every replayed state that may still have a snapshot.
+    /// Every replayed state that may still be alive. A snapshot keeps its state alive after the cache has
+    /// released it.
     all: Vec<Weak<StoreState>>,
 }
 
 impl ReplayedHistory {
-    /// `recorded` is the beginning of the history in the catalog. An old catalog records none.
+    /// `recorded` is the beginning of the history in the catalog. An old catalog has 0 there; replays then
+    /// reach back only to `begin_at_open`, the beginning of the history when the store was opened.
     pub(crate) fn new(recorded: Sequence, begin_at_open: Sequence) -> Self {
         let first = if recorded.0 == 0 { begin_at_open } else { recorded };
         Self { first: AtomicU64::new(first.0), states: Mutex::default() }
@@ -58,8 +64,9 @@ impl ReplayedHistory {
         self.first.fetch_max(first.0, Ordering::AcqRel);
     }
 
-    /// Ends the cache.
+    /// Empties the cache.
     pub(crate) fn release(&self) {
+        // The state is dropped outside the lock.
         let cached = self.states().cached.take();
         drop(cached);
     }
@@ -87,11 +94,13 @@ impl ReplayedHistory {
         }
     }
 
-    /// Ends the cache unless it was used since the last call. Returns whether it lasts.
+    /// One run of the timer: empties the cache unless it was used since the last run. Returns whether the
+    /// timer must run again.
     fn release_if_unused(&self) -> bool {
         let mut states = self.states();
-        states.has_timer = std::mem::take(&mut states.is_used);
-        if states.has_timer {
+        let was_used = std::mem::take(&mut states.is_used);
+        states.has_timer = was_used;
+        if was_used {
             return true;
         }
         let cached = states.cached.take();
@@ -116,11 +125,15 @@ impl StoreState {
         if sequence >= self.oldest_indexed() {
             return false;
         }
-        self.oldest_replayable().is_some_and(|oldest| oldest <= sequence)
-            || (sequence.next() < self.pins.history_begin() && self.keeps_undo_of(sequence.next()))
+        if self.oldest_replayable().is_some_and(|oldest| oldest <= sequence) {
+            return true;
+        }
+        // The state just before a range delete is readable too, as long as that delete can be undone.
+        let next = sequence.next();
+        next < self.pins.history_begin() && self.keeps_undo_of(next)
     }
 
-    /// Caches a replayed state.
+    /// Caches a replayed state, and starts the timer that releases it.
     pub(crate) fn cache_replayed(self: &Arc<Self>, replayed: &Arc<Self>) {
         let mut states = self.replayed.states();
         states.all.retain(|state| state.strong_count() > 0);
@@ -132,9 +145,12 @@ impl StoreState {
         }
         let owner = Arc::downgrade(self);
         let timer = Task::new(Lane::Urgent, move || {
-            owner.upgrade()?.replayed.release_if_unused().then_some(CHECK_PERIOD)
+            // The task returns the delay until its next run, or `None` to stop.
+            let state = owner.upgrade()?;
+            let runs_again = state.replayed.release_if_unused();
+            runs_again.then_some(CHECK_PERIOD)
         });
-        // Without a thread, the next compaction or the close ends the cache.
+        // If the timer gets no thread, the next compaction or the close empties the cache.
         states.has_timer = timer.reserve_threads().is_ok();
         if states.has_timer {
             timer.wake();

@@ -1,8 +1,22 @@
-//! Moves the retention watermark as the retention option says.
+//! Drops old commits from the batch log, as the retention option says.
 //!
-//! Invariant: the retention watermark never passes a commit that ends inside the window, however long that commit is.
-//! With a window of bytes, it may lag by 1/64 of the window, so that old pages of the log are read only now and then, and
-//! not at every commit. It lags by up to a segment where the values lie in linked segments.
+//! The *batch log* is the range of recent commits that can still be read by sequence, and the *retention
+//! watermark* is its first commit. The option defines a *window* at the end of the log: a number of commits,
+//! an age, or a number of bytes. `apply_retention` runs after commits, at the open and before a compaction.
+//! It finds the first commit that reaches into the window, and moves the watermark there.
+//!
+//! Two things extend the window:
+//! - While there are watches, the end of the log stays for them (`watch_window.rs`).
+//! - For a day after a range delete, a window of bytes grows so that the undo of that delete fits
+//!   (`undo.rs`).
+//!
+//! A log segment may have a *linked segment*: a file of a record log that holds values of its entries. The
+//! bytes of that file count towards the window too.
+//!
+//! Invariant: the retention watermark never passes a commit that ends inside the window, however long that
+//! commit is. With a window of bytes, it may lag by 1/64 of the window, so that old pages of the log are read
+//! only now and then, and not at every commit. It lags by up to a segment where the values lie in linked
+//! segments.
 
 pub(crate) mod watch_window;
 
@@ -25,14 +39,20 @@ const LAG_DIVISOR: u64 = 64;
 const LINEAR_STEPS: usize = 16;
 /// Commits check the default limits once in this many bytes of the log, which is far less than the limits.
 const CHECK_BYTES: u64 = 32 << 10;
-/// The default retention keeps this many [short log segments](StoreState::is_short), and more for an undo.
+/// The default retention keeps this many [short log segments](StoreState::is_short).
 const SHORT_SEGMENTS_MAX: usize = 64;
+/// The default retention keeps up to this many short log segments while an undo needs their commits.
 const SHORT_SEGMENTS_FOR_UNDO: usize = 4000;
 /// A segment is short below this fraction of its full length.
 pub(crate) const SHORT_DIVISOR: u64 = 64;
 
 impl StoreState {
-    /// Whether a segment is nearly empty. Each open after a kill seals the active one, whatever its length.
+    pub(super) fn current_retention(&self) -> Retention {
+        *self.retention.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether a segment is nearly empty. Such segments pile up if the process is killed often, because each
+    /// open after a kill seals the active segment, whatever its length.
     pub(crate) fn is_short(&self, segment: &Segment) -> bool {
         segment.disk_bytes() < self.options.segment_bytes / SHORT_DIVISOR && segment.streams().is_empty()
     }
@@ -43,71 +63,86 @@ impl StoreState {
             return;
         }
         let table = self.log.segments.held();
-        let first_after = |count| {
-            let dropped = table.logs().iter().rev().filter(|log| self.is_short(log)).nth(count);
-            dropped.map(|log| Sequence(log.last_sequence() + 1))
+        // The watermark that leaves only `count` short segments; `None` if the log has no more than that.
+        let watermark_for = |count| {
+            let newest_dropped = table.logs().iter().rev().filter(|log| self.is_short(log)).nth(count);
+            newest_dropped.map(|log| Sequence(log.last_sequence() + 1))
         };
-        if let Some(first) = first_after(SHORT_SEGMENTS_FOR_UNDO) {
-            self.batches.prune(first);
+        // The higher limit applies in any case, even if it ends an undo.
+        if let Some(watermark) = watermark_for(SHORT_SEGMENTS_FOR_UNDO) {
+            self.batches.prune(watermark);
         }
-        if let Some(first) = first_after(SHORT_SEGMENTS_MAX) {
-            let first = self.undo_window().map_or(first, |window| first.min(window.first));
-            self.batches.prune(self.first_to_retain(first));
+        // The lower limit spares the commits of an undo.
+        if let Some(mut watermark) = watermark_for(SHORT_SEGMENTS_MAX) {
+            if let Some(undo) = self.undo_window() {
+                watermark = watermark.min(undo.first);
+            }
+            self.batches.prune(self.first_to_retain(watermark));
         }
     }
 
-    /// Whether commits that moved the end of the log from `before` to `tail` must apply the retention. A check
-    /// of the default limits reads all segments. Compaction checks them too.
+    /// Whether commits that moved the end of the log from `before` to `tail` must apply the retention.
+    ///
+    /// A check of the default limits visits all segments, so it runs only once in `CHECK_BYTES` of the log,
+    /// and before a compaction. Every commit applies the retention if the retention is not automatic, if the
+    /// history has a set limit, if linked segments can grow while the log hardly does, or if a history has
+    /// yet to begin.
     pub(crate) fn is_retention_due(&self, before: LogOffset, tail: LogOffset) -> bool {
-        before.0 / CHECK_BYTES != tail.0 / CHECK_BYTES
+        let has_crossed_boundary = before.0 / CHECK_BYTES != tail.0 / CHECK_BYTES;
+        has_crossed_boundary
             || self.history_bytes.is_some()
             || self.log.feature_flags.is_enabled(Feature::LinkedSegments)
-            || !matches!(*self.retention.lock().unwrap_or_else(PoisonError::into_inner), Retention::Automatic)
+            || !matches!(self.current_retention(), Retention::Automatic)
             || self.pins.history().is_none()
     }
 
     /// Moves the retention watermark as the retention says, and then the beginning of the history. If a
     /// frame on the way is unreadable, both stay before it, and the statistics report that.
     pub(crate) fn apply_retention(&self, tail: LogOffset) {
-        let retention = *self.retention.lock().unwrap_or_else(PoisonError::into_inner);
-        let moved = self.drop_outside_window(retention, tail);
-        self.background_errors.record("applying the retention of the batch log", moved);
-        self.background_errors.record("moving the beginning of the history", self.trim_history(Sequence(0)));
+        let retention = self.current_retention();
+        let dropped = self.drop_outside_window(retention, tail);
+        self.background_errors.record("applying the retention of the batch log", dropped);
+        // With sequence 0, only the retention and the limit on its size move the history.
+        let trimmed = self.trim_history(Sequence(0));
+        self.background_errors.record("moving the beginning of the history", trimmed);
     }
 
     /// When the oldest commit leaves [`Retention::Age`]; `None` if time alone drops no commit.
     pub(crate) fn retention_deadline(&self) -> Option<Timestamp> {
-        let retention = *self.retention.lock().unwrap_or_else(PoisonError::into_inner);
-        let Retention::Age(age) = retention else { return None };
-        // `apply_retention` reports an unreadable frame.
+        let Retention::Age(age) = self.current_retention() else { return None };
+        // Errors are ignored here, because `apply_retention` reports an unreadable frame.
         let Ok(Some(mut oldest)) = self.locate_oldest(&mut self.batches.oldest_location()) else {
             return None;
         };
-        if self.first_to_retain(oldest.header.sequence.next()) == oldest.header.sequence {
-            // The oldest commit stays as long as the next commit, whose undo needs it.
-            let Ok(Some(next)) = self.find_commit(oldest.header.sequence.next(), None) else { return None };
+        let next_sequence = oldest.header.sequence.next();
+        let stays_for_undo = self.first_to_retain(next_sequence) == oldest.header.sequence;
+        if stays_for_undo {
+            // The undo of the next commit needs the oldest commit, so the two leave together.
+            let Ok(Some(next)) = self.find_commit(next_sequence, None) else { return None };
             oldest = next;
         }
-        let is_watched = self.wakeups.has_watches()
+        let stays_for_watches = self.wakeups.has_watches()
             && oldest.log_end() > self.window_start(self.published.tail(), self.watched_bytes());
-        let deadline = oldest.header.time.0.checked_add(u64::try_from(age.as_nanos()).ok()?)?;
-        (!is_watched).then_some(Timestamp(deadline))
+        if stays_for_watches {
+            return None;
+        }
+        let age_ns = u64::try_from(age.as_nanos()).ok()?;
+        oldest.header.time.0.checked_add(age_ns).map(Timestamp)
     }
 
     /// The length of the window, if the retention counts bytes.
     pub(crate) fn retention_bytes(&self) -> Option<u64> {
-        let retention = *self.retention.lock().unwrap_or_else(PoisonError::into_inner);
-        let window = match retention {
-            Retention::Bytes(bytes) => Some(bytes.max(self.watched_bytes())),
-            Retention::Automatic => Some(self.automatic_bytes()),
-            Retention::All | Retention::Commits(_) | Retention::Age(_) => None,
+        let window = match self.current_retention() {
+            Retention::Bytes(bytes) => bytes.max(self.watched_bytes()),
+            Retention::Automatic => self.automatic_bytes(),
+            Retention::All | Retention::Commits(_) | Retention::Age(_) => return None,
         };
-        Some(window?.saturating_add(self.bytes_for_undo()))
+        Some(window.saturating_add(self.bytes_for_undo()))
     }
 
     /// Whether the store chooses its retention itself.
     fn has_default_retention(&self) -> bool {
-        let retention = *self.retention.lock().unwrap_or_else(PoisonError::into_inner);
+        let retention = self.current_retention();
         retention == Retention::Automatic
             || (matches!(retention, Retention::Bytes(_)) && retention == self.options.default_retention)
     }
@@ -117,15 +152,21 @@ impl StoreState {
         self.undo_window().map_or(0, |window| window.deleted_bytes)
     }
 
+    /// The window of `Retention::Automatic`: a quarter of the bytes of the current versions, or its minimum.
     fn automatic_bytes(&self) -> u64 {
-        self.automatic_bytes_min().max(self.live_bytes().saturating_sub(self.index.held_bytes()) / 4)
+        let bytes_min = self.automatic_bytes_min();
+        let current_bytes = self.live_bytes().saturating_sub(self.index.held_bytes());
+        bytes_min.max(current_bytes / 4)
     }
 
+    /// The shortest window of `Retention::Automatic`. A small size bound lowers it, but not below the needs
+    /// of the watches.
     fn automatic_bytes_min(&self) -> u64 {
         self.share_of_bound_bytes().min(AUTOMATIC_BYTES_MIN).max(self.watched_bytes())
     }
 
-    /// The limit of the automatic retention. The batch log of a small bounded store must not dwarf its entries.
+    /// A quarter of the size bound, or `u64::MAX` without a bound. It caps the minimum of the automatic
+    /// retention, because the batch log of a small bounded store must not dwarf its entries.
     pub(crate) fn share_of_bound_bytes(&self) -> u64 {
         self.size.bound.map_or(u64::MAX, |bound| bound.bytes() / 4)
     }
@@ -135,31 +176,35 @@ impl StoreState {
         if self.wakeups.has_watches() { self.watch_window.bytes() } else { 0 }
     }
 
+    /// Drops the commits that neither `retention` nor the watches keep. `tail` is the end of the log.
     fn drop_outside_window(&self, retention: Retention, tail: LogOffset) -> Result<()> {
         let watched_bytes = self.watched_bytes();
-        let is_watched = watched_bytes > 0;
+        let has_watches = watched_bytes > 0;
         // The commits that end after this offset stay for the watches.
-        let watched = if is_watched { self.window_start(tail, watched_bytes) } else { tail };
+        let watched_start = if has_watches { self.window_start(tail, watched_bytes) } else { tail };
         match retention {
             Retention::All => Ok(()),
-            Retention::Commits(count) if is_watched => {
-                let first = Sequence(self.batches.next().0.saturating_sub(count));
-                self.drop_while(|commit| commit.header.sequence < first && commit.log_end() <= watched)
+            Retention::Commits(count) if has_watches => {
+                let first_kept = Sequence(self.batches.next().0.saturating_sub(count));
+                self.drop_while(|commit| {
+                    commit.header.sequence < first_kept && commit.log_end() <= watched_start
+                })
             }
             Retention::Commits(count) => {
                 self.batches.keep_newest(count);
                 Ok(())
             }
             Retention::Bytes(bytes) => self.drop_outside_bytes(tail, |_| bytes.max(watched_bytes)),
-            Retention::Automatic => self.drop_outside_bytes(tail, |kept| {
-                // The cheap test first: summing up the live bytes takes longer.
-                if kept <= self.automatic_bytes_min() { u64::MAX } else { self.automatic_bytes() }
+            Retention::Automatic => self.drop_outside_bytes(tail, |retained_bytes| {
+                // Below the minimum nothing is dropped, so the slower sum of the live bytes is not needed.
+                if retained_bytes <= self.automatic_bytes_min() { u64::MAX } else { self.automatic_bytes() }
             }),
             Retention::Age(age) => {
-                let ns = u64::try_from(age.as_nanos()).unwrap_or(u64::MAX);
-                let since = Timestamp(self.time.now().0.saturating_sub(ns));
+                let age_ns = u64::try_from(age.as_nanos()).unwrap_or(u64::MAX);
+                let oldest_kept_time = Timestamp(self.time.now().0.saturating_sub(age_ns));
                 self.drop_while(|commit| {
-                    commit.header.time < since && (!is_watched || commit.log_end() <= watched)
+                    commit.header.time < oldest_kept_time
+                        && (!has_watches || commit.log_end() <= watched_start)
                 })
             }
         }
@@ -171,12 +216,13 @@ impl StoreState {
         Ok(Some(tail.0.saturating_sub(oldest.log_offset.0) + self.linked_bytes_from(oldest.segment)))
     }
 
-    /// Drops commits until only the window before `tail` is left. `window_for` gets the number of retained bytes, and
-    /// returns the length of the window.
+    /// Drops commits until only the window before `tail` is left. `window_for` gets the number of retained
+    /// bytes, and returns the length of the window.
     fn drop_outside_bytes(&self, tail: LogOffset, window_for: impl Fn(u64) -> u64) -> Result<()> {
-        let Some(kept) = self.retained_bytes(tail)? else { return Ok(()) };
-        let fits = |window: u64| kept <= window.saturating_add(window / LAG_DIVISOR);
-        let mut window = window_for(kept);
+        let Some(retained_bytes) = self.retained_bytes(tail)? else { return Ok(()) };
+        let fits = |window: u64| retained_bytes <= window.saturating_add(window / LAG_DIVISOR);
+        let mut window = window_for(retained_bytes);
+        // The record of an undo is looked up only if commits would be dropped without it.
         if !fits(window) {
             window = window.saturating_add(self.bytes_for_undo());
         }
@@ -188,8 +234,8 @@ impl StoreState {
             self.batches.prune(self.batches.next());
             return Ok(());
         }
-        let from = self.window_start(tail, window);
-        self.drop_while(|commit| commit.log_end() <= from)
+        let window_start = self.window_start(tail, window);
+        self.drop_while(|commit| commit.log_end() <= window_start)
     }
 
     /// The bytes of the linked segments of the log, from a log segment on.
@@ -202,45 +248,56 @@ impl StoreState {
         logs.filter_map(|log| log.linked()).map(|linked| linked.end()).sum()
     }
 
-    /// The beginning of the last `window` bytes of the log, whose linked segments count too. If it falls into
-    /// a log segment that has one, the window includes all of that segment.
-    fn window_start(&self, tail: LogOffset, mut window: u64) -> LogOffset {
+    /// The offset at which the last `window` bytes of the log begin. Linked segments count too. If the offset
+    /// falls into a log segment with a linked segment, the window includes all of that log segment.
+    fn window_start(&self, tail: LogOffset, window: u64) -> LogOffset {
+        // The part of the window that is left for the log itself, after the linked segments so far.
+        let mut log_bytes = window;
         if self.log.feature_flags.is_enabled(Feature::LinkedSegments) {
             for log in self.log.segments.now().logs().iter().rev().filter(|log| log.base < tail) {
                 let Some(linked) = log.linked() else { continue };
-                if tail.0.saturating_sub(log.log_offset(log.end()).0) >= window {
+                let bytes_after_segment = tail.0.saturating_sub(log.log_offset(log.end()).0);
+                if bytes_after_segment >= log_bytes {
                     break;
                 }
-                if tail.0 - log.base.0 + linked.end() >= window {
+                let bytes_with_segment = tail.0 - log.base.0 + linked.end();
+                if bytes_with_segment >= log_bytes {
                     return log.base;
                 }
-                window -= linked.end();
+                log_bytes -= linked.end();
             }
         }
-        LogOffset(tail.0.saturating_sub(window))
+        LogOffset(tail.0.saturating_sub(log_bytes))
     }
 
-    /// Drops the oldest commits, for which `is_before` is true.
-    fn drop_while(&self, is_before: impl Fn(&CommitLocation) -> bool) -> Result<()> {
+    /// Moves the retention watermark to the first commit for which `is_outside` is false. `is_outside` must
+    /// be false for all later commits too.
+    fn drop_while(&self, is_outside: impl Fn(&CommitLocation) -> bool) -> Result<()> {
         let mut cached = self.batches.oldest_location();
-        let mut found = self.locate_oldest(&mut cached)?;
+        let mut oldest = self.locate_oldest(&mut cached)?;
         let search = CommitSearch::new(self.log.segments.held());
         let mut steps = 0;
-        while let Some(commit) = found.filter(|commit| is_before(commit)) {
-            found = if steps < LINEAR_STEPS {
+        while let Some(commit) = oldest
+            && is_outside(&commit)
+        {
+            oldest = if steps < LINEAR_STEPS {
                 search.next_from(commit.segment, commit.end())?
             } else {
-                search.first_not(&is_before)?
+                search.first_not(&is_outside)?
             };
             steps += 1;
         }
-        let retention_watermark = found.map_or_else(|| self.batches.next(), |commit| commit.header.sequence);
+        let retention_watermark = match oldest {
+            Some(commit) => commit.header.sequence,
+            None => self.batches.next(),
+        };
         self.batches.prune(self.first_to_retain(retention_watermark));
-        *cached = found;
+        *cached = oldest;
         Ok(())
     }
 
-    /// The position of the oldest retained commit; `None` if there is none. Renews `cached` if that is out of date.
+    /// The position of the oldest retained commit; `None` if there is none. Renews `cached` if that is out of
+    /// date.
     fn locate_oldest(&self, cached: &mut Option<CommitLocation>) -> Result<Option<CommitLocation>> {
         let retention_watermark = self.batches.oldest_or_next();
         if !self.batches.retains(retention_watermark) {
@@ -252,8 +309,8 @@ impl StoreState {
         Ok(*cached)
     }
 
-    /// The position of a commit; `None` if it is not retained, or no longer. `hint` is the end of the
-    /// previous commit, if known.
+    /// The position of a commit; `None` if it is not retained. `hint` is the segment and the offset at which
+    /// the previous commit ends, if known. A correct hint saves the binary search.
     pub(crate) fn find_commit(
         &self,
         sequence: Sequence,
@@ -268,7 +325,8 @@ impl StoreState {
             Some((segment, offset)) => search.next_from(segment, offset),
             None => Ok(None),
         };
-        if !matches!(&found, Ok(Some(commit)) if is_wanted(commit)) {
+        let is_found_by_hint = matches!(&found, Ok(Some(commit)) if is_wanted(commit));
+        if !is_found_by_hint {
             found = search.first_not(|commit| commit.header.sequence < sequence);
         }
         match found {

@@ -1,11 +1,19 @@
-//! The size of a store: the sum of the [sizes of its live entries](crate::index::entry_size), which the index keeps.
+//! The size of a store, which a *size bound* limits: the sum of the
+//! [sizes of its live entries](crate::index::entry_size).
 //!
-//! [`oldest`] finds the entries to evict, and [`protected`] names those that must stay. With [`space_wait`], a
-//! write into an evicting store waits for a compaction instead of failing on a full disk.
+//! The index keeps that sum. `size_bytes` *measures* it: it first takes out the entries that have expired,
+//! and those of dropped namespaces. `write/committer/size_bound.rs` compares each commit with the bound, and
+//! refuses the commit or *evicts* the oldest entries. It measures only now and then, and counts against a
+//! `Budget` in between.
+//!
+//! [`oldest`] finds the entries to evict, and [`protected`] names the namespaces whose entries must stay.
+//! With [`space_wait`], a write into an evicting store waits for a compaction instead of failing on a full
+//! disk.
 //!
 //! Invariant: the same entries have the same size, whatever the options and the layout of the files.
 //!
-//! Lock order: the log writer, the budget, the other locks of this module, the namespaces, the counts of the index.
+//! Lock order: the log writer, the budget, the other locks of this module, the namespaces, the counts of the
+//! index.
 
 mod heads;
 pub(crate) mod oldest;
@@ -28,8 +36,9 @@ use crate::options::SizeBound;
 pub(crate) struct Size {
     /// The bound from the options or the settings.
     pub(crate) bound: Option<SizeBound>,
-    /// False for a replica, which neither refuses nor evicts.
+    /// Whether commits are checked against the bound. False for a replica, which neither refuses nor evicts.
     pub(crate) is_checked: bool,
+    /// The entries that were evicted since the open.
     pub(crate) evicted_entries: AtomicU64,
     /// The last measurement.
     measured_bytes: AtomicU64,
@@ -38,11 +47,14 @@ pub(crate) struct Size {
     /// The growth of the last refused write, until a measurement finds room for it.
     refused_bytes: AtomicU64,
     budget: Mutex<Budget>,
+    /// The keys whose values may be streams.
     streams: Mutex<StreamKeys>,
+    /// How far the search for the oldest entries has come.
     ages: Mutex<AgeOrder>,
 }
 
-/// Spares most commits a measurement. Only the group leader uses it.
+/// Lets most commits pass the bound without a measurement. Only the group leader uses it: the one thread that
+/// writes a *group* of commits for all waiting callers.
 #[derive(Debug, Default)]
 pub(crate) struct Budget {
     /// The bytes that commits may add before the next measurement.
@@ -51,12 +63,14 @@ pub(crate) struct Budget {
     pub(crate) pending_bytes: u64,
     /// The part of `pending_bytes` that is in the protected namespaces.
     pub(crate) pending_protected_bytes: u64,
-    /// The counted overhead of one entry, at the last measurement.
+    /// The bytes that each entry counted beyond its size at the last measurement; 0 unless overhead was
+    /// counted.
     pub(crate) entry_overhead: u64,
 }
 
 impl Size {
     pub(crate) fn new(bound: Option<SizeBound>, is_checked: bool) -> Self {
+        // A bound of `u64::MAX` bytes is the same as none.
         let bound = bound.filter(|bound| bound.bytes() < u64::MAX);
         Self { bound, is_checked, ..Self::default() }
     }
@@ -67,14 +81,15 @@ impl Size {
 }
 
 impl StoreState {
-    /// The bytes that [`Options::count_overhead`](crate::Options::count_overhead) adds to the size of each entry.
+    /// The bytes that [`Options::count_overhead`](crate::Options::count_overhead) adds to the size of each
+    /// entry.
     pub(crate) fn entry_overhead(&self) -> u64 {
         /// The padding of an entry in a compacted segment, on average.
-        const SEGMENT_BYTES: u64 = 4;
-        SEGMENT_BYTES + self.index.checkpoint_bytes_per_key()
+        const PADDING_BYTES: u64 = 4;
+        PADDING_BYTES + self.index.checkpoint_bytes_per_key()
     }
 
-    /// The number of the entries that have a size.
+    /// The number of entries that count towards the size. Those of dropped namespaces do not.
     pub(crate) fn sized_entries(&self) -> u64 {
         self.deduct_drops();
         self.index.total_len_without_dropped()
@@ -85,7 +100,7 @@ impl StoreState {
         self.namespaces.deduct_drops(self.published.sequence(), |keyspace| self.index.mark_dropped(keyspace));
     }
 
-    /// Measures the size.
+    /// Measures the size, and records the result for the status of the bound.
     pub(crate) fn size_bytes(&self) -> u64 {
         self.note_expiries();
         self.deduct_drops();

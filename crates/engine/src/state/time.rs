@@ -2,21 +2,22 @@
 //!
 //! Invariant: store time never runs backwards, and is never before a recorded time.
 //!
-//! [`StoreTime`] is the monotonic clock plus the greatest offset that the wall clock or the log has ever
-//! required. So it follows the wall clock forwards, and continues with the monotonic clock while the wall
-//! clock is behind. On a [`StoppedClock`](crate::env::StoppedClock), only commits with a time of their own
-//! advance it.
+//! **Within one open**, [`StoreTime`] is the monotonic clock plus an amount that only grows. A reading raises
+//! that amount if the wall clock is ahead, and so does a commit with a later time. So store time follows the
+//! wall clock forwards, and continues with the monotonic clock while the wall clock is behind. On a
+//! [`StoppedClock`](crate::env::StoppedClock), only commits with a time of their own advance it.
 //!
-//! [`ClockOffset`] keeps times to live running across opens. After one write under a clock that was years
-//! ahead, store time would stand still between two opens. So the store records how far it is ahead, and
-//! continues at the wall clock plus that offset.
+//! **Across opens**, [`ClockOffset`] keeps times to live running. Suppose that one commit was made while the
+//! wall clock was ten years ahead. After the correction of the clock, every open would resume at the recorded
+//! time, and the time between two opens would not count. So the store records that it is ten years ahead, and
+//! the next open continues at the wall clock plus that *offset*.
 //!
-//! The wall clock may also be the wrong one, as on a machine that starts in 1970. Its correction must not
-//! count as elapsed time, or all entries would expire. So an offset ends when the wall clock has covered half
+//! The wall clock may also be wrong now, as on a machine that starts in 1970. Adding the offset to the
+//! corrected clock would then expire all entries. So an offset ends when the wall clock has advanced by half
 //! of it. If the wall clock is still behind then, a new offset begins at the recorded store time.
 //!
-//! Replicas must agree on their offset, so they never measure one. They use only a *permanent* offset, which the
-//! store has recorded before it became a replica.
+//! Replicas must agree on their offset, so they never measure one. They use only a *permanent* offset, which
+//! the store has recorded before it became a replica.
 
 use std::sync::{Arc, PoisonError};
 
@@ -25,10 +26,12 @@ use crate::env::sync::atomic::{AtomicU64, Ordering};
 use crate::env::{Clock, Trigger};
 use crate::numbers::Timestamp;
 
-/// A smaller step of the wall clock hardly delays a timer, and may be noise between two readings.
+/// A step of the wall clock counts as a jump from this size on. A smaller step hardly delays a timer, and may
+/// be noise between two readings.
 const JUMP_NS_MIN: u64 = 10_000_000;
 
-/// A hundred times the longest tick of the kernel.
+/// The most by which a coarse reading of the clock is assumed to lag: a hundred times the longest tick of the
+/// kernel.
 const COARSE_ERROR_NS_MAX: u64 = 1_000_000_000;
 
 /// The clock of a store.
@@ -37,7 +40,7 @@ pub(crate) struct StoreTime {
     clock: Arc<dyn Clock>,
     /// Store time minus monotonic time. It only grows.
     // Relaxed: it protects no other memory. A commit raises it before `Published` releases that commit.
-    offset: AtomicU64,
+    ahead_of_monotonic_ns: AtomicU64,
     /// Fires when a reading notices a jump of the wall clock, because timers do not follow it.
     pub(crate) jumped: Trigger,
 }
@@ -45,29 +48,32 @@ pub(crate) struct StoreTime {
 impl StoreTime {
     /// Begins at `recorded`, or at the wall clock if that is later.
     pub(crate) fn new(clock: Arc<dyn Clock>, recorded: Timestamp) -> Self {
-        let time = Self { clock, offset: AtomicU64::new(0), jumped: Trigger::default() };
+        let time = Self { clock, ahead_of_monotonic_ns: AtomicU64::new(0), jumped: Trigger::default() };
         time.raise(recorded);
         time
     }
 
     /// Ensures that all later readings are at least `time`, the time of a commit.
     pub(crate) fn raise(&self, time: Timestamp) {
-        let offset = time.0.saturating_sub(self.monotonic_ns());
-        if offset > self.offset.load(Ordering::Relaxed) {
-            self.offset.fetch_max(offset, Ordering::Relaxed);
+        let ahead_ns = time.0.saturating_sub(self.monotonic_ns());
+        if ahead_ns > self.ahead_of_monotonic_ns.load(Ordering::Relaxed) {
+            self.ahead_of_monotonic_ns.fetch_max(ahead_ns, Ordering::Relaxed);
         }
     }
 
+    /// The monotonic clock, or 0 on a stopped clock.
     fn monotonic_ns(&self) -> u64 {
         if self.clock.drives_store_time() { self.clock.monotonic_ns() } else { 0 }
     }
 
-    /// A time on the same side of `deadline` as the current store time. A distant deadline needs no precise clock.
+    /// A time that tells correctly whether `deadline` has passed. For a distant deadline it is a coarse
+    /// reading, which is cheaper than the precise store time.
     pub(crate) fn now_for(&self, deadline: Timestamp) -> Timestamp {
         if let Some((wall, monotonic)) = self.clock.coarse_ns() {
-            let about = wall.max(monotonic.saturating_add(self.offset.load(Ordering::Relaxed)));
-            if about.saturating_add(COARSE_ERROR_NS_MAX) < deadline.0 {
-                return Timestamp(about);
+            let ahead_ns = self.ahead_of_monotonic_ns.load(Ordering::Relaxed);
+            let coarse_now = wall.max(monotonic.saturating_add(ahead_ns));
+            if coarse_now.saturating_add(COARSE_ERROR_NS_MAX) < deadline.0 {
+                return Timestamp(coarse_now);
             }
         }
         self.now()
@@ -76,29 +82,31 @@ impl StoreTime {
     /// The current store time.
     pub(crate) fn now(&self) -> Timestamp {
         if !self.clock.drives_store_time() {
-            return Timestamp(self.offset.load(Ordering::Relaxed));
+            return Timestamp(self.ahead_of_monotonic_ns.load(Ordering::Relaxed));
         }
         // The wall clock is read first, so a pause of this thread cannot look like a jump forwards.
         let wall = self.clock.wall_ns();
         let monotonic = self.clock.monotonic_ns();
-        let wall_offset = wall.saturating_sub(monotonic);
-        let offset = self.offset.load(Ordering::Relaxed);
-        let offset = if wall_offset > offset {
-            let before = self.offset.fetch_max(wall_offset, Ordering::Relaxed);
-            if wall_offset - offset >= JUMP_NS_MIN {
+        let wall_ahead_ns = wall.saturating_sub(monotonic);
+        let mut ahead_ns = self.ahead_of_monotonic_ns.load(Ordering::Relaxed);
+        if wall_ahead_ns > ahead_ns {
+            // The wall clock has passed store time, so store time catches up.
+            let replaced_ns = self.ahead_of_monotonic_ns.fetch_max(wall_ahead_ns, Ordering::Relaxed);
+            if wall_ahead_ns - ahead_ns >= JUMP_NS_MIN {
                 self.jumped.fire();
             }
-            before.max(wall_offset)
-        } else {
-            offset
-        };
-        Timestamp(monotonic.saturating_add(offset))
+            // Another thread may have raised the amount even further meanwhile.
+            ahead_ns = replaced_ns.max(wall_ahead_ns);
+        }
+        Timestamp(monotonic.saturating_add(ahead_ns))
     }
 }
 
-/// A wall clock that is behind by less needs no offset, so a small correction writes no setting.
+/// If the wall clock is behind store time by less than this, the store uses no offset. So a small correction
+/// of the clock writes no setting.
 const OFFSET_NS_MIN: u64 = 10_000_000_000;
-/// An offset stays the same within this tolerance, so that a converted deadline comes back exactly.
+/// A new measurement replaces an offset only if they differ by more than this. So a deadline that is
+/// converted to store time and back stays exactly the same.
 const TOLERANCE_NS: u64 = 1_000_000_000;
 
 /// How far store time is ahead of the wall clock.
@@ -114,15 +122,20 @@ impl ClockOffset {
         self.since_ns == u64::MAX
     }
 
-    /// This offset if it still fits the two times, or else their difference.
+    /// Measures how far `store_time` is ahead of the wall clock. Returns this offset if it is still right
+    /// within the tolerance.
     fn measured(self, store_time: Timestamp, wall_ns: u64) -> Self {
-        match store_time.0.saturating_sub(wall_ns) {
-            ns if ns.abs_diff(self.ns) <= TOLERANCE_NS => self,
-            ns if ns < OFFSET_NS_MIN => Self::default(),
-            ns => Self { ns, since_ns: wall_ns },
+        let measured_ns = store_time.0.saturating_sub(wall_ns);
+        if measured_ns.abs_diff(self.ns) <= TOLERANCE_NS {
+            self
+        } else if measured_ns < OFFSET_NS_MIN {
+            Self::default()
+        } else {
+            Self { ns: measured_ns, since_ns: wall_ns }
         }
     }
 
+    /// Whether there is an offset, and the wall clock has not yet advanced by half of it.
     fn applies_at(self, wall_ns: u64) -> bool {
         self.ns > 0 && wall_ns < self.since_ns.saturating_add(self.ns / 2)
     }
@@ -153,13 +166,16 @@ impl StoreState {
         *offset
     }
 
-    /// Makes the offset permanent that an open with a running clock would have now.
+    /// Prepares the store to become a replica: measures the offset as an open with a running clock would, and
+    /// makes it permanent.
     pub(crate) fn make_clock_offset_permanent(&self) {
         let mut offset = self.clock_offset.lock().unwrap_or_else(PoisonError::into_inner);
         let store_time = self.time.now();
         let wall_ns = self.environment.clock.wall_ns();
-        // On a stopped clock, store time is still that of the last commit.
-        *offset = offset.measured(store_time.max(Timestamp(wall_ns.saturating_add(offset.ns))), wall_ns);
+        // On a stopped clock, store time is still that of the last commit. A running clock would have
+        // advanced it to the wall clock plus the offset.
+        let running_time = store_time.max(Timestamp(wall_ns.saturating_add(offset.ns)));
+        *offset = offset.measured(running_time, wall_ns);
         if offset.ns > 0 {
             offset.since_ns = u64::MAX;
         }

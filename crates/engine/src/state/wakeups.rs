@@ -1,7 +1,13 @@
-//! Wakes the threads and tasks that wait for the next commit.
+//! Wakes the watches that wait for the next commit or expiry.
 //!
-//! The group leader only wakes the watch task, and only if a watch waits. That task wakes the watches, so
-//! the cost of a commit does not depend on their number.
+//! A watch waits in one of two ways: a thread blocks in `wait`, or asynchronous code leaves a waker with
+//! `register`. A commit then reaches it in two steps:
+//!
+//! 1. The thread that has published the commit calls `notify`. If a watch waits, that wakes only the *watch
+//!    task*, a background task of the store.
+//! 2. The watch task calls `Wakeups::wake_all`, which wakes the threads and the wakers.
+//!
+//! So the cost of a commit does not depend on the number of watches.
 //!
 //! Invariant: a watch that registers before a commit is published is woken after it, or sees the commit when
 //! it checks once more. `wakeups/tests.rs` checks this with Loom.
@@ -36,7 +42,8 @@ pub(crate) struct Wakeups {
 struct Waiters {
     /// Wakers by the number of their watch.
     wakers: HashMap<u64, Waker>,
-    next: u64,
+    /// The number of the newest watch. The numbers begin with 1.
+    last_number: u64,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -67,57 +74,62 @@ impl Wakeups {
         self.watches.load(Ordering::Acquire)
     }
 
-    /// Registers a watch and returns its number. Calls `first` if it is the only watch.
-    pub(crate) fn add_watch(&self, first: impl FnOnce()) -> u64 {
+    /// Registers a watch and returns its number. Calls `on_first` if it is the only watch.
+    pub(crate) fn add_watch(&self, on_first: impl FnOnce()) -> u64 {
         let mut waiters = lock(&self.waiters);
-        waiters.next += 1;
-        if self.watches.fetch_add(1, Ordering::AcqRel) == 0 {
-            first();
+        waiters.last_number += 1;
+        let watches_before = self.watches.fetch_add(1, Ordering::AcqRel);
+        if watches_before == 0 {
+            on_first();
             self.watched_changed.fire();
         }
-        waiters.next
+        waiters.last_number
     }
 
-    /// Removes a watch. Calls `last` if it was the only one.
-    pub(crate) fn remove_watch(&self, watch: u64, last: impl FnOnce()) {
+    /// Removes a watch. Calls `on_last` if it was the only one.
+    pub(crate) fn remove_watch(&self, watch: u64, on_last: impl FnOnce()) {
         let mut waiters = lock(&self.waiters);
-        if waiters.wakers.remove(&watch).is_some() {
+        let was_waiting = waiters.wakers.remove(&watch).is_some();
+        if was_waiting {
             self.waiting.fetch_sub(1, Ordering::AcqRel);
         }
-        if self.watches.fetch_sub(1, Ordering::AcqRel) == 1 {
-            last();
+        let watches_before = self.watches.fetch_sub(1, Ordering::AcqRel);
+        if watches_before == 1 {
+            on_last();
             self.watched_changed.fire();
         }
     }
 
-    /// Waits until the next wakeup, unless `is_ready`. Returns `false` after `time`. Spurious wakeups are
-    /// possible.
-    pub(crate) fn wait(&self, is_ready: impl Fn() -> bool, time: Option<Duration>) -> bool {
+    /// Blocks until the next wakeup, unless `is_ready` returns true. Returns `false` if `timeout` has passed
+    /// first. Spurious wakeups are possible.
+    pub(crate) fn wait(&self, is_ready: impl Fn() -> bool, timeout: Option<Duration>) -> bool {
         let waiters = lock(&self.waiters);
         self.waiting.fetch_add(1, Ordering::AcqRel);
         // The check follows the increment, so a thread that publishes after the check sees that somebody
         // waits.
-        let in_time = is_ready() || self.wait_with(waiters, time);
+        let in_time = if is_ready() { true } else { self.block(waiters, timeout) };
         self.waiting.fetch_sub(1, Ordering::AcqRel);
         in_time
     }
 
-    fn wait_with(&self, waiters: MutexGuard<'_, Waiters>, time: Option<Duration>) -> bool {
-        let Some(time) = time else {
+    /// Releases the lock and waits for the condition variable. Returns `false` if `timeout` has passed first.
+    fn block(&self, waiters: MutexGuard<'_, Waiters>, timeout: Option<Duration>) -> bool {
+        let Some(timeout) = timeout else {
             drop(self.changed.wait(waiters).unwrap_or_else(PoisonError::into_inner));
             return true;
         };
-        let waited = self.changed.wait_timeout(waiters, time);
-        let (waiters, timeout) = waited.unwrap_or_else(PoisonError::into_inner);
+        let waited = self.changed.wait_timeout(waiters, timeout);
+        let (waiters, outcome) = waited.unwrap_or_else(PoisonError::into_inner);
         drop(waiters);
-        !timeout.timed_out()
+        !outcome.timed_out()
     }
 
     /// Stores the waker of a watch and replaces an older one. The caller must then check once more for
     /// events.
     pub(crate) fn register(&self, watch: u64, waker: &Waker) {
         let mut waiters = lock(&self.waiters);
-        if waiters.wakers.insert(watch, waker.clone()).is_none() {
+        let was_waiting = waiters.wakers.insert(watch, waker.clone()).is_some();
+        if !was_waiting {
             self.waiting.fetch_add(1, Ordering::AcqRel);
         }
     }
@@ -151,8 +163,10 @@ impl Wakeups {
         lock(&self.task).is_some()
     }
 
-    /// Registers the watch task, which must call [`Wakeups::wake_all`] after each call of `task`.
+    /// Registers the waker of the watch task. That task must call [`Wakeups::wake_all`] each time it is
+    /// woken.
     pub(crate) fn attach(&self, task: Waker) {
+        // The replaced waker is dropped outside the lock.
         let replaced = lock(&self.task).replace(task);
         drop(replaced);
     }
@@ -165,6 +179,7 @@ impl Wakeups {
     }
 }
 
+/// Calls all the wakers, even if some of them panic.
 pub(crate) fn wake_all(wakers: impl IntoIterator<Item = Waker>) {
     for waker in wakers {
         // A waker that panics must not keep the others from being called. The panic hook reports the panic.
