@@ -1,7 +1,15 @@
 //! Lets the writes of an evicting store wait for a compaction when the disk is full.
 //!
-//! An eviction makes room within the size bound at once, but only a compaction gives the blocks back. So a write that
-//! finds no space asks for a compaction, and tries again.
+//! An *evicting* store deletes its oldest entries to stay within its size bound. That makes room within the
+//! bound at once, but only a compaction gives the disk blocks back. So a write that finds the disk full does
+//! not fail yet:
+//!
+//! 1. It adds a numbered request to `SpaceRequests`, which wakes the background task that frees space.
+//! 2. The task compacts, and then marks the requests from before that compaction as served.
+//! 3. The write polls meanwhile. It tries again when a compaction has freed bytes, and gives up if its
+//!    request was served without that.
+//!
+//! A commit waits with `SpaceWait`, and a stream with `StreamWait`.
 //!
 //! Invariant: a write waits at most [`WAIT_NS_MAX`], and only while compactions free space.
 
@@ -14,10 +22,12 @@ use crate::env::lock::{Mutex, MutexGuard};
 use crate::error::{ErrorKind, Result};
 use crate::state::store_state::StoreState;
 
-/// Less than the time after which the other processes of a shared store take their leader for paused.
+/// The longest wait of one write. It is shorter than the time after which the other processes of a shared
+/// store assume that their leader is paused.
 const WAIT_NS_MAX: u64 = 4_000_000_000;
 /// Other processes may keep the replaced files for this long after a compaction.
 const RELEASE_NS: u64 = 1_000_000_000;
+/// The time between two polls of a waiting write.
 const PAUSE: Duration = Duration::from_millis(2);
 
 /// The requests of the waiting writes, which the task that frees space serves.
@@ -32,7 +42,7 @@ pub(crate) struct SpaceRequests {
 struct Progress {
     /// The number of the last request.
     requested: u64,
-    /// The number of the last request that a whole compaction has followed.
+    /// The number of the last request after which a compaction has begun and finished.
     served: u64,
     /// The bytes that all compactions have freed, as a write last saw them.
     reclaimed_bytes: u64,
@@ -51,7 +61,7 @@ impl SpaceRequests {
         progress.served < progress.requested
     }
 
-    /// Runs `compact` for all requests so far.
+    /// Runs `compact`, and then marks the requests that were made before it as served.
     pub(crate) fn serve(&self, compact: impl FnOnce()) {
         let requested = self.progress().requested;
         compact();
@@ -78,22 +88,28 @@ pub(crate) struct SpaceWait {
 impl SpaceWait {
     /// Asks for a compaction, and waits until it has freed space. Returns whether the write should try again.
     ///
-    /// The store must [wait for space](StoreState::waits_for_space), and the caller must not hold the log writer.
+    /// The store must [wait for space](StoreState::waits_for_space), and the caller must not hold the log
+    /// writer.
     pub(crate) fn wait(&mut self, state: &StoreState) -> bool {
         let clock = &state.environment.clock;
         let request = state.space_requests.add();
         while self.waited_ns < WAIT_NS_MAX && !state.lifecycle.closing.load(Ordering::Acquire) {
             let start_ns = clock.monotonic_ns();
             clock.sleep(PAUSE);
+            // At least 1, so that the loop ends even if the clock stands still.
             self.waited_ns += clock.monotonic_ns().saturating_sub(start_ns).max(1);
-            let [_, _, reclaimed_bytes] = state.counters.compacted();
+
+            let [_read_bytes, _written_bytes, reclaimed_bytes] = state.counters.compacted();
             let mut progress = state.space_requests.progress();
             if progress.reclaimed_bytes != reclaimed_bytes {
+                // A compaction has freed space since a write last looked.
                 progress.reclaimed_bytes = reclaimed_bytes;
                 progress.released_at_ns = clock.monotonic_ns() + RELEASE_NS;
                 return true;
             }
             if progress.served >= request {
+                // The compaction freed nothing. Another attempt helps only while other processes may still
+                // release the files of an earlier compaction.
                 return clock.monotonic_ns() < progress.released_at_ns;
             }
         }
@@ -101,7 +117,8 @@ impl SpaceWait {
     }
 }
 
-/// The wait of one stream, over all its writes. The default never waits.
+/// The wait of one *stream*, a long value that is written to its own file before its commit. The limit on the
+/// wait covers all writes of the stream. The default never waits.
 #[derive(Debug, Default)]
 pub(crate) struct StreamWait {
     /// Empty unless the store waits for space. A stream must not keep its store open.
@@ -115,18 +132,20 @@ impl StreamWait {
         Self { store, wait: SpaceWait::default() }
     }
 
-    /// Lets the store compact until `bytes` fit beside its reserve, or until that frees nothing more. Otherwise a stream
-    /// could take the blocks that the reserve releases for the compaction.
+    /// Lets the store compact until `bytes` fit beside its reserve, or until that frees nothing more.
+    /// Otherwise a stream could take the blocks that the reserve releases for the compaction.
     pub(crate) fn until_fits(&mut self, bytes: u64) {
         let Some(state) = self.store.upgrade() else { return };
         while !state.log.reserve.has_space_for(bytes) {
-            if !self.wait.wait(&state) {
+            let should_retry = self.wait.wait(&state);
+            if !should_retry {
                 break;
             }
         }
     }
 
-    /// Runs `step`, and runs it again whenever a compaction has freed space after it found the disk full.
+    /// Runs `step`. If it finds the disk full, waits for a compaction and runs it again, for as long as that
+    /// frees space.
     pub(crate) fn repeat<T>(&mut self, mut step: impl FnMut() -> Result<T>) -> Result<T> {
         loop {
             let result = step();
@@ -135,7 +154,8 @@ impl StreamWait {
                 return result;
             }
             let Some(state) = self.store.upgrade() else { return result };
-            if !self.wait.wait(&state) {
+            let should_retry = self.wait.wait(&state);
+            if !should_retry {
                 return result;
             }
         }

@@ -1,4 +1,8 @@
-//! Adds up the live streams. The index knows only their short entries.
+//! Adds up the bytes of the live *streams*, the long values that lie in files of their own.
+//!
+//! For a stream, the index knows only the short entry that refers to the file. So this module keeps a list of
+//! the keys that may have a stream. Each call of `stream_bytes` first adds the keys from the frames that it
+//! has not read before. Then it looks up every listed key, and forgets those that certainly have no stream.
 //!
 //! Invariant: every key whose value is a stream is listed, once the segments have been read to their ends.
 
@@ -9,7 +13,7 @@ use crate::format::entry::Place;
 use crate::format::keyspace::Keyspace;
 use crate::format::segment_header::SegmentKind;
 use crate::format::space::Space;
-use crate::index::{IndexKey, KeyBuffer};
+use crate::index::{IndexKey, KeyBuffer, View};
 use crate::log::segment::Segment;
 use crate::log::segment_table::Table;
 use crate::numbers::SegmentId;
@@ -18,46 +22,74 @@ use crate::state::store_state::StoreState;
 /// The keys whose values may be streams.
 #[derive(Debug, Default)]
 pub(super) struct StreamKeys {
+    /// Each key as the index has it, with its kind.
     keys: BTreeSet<(Space, Vec<u8>)>,
     /// How far the segments with streams have been read.
     ends: BTreeMap<SegmentId, u64>,
 }
 
+/// The current value of a listed key.
+enum ListedValue {
+    /// A stream of this length.
+    Stream(u64),
+    /// The key is absent, or its value is not a stream.
+    NoStream,
+    /// The entry is damaged, or compaction has just moved it.
+    Unknown,
+    /// The key is a system key, or its namespace was dropped.
+    NeverCounts,
+}
+
 impl StoreState {
     /// The bytes of the live streams in the keyspaces that `is_wanted` accepts.
     pub(crate) fn stream_bytes(&self, is_wanted: impl Fn(Keyspace) -> bool) -> u64 {
-        let mut listed = self.size.streams.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut stream_keys = self.size.streams.lock().unwrap_or_else(PoisonError::into_inner);
         let table = self.log.segments.held();
         if table.all().all(|segment| segment.kind != SegmentKind::Stream) {
-            *listed = StreamKeys::default();
+            *stream_keys = StreamKeys::default();
             return 0;
         }
-        self.list_stream_keys(&table, &mut listed);
+        self.list_stream_keys(&table, &mut stream_keys);
+
         let view = self.view();
-        // A commit that is not published yet may have put one of the keys.
-        let is_published = table.logs().iter().all(|log| log.last_sequence() <= view.sequence.0);
-        // Adds up the live streams, and forgets the keys that certainly have none.
+        let has_unpublished_commit = table.logs().iter().any(|log| log.last_sequence() > view.sequence.0);
         let mut bytes = 0;
-        listed.keys.retain(|(space, key)| {
-            let keyspace = space.keyspace(key);
-            if !space.is_versioned() || !self.namespaces.is_visible(keyspace, view) {
-                return false;
+        stream_keys.keys.retain(|(space, key)| match self.listed_value(*space, key, view) {
+            ListedValue::Stream(length) => {
+                if is_wanted(space.keyspace(key)) {
+                    bytes += length;
+                }
+                true
             }
-            let Some(version) = self.index.find(*space, key, space.hash(key), view) else {
-                return !is_published;
-            };
-            match self.place_at(version.address) {
-                Some(Place::External { length, .. }) if is_wanted(keyspace) => bytes += length,
-                Some(Place::External { .. }) | None => {}
-                Some(_) => return !is_published,
-            }
-            true
+            // A commit that the view does not see may have put a stream, and its frame will not be read
+            // again.
+            ListedValue::NoStream => has_unpublished_commit,
+            ListedValue::Unknown => true,
+            ListedValue::NeverCounts => false,
         });
         bytes
     }
 
+    /// Looks up a listed key at `view`.
+    fn listed_value(&self, space: Space, key: &[u8], view: View) -> ListedValue {
+        let keyspace = space.keyspace(key);
+        if !space.is_versioned() || !self.namespaces.is_visible(keyspace, view) {
+            return ListedValue::NeverCounts;
+        }
+        let Some(version) = self.index.find(space, key, space.hash(key), view) else {
+            return ListedValue::NoStream;
+        };
+        match self.place_at(version.address) {
+            Some(Place::External { length, .. }) => ListedValue::Stream(length),
+            Some(_) => ListedValue::NoStream,
+            None => ListedValue::Unknown,
+        }
+    }
+
     /// Adds the keys of the streams in the frames that have not been read yet.
-    fn list_stream_keys(&self, table: &Table, StreamKeys { keys, ends }: &mut StreamKeys) {
+    fn list_stream_keys(&self, table: &Table, stream_keys: &mut StreamKeys) {
+        let StreamKeys { keys, ends } = stream_keys;
+        // `ends` is built anew, so that it forgets the segments that compaction has removed.
         let former_ends = std::mem::take(ends);
         let has_streams = |segment: &Segment| segment.kind.has_frames() && !segment.streams().is_empty();
         for segment in table.all().filter(|segment| has_streams(segment)) {
