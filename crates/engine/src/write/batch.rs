@@ -1,4 +1,8 @@
-//! Batches: the operations of one commit, their conditions, and their durability.
+//! [`Batch`]: the operations of one commit, with their conditions and options. [`Outcome`] is the result of
+//! the commit.
+//!
+//! The methods of a batch only record what the caller asks for. The *group leader*, the thread that commits
+//! for all waiting callers, later checks the conditions and applies the operations (`evaluate.rs`).
 //!
 //! This file has the public interface. [`operation`] stores the contents, [`payload`] converts the caller's
 //! values, and [`reads`] and [`writes`] serve transactions. [`spare`] saves the allocations of short batches.
@@ -66,16 +70,20 @@ pub enum Expect {
     Unmodified(Sequence),
 }
 
-/// How streams and ranges count towards the limits of a commit. All replicas must refuse the same commits.
+/// How streams and ranges count towards the limits of a commit. All replicas must refuse the same commits, so
+/// their rules differ from those of a single store.
+///
+/// A *stream* is a value that was written in pieces, and may have a file of its own. A rename or a new expiry
+/// *moves* a value: it writes the entry again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum CountingRules {
     /// A moved stream counts only if it is short and has no file.
     #[default]
     Standalone,
-    /// A short stream counts even if it has a file, because another replica may have packed it.
+    /// A short stream counts even if it has a file, because another replica may store it without one.
     Replica,
-    /// Like `Replica`, with the rules of 0.1.2. A long stream keeps its file, and every moved value without a file
-    /// counts. A range delete also counts the keys that the commit has already deleted one by one.
+    /// Like `Replica`, with the rules of 0.1.2. A long stream keeps its file, and every moved value without a
+    /// file counts. A range delete also counts the keys that the commit has already deleted one by one.
     BesideOlderReplicas,
 }
 
@@ -99,18 +107,23 @@ pub(crate) enum CountingRules {
 /// ```
 #[derive(Clone, Debug, Default)]
 pub struct Batch {
+    /// The operations and conditions, with their keys and values.
     pub(crate) contents: Contents,
+    /// `None` for the default of the store.
     pub(crate) durability: Option<Durability>,
     /// The keyspace of the handle that commits the batch.
     pub(crate) keyspace: Keyspace,
     /// The earliest store time of the commit.
     pub(crate) at: Option<Timestamp>,
+    /// Whether the commit takes a sequence even if it changes nothing.
     pub(crate) always: bool,
+    /// Whether a key and its hash name one entry; see `merge_hashes`.
     pub(crate) merges_hashes: bool,
+    /// The most live keys that the commit may leave, if it adds any.
     pub(crate) keys_max: Option<u64>,
     /// Whether each key of a deleted range counts as an entry.
     pub(crate) limits_ranges: bool,
-    /// Whether the lower limit on operations applies in any store.
+    /// Whether the batch is limited to `BATCH_OPERATIONS_MAX` operations even in a store that allows more.
     limits_operations: bool,
     pub(crate) counting_rules: CountingRules,
     /// Whether the caller wants the previous values.
@@ -119,11 +132,16 @@ pub struct Batch {
     pub(crate) reads: Vec<Validation>,
     /// Whether it is known that no two operations touch the same key.
     pub(crate) has_distinct_keys: bool,
-    /// A delete is a conflict if its key has expired since this view. It would write no tombstone, so two
-    /// transactions could both take the row.
+    /// The view of a transaction. If a key that the batch deletes was live in this view and has expired
+    /// since, the batch is not applied. Such a delete would write no tombstone, so two transactions could
+    /// both believe that they had removed the row.
     pub(crate) deletes_live_since: Option<crate::index::View>,
-    /// The caller's request id, or else set by the leader of a shared store for the batch of a member.
+    /// Asks the commit to record its result, so that a repeated request gets the same result and is not
+    /// applied twice. It comes from the caller's request id, or else from the leader of a shared store, for
+    /// the batch of another process.
     pub(crate) receipt: Option<Box<super::receipt::Receipt>>,
+    /// The state of the batch in the queue of turns, where it waits for the transactions that have claimed
+    /// its keys.
     pub(crate) admission: super::turns::Admission,
 }
 
@@ -164,7 +182,8 @@ impl Batch {
 
     /// Stores `value` under a key hash, without a key. The entry is found by that hash, and by
     /// [`Store::get_with_hashed`](crate::Store::get_with_hashed) for any key that has this hash and no newer
-    /// entry of its own. Such entries count in `len` and appear in no range. See also [`Batch::merge_hashes`].
+    /// entry of its own. Such entries count in `len` and appear in no range. See also
+    /// [`Batch::merge_hashes`].
     pub fn put_hashed<'v>(&mut self, hash: u64, value: impl Into<Payload<'v>>) -> &mut Self {
         self.contents.put_hash(hash, value.into());
         self
@@ -227,7 +246,8 @@ impl Batch {
     /// on.
     pub fn delete_range<K: AsRef<[u8]>>(&mut self, bounds: impl RangeBounds<K>) -> &mut Self {
         let lower = bounds.start_bound().map(AsRef::as_ref);
-        self.contents.delete_range(lower, bounds.end_bound().map(AsRef::as_ref));
+        let upper = bounds.end_bound().map(AsRef::as_ref);
+        self.contents.delete_range(lower, upper);
         self
     }
 
@@ -264,7 +284,8 @@ impl Batch {
     /// is not as expected before the commit. Conditions are checked in their order and atomically with the
     /// commit.
     pub fn ensure(&mut self, key: impl AsRef<[u8]>, expect: Expect) -> &mut Self {
-        self.contents.require(key.as_ref(), expect, true);
+        let is_ensured = true;
+        self.contents.require(key.as_ref(), expect, is_ensured);
         self
     }
 
@@ -272,7 +293,8 @@ impl Batch {
     /// changes nothing, and sets [`Outcome::applied`] to false, so check that field. Use [`Batch::ensure`] to
     /// get an error instead.
     pub fn when(&mut self, key: impl AsRef<[u8]>, expect: Expect) -> &mut Self {
-        self.contents.require(key.as_ref(), expect, false);
+        let is_ensured = false;
+        self.contents.require(key.as_ref(), expect, is_ensured);
         self
     }
 
@@ -287,8 +309,10 @@ impl Batch {
         keys: u64,
         since: Sequence,
     ) -> &mut Self {
-        let owned = |bound: std::ops::Bound<&K>| bound.map(|key| key.as_ref().to_vec());
-        self.contents.require_range((owned(bounds.start_bound()), owned(bounds.end_bound())), keys, since);
+        let to_owned = |bound: std::ops::Bound<&K>| bound.map(|key| key.as_ref().to_vec());
+        let lower = to_owned(bounds.start_bound());
+        let upper = to_owned(bounds.end_bound());
+        self.contents.require_range((lower, upper), keys, since);
         self
     }
 
@@ -314,8 +338,8 @@ impl Batch {
         self.limit_operations()
     }
 
-    /// Lowers the limit of this commit from [`COMMIT_OPERATIONS_MAX`] to [`BATCH_OPERATIONS_MAX`]. Replicas need
-    /// this, because all versions of Pentad must refuse the same commits.
+    /// Lowers the limit of this commit from [`COMMIT_OPERATIONS_MAX`] to [`BATCH_OPERATIONS_MAX`]. Replicas
+    /// need this, because all versions of Pentad must refuse the same commits.
     pub fn limit_operations(&mut self) -> &mut Self {
         self.limits_operations = true;
         self
@@ -362,6 +386,7 @@ impl Batch {
 
     /// The number of operations, without those on system entries.
     pub fn len(&self) -> usize {
+        // A switch to another keyspace is stored as an operation, but is not one for the caller.
         self.contents.operations.len() - self.contents.summary.keyspace_switches
     }
 

@@ -1,5 +1,16 @@
-//! [`Committer`], the entry point of the write path: it queues jobs, and lends the log writer to maintenance.
-//! [`size_bound`] refuses or evicts in a bounded store.
+//! [`Committer`], the entry point of the write path. It owns the queue of jobs and the log writer.
+//!
+//! A *job* is a commit, a sync or a prune. Callers put their jobs into the queue, and one of them becomes the
+//! *group leader* and runs the jobs of all (`leader.rs`). [`size_bound`] refuses or evicts in a bounded
+//! store.
+//!
+//! This file has the struct, the registration of namespaces, and the two ways in which maintenance reaches
+//! the log:
+//!
+//! - `with_log_writer` takes the place of the group leader, so commits wait meanwhile.
+//! - `beside_commits` works on the files without the log writer, so commits go on.
+//!
+//! After a fatal failure, both *poison* the store, which then refuses all writes.
 //!
 //! Invariant: only the current leader of the queue writes to the log.
 
@@ -28,10 +39,11 @@ use crate::state::store_state::StoreState;
 pub(crate) struct Committer {
     pub(crate) state: Arc<StoreState>,
     pub(crate) queue: Queue<Job, JobResult>,
+    /// Holds a batch back while a transaction has its turn on the keys of that batch.
     pub(crate) turns: pentad_turns::Queue,
     /// The end of the log, which the group leader uses. `None` after the close, and in a read-only store.
     pub(crate) writer: Mutex<Option<LogWriter>>,
-    /// The group leader takes this lock after `writer`.
+    /// The memory that each group uses again. The group leader takes this lock after `writer`.
     pub(crate) buffers: Mutex<GroupBuffers>,
     /// Creates segments. `None` in a read-only store.
     pub(crate) context: Option<LogContext>,
@@ -60,21 +72,25 @@ impl Executor for Committer {
 }
 
 impl Committer {
+    /// Begins a *stream*, a value that is written in pieces before its commit. `permit` is the right to
+    /// change the files of the store.
     pub(crate) fn stream(&self, permit: Permit) -> Result<StreamWriter> {
         self.check_writable()?;
         let context = self.context.as_ref().ok_or_else(|| self.closed_error())?;
         Ok(StreamWriter::new(&self.state, Some(Arc::clone(&context.next_segment)), permit))
     }
 
-    /// Prefetches the slot of a job's first key. The cache miss then overlaps with the queue and the evaluation.
+    /// Prefetches the slot of the hash index for the first key of a job. The cache miss then overlaps with
+    /// the queue and the evaluation.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn prefetch(&self, job: &Job) {
-        if let Some(batch) = job.batch()
-            && let Some(
-                Operation::Put { key, .. } | Operation::Delete { key } | Operation::Increment { key, .. },
-            ) = batch.contents.operations.first()
+        let Some(batch) = job.batch() else { return };
+        let Some(first) = batch.contents.operations.first() else { return };
+        if let Operation::Put { key, .. } | Operation::Delete { key } | Operation::Increment { key, .. } =
+            first
         {
-            self.state.index.expect_write(batch.keyspace.hash(batch.contents.bytes(*key)));
+            let hash = batch.keyspace.hash(batch.contents.bytes(*key));
+            self.state.index.expect_write(hash);
         }
     }
 
@@ -97,10 +113,12 @@ impl Committer {
     /// Registers a name with a number that was never assigned.
     pub(crate) fn register_namespace(&self, name: &str, keyspace: Keyspace) -> Result<()> {
         let mut batch = Batch::new();
-        batch.contents.put_system(&name_entry(name), (&keyspace.number().to_le_bytes()[..]).into());
+        let number = keyspace.number().to_le_bytes();
+        batch.contents.put_system(&name_entry(name), number.as_slice().into());
         self.run(Job::Commit(Box::new(batch))).map(drop)
     }
 
+    /// Seals the active segment and continues in a new one, unless the active segment is still nearly empty.
     /// See [`Store::seal_segment`](crate::Store::seal_segment).
     pub(crate) fn seal_segment(&self) -> Result<()> {
         const SEALED_ABOVE_BYTES: u64 = 64 << 10;
@@ -132,28 +150,32 @@ impl Committer {
         let result = self.queue.exclusive(|| {
             state.lifecycle.poison_on_panic("writing to the log", || {
                 let mut guard = self.writer();
-                // Only the leader knows that no write or sync has failed since. After a failed sync, a
-                // successful one proves nothing.
+                // This check comes after the wait in the queue, because a write or a sync may have failed
+                // meanwhile. After a failed sync, a successful one proves nothing.
                 state.lifecycle.check_writable()?;
                 let writer = guard.as_mut().ok_or_else(|| state.lifecycle.closed_error())?;
                 work(writer).map_err(|failure| self.note_failure(failure))
             })
         });
-        // A sync needs a marker, and the marker task skips a writer that is in use.
+        // If `work` has synced, a background task must append a sync marker. That task skips a writer that is
+        // in use, so it is woken now that the writer is free.
         state.changed.fire();
         result
     }
 
     /// Makes every frame so far durable, for maintenance. Commits without a sync go on meanwhile.
     pub(crate) fn sync_beside_commits(&self) -> Result<()> {
-        let (segment, file, log) = self.with_log_writer(|writer| {
+        // The writer is held only to note where the log ends, and again to record the finished sync.
+        let (segment, file, log_state) = self.with_log_writer(|writer| {
             Ok((Arc::clone(&writer.active.segment), Arc::clone(&writer.active.file), writer.state))
         })?;
-        if log.durable_watermark == log.last_frame {
+        let is_synced = log_state.durable_watermark == log_state.last_frame;
+        if is_synced {
+            // The catalog must still list the active segment.
             return self.beside_commits(|context| context.seal_before(segment.id));
         }
         self.beside_commits(|context| context.sync_through(&segment, &*file))?;
-        self.with_log_writer(|writer| writer.note_sync(log.last_frame))
+        self.with_log_writer(|writer| writer.note_sync(log_state.last_frame))
     }
 
     /// Makes the catalog list every segment that the log has now. Commits without a sync go on meanwhile.
@@ -176,7 +198,8 @@ impl Committer {
         }
     }
 
-    /// Runs `work` on the files of the log without the writer. A close waits for it, and a fatal failure poisons the store.
+    /// Runs `work` on the files of the log without the writer. A close waits for it, and a fatal failure
+    /// poisons the store.
     pub(crate) fn beside_commits(
         &self,
         work: impl FnOnce(&LogContext) -> Result<(), WriteFailure>,
@@ -185,14 +208,15 @@ impl Committer {
         let context = self.context.as_ref().ok_or_else(|| self.closed_error())?;
         let result =
             context.sealer.unless_stopped(|| work(context).map_err(|failure| self.note_failure(failure)));
+        // `None` means that the close has begun, and `work` did not run.
         result.unwrap_or_else(|| Err(self.closed_error()))
     }
 
     /// Poisons the store if a failure was fatal. Returns the error.
     pub(crate) fn note_failure(&self, failure: WriteFailure) -> Error {
-        let fatal = matches!(failure, WriteFailure::Fatal(_));
+        let is_fatal = matches!(failure, WriteFailure::Fatal(_));
         let error = failure.into_error();
-        if fatal {
+        if is_fatal {
             self.state.lifecycle.poison(&error);
         }
         error

@@ -1,9 +1,15 @@
 //! Evaluates batches: checks their conditions and converts their operations to the entries of a frame.
 //!
-//! A batch sees the published state and the earlier commits of its group, at the store time of its commit.
-//! That is the time of the group, unless the commit brings its own. [`current_state`] reads this state.
-//! [`keyspaces`], [`ranges`] and [`system`] evaluate namespaces, range operations and system entries.
-//! [`hashes`] has the operations by hash, and [`streams`] places the values of streams. Blind [`puts`] skip all that.
+//! The group leader creates one `Evaluation` for a group of commits, and calls `plan` for each batch. The
+//! result is a *plan*, with one *item* for each entry to write. A batch passes through these steps:
+//!
+//! 1. Its conditions are checked.
+//! 2. Each operation becomes items. A batch of *blind* [`puts`], which read nothing, takes a fast path.
+//! 3. The plan is checked against the limits and the size bound, and gets its [`system`] entries.
+//!
+//! A batch sees the published state and the earlier changes of its group, which the *overlay* holds.
+//! [`current_state`] reads both, at the store time of the group unless the commit brings its own.
+//! [`keyspaces`], [`ranges`], [`hashes`] and [`streams`] have the operations on those.
 //!
 //! Invariant: later batches see nothing of a batch that fails or is not applied.
 
@@ -60,6 +66,7 @@ pub(crate) struct Evaluation<'g> {
     added: Vec<(Keyspace, i64)>,
     /// The last assigned sequence.
     last_sequence: Sequence,
+    /// The files of the streams to which the commits of the group refer.
     streams: Vec<Arc<StreamFile>>,
     /// Lets the evaluation create the file of a stream.
     pub(super) context: Option<&'g LogContext>,
@@ -83,12 +90,12 @@ pub(crate) struct Evaluation<'g> {
     read_bytes: Cell<u64>,
     /// The limit on `read_bytes`.
     read_bytes_max: u64,
-    /// Whether the caller evaluates a batch again that may fit into the size bound later.
+    /// Whether the caller will retry a batch that does not fit into the size bound yet.
     pub(super) may_defer: bool,
     /// The record of range deletes, if a commit of the group has written it.
     undo_spans: Option<Vec<crate::state::undo::Span>>,
-    /// Set if the last batch does not fit into the size bound yet, and is deferred. That batch got no receipt, and its
-    /// callbacks did not run.
+    /// Set if the last batch does not fit into the size bound yet, and is deferred. That batch got no
+    /// receipt, and its callbacks did not run.
     pub(super) shortfall: Option<Box<Shortfall>>,
 }
 
@@ -103,20 +110,20 @@ impl<'g> Evaluation<'g> {
     ) -> Self {
         let counts_keys = batches.clone().any(|batch| batch.keys_max.is_some());
         let is_alone = batches.clone().count() == 1;
-        // Only a later operation on the same key could read the changes of an operation.
-        let has_successors = !is_alone
+        // The overlay is needed only if an operation may read the change of an earlier one.
+        let may_repeat_key = !is_alone
             || batches.clone().any(|batch| batch.contents.operations.len() > 1 && !batch.has_distinct_keys);
         let has_hash_only = state.index.has_seen_hash_only()
             || batches.clone().any(|batch| batch.contents.summary.hash_puts > 0);
-        // The conditions of the first batch precede all changes of the group.
-        let reads_changes = |(at, batch): (usize, &Batch)| {
+        // The first batch has no earlier changes to read, except those of its own operations.
+        let reads_changes = |(position, batch): (usize, &Batch)| {
             if has_hash_only && batch.merges_hashes {
                 // Puts by hash create no key, so they do not depend on each other.
-                return at > 0 || batch.contents.summary.hash_puts < batch.contents.operations.len();
+                return position > 0 || batch.contents.summary.hash_puts < batch.contents.operations.len();
             }
-            batch.contents.summary.reads_state && (at > 0 || !has_only_blind_puts(batch))
+            batch.contents.summary.reads_state && (position > 0 || !has_only_blind_puts(batch))
         };
-        let needs_overlay = counts_keys || (has_successors && batches.enumerate().any(reads_changes));
+        let needs_overlay = counts_keys || (may_repeat_key && batches.enumerate().any(reads_changes));
         let (sequence, tail) = state.published.both();
         Self {
             state,
@@ -160,10 +167,11 @@ impl<'g> Evaluation<'g> {
         &self.streams
     }
 
-    /// Fills the empty `plan` from one batch; a plan is too large to be returned cheaply. If the batch fails, or a
-    /// condition does not hold, later batches do not see it.
+    /// Fills the empty `plan` from one batch; a plan is too large to be returned cheaply. If the batch fails,
+    /// or a condition does not hold, later batches do not see it.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn plan(&mut self, batch: &'g Batch, plan: &mut Plan<'g>) -> Result<()> {
+        // A repeated request gets the result of its first commit, and is not applied again.
         if let Some(first) = self.first_result(batch) {
             plan.answer = Some(Box::new(first));
             return Ok(());
@@ -180,23 +188,20 @@ impl<'g> Evaluation<'g> {
             std::hint::cold_path();
             *plan = Plan::default();
         }
-        match &planned {
-            Ok(()) if plan.is_written() => {
-                if let Some(overlay) = &mut self.overlay {
-                    overlay.keep();
-                }
-                self.last_sequence = plan.sequence.unwrap_or(self.last_sequence);
-                self.time = plan.time;
+        if planned.is_ok() && plan.is_written() {
+            if let Some(overlay) = &mut self.overlay {
+                overlay.keep();
             }
-            _ => {
-                if let Some(overlay) = &mut self.overlay {
-                    overlay.roll_back();
-                }
-                self.added = added_before;
-                self.streams.truncate(streams_before);
-                self.dropped.truncate(dropped_before);
-                self.ranges = None;
+            self.last_sequence = plan.sequence.unwrap_or(self.last_sequence);
+            self.time = plan.time;
+        } else {
+            if let Some(overlay) = &mut self.overlay {
+                overlay.roll_back();
             }
+            self.added = added_before;
+            self.streams.truncate(streams_before);
+            self.dropped.truncate(dropped_before);
+            self.ranges = None;
         }
         match &batch.receipt {
             Some(receipt) if self.shortfall.is_none() => self.with_receipt(receipt, plan, planned),
@@ -211,6 +216,7 @@ impl<'g> Evaluation<'g> {
         if !self.conditions_hold(batch)? {
             return Ok(());
         }
+        // The operations begin in the keyspace of the handle, and no namespace is dropped yet.
         likely_ok!(self.enter(batch, None, &[]));
         let added_before = self.added_to(batch.keyspace);
         plan.applied = true;
@@ -224,6 +230,7 @@ impl<'g> Evaluation<'g> {
             self.plan_operations(batch, plan)?;
         }
         if !plan.applied {
+            // A delete of a transaction has met an expired key.
             return Ok(());
         }
         if let Some(limit) = batch.keys_max
@@ -231,7 +238,8 @@ impl<'g> Evaluation<'g> {
         {
             self.check_key_limit(batch.keyspace, limit)?;
         }
-        if !plan.items.is_empty() || !plan.dropped.is_empty() || !plan.ranges.is_empty() || batch.always {
+        let changes_keys = !plan.items.is_empty() || !plan.dropped.is_empty() || !plan.ranges.is_empty();
+        if changes_keys || batch.always {
             plan.sequence = Some(self.last_sequence.next());
         }
         plan.has_shared = contents.summary.has_shared;
@@ -252,8 +260,8 @@ impl<'g> Evaluation<'g> {
         Ok(())
     }
 
-    /// Whether the conditions of a batch and the reads of its transaction hold. A condition of [`Batch::ensure`] that
-    /// does not hold is an error.
+    /// Whether the conditions of a batch and the reads of its transaction hold. A condition of
+    /// [`Batch::ensure`] that does not hold is an error.
     #[cfg_attr(optimized, inline(always))]
     fn conditions_hold(&mut self, batch: &'g Batch) -> Result<bool> {
         let contents = &batch.contents;
@@ -302,8 +310,8 @@ impl<'g> Evaluation<'g> {
         if let Some(overlay) = &mut self.overlay {
             overlay.reserve(self.keyspace, contents.summary.deletes);
         }
-        let lookups =
-            contents.summary.deletes + if self.merges_hashes { contents.summary.hash_puts } else { 0 };
+        let merged_puts = if self.merges_hashes { contents.summary.hash_puts } else { 0 };
+        let lookups = contents.summary.deletes + merged_puts;
         for (at, operation) in contents.operations.iter().enumerate() {
             if lookups > 1 && at.is_multiple_of(current_state::PREFETCH_OPERATIONS) {
                 self.prefetch_looked_up(contents, &contents.operations[at..]);
@@ -325,17 +333,19 @@ impl<'g> Evaluation<'g> {
             let deleted_before = plan.deleted;
             self.plan_operation(contents, operation, plan)?;
             if let Some(view) = batch.deletes_live_since {
-                // The keys that the operation may have missed because they have expired.
-                let missed = match *operation {
+                // A transaction conflicts if a key that it deletes has expired since its view.
+                let deleted_bounds = match *operation {
                     Operation::Delete { key } if plan.deleted == deleted_before => {
                         Some([Bound::Included(key); 2])
                     }
                     Operation::DeleteRange { lower, upper } => Some([lower, upper]),
                     _ => None,
                 };
-                if let Some(spans) = missed {
+                if let Some(spans) = deleted_bounds {
                     let bounds = spans.map(|bound| bound.map(|span| contents.bytes(span)));
-                    plan.applied &= !self.has_expired_since(bounds, view);
+                    if self.has_expired_since(bounds, view) {
+                        plan.applied = false;
+                    }
                 }
             }
             check_entries(plan, batch, self.entries_max)?;
@@ -349,10 +359,10 @@ impl<'g> Evaluation<'g> {
         operation: &'g Operation,
         plan: &mut Plan<'g>,
     ) -> Result<()> {
-        let key = |span: Span| contents.bytes(span);
+        let bytes = |span: Span| contents.bytes(span);
         match operation {
-            Operation::Put { key: span, value, expiry } => {
-                let key = key(*span);
+            Operation::Put { key, value, expiry } => {
+                let key = bytes(*key);
                 let value = self.value(plan, contents, value)?;
                 let deadline = self.deadline(*expiry);
                 self.add(plan, self.item(key, value, deadline));
@@ -362,25 +372,26 @@ impl<'g> Evaluation<'g> {
                 let value = self.value(plan, contents, value)?;
                 self.put_hashed(plan, *hash, value);
             }
-            Operation::Delete { key: span } if !self.merges_hashes => {
-                let key = key(*span);
+            Operation::Delete { key } if !self.merges_hashes => {
+                let key = bytes(*key);
                 self.delete(plan, ItemKey::given(self.keyspace, key), self.keyspace.hash(key));
             }
-            Operation::Delete { key: span } | Operation::DeleteAny { key: span } => {
-                let key = key(*span);
+            // These also delete the entry that is stored under the hash of the key alone.
+            Operation::Delete { key } | Operation::DeleteAny { key } => {
+                let key = bytes(*key);
                 let hash = self.keyspace.hash(key);
                 self.delete(plan, ItemKey::given(self.keyspace, key), hash);
                 self.delete(plan, ItemKey::hash(self.keyspace, key_hash(key)), hash);
             }
             Operation::DeleteHash { hash } => self.delete_all(plan, *hash),
-            Operation::Rename { from, to } => self.rename(plan, key(*from), key(*to))?,
-            Operation::Increment { key: span, delta } => self.increment(plan, key(*span), *delta)?,
+            Operation::Rename { from, to } => self.rename(plan, bytes(*from), bytes(*to))?,
+            Operation::Increment { key, delta } => self.increment(plan, bytes(*key), *delta)?,
             Operation::DeleteRange { lower, upper } => {
-                self.delete_range(plan, (lower.map(key), upper.map(key)))?;
+                self.delete_range(plan, (lower.map(bytes), upper.map(bytes)))?;
             }
-            Operation::SetExpiry { key: span, expiry } => self.set_expiry(plan, key(*span), *expiry)?,
+            Operation::SetExpiry { key, expiry } => self.set_expiry(plan, bytes(*key), *expiry)?,
             Operation::Enter(place) => self.keyspace = place.keyspace,
-            Operation::DropNamespace { name } => self.drop_namespace(plan, key(*name))?,
+            Operation::DropNamespace { name } => self.drop_namespace(plan, bytes(*name))?,
         }
         Ok(())
     }
@@ -404,6 +415,7 @@ impl<'g> Evaluation<'g> {
         let value = self.moved_value(plan, value)?;
         let deadline = found.deadline;
         self.add(plan, self.item(to, value, deadline));
+        // With merged hashes, the source may be a hash-only entry, and then the key needs no tombstone.
         if !self.merges_hashes || self.find_key(from).is_some() {
             self.add(plan, self.item(from, ItemValue::Tombstone, None));
         }
@@ -425,19 +437,8 @@ impl<'g> Evaluation<'g> {
     fn increment(&mut self, plan: &mut Plan<'g>, key: &'g [u8], delta: i64) -> Result<()> {
         let current = match self.find_key(key) {
             None => 0,
-            Some(found) => {
-                let parse = |bytes: &[u8]| {
-                    parse_counter(bytes).ok_or_else(|| {
-                        let text = format!(
-                            "invalid number: the value of {} is {}",
-                            escape_key(key),
-                            escape_key(bytes)
-                        );
-                        Error::new(ErrorKind::WrongType, text)
-                    })
-                };
-                self.with_bytes(key, &found, parse)??
-            }
+            // The outer error comes from the read, and the inner one from the parse.
+            Some(found) => self.with_bytes(key, &found, |bytes: &[u8]| parse_counter(key, bytes))??,
         };
         let counter = current.saturating_add(delta);
         let value = ItemValue::Owned(PayloadBytes::Owned(counter.to_string().into()));
@@ -446,6 +447,7 @@ impl<'g> Evaluation<'g> {
         Ok(())
     }
 
+    /// Adds a tombstone if the key is live. `hash` is its hash in the index.
     fn delete(&mut self, plan: &mut Plan<'g>, key: ItemKey<'g>, hash: u64) {
         let item = Item { key, hash, value: ItemValue::Tombstone, deadline: None };
         if self.find(item.entry().subject, hash).is_some() {
@@ -454,6 +456,7 @@ impl<'g> Evaluation<'g> {
         }
     }
 
+    /// Adds an item to the plan, and to the overlay if there is one.
     #[inline]
     fn add(&mut self, plan: &mut Plan<'g>, item: Item<'g>) {
         if self.overlay.is_some() {
@@ -476,6 +479,7 @@ impl<'g> Evaluation<'g> {
         }
     }
 
+    /// Converts the value of a put to the value of its item.
     fn value(
         &mut self,
         plan: &mut Plan<'g>,
@@ -513,9 +517,13 @@ fn has_only_blind_puts(batch: &Batch) -> bool {
     !batch.previous && batch.contents.operations.iter().all(is_blind)
 }
 
-/// Parses a decimal number as [`Batch::increment`] does.
-fn parse_counter(bytes: &[u8]) -> Option<i64> {
-    std::str::from_utf8(bytes).ok()?.parse().ok()
+/// Parses the value of `key` as a decimal number, for [`Batch::increment`].
+fn parse_counter(key: &[u8], bytes: &[u8]) -> Result<i64> {
+    let number: Option<i64> = std::str::from_utf8(bytes).ok().and_then(|text| text.parse().ok());
+    number.ok_or_else(|| {
+        let text = format!("invalid number: the value of {} is {}", escape_key(key), escape_key(bytes));
+        Error::new(ErrorKind::WrongType, text)
+    })
 }
 
 #[cfg(test)]
@@ -530,6 +538,7 @@ mod tests {
         let store = crate::Store::in_memory().unwrap();
         store.put("long", vec![b'0'; 2_000]).unwrap();
         store.put("short", "0").unwrap();
+        // Each operation reads the stored value. The limit of 1,000 bytes lies between the two lengths.
         let operations: [fn(&mut crate::Batch, &str); 4] = [
             |batch, key| _ = batch.rename(key, "other"),
             |batch, key| _ = batch.set_expiry(key, std::time::Duration::from_secs(1)),
@@ -553,8 +562,8 @@ mod tests {
         }
     }
 
-    /// A condition finds the entry of its key. Then compaction moves the entry and removes the segment, and
-    /// the condition reads the value. The commit once failed here and reported a damaged store.
+    /// A condition finds the entry of its key. Then compaction moves the entry and removes the segment. The
+    /// condition must still read the value, and not report a damaged store.
     #[test]
     fn f11_an_entry_that_compaction_moves_is_found_where_it_went() {
         let dir = tempfile::tempdir().unwrap();
