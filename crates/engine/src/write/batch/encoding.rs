@@ -1,4 +1,17 @@
-//! Sends a batch to the leader of a shared store.
+//! Encodes and decodes a batch, so that a process can send it to the *leader* of a shared store, the process
+//! that writes the log.
+//!
+//! The encoding uses the numbers, flags, byte strings, options and lists of `write/wire.rs`. It has, in
+//! order:
+//!
+//! 1. the options of the batch,
+//! 2. the conditions on keys,
+//! 3. the conditions on ranges,
+//! 4. the operations,
+//! 5. the operations on system entries.
+//!
+//! An enum is a tag, followed by the fields of its variant. Each `put_*` function writes one part, and the
+//! matching `take_*` function reads it.
 //!
 //! Invariant: the decoded batch has the same effect as the original. A stream is copied in pieces, and never
 //! held in memory.
@@ -18,22 +31,36 @@ use crate::options::Durability;
 use crate::write::committer::Committer;
 use crate::write::wire::{Decode, Encode, malformed};
 
+mod operation_tag {
+    pub(super) const PUT: u64 = 0;
+    pub(super) const PUT_HASH: u64 = 1;
+    pub(super) const DELETE: u64 = 2;
+    pub(super) const DELETE_ANY: u64 = 3;
+    pub(super) const DELETE_HASH: u64 = 4;
+    pub(super) const RENAME: u64 = 5;
+    pub(super) const INCREMENT: u64 = 6;
+    pub(super) const DELETE_RANGE: u64 = 7;
+    pub(super) const SET_EXPIRY: u64 = 8;
+    pub(super) const ENTER: u64 = 9;
+    pub(super) const DROP_NAMESPACE: u64 = 10;
+}
+
 impl Batch {
     /// Whether a stream was written without the lock of the store, so that the leader must copy it.
     pub(crate) fn has_spool(&self) -> bool {
         self.contents.summary.has_spool
     }
 
-    /// Whether the evaluation calls a function of the caller.
+    /// Whether the commit calls a function of the caller, to compute the value of a system entry.
     pub(crate) fn calls_back(&self) -> bool {
         self.contents.system.iter().any(|entry| matches!(entry.value, SystemValue::Computed(_)))
     }
 
-    /// Writes the batch to `output`. `default` applies if the batch has no durability of its own.
+    /// Writes the batch to `output`. `default_durability` applies if the batch has no durability of its own.
     pub(crate) fn encode<'o, W: Write>(
         &self,
         output: &'o mut W,
-        default: Durability,
+        default_durability: Durability,
     ) -> io::Result<&'o mut W> {
         let Self {
             contents,
@@ -43,24 +70,29 @@ impl Batch {
             always,
             keys_max,
             limits_ranges,
-            // A shared store is never a replica.
+            // A shared store is never a replica, and always has the lower limit on operations.
             counting_rules: _,
             limits_operations: _,
+            // `processes/request.rs` sends what the leader needs of these three, before the batch.
             merges_hashes: _,
+            receipt: _,
+            admission: _,
             previous,
             reads,
             has_distinct_keys: _,
-            receipt: _,
-            admission: _,
             deletes_live_since: _,
         } = self;
         assert!(reads.is_empty(), "only the leader's own batches have reads");
+        let needs_sync = durability.unwrap_or(default_durability) == Durability::Disk;
         output
-            .flag(durability.unwrap_or(default) == Durability::Disk)?
+            .flag(needs_sync)?
             .number(keyspace.number().into())?
             .option(at.map(|at| at.0), W::number)?
             .option(*keys_max, W::number)?
-            .numbers(&[*always, *limits_ranges, *previous].map(u64::from))?;
+            .flag(*always)?
+            .flag(*limits_ranges)?
+            .flag(*previous)?;
+
         output.list(&contents.conditions, |output, condition| {
             output
                 .option(condition.place, put_place)?
@@ -86,37 +118,30 @@ impl Batch {
         })
     }
 
-    /// Reads a batch, and stages its streams with `committer`. After the outer error, the input is unusable. The inner
-    /// error means that a stream could not be staged, but the whole batch has been read.
+    /// Reads a batch, and *stages* its streams with `committer`: it writes them into the store, ready for a
+    /// commit.
+    ///
+    /// After the outer error, the input is unusable. The inner error means that a stream could not be staged,
+    /// but the whole batch has been read.
     pub(crate) fn decode<R: Read>(input: &mut R, committer: &Committer) -> io::Result<Result<Self>> {
         let mut batch = Self::new();
-        batch.durability(if input.flag()? { Durability::Disk } else { Durability::Os });
+        let needs_sync = input.flag()?;
+        batch.durability(if needs_sync { Durability::Disk } else { Durability::Os });
         batch.keyspace = take_keyspace(input)?;
         batch.at = input.option(R::number)?.map(Timestamp);
         batch.keys_max = input.option(R::number)?;
         batch.always = input.flag()?;
         batch.limits_ranges = input.flag()?;
-        if input.flag()? {
+        let wants_previous = input.flag()?;
+        if wants_previous {
             batch.with_previous();
         }
-        let contents = &mut batch.contents;
-        input.list(|input| {
-            contents.place = input.option(take_place)?;
-            let key = input.blob()?;
-            let is_ensured = input.flag()?;
-            let expect = take_expect(input)?;
-            contents.require(&key, expect, is_ensured);
-            Ok(())
-        })?;
-        input.list(|input| {
-            contents.place = input.option(take_place)?;
-            let bounds = (take_bound(input)?, take_bound(input)?);
-            let keys = input.number()?;
-            let since = Sequence(input.number()?);
-            contents.require_range(bounds, keys, since);
-            Ok(())
-        })?;
-        contents.place = None;
+
+        input.list(|input| take_condition(input, &mut batch.contents))?;
+        input.list(|input| take_range_condition(input, &mut batch.contents))?;
+        // Each condition has set its own keyspace. The operations begin in that of the committing handle.
+        batch.contents.place = None;
+
         let mut values = ValueReader { committer, failure: None };
         input.list(|input| take_operation(input, &mut batch, &mut values))?;
         input.list(|input| {
@@ -127,8 +152,32 @@ impl Batch {
             }
             Ok(())
         })?;
-        Ok(values.failure.map_or(Ok(batch), Err))
+        match values.failure {
+            Some(error) => Ok(Err(error)),
+            None => Ok(Ok(batch)),
+        }
     }
+}
+
+/// Reads a condition on a key, and adds it to `contents`.
+fn take_condition<R: Read>(input: &mut R, contents: &mut Contents) -> io::Result<()> {
+    contents.place = input.option(take_place)?;
+    let key = input.blob()?;
+    let is_ensured = input.flag()?;
+    let expect = take_expect(input)?;
+    contents.require(&key, expect, is_ensured);
+    Ok(())
+}
+
+/// Reads a condition on a range, and adds it to `contents`.
+fn take_range_condition<R: Read>(input: &mut R, contents: &mut Contents) -> io::Result<()> {
+    contents.place = input.option(take_place)?;
+    let lower = take_bound(input)?;
+    let upper = take_bound(input)?;
+    let keys = input.number()?;
+    let since = Sequence(input.number()?);
+    contents.require_range((lower, upper), keys, since);
+    Ok(())
 }
 
 fn put_expect<'o, W: Write>(output: &'o mut W, expect: &Expect) -> io::Result<&'o mut W> {
@@ -158,49 +207,63 @@ fn put_operation<'o, W: Write>(
     let bytes = |span: &_| contents.bytes(*span);
     match operation {
         Operation::Put { key, value, expiry } => {
-            output.number(0)?.blob(bytes(key))?;
+            output.number(operation_tag::PUT)?.blob(bytes(key))?;
             put_value(output, contents, value)?;
             put_expiry(output, *expiry)
         }
-        Operation::PutHash { hash, value } => put_value(output.numbers(&[1, *hash])?, contents, value),
-        Operation::Delete { key } => output.number(2)?.blob(bytes(key)),
-        Operation::DeleteAny { key } => output.number(3)?.blob(bytes(key)),
-        Operation::DeleteHash { hash } => output.numbers(&[4, *hash]),
-        Operation::Rename { from, to } => output.number(5)?.blob(bytes(from))?.blob(bytes(to)),
+        Operation::PutHash { hash, value } => {
+            output.number(operation_tag::PUT_HASH)?.number(*hash)?;
+            put_value(output, contents, value)
+        }
+        Operation::Delete { key } => output.number(operation_tag::DELETE)?.blob(bytes(key)),
+        Operation::DeleteAny { key } => output.number(operation_tag::DELETE_ANY)?.blob(bytes(key)),
+        Operation::DeleteHash { hash } => output.number(operation_tag::DELETE_HASH)?.number(*hash),
+        Operation::Rename { from, to } => {
+            output.number(operation_tag::RENAME)?.blob(bytes(from))?.blob(bytes(to))
+        }
         Operation::Increment { key, delta } => {
-            output.number(6)?.blob(bytes(key))?.number(delta.cast_unsigned())
+            output.number(operation_tag::INCREMENT)?.blob(bytes(key))?.number(delta.cast_unsigned())
         }
         Operation::DeleteRange { lower, upper } => {
-            put_bounds(output.number(7)?, [lower, upper].map(|bound| bound.as_ref().map(bytes)))
+            output.number(operation_tag::DELETE_RANGE)?;
+            put_bounds(output, [lower, upper].map(|bound| bound.as_ref().map(bytes)))
         }
-        Operation::SetExpiry { key, expiry } => put_expiry(output.number(8)?.blob(bytes(key))?, *expiry),
-        Operation::Enter(place) => put_place(output.number(9)?, *place),
-        Operation::DropNamespace { name } => output.number(10)?.blob(bytes(name)),
+        Operation::SetExpiry { key, expiry } => {
+            output.number(operation_tag::SET_EXPIRY)?.blob(bytes(key))?;
+            put_expiry(output, *expiry)
+        }
+        Operation::Enter(place) => {
+            output.number(operation_tag::ENTER)?;
+            put_place(output, *place)
+        }
+        Operation::DropNamespace { name } => output.number(operation_tag::DROP_NAMESPACE)?.blob(bytes(name)),
     }
 }
 
+/// Reads an operation, and adds it to `batch`. The arguments of each call are read from left to right.
 fn take_operation(input: &mut impl Read, batch: &mut Batch, values: &mut ValueReader<'_>) -> io::Result<()> {
     match input.number()? {
-        0 => batch.put_expiring(input.blob()?, values.take(input)?, take_expiry(input)?),
-        1 => batch.put_hashed(input.number()?, values.take(input)?),
-        2 => batch.delete(input.blob()?),
-        3 => batch.delete_with_hashed(input.blob()?),
-        4 => batch.delete_hashed(input.number()?),
-        5 => batch.rename(input.blob()?, input.blob()?),
-        6 => batch.increment(input.blob()?, input.number()?.cast_signed()),
-        7 => batch.delete_range((take_bound(input)?, take_bound(input)?)),
-        8 => batch.set_expiry(input.blob()?, take_expiry(input)?),
-        9 => {
+        operation_tag::PUT => batch.put_expiring(input.blob()?, values.take(input)?, take_expiry(input)?),
+        operation_tag::PUT_HASH => batch.put_hashed(input.number()?, values.take(input)?),
+        operation_tag::DELETE => batch.delete(input.blob()?),
+        operation_tag::DELETE_ANY => batch.delete_with_hashed(input.blob()?),
+        operation_tag::DELETE_HASH => batch.delete_hashed(input.number()?),
+        operation_tag::RENAME => batch.rename(input.blob()?, input.blob()?),
+        operation_tag::INCREMENT => batch.increment(input.blob()?, input.number()?.cast_signed()),
+        operation_tag::DELETE_RANGE => batch.delete_range((take_bound(input)?, take_bound(input)?)),
+        operation_tag::SET_EXPIRY => batch.set_expiry(input.blob()?, take_expiry(input)?),
+        operation_tag::ENTER => {
             batch.contents.enter(take_place(input)?);
             batch
         }
-        10 => batch.drop_namespace(&input.text()?),
+        operation_tag::DROP_NAMESPACE => batch.drop_namespace(&input.text()?),
         _ => return Err(malformed()),
     };
     Ok(())
 }
 
-/// A stream is sent in pieces, and an empty piece ends it.
+/// Writes a flag that says whether the value is a stream, and then its bytes. A stream is sent in pieces, and
+/// an empty piece ends it.
 fn put_value<'o, W: Write>(output: &'o mut W, contents: &Contents, value: &Content) -> io::Result<&'o mut W> {
     let bytes: &[u8] = match value {
         Content::Copied(span) => contents.bytes(*span),
@@ -225,27 +288,35 @@ struct ValueReader<'a> {
 }
 
 impl ValueReader<'_> {
+    /// Reads a value that `put_value` has written.
     fn take(&mut self, input: &mut impl Read) -> io::Result<Payload<'static>> {
-        if !input.flag()? {
-            return Ok(input.blob()?.into());
-        }
-        // After a failure, the remaining pieces are still read, so that the input stays usable.
+        let is_stream = input.flag()?;
+        if is_stream { self.take_stream(input) } else { Ok(input.blob()?.into()) }
+    }
+
+    /// Reads the pieces of a stream, and stages them. After a failure to stage, it still reads the remaining
+    /// pieces, so that the input stays usable.
+    fn take_stream(&mut self, input: &mut impl Read) -> io::Result<Payload<'static>> {
         let mut stream = self.committer.stream(Permit::default());
-        while let piece = input.blob()?
-            && !piece.is_empty()
-        {
-            if let Ok(writer) = &mut stream
-                && let Err(e) = writer.write_all(&piece)
-            {
-                stream = Err(e
-                    .downcast()
-                    .unwrap_or_else(|e| Error::io("write to", &self.committer.state.dir, &e)));
+        loop {
+            let piece = input.blob()?;
+            if piece.is_empty() {
+                break;
+            }
+            let Ok(writer) = &mut stream else { continue };
+            if let Err(e) = writer.write_all(&piece) {
+                // The I/O error may wrap an error of the engine.
+                let dir = &self.committer.state.dir;
+                let error: Error = e.downcast().unwrap_or_else(|e| Error::io("write to", dir, &e));
+                stream = Err(error);
             }
         }
         match stream.and_then(|writer| writer.finish()) {
             Ok(staged) => Ok(Payload::from(staged)),
             Err(error) => {
                 self.failure.get_or_insert(error);
+                // The empty value is never committed, because `decode` returns the failure in place of the
+                // batch.
                 Ok(Payload::from(""))
             }
         }
@@ -269,6 +340,7 @@ fn take_expiry(input: &mut impl Read) -> io::Result<Expiry> {
     }
 }
 
+/// Writes the lower and the upper bound of a range. Two calls of `take_bound` read them.
 pub(crate) fn put_bounds<'o, W: Write>(
     output: &'o mut W,
     bounds: [Bound<&[u8]>; 2],
@@ -302,5 +374,6 @@ fn take_place(input: &mut impl Read) -> io::Result<StoreKeyspace> {
 
 fn take_keyspace(input: &mut impl Read) -> io::Result<Keyspace> {
     let number = u32::try_from(input.number()?).map_err(|_| malformed())?;
+    // The number 0 stands for the store's own keyspace.
     Ok(Keyspace::numbered(number).unwrap_or(Keyspace::OWN))
 }

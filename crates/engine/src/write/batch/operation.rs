@@ -1,5 +1,14 @@
-//! The contents of a batch. Keys and short borrowed values are copied into one buffer, so an operation needs no
-//! allocation of its own, and the leader reads them sequentially.
+//! `Contents`: the operations and conditions of a batch, with their keys and values.
+//!
+//! The methods of `Batch` append to it, and the group leader reads it when it commits the batch. Each append
+//! does three things:
+//!
+//! 1. It copies the key, and a short borrowed value, into one buffer. So an operation needs no allocation of
+//!    its own, and the leader reads the bytes sequentially.
+//! 2. It updates the `Summary`, so that nobody has to iterate over the operations to check a limit.
+//! 3. It pushes an `Operation`, which refers to the buffer with `Span`s.
+//!
+//! The methods that take a `Span` skip the copy of the key, which is in the buffer already.
 //!
 //! Invariant: a [`Span`] is only valid for the [`Contents`] that created it.
 
@@ -26,12 +35,15 @@ use crate::write::stream::{Staged, StagedStream};
 /// Longer borrowed values get their own allocation, so that the buffer does not have to move for them.
 const COPIED_BORROWED_MAX: usize = 32 << 10;
 
-/// Spare capacity after the first key, so that a short value needs no second allocation.
-const SPARE_BYTES: usize = 256;
+/// Extra capacity after the first key, so that a short value needs no second allocation.
+const EXTRA_CAPACITY_BYTES: usize = 256;
 
-/// A spare batch keeps this much memory.
+/// A cleared batch keeps its memory only if its buffer and its vectors are within these two capacities.
 const KEPT_BYTES_MAX: usize = 8 << 10;
 const KEPT_OPERATIONS_MAX: usize = 64;
+
+/// A hash counts this many bytes in place of a key.
+const HASH_BYTES: u64 = 8;
 
 /// A range of bytes in the buffer of a batch.
 #[derive(Clone, Copy, Debug)]
@@ -43,7 +55,9 @@ pub(crate) struct Span {
 /// The value of a put.
 #[derive(Clone, Debug)]
 pub(crate) enum Content {
+    /// A short value in the buffer of the batch.
     Copied(Span),
+    /// A value that the caller has handed over, or the copy of a long borrowed value.
     Bytes(Bytes),
     Stored(Box<StoredValue>),
 }
@@ -51,8 +65,11 @@ pub(crate) enum Content {
 /// A value that the store or a record log holds.
 #[derive(Clone, Debug)]
 pub(crate) enum StoredValue {
+    /// A value that was read from a store.
     Value(Value),
+    /// A value that was written in pieces, and waits for its commit.
     Stream(StagedStream),
+    /// A part of a record in a record log.
     Shared(SharedValue),
 }
 
@@ -67,6 +84,8 @@ pub(crate) struct Condition {
     pub(crate) is_ensured: bool,
 }
 
+/// One step of a batch. It applies to the keyspace of the last `Enter` before it, or else to that of the
+/// committing handle.
 #[derive(Clone, Debug)]
 pub(crate) enum Operation {
     Put {
@@ -74,6 +93,7 @@ pub(crate) enum Operation {
         value: Content,
         expiry: Expiry,
     },
+    /// Puts a *hash-only* entry, which is stored under the hash of a key and without the key.
     PutHash {
         hash: u64,
         value: Content,
@@ -85,6 +105,7 @@ pub(crate) enum Operation {
     DeleteAny {
         key: Span,
     },
+    /// Deletes every entry whose key has this hash.
     DeleteHash {
         hash: u64,
     },
@@ -115,12 +136,12 @@ pub(crate) enum Operation {
 /// A keyspace of a particular store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct StoreKeyspace {
-    /// The incarnation of the store.
+    /// Identifies the store, so that a commit can refuse the namespace of another store.
     pub(crate) incarnation: [u8; 16],
     pub(crate) keyspace: Keyspace,
 }
 
-/// An operation on a system entry.
+/// An operation on a *system entry*, which lies outside every keyspace and has data about the store itself.
 #[derive(Clone, Debug)]
 pub(crate) struct SystemOperation {
     pub(crate) key: Span,
@@ -156,10 +177,11 @@ impl fmt::Debug for Computed {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Contents {
     buffer: Vec<u8>,
-    /// Whether `buffer` comes from the pool. Any other buffer returns to the allocator, which gives it to its next
-    /// user while it is still in the cache.
+    /// Whether `buffer` comes from the buffer pool, and so goes back there. Any other buffer returns to the
+    /// allocator, which hands it out again while it is still in the processor's cache.
     is_pooled: bool,
-    /// See [`Self::full_keys`].
+    /// The keys of the puts in namespaces, each behind the number of its namespace. Empty unless
+    /// `prepare_full_keys` has built them.
     full_keys: Vec<u8>,
     pub(crate) operations: Vec<Operation>,
     pub(crate) conditions: Vec<Condition>,
@@ -183,19 +205,20 @@ pub(crate) struct Summary {
     pub(crate) longest_value: u64,
     /// How many operations only switch the keyspace.
     pub(crate) keyspace_switches: usize,
-    /// How many operations put a value from the memory of the batch under a key.
+    /// How many puts under a key are *plain*: their value is `Content::Copied` or `Content::Bytes`.
     plain_puts: usize,
     /// How many operations put a value under a hash.
     pub(crate) hash_puts: usize,
-    /// How many puts under a hash have their value in the memory of the batch.
+    /// How many puts under a hash are plain.
     plain_hash_puts: usize,
     /// How many operations are deletes.
     pub(crate) deletes: usize,
-    /// Whether a system entry has a reserved key.
+    /// Whether the user has named a system entry with a reserved key, which begins with `pentad/`.
     pub(crate) is_reserved: bool,
-    /// Whether a value is a stream.
+    /// Whether a value is a stream with a file of its own.
     pub(crate) has_stream_file: bool,
-    /// Whether a stream is spooled.
+    /// Whether a stream was written without the lock of the store, so that the process with the lock must
+    /// copy it.
     pub(super) has_spool: bool,
     /// Whether an operation or a condition covers a range of keys or a whole namespace.
     pub(crate) has_ranges: bool,
@@ -220,9 +243,9 @@ impl Contents {
         let Self {
             buffer, full_keys, operations, conditions, range_conditions, system, place, summary, ..
         } = self;
-        let capacity =
+        let vector_capacity =
             operations.capacity() + conditions.capacity() + range_conditions.capacity() + system.capacity();
-        if buffer.capacity() > KEPT_BYTES_MAX || capacity > KEPT_OPERATIONS_MAX {
+        if buffer.capacity() > KEPT_BYTES_MAX || vector_capacity > KEPT_OPERATIONS_MAX {
             let large = std::mem::take(self);
             if large.is_pooled {
                 buffer_pool::keep(large.buffer);
@@ -251,18 +274,21 @@ impl Contents {
         }
     }
 
+    /// Makes room for `bytes` more in the buffer. An empty buffer that needs many bytes is replaced by one
+    /// from the pool.
     fn grow_buffer(&mut self, bytes: usize) {
         if self.buffer.is_empty() && bytes >= POOLED_BYTES_MIN {
             self.buffer = buffer_pool::take(bytes);
             self.is_pooled = true;
         } else if self.buffer.capacity() == 0 {
-            self.buffer = Vec::with_capacity(bytes + SPARE_BYTES);
+            self.buffer = Vec::with_capacity(bytes + EXTRA_CAPACITY_BYTES);
         } else {
             reserve_large(&mut self.buffer, bytes);
         }
     }
 
-    /// Appends the keys and values of later operations, and returns their position.
+    /// Appends the keys and values of later operations to the buffer, and returns the position at which they
+    /// begin. An empty buffer is replaced by `bytes` without a copy.
     pub(super) fn append_buffer(&mut self, bytes: Vec<u8>) -> usize {
         if !self.buffer.is_empty() {
             return self.copy(&bytes).start;
@@ -291,6 +317,7 @@ impl Contents {
         }
     }
 
+    /// Adds a put of a short value, and copies its key and its value into the buffer.
     #[cfg_attr(optimized, inline(always))]
     fn put_copied(&mut self, key: &[u8], value: &[u8], expiry: Expiry) {
         let start = self.make_room(key.len() + value.len());
@@ -301,28 +328,31 @@ impl Contents {
         self.put_buffered(key, value, expiry);
     }
 
+    /// Adds a put whose key and value are in the buffer already.
     #[inline]
     pub(super) fn put_buffered(&mut self, key: Span, value: Span, expiry: Expiry) {
         self.count_key(key.length);
         self.count_value(value.length);
         self.summary.plain_puts += 1;
-        // `push` would build the operation on the stack, and stall when it copies it.
+        // This builds the operation right in the vector. `push` would build it on the stack, and the
+        // processor would stall on the copy from there.
         let put = || Operation::Put { key, value: Content::Copied(value), expiry };
         self.operations.extend(std::iter::once_with(put));
     }
 
+    /// Adds a put of any kind of value, whose key is in the buffer already.
     #[inline]
     pub(super) fn put_any(&mut self, key: Span, value: Payload<'_>, expiry: Expiry) {
         self.count_key(key.length);
-        let value = self.value(value);
+        let value = self.store_value(value);
         self.summary.plain_puts += usize::from(!matches!(value, Content::Stored(_)));
         self.operations.push(Operation::Put { key, value, expiry });
     }
 
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn put_hash(&mut self, hash: u64, value: Payload<'_>) {
-        let value = self.value(value);
-        self.summary.bytes += 8;
+        let value = self.store_value(value);
+        self.summary.bytes += HASH_BYTES;
         self.summary.hash_puts += 1;
         self.summary.plain_hash_puts += usize::from(!matches!(value, Content::Stored(_)));
         self.operations.extend(std::iter::once_with(|| Operation::PutHash { hash, value }));
@@ -341,34 +371,34 @@ impl Contents {
     }
 
     pub(super) fn delete_any(&mut self, key: &[u8]) {
-        let key = self.key(key);
+        let key = self.copy_key(key);
         self.note_delete();
         self.operations.push(Operation::DeleteAny { key });
     }
 
     pub(super) fn delete_hash(&mut self, hash: u64) {
-        self.summary.bytes += 8;
+        self.summary.bytes += HASH_BYTES;
         self.note_delete();
         self.operations.push(Operation::DeleteHash { hash });
     }
 
     pub(super) fn rename(&mut self, from: &[u8], to: &[u8]) {
-        let from = self.key(from);
-        let to = self.key(to);
+        let from = self.copy_key(from);
+        let to = self.copy_key(to);
         self.summary.reads_state = true;
         self.operations.push(Operation::Rename { from, to });
     }
 
     pub(super) fn increment(&mut self, key: &[u8], delta: i64) {
-        let key = self.key(key);
+        let key = self.copy_key(key);
         self.summary.reads_state = true;
         self.operations.push(Operation::Increment { key, delta });
     }
 
     pub(super) fn delete_range(&mut self, lower: Bound<&[u8]>, upper: Bound<&[u8]>) {
         self.summary.has_ranges = true;
-        let lower = lower.map(|key| self.bound(key));
-        let upper = upper.map(|key| self.bound(key));
+        let lower = lower.map(|key| self.copy_bound(key));
+        let upper = upper.map(|key| self.copy_bound(key));
         self.note_delete();
         self.operations.push(Operation::DeleteRange { lower, upper });
     }
@@ -384,17 +414,21 @@ impl Contents {
         self.operations.push(Operation::SetExpiry { key, expiry });
     }
 
+    /// Adds a condition on a key. If it does not hold, the commit fails if `is_ensured`, and is otherwise
+    /// only not applied.
     pub(super) fn require(&mut self, key: &[u8], expect: Expect, is_ensured: bool) {
-        let compared = match &expect {
+        let expected_value_bytes = match &expect {
             Expect::Value(value) => value.len(),
             Expect::Absent | Expect::Present | Expect::Unmodified(_) => 0,
         };
-        self.summary.condition_bytes += (key.len() + compared) as u64;
+        self.summary.condition_bytes += (key.len() + expected_value_bytes) as u64;
         self.summary.reads_state = true;
         let key = self.copy(key);
         self.conditions.push(Condition { place: self.place, key, expect, is_ensured });
     }
 
+    /// Adds the condition that `bounds` hold exactly `keys` live keys, and that no commit after `since` has
+    /// written one of them.
     pub(super) fn require_range(&mut self, bounds: Bounds, keys: u64, since: Sequence) {
         self.summary.has_ranges = true;
         self.summary.condition_bytes += bytes_of(&bounds);
@@ -402,11 +436,12 @@ impl Contents {
         self.range_conditions.push(RangeCondition { place: self.place, bounds, keys, since });
     }
 
-    /// Records the key of a user's system entry.
+    /// Notes whether the key that a user has given for a system entry is reserved.
     pub(super) fn note_system_key(&mut self, key: &[u8]) {
         self.summary.is_reserved |= key.starts_with(b"pentad/");
     }
 
+    /// Makes the following operations and conditions apply to the keyspace `place`.
     pub(crate) fn enter(&mut self, place: StoreKeyspace) {
         if self.place != Some(place) {
             self.place = Some(place);
@@ -417,25 +452,25 @@ impl Contents {
 
     pub(super) fn drop_namespace(&mut self, name: &str) {
         self.summary.has_ranges = true;
-        let name = self.key(name.as_bytes());
+        let name = self.copy_key(name.as_bytes());
         self.note_delete();
         self.operations.push(Operation::DropNamespace { name });
     }
 
     pub(crate) fn put_system(&mut self, key: &[u8], value: Payload<'_>) {
-        let key = self.key(key);
-        let value = SystemValue::Given(self.value(value));
+        let key = self.copy_key(key);
+        let value = SystemValue::Given(self.store_value(value));
         self.system.push(SystemOperation { key, value });
     }
 
     pub(super) fn put_system_with(&mut self, key: &[u8], make: Arc<MakeValue>) {
-        let key = self.key(key);
+        let key = self.copy_key(key);
         let value = SystemValue::Computed(Computed(make));
         self.system.push(SystemOperation { key, value });
     }
 
     pub(crate) fn delete_system(&mut self, key: &[u8]) {
-        let key = self.key(key);
+        let key = self.copy_key(key);
         self.system.push(SystemOperation { key, value: SystemValue::Delete });
     }
 
@@ -450,13 +485,14 @@ impl Contents {
     }
 
     /// Copies the bound of a range. It does not count as a key, because a bound may be longer than any key.
-    fn bound(&mut self, bound: &[u8]) -> Span {
+    fn copy_bound(&mut self, bound: &[u8]) -> Span {
         self.summary.bytes += bound.len() as u64;
         self.copy(bound)
     }
 
+    /// Copies a key into the buffer, and counts it in the summary.
     #[inline]
-    fn key(&mut self, key: &[u8]) -> Span {
+    fn copy_key(&mut self, key: &[u8]) -> Span {
         self.count_key(key.len());
         self.copy(key)
     }
@@ -467,8 +503,9 @@ impl Contents {
         self.summary.longest_key = self.summary.longest_key.max(length);
     }
 
+    /// Converts a value to the form in which the batch holds it, and counts it in the summary.
     #[cfg_attr(optimized, inline(always))]
-    fn value(&mut self, value: Payload<'_>) -> Content {
+    fn store_value(&mut self, value: Payload<'_>) -> Content {
         let (length, content) = match value.0 {
             PayloadSource::Borrowed(bytes) if bytes.len() <= COPIED_BORROWED_MAX => {
                 (bytes.len(), Content::Copied(self.copy(bytes)))
@@ -484,13 +521,13 @@ impl Contents {
             }
             PayloadSource::Stream(stream) => {
                 match stream.place() {
-                    // The limit on the length of a value does not apply to a stream.
                     Staged::Short(_) => self.summary.bytes += stream.length(),
                     Staged::File(file) => {
                         self.summary.has_stream_file = true;
                         self.summary.has_spool |= file.is_spooled();
                     }
                 }
+                // The length 0 exempts a stream from the limit on the length of a value.
                 (0, Content::Stored(Box::new(StoredValue::Stream(stream))))
             }
         };

@@ -1,4 +1,7 @@
-//! The bytes of a value to be written, in the forms that callers have.
+//! [`Payload`]: the value of a put, in any of the forms that callers have.
+//!
+//! The put methods accept `impl Into<Payload>`, and this file has those conversions. Most of them only record
+//! where the bytes are. The batch later copies borrowed bytes, and shares all others.
 
 use std::sync::Arc;
 
@@ -13,17 +16,22 @@ use crate::write::stream::StagedStream;
 #[derive(Clone, Debug)]
 pub struct Payload<'a>(pub(crate) PayloadSource<'a>);
 
+/// Where the bytes of a payload are.
 #[derive(Clone, Debug)]
 pub(crate) enum PayloadSource<'a> {
     Borrowed(&'a [u8]),
     Bytes(Bytes),
+    /// A value that was read from a store.
     Value(Value),
+    /// A value that was written in pieces, and waits for its commit.
     Stream(StagedStream),
+    /// A part of a record in a record log. The store may refer to the file of that record instead of copying
+    /// the bytes.
     Shared(Box<SharedValue>),
 }
 
 impl Payload<'_> {
-    /// Copies borrowed bytes.
+    /// A payload that borrows nothing. Only borrowed bytes are copied for that.
     pub(crate) fn into_owned(self) -> Payload<'static> {
         Payload(match self.0 {
             PayloadSource::Borrowed(bytes) => PayloadSource::Bytes(Bytes::copy_from_slice(bytes)),
@@ -35,6 +43,7 @@ impl Payload<'_> {
     }
 }
 
+// Lets a transaction buffer payloads as its values. A stream has no bytes to return.
 #[doc(hidden)]
 impl pentad_draft::HeldValue for Payload<'static> {
     fn to_bytes(&self) -> Option<Bytes> {
@@ -143,8 +152,8 @@ impl From<StagedStream> for Payload<'_> {
 }
 
 impl SharedRecord {
-    /// A value to put. `part` should be a slice of [`SharedRecord::bytes`] that begins at a multiple of 8
-    /// bytes.
+    /// A value to put, which the store can refer to in the segment of this record instead of copying it. For
+    /// that, `part` must be a slice of [`SharedRecord::bytes`] that begins at a multiple of 8 bytes.
     ///
     /// The store copies any other value. It also copies if it cannot link the segment, if it compresses, or
     /// if it aligns values to 64 bytes. Readers see no difference.

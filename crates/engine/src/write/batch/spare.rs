@@ -1,15 +1,18 @@
-//! Spare batches: the memory of short commits, which later commits use again.
+//! Spare batches: emptied batches that keep their memory, so that a short commit allocates nothing.
 //!
-//! Each thread keeps one. A leader that executes the commits of other threads passes the rest to a pool of the process.
+//! A write takes a batch with `Batch::spare`. After the commit, `keep_as_spare` empties that batch and stores
+//! it in a slot of the current thread. A thread that commits for other threads ends up with their batches
+//! too. It passes those to a pool of the process, where the other threads find them.
 //!
-//! Invariants: a spare batch equals a new one, so it holds no value, snapshot or ticket. Nobody waits for the pool, so
-//! a fork while it is locked does no harm.
+//! Invariants: a spare batch equals a new one, so it holds no value, snapshot or ticket. A thread that finds
+//! the pool locked does without it, so a fork while it is locked does no harm.
 
 use std::cell::Cell;
 
 use super::Batch;
 use crate::env::lock::Mutex;
 
+/// The most batches in the pool.
 const POOLED_MAX: usize = 64;
 
 #[expect(clippy::vec_box, reason = "a job needs the box")]
@@ -20,16 +23,19 @@ thread_local! {
 }
 
 impl Batch {
-    /// An empty batch.
+    /// An empty batch: the spare of this thread, or else one from the pool, or else a new one.
     #[inline]
     pub(crate) fn spare() -> Box<Self> {
-        // A thread that is ending has lost its spare.
-        let own = SPARE.try_with(Cell::take).ok().flatten();
-        own.or_else(|| POOL.try_lock().ok()?.pop()).unwrap_or_default()
+        // `try_with` fails in a thread that is ending.
+        if let Ok(Some(own)) = SPARE.try_with(Cell::take) {
+            return own;
+        }
+        let pooled = POOL.try_lock().ok().and_then(|mut pool| pool.pop());
+        pooled.unwrap_or_default()
     }
 
-    /// Makes the batch equal to a new one. It goes field by field, because a new batch would have to be built and
-    /// moved.
+    /// Makes the batch equal to a new one. It resets field by field, because that is cheaper than building a
+    /// new batch and moving it here.
     #[inline]
     fn reset(&mut self) {
         let Self {
@@ -65,15 +71,16 @@ impl Batch {
         *admission = Default::default();
     }
 
+    /// Empties the batch, and makes it the spare of this thread. An earlier spare goes to the pool.
     #[inline]
     pub(crate) fn keep_as_spare(mut self: Box<Self>) {
         self.reset();
-        // A thread that is ending drops the batch.
-        if let Ok(Some(other)) = SPARE.try_with(|spare| spare.replace(Some(self)))
-            && let Ok(mut pool) = POOL.try_lock()
+        // `try_with` fails in a thread that is ending, and the batch is then dropped.
+        let Ok(Some(displaced)) = SPARE.try_with(|spare| spare.replace(Some(self))) else { return };
+        if let Ok(mut pool) = POOL.try_lock()
             && pool.len() < POOLED_MAX
         {
-            pool.push(other);
+            pool.push(displaced);
         }
     }
 }

@@ -1,4 +1,8 @@
-//! Moves the buffered writes of a transaction into its batch.
+//! Moves the buffered writes of a transaction into its batch, when the transaction commits.
+//!
+//! A transaction collects its writes in a `Log` of `pentad-draft`: one buffer with the keys and short values,
+//! and a list of entries that point into that buffer. `V` is the type of the values that the log holds
+//! outside its buffer, and `E` is its type of expiry.
 
 use pentad_draft::{Change, Entry, HeldValue, Log, Value, Write};
 
@@ -8,9 +12,12 @@ use crate::index::sort_positions;
 
 /// How many writes are prefetched together while they are copied in key order.
 const PREFETCH_WRITES: usize = 16;
+/// How many cache lines of each write are prefetched, from its key on.
+const PREFETCH_LINES: usize = 4;
 
 impl Contents {
-    /// Appends the writes in their order. An empty batch takes the buffer of the log over.
+    /// Appends the writes in their order. The buffer of the log is appended to that of the batch as a whole;
+    /// an empty batch takes it over without a copy.
     pub(crate) fn append_log<V: HeldValue, E: Copy>(
         &mut self,
         log: Log<V, E>,
@@ -18,11 +25,12 @@ impl Contents {
         expiry_of: impl Fn(E) -> Expiry,
     ) {
         self.reserve(log.entries.len(), 0);
-        let base = self.append_buffer(log.bytes);
+        let buffer_start = self.append_buffer(log.bytes);
         for Entry { key, change } in log.entries {
-            let key = Span { start: base + key.start, length: key.len() };
+            let key = Span { start: buffer_start + key.start, length: key.len() };
             match change {
                 Change::Copied(length, expiry) => {
+                    // The value follows its key in the buffer.
                     let value = Span { start: key.start + key.length, length: length.into() };
                     self.put_buffered(key, value, expiry_of(expiry));
                 }
@@ -43,22 +51,28 @@ impl Contents {
         if log.is_ascending {
             return self.append_log(log, Into::into, expiry_of);
         }
-        let mut order = sort_positions(0..log.entries.len(), |at| log.key(at));
-        // Of the writes of one key, the last is sorted first, and it stays. Equal keys have equal words.
-        order.dedup_by(|(older_word, older_at), (newer_word, newer_at)| {
-            older_word == newer_word && log.key(*older_at) == log.key(*newer_at)
+
+        // Each position in the log comes with a word that is equal for equal keys, so most comparisons need
+        // not read the keys. Of the writes of one key, the newest is sorted first, and `dedup_by` keeps only
+        // that one.
+        let mut sorted = sort_positions(0..log.entries.len(), |position| log.key(position));
+        sorted.dedup_by(|(older_word, older_position), (newer_word, newer_position)| {
+            older_word == newer_word && log.key(*older_position) == log.key(*newer_position)
         });
-        self.reserve(order.len(), log.bytes.len());
-        for chunk in order.chunks(PREFETCH_WRITES) {
-            for &(_, at) in chunk {
-                prefetch(&log.entries[at]);
+
+        self.reserve(sorted.len(), log.bytes.len());
+        // Key order jumps around in the log. So three passes over each chunk overlap its cache misses: the
+        // first prefetches the entries, the second their bytes, and the third copies.
+        for chunk in sorted.chunks(PREFETCH_WRITES) {
+            for &(_, position) in chunk {
+                prefetch(&log.entries[position]);
             }
-            for &(_, at) in chunk {
-                prefetch_bytes::<4>(&log.bytes[log.entries[at].key.start..]);
+            for &(_, position) in chunk {
+                prefetch_bytes::<PREFETCH_LINES>(&log.bytes[log.entries[position].key.start..]);
             }
-            for &(_, at) in chunk {
-                let key = log.key(at);
-                match log.write(at) {
+            for &(_, position) in chunk {
+                let key = log.key(position);
+                match log.write(position) {
                     Some(Write::Put(Value::Borrowed(value), expiry)) => {
                         self.put(key, value.into(), expiry_of(expiry))
                     }
