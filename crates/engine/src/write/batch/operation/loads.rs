@@ -1,4 +1,12 @@
-//! Batches of many puts: fills them from slices of rows, and prepares them for a commit without an evaluation.
+//! Fast paths for batches of many puts.
+//!
+//! `put_all` and `put_all_hashed` fill a batch from a slice of rows. They reserve the memory once, and
+//! prefetch the values.
+//!
+//! A *plain* put has its value in the memory of the batch, and not in a store or a stream. If a batch has
+//! only plain puts, the group leader may skip the evaluation of each operation. In a namespace it needs the
+//! *full key* of each put: the number of the namespace, followed by the key. `prepare_full_keys` builds those
+//! beforehand, on the thread of the caller.
 
 use super::{COPIED_BORROWED_MAX, Contents, Operation};
 use crate::env::{BURST, prefetch_bytes};
@@ -11,29 +19,32 @@ const ROWS_AHEAD: usize = 8;
 const LINES_AHEAD: usize = 3;
 
 impl Contents {
-    /// Whether every operation puts a value from the memory of the batch under a key, or switches the keyspace.
+    /// Whether every operation is a plain put under a key, or switches the keyspace.
     #[inline]
     pub(crate) fn has_only_plain_puts(&self) -> bool {
         self.summary.plain_puts + self.summary.keyspace_switches == self.operations.len()
     }
 
-    /// Whether every operation puts a value from the memory of the batch under a hash, or switches the keyspace.
+    /// Whether every operation is a plain put under a hash, or switches the keyspace.
     #[inline]
     pub(crate) fn has_only_plain_hash_puts(&self) -> bool {
         self.summary.plain_hash_puts + self.summary.keyspace_switches == self.operations.len()
     }
 
-    /// The full keys of the puts in namespaces, end to end. Empty unless [`Self::prepare_full_keys`] has made them.
+    /// The full keys of the puts in namespaces, end to end. Empty unless [`Self::prepare_full_keys`] has made
+    /// them.
     #[inline]
     pub(crate) fn full_keys(&self) -> &[u8] {
         &self.full_keys
     }
 
-    /// Builds the full keys of a batch of plain puts, which spares the group leader an allocation for each key. The
-    /// first operation is in `keyspace`. No operation may be added afterwards.
+    /// Builds the full keys of a batch of plain puts, which spares the group leader an allocation for each
+    /// key. The first operation is in `keyspace`. No operation may be added afterwards.
     #[inline]
     pub(crate) fn prepare_full_keys(&mut self, keyspace: Keyspace) {
-        if (!keyspace.is_own() || self.summary.keyspace_switches > 0) && self.has_only_plain_puts() {
+        // The keys of the store's own keyspace have no prefix.
+        let may_use_namespace = !keyspace.is_own() || self.summary.keyspace_switches > 0;
+        if may_use_namespace && self.has_only_plain_puts() {
             self.make_full_keys(keyspace);
         }
     }
@@ -54,23 +65,30 @@ impl Contents {
     }
 
     pub(in crate::write::batch) fn put_all<K: AsRef<[u8]>, V: AsRef<[u8]>>(&mut self, rows: &[(K, V)]) {
-        let copied = |value: &V| Some(value.as_ref().len()).filter(|length| *length <= COPIED_BORROWED_MAX);
-        self.reserve_bytes(
-            rows.iter().map(|(key, value)| key.as_ref().len() + copied(value).unwrap_or(0)).sum(),
-        );
+        // Only short values are copied into the buffer.
+        let is_short = |value: &V| value.as_ref().len() <= COPIED_BORROWED_MAX;
+        let mut buffer_bytes = 0;
+        for (key, value) in rows {
+            let value_bytes = if is_short(value) { value.as_ref().len() } else { 0 };
+            buffer_bytes += key.as_ref().len() + value_bytes;
+        }
+        self.reserve_bytes(buffer_bytes);
         self.operations.reserve(rows.len());
+
         for (at, (key, value)) in rows.iter().enumerate() {
             prefetch_values(rows, at);
-            match copied(value) {
-                Some(_) => self.put_copied(key.as_ref(), value.as_ref(), Expiry::Never),
-                None => self.put(key.as_ref(), value.as_ref().into(), Expiry::Never),
+            if is_short(value) {
+                self.put_copied(key.as_ref(), value.as_ref(), Expiry::Never);
+            } else {
+                self.put(key.as_ref(), value.as_ref().into(), Expiry::Never);
             }
         }
     }
 
     pub(in crate::write::batch) fn put_all_hashed(&mut self, rows: &[(u64, &[u8])]) {
         let lengths = rows.iter().map(|(_, value)| value.len());
-        self.reserve(rows.len(), lengths.filter(|length| *length <= COPIED_BORROWED_MAX).sum());
+        let buffer_bytes: usize = lengths.filter(|length| *length <= COPIED_BORROWED_MAX).sum();
+        self.reserve(rows.len(), buffer_bytes);
         for (at, &(hash, value)) in rows.iter().enumerate() {
             prefetch_values(rows, at);
             self.put_hash(hash, value.into());
@@ -78,7 +96,8 @@ impl Contents {
     }
 }
 
-/// Prefetches the values of some rows after the one at `at`.
+/// At every `BURST`-th row, prefetches the values of `BURST` rows, from `ROWS_AHEAD` rows after the row `at`
+/// on. Prefetches overlap only if their instructions are close together.
 #[cfg_attr(optimized, inline(always))]
 fn prefetch_values<K, V: AsRef<[u8]>>(rows: &[(K, V)], at: usize) {
     if at.is_multiple_of(BURST) {
@@ -94,7 +113,8 @@ mod tests {
 
     #[test]
     fn put_all_equals_one_put_per_row() {
-        // Counts around the prefetch distance, with copied and uncopied values, and with a repeated key.
+        // The counts lie around the prefetch distance. Row 5 has a value that is too long for the buffer, and
+        // the keys repeat from row 9 on.
         for count in [0, 1, ROWS_AHEAD, ROWS_AHEAD + 1, 3 * ROWS_AHEAD] {
             let value = |at: usize| vec![7; if at == 5 { COPIED_BORROWED_MAX + 1 } else { 40 * at }];
             let rows: Vec<(String, Vec<u8>)> =
