@@ -1,14 +1,26 @@
-//! How a member waits in the leader's queue of turns.
+//! How the writes and transactions of a member wait for turns.
 //!
-//! Beyond 128 turns, a member's optimistic transactions get none. Beyond 64 waiting writes, those to the same
-//! namespaces share one thread and one connection. Like a client, a member queues its own transactions before
-//! it asks.
+//! A *member* is a process that sends its commits to the *leader* of a shared store. A *turn* is a short
+//! lease on keys, which the leader grants to a transaction so that it can finish under contention. Other
+//! writes to those keys must wait until the turn ends. A *claim* names the keys of a turn or of a waiting
+//! write.
+//!
+//! All commits of a member share one connection, so no commit may wait there. A write takes these steps:
+//!
+//! 1. The member sends the batch. If a turn holds it back, the leader *returns* it without a result.
+//! 2. The member opens another connection, and waits there in the leader's queue for the keys of the batch.
+//! 3. It sends the batch again. The other connection stays open meanwhile, which keeps later turns waiting.
+//!
+//! Beyond 64 waiting writes, those to the same namespaces share one thread and one connection.
+//!
+//! A transaction first waits behind the other transactions of its process. It then asks the leader for its
+//! turn, on a connection of its own. Beyond 128 turns, a member's optimistic transactions get none.
 //!
 //! A member with version 1 of the protocol asks for no turns. After every third conflict in a row, the leader
-//! gives it one on the keys that it writes. That turn lasts until its next request, or for a second.
+//! gives it a turn on the keys that it writes. That turn lasts until its next request, or for a second.
 //!
-//! Invariant: no wait uses the connection of the commits, so the other commits of the process go on. A turn ends with
-//! its own connection, also if the process is killed.
+//! Invariant: no wait uses the connection of the commits, so the other commits of the process go on. A turn
+//! ends with its own connection, also if the process is killed.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -34,38 +46,46 @@ use crate::write::turns::{turned_away, written_keys};
 const TURNS_MAX: usize = 128;
 /// The most writes that wait alone. Further writes wait in groups, for their whole namespaces.
 const SINGLE_WRITES_MAX: usize = 64;
-/// The leader keeps a whole request in memory.
+/// The most bytes of jobs in a request of [`Member::commit_all`], because the leader keeps a whole request in
+/// memory.
 const REQUEST_BYTES_MAX: u64 = 8 << 20;
 
+/// The turns and the waiting writes of a member.
 #[derive(Debug, Default)]
 pub(super) struct Waits {
     /// Counts the connections for ordinary turns: each of them holds a clone.
     turns: Arc<()>,
     /// Counts the writes that wait alone: each of them holds a clone.
     single_writes: Arc<()>,
-    /// Each group has one thread and one connection.
+    /// The writes that wait in groups. Each group has one thread and one connection.
     groups: Mutex<BTreeMap<Group, Vec<Waiter>>>,
 }
 
-/// Clones `counter`, unless `limit` clones exist already.
-fn take_one(counter: &Arc<()>, limit: usize) -> Option<Arc<()>> {
-    let taken = Arc::clone(counter);
-    (Arc::strong_count(&taken) <= limit + 1).then_some(taken)
+/// Clones `counter`, unless `limit` clones exist already. The clone counts until it is dropped.
+fn count_one_more(counter: &Arc<()>, limit: usize) -> Option<Arc<()>> {
+    let clone = Arc::clone(counter);
+    // The strong count includes `counter` itself.
+    let clones = Arc::strong_count(&clone) - 1;
+    (clones <= limit).then_some(clone)
 }
 
+/// The properties that the writes of one group have in common.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Group {
     namespaces: Vec<String>,
+    /// Whether a long exclusive transaction fails the writes, instead of holding them back.
     is_impatient: bool,
 }
 
 /// A write that the leader has returned. Its caller owns it, so a dropped future frees the batch.
 #[derive(Debug)]
 struct ReturnedWrite {
+    /// `None` while the batch is being sent again, and after that has given a result.
     batch: Mutex<Option<Batch>>,
     answer: Answer<JobResult>,
 }
 
+/// The waiting thread's reference to a returned write. It is dead if the caller has given up.
 type Waiter = Weak<ReturnedWrite>;
 
 /// The thread on which a returned write waits, if it waits alone.
@@ -75,7 +95,7 @@ enum WaitOn {
     NewThread,
 }
 
-/// The result of another thread.
+/// A result that one thread sets once. Another thread waits for it, or a future awaits it.
 #[derive(Debug)]
 struct Answer<T> {
     slot: Mutex<Slot<T>>,
@@ -85,6 +105,7 @@ struct Answer<T> {
 #[derive(Debug)]
 struct Slot<T> {
     value: Option<T>,
+    /// The waker of the future that last found no value.
     waker: Waker,
 }
 
@@ -120,19 +141,37 @@ impl<T> Answer<T> {
     }
 }
 
+/// A granted turn.
 pub(crate) struct Turn {
+    /// The id by which the commit of the transaction names its turn.
     pub(crate) id: u64,
     /// Dropping the guard leaves the queue.
     pub(crate) guard: Box<dyn Any + Send + Sync>,
 }
 
 impl Turn {
+    /// Wraps a ticket from a queue in this process.
     pub(super) fn of(ticket: Ticket) -> Self {
         Self { id: ticket.id(), guard: Box::new(ticket) }
     }
 }
 
-/// Lets the leader return `job`. The resulting function takes the batch, if it was returned.
+/// The leader's reply at the end of a wait in its queue.
+struct ClaimReply {
+    /// The id of the granted ticket. `None` if the leader refused the claim, or is too old to know turns.
+    ticket_id: Option<u64>,
+    /// The ticket lasts until this connection is dropped.
+    connection: Option<Connection>,
+}
+
+/// The claim of a write to `keys`. Only a turn has a length, or can be a lock.
+fn write_claim(keys: KeySet) -> Claim {
+    let is_lock = false;
+    Claim::new(keys, Duration::ZERO, is_lock)
+}
+
+/// Lets the leader return `job`. Call the resulting function after the job has run: it gives the batch if the
+/// leader returned it.
 fn allow_return(job: &mut Job) -> impl FnOnce() -> Option<Batch> + use<> {
     let returned = Arc::default();
     if let Job::Commit(batch) = job {
@@ -141,44 +180,50 @@ fn allow_return(job: &mut Job) -> impl FnOnce() -> Option<Batch> + use<> {
     move || lock(&returned).take()
 }
 
-/// As many of the first jobs as suit one request.
+/// The longest prefix of `jobs` that fits into one request, but at least one job.
 fn first_request(jobs: &[Job]) -> &[Job] {
     let mut bytes = 0;
-    let fitting = jobs.iter().take(JOBS_MAX).take_while(|job| {
+    let mut count = 0_usize;
+    for job in jobs.iter().take(JOBS_MAX) {
         bytes += job.bytes();
-        bytes <= REQUEST_BYTES_MAX
-    });
-    &jobs[..fitting.count().max(1)]
+        if bytes > REQUEST_BYTES_MAX {
+            break;
+        }
+        count += 1;
+    }
+    &jobs[..count.max(1)]
 }
 
 impl Member {
     /// Runs a job. If a turn holds it back, waits for that turn and sends the job again.
     pub(super) fn commit(self: &Arc<Self>, mut job: Job) -> JobResult {
-        let returned = allow_return(&mut job);
+        let take_returned = allow_return(&mut job);
         let result = self.run(job);
-        match returned() {
+        match take_returned() {
             Some(batch) => self.send_later(batch, WaitOn::ThisThread)?.answer.wait(),
             None => result,
         }
     }
 
-    /// Runs a job without blocking the thread. If a turn holds it back, waits for that turn and sends the job again.
+    /// Runs a job without blocking the thread. If a turn holds it back, waits for that turn and sends the job
+    /// again.
     pub(super) async fn submit(self: Arc<Self>, mut job: Job) -> JobResult {
-        let returned = allow_return(&mut job);
+        let take_returned = allow_return(&mut job);
         let result = CommitFuture::new(self.clone(), job).await;
-        let Some(batch) = returned() else { return result };
+        let Some(batch) = take_returned() else { return result };
         let write = self.send_later(batch, WaitOn::NewThread)?;
         write.answer.get().await
     }
 
-    /// Lets a returned batch wait. The waiting thread also sends it, because nobody may poll the future of its caller.
+    /// Lets a returned batch wait for its keys, alone or in a group. The waiting thread also sends the batch
+    /// again, because the caller's future might not be polled at that time.
     fn send_later(self: &Arc<Self>, mut batch: Batch, wait_on: WaitOn) -> Result<Arc<ReturnedWrite>> {
         // A write that waits has lost its turn.
         batch.in_turn(None);
         let claim = self.claim_of([&batch]).impatient(batch.admission.is_impatient);
         let write = Arc::new(ReturnedWrite { batch: Mutex::new(Some(batch)), answer: Answer::new() });
         let waiter = Arc::downgrade(&write);
-        let Some(counted) = take_one(&self.waits.single_writes, SINGLE_WRITES_MAX) else {
+        let Some(counted) = count_one_more(&self.waits.single_writes, SINGLE_WRITES_MAX) else {
             self.join_group(&claim, waiter)?;
             return Ok(write);
         };
@@ -194,24 +239,16 @@ impl Member {
         Ok(write)
     }
 
+    /// Adds a write to the group of its namespaces, and starts the thread of that group if the group is new.
     fn join_group(self: &Arc<Self>, claim: &Claim, waiter: Waiter) -> Result<()> {
         let namespaces = claim.namespaces().map(|(name, _)| name.to_owned()).collect();
         let group = Group { namespaces, is_impatient: claim.is_impatient() };
         let mut groups = lock(&self.waits.groups);
         if !groups.contains_key(&group) {
-            let mut keys = KeySet::default();
-            for name in &group.namespaces {
-                keys.add_namespace(name);
-            }
-            let claim = Claim::new(keys, Duration::ZERO, false).impatient(group.is_impatient);
-            let member = Arc::clone(self);
-            let group = group.clone();
-            self.spawn(move || {
-                let take_waiters = || lock(&member.waits.groups).remove(&group).unwrap_or_default();
-                member.wait_and_send(&claim, take_waiters);
-            })?;
+            self.start_group(group.clone())?;
         }
         let waiters = groups.entry(group).or_default();
+        // Before the list grows, it drops the writes whose callers have given up.
         if waiters.len() == waiters.capacity() {
             waiters.retain(|waiter| waiter.strong_count() > 0);
         }
@@ -219,13 +256,33 @@ impl Member {
         Ok(())
     }
 
-    /// Waits for the keys of `claim`, and gives each waiter its result.
+    /// Starts the thread that waits for the whole namespaces of `group`, and then sends all writes that have
+    /// joined.
+    fn start_group(self: &Arc<Self>, group: Group) -> Result<()> {
+        let mut keys = KeySet::default();
+        for name in &group.namespaces {
+            keys.add_namespace(name);
+        }
+        let claim = write_claim(keys).impatient(group.is_impatient);
+        let member = Arc::clone(self);
+        self.spawn(move || {
+            let take_waiters = || lock(&member.waits.groups).remove(&group).unwrap_or_default();
+            member.wait_and_send(&claim, take_waiters);
+        })
+    }
+
+    /// Waits for the keys of `claim`, sends the writes, and gives each its result. Repeats this for writes
+    /// that are returned again.
+    ///
+    /// `take_waiters` is called after the first wait, so that writes can join a group until then.
     fn wait_and_send(&self, claim: &Claim, take_waiters: impl FnOnce() -> Vec<Waiter>) {
-        let mut next = self.wait_to_write(claim);
+        let mut admission = self.wait_to_write(claim);
         let mut waiters = take_waiters();
         loop {
             let writes = Vec::from_iter(waiters.iter().filter_map(Weak::upgrade));
-            match next.and_then(|_connection| self.send_again(&writes)) {
+            // The connection stays open during the send, so that later turns keep waiting.
+            let sent = admission.and_then(|_connection| self.send_again(&writes));
+            match sent {
                 Ok(returned) if returned.is_empty() => return,
                 Ok(returned) => waiters = returned,
                 Err(error) => {
@@ -235,25 +292,28 @@ impl Member {
                     return;
                 }
             }
+            // Only the callers own the writes during the wait, so that they can still give up.
             drop(writes);
-            next = self.wait_to_write(claim);
+            admission = self.wait_to_write(claim);
         }
     }
 
-    /// Sends writes that have waited. Returns those that meet another lock, as they may after a change of the leader.
+    /// Sends writes that have waited, and sets their results. Returns the writes that the leader returns once
+    /// more: after a change of the leader, they may meet the lock of another exclusive transaction.
     fn send_again(&self, writes: &[Arc<ReturnedWrite>]) -> Result<Vec<Waiter>> {
         let mut jobs = Vec::new();
-        let mut returns = Vec::new();
+        let mut return_takers = Vec::new();
         for write in writes {
             let mut batch = lock(&write.batch).take().expect("a write without a result has its batch");
             batch.admission.has_waited = true;
             let mut job = Job::Commit(Box::new(batch));
-            returns.push(allow_return(&mut job));
+            return_takers.push(allow_return(&mut job));
             jobs.push(job);
         }
         let mut waiters = Vec::new();
-        for ((write, returned), result) in writes.iter().zip(returns).zip(self.run_all(jobs)?) {
-            match returned() {
+        let results = self.run_all(jobs)?;
+        for ((write, take_returned), result) in writes.iter().zip(return_takers).zip(results) {
+            match take_returned() {
                 Some(batch) => {
                     *lock(&write.batch) = Some(batch);
                     waiters.push(Arc::downgrade(write));
@@ -267,62 +327,86 @@ impl Member {
     /// Runs `jobs`. They keep their order, so they wait together, and share no request with other jobs.
     pub(super) fn commit_all(&self, jobs: &[Job]) -> Result<Vec<JobResult>> {
         self.check_writable()?;
-        let wait = |jobs: &[Job]| self.wait_to_write(&self.claim_of(jobs.iter().filter_map(Job::batch)));
-        // The caller's own turn would hold the wait back.
-        let mut next = if turn_of_thread().is_some() { None } else { wait(jobs)? };
+        // If this thread has a turn, that turn would hold the wait back.
+        let mut admission = if turn_of_thread().is_some() { None } else { self.wait_for_keys_of(jobs)? };
         let mut results = Vec::with_capacity(jobs.len());
-        let mut send_rest = || {
-            while let rest @ [_, ..] = &jobs[results.len()..] {
-                self.check_writable()?;
-                let mut answers = self.send_jobs(first_request(rest))?;
-                let sent = answers.len();
-                let answered = answers.iter().rposition(Option::is_some).map_or(0, |last| last + 1);
-                answers.truncate(answered);
-                // A job must not run after a later one that has its result.
-                results
-                    .extend(answers.into_iter().map(|answer| answer.unwrap_or_else(|| Err(turned_away()))));
-                if answered < sent {
-                    drop(next.take());
-                    next = wait(&rest[answered..])?;
-                }
-            }
-            Ok(())
-        };
-        if let Err(error) = send_rest() {
+        if let Err(error) = self.send_in_order(jobs, &mut admission, &mut results) {
+            // The jobs that have no result yet all get the error.
             results.resize(jobs.len(), Err(error));
         }
         Ok(results)
     }
 
-    fn claim_of<'b>(&self, batches: impl IntoIterator<Item = &'b Batch>) -> Claim {
-        Claim::new(written_keys(&self.follower.current().store.state, batches), Duration::ZERO, false)
+    /// Sends `jobs` request by request, and appends their results. `admission` is the connection of the last
+    /// wait for their keys.
+    fn send_in_order(
+        &self,
+        jobs: &[Job],
+        admission: &mut Option<Connection>,
+        results: &mut Vec<JobResult>,
+    ) -> Result<()> {
+        while results.len() < jobs.len() {
+            let pending = &jobs[results.len()..];
+            self.check_writable()?;
+            // A job has no answer if the leader has returned it.
+            let mut answers = self.send_jobs(first_request(pending))?;
+            let sent = answers.len();
+            // Only the jobs after the last answered job can be sent again. An earlier returned job fails,
+            // because it must not run after a later job.
+            let settled = answers.iter().rposition(Option::is_some).map_or(0, |last| last + 1);
+            answers.truncate(settled);
+            for answer in answers {
+                results.push(answer.unwrap_or_else(|| Err(turned_away())));
+            }
+            if settled < sent {
+                // The old place in the leader's queue is given up before the new wait.
+                drop(admission.take());
+                *admission = self.wait_for_keys_of(&pending[settled..])?;
+            }
+        }
+        Ok(())
     }
 
-    /// Waits until the keys of `claim` may be written. Later turns on these keys wait until the result is dropped.
+    fn wait_for_keys_of(&self, jobs: &[Job]) -> Result<Option<Connection>> {
+        self.wait_to_write(&self.claim_of(jobs.iter().filter_map(Job::batch)))
+    }
+
+    /// The claim on the keys that `batches` may change.
+    fn claim_of<'b>(&self, batches: impl IntoIterator<Item = &'b Batch>) -> Claim {
+        write_claim(written_keys(&self.follower.current().store.state, batches))
+    }
+
+    /// Waits until the keys of `claim` may be written. Later turns on these keys wait until the result is
+    /// dropped.
     fn wait_to_write(&self, claim: &Claim) -> Result<Option<Connection>> {
-        match self.ask(claim, Purpose::Write)? {
-            (None, Some(connection)) if connection.protocol.has_leases() => Err(turned_away()),
-            (_, connection) => Ok(connection),
+        let ClaimReply { ticket_id, connection } = self.ask(claim, Purpose::Write)?;
+        // A missing ticket means a refusal only if the protocol is new enough to have leases.
+        let can_refuse = connection.as_ref().is_some_and(|connection| connection.protocol.has_leases());
+        if ticket_id.is_none() && can_refuse {
+            return Err(turned_away());
         }
+        Ok(connection)
     }
 
     /// Waits for a turn, first behind the other transactions of this process.
     pub(super) fn turn_blocking(self: &Arc<Self>, claim: &Claim) -> Result<Option<Turn>> {
         self.check_writable()?;
-        let first = self.own_turns.turn(&claim.clone().with_lease(None));
-        if let Some(first) = &first {
-            first.wait();
+        // The local ticket lasts until the leader has answered. So only one transaction on each key asks at a
+        // time.
+        let local_ticket = self.own_turns.turn(&claim.clone().with_lease(None));
+        if let Some(ticket) = &local_ticket {
+            ticket.wait();
         }
         self.ask_for_turn(claim)
     }
 
-    /// Waits for a turn without blocking the thread, first behind the other transactions of this process. If the future
-    /// is dropped, the turn ends as soon as it begins.
+    /// Waits for a turn without blocking the thread, first behind the other transactions of this process. If
+    /// the future is dropped, the turn ends as soon as it begins.
     pub(super) async fn turn(self: &Arc<Self>, claim: Claim) -> Result<Option<Turn>> {
         self.check_writable()?;
-        let first = self.own_turns.turn(&claim.clone().with_lease(None));
-        if let Some(first) = &first {
-            first.ready().await;
+        let local_ticket = self.own_turns.turn(&claim.clone().with_lease(None));
+        if let Some(ticket) = &local_ticket {
+            ticket.ready().await;
         }
         let answer = Arc::new(Answer::new());
         let reply = Arc::clone(&answer);
@@ -331,25 +415,31 @@ impl Member {
         answer.get().await
     }
 
+    /// Waits in the leader for a turn. After `None`, the transaction has no turn.
     fn ask_for_turn(self: &Arc<Self>, claim: &Claim) -> Result<Option<Turn>> {
+        // Only an exclusive transaction has a lease. Its turn is a lock, which a thread must keep renewing.
         if let Some(lease) = claim.lease() {
             return self.lock(claim, lease);
         }
-        let Some(counted) = take_one(&self.waits.turns, TURNS_MAX) else { return Ok(None) };
-        let (id, connection) = self.ask(claim, Purpose::Turn)?;
-        Ok(id.map(|id| Turn { id, guard: Box::new((connection, counted)) }))
+        let Some(counted) = count_one_more(&self.waits.turns, TURNS_MAX) else { return Ok(None) };
+        let ClaimReply { ticket_id, connection } = self.ask(claim, Purpose::Turn)?;
+        Ok(ticket_id.map(|id| Turn { id, guard: Box::new((connection, counted)) }))
     }
 
-    /// Waits in the leader's queue.
-    fn ask(&self, claim: &Claim, purpose: Purpose) -> Result<(Option<u64>, Option<Connection>)> {
+    /// Waits in the leader's queue, on a new connection.
+    fn ask(&self, claim: &Claim, purpose: Purpose) -> Result<ClaimReply> {
         self.check_writable()?;
         let mut connection = None;
-        let id = self.call(&mut connection, None, RequestKind::Claim, |connection, _| {
-            request::send_claim(connection, claim, purpose)
-        })?;
-        Ok((id, connection))
+        // Only the connection of the commits names a slot.
+        let slot = None;
+        let ticket_id =
+            self.call(&mut connection, slot, RequestKind::Claim, |connection, _is_repeated| {
+                request::send_claim(connection, claim, purpose)
+            })?;
+        Ok(ClaimReply { ticket_id, connection })
     }
 
+    /// Runs `work` on a new, detached thread.
     pub(super) fn spawn(&self, work: impl FnOnce() + Send + 'static) -> Result<()> {
         let started = Builder::new().name("pentad-turn".to_owned()).spawn(work);
         started.map(drop).map_err(|e| Error::io("start a thread for", &self.follower.dir, &e))

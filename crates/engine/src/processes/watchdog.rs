@@ -1,11 +1,20 @@
-//! Ends a member's wait for a paused leader, and lets it wait for a slow one. It deposes a paused
-//! leader that is idle.
+//! Ends a member's wait for a paused leader, and lets the member wait for a slow one.
 //!
-//! While a request waits, the member sends a *probe*: a greeting on a second connection. A running leader of any
-//! version answers it without the commit queue or the disk, except while it opens or closes the store.
+//! A *member* is a process that writes to a shared store. It sends its requests over a socket to the
+//! *leader*, the one process that runs the commits. Each time a call on that socket times out or is
+//! interrupted, the member calls [`Watchdog::check`], which takes these steps:
 //!
-//! A waiting member checks the leader once per second. It reads the state of the process, and sends a probe.
-//! An abandoned request keeps its slot busy in the leader, so the member's next request cannot overtake it.
+//! 1. If the leader is paused and idle, the watchdog *deposes* it: it removes the leader's lock file and
+//!    socket, so that another process can take over. The member then repeats its request.
+//! 2. If the program has received a signal, the wait may end.
+//! 3. Once per second, the watchdog reads the state of the leader's process, and sends a *probe*: a greeting
+//!    on a second connection. After too many checks in a row without a sign of life, the wait fails.
+//!
+//! A running leader of any version answers a probe without the commit queue or the disk, except while it
+//! opens or closes the store. So a leader that is merely slow keeps answering.
+//!
+//! The leader serves only one connection of a member's commits at a time. So the member's next request cannot
+//! overtake a request whose wait has failed.
 //!
 //! Invariant: the watchdog counts its checks and not the time, so a stall of the whole machine counts once.
 
@@ -21,14 +30,15 @@ use crate::log::leadership::{depose, has_successor};
 
 /// The time limit of a member's system calls on its socket.
 pub(super) const SOCKET_TIMEOUT: Duration = Duration::from_millis(250);
+/// The least time between two counted checks: one second.
 const CHECK_PERIOD_NS: u64 = 1_000_000_000;
 /// A wait fails after this many checks in a row have found the leader stopped by a signal or a debugger.
 const STOPPED_CHECKS_MAX: u64 = 5;
-/// A wait fails after this many checks in a row without an answer to the probe. The system does not report a frozen
-/// container as stopped.
+/// A wait fails after this many checks in a row without an answer to the probe. The system does not report a
+/// frozen container as stopped.
 const SILENT_CHECKS_MAX: u64 = 60;
-/// While a leader opens or closes the store, a wait fails after this many checks in a row without an answer, if the
-/// system does not reveal whether the leader runs.
+/// While a leader opens or closes the store, a wait fails after this many checks in a row without an answer,
+/// if the system does not reveal whether the leader runs.
 const UNANSWERED_CHECKS_MAX: u64 = 600;
 /// An idle leader is deposed after this many checks without an answer, or as soon as it is found stopped.
 const IDLE_SILENT_CHECKS_MAX: u64 = 3;
@@ -36,11 +46,18 @@ const IDLE_SILENT_CHECKS_MAX: u64 = 3;
 /// The state of one wait.
 pub(super) struct Watchdog<'a> {
     follower: &'a Follower,
+    /// The inode of the socket file when the member connected. A new leader creates a new file.
     socket_inode: Option<u64>,
+    /// The connection of the probe that awaits its answer.
     probe: Option<Uninherited<Stream>>,
+    /// The monotonic time of the last counted check, or of the start of the wait.
     checked_ns: u64,
+    /// The checks in a row that found no answer and a stopped process.
     stopped_checks: u64,
+    /// The checks in a row that found no answer, although the leader was neither opening nor closing the
+    /// store.
     silent_checks: u64,
+    /// The checks in a row that found no answer, while the system did not reveal the leader's process.
     unanswered_checks: u64,
 }
 
@@ -58,74 +75,95 @@ impl<'a> Watchdog<'a> {
         }
     }
 
-    /// Fails with [`io::ErrorKind::TimedOut`] if the wait on `stream` should end, and with another error if the
-    /// member should repeat its request.
+    /// Fails with [`io::ErrorKind::TimedOut`] if the wait on `stream` should end, and with another error if
+    /// the member should repeat its request.
+    ///
+    /// `awaits_turn` says that the request only waits in the leader's queue of transactions, and writes
+    /// nothing.
     pub(super) fn check(&mut self, stream: &Stream, awaits_turn: bool) -> io::Result<()> {
-        let Follower { clock, dir, flags, options, .. } = self.follower;
+        let Follower { clock, dir, options, .. } = self.follower;
         let leader = Peer::of(stream);
         let is_paused = leader.is_stopped() || self.silent_checks >= IDLE_SILENT_CHECKS_MAX;
-        if has_successor(flags, self.socket_inode)?
-            || (is_paused && depose(&*options.environment.disk, flags, self.socket_inode)?)
-        {
+        if self.depose_if_paused(is_paused)? {
             return Err(io::Error::other(format!("{leader} was deposed")));
         }
-        if (awaits_turn || is_paused || self.unanswered_checks >= IDLE_SILENT_CHECKS_MAX)
-            && (options.is_interrupted)()
-        {
+
+        // A signal does not end the wait for a write while the leader seems to run, because the outcome of
+        // the write would be unknown.
+        let seems_stuck = is_paused || self.unanswered_checks >= IDLE_SILENT_CHECKS_MAX;
+        let is_interruptible = awaits_turn || seems_stuck;
+        if is_interruptible && (options.is_interrupted)() {
             let text = format!(
                 "a signal ended the wait for {leader}, which leads the shared store {}",
                 dir.display()
             );
             return Err(io::Error::new(io::ErrorKind::TimedOut, text));
         }
+
         if clock.monotonic_ns() - self.checked_ns < CHECK_PERIOD_NS {
             return Ok(());
         }
         self.checked_ns = clock.monotonic_ns();
         self.update_counts(&leader)?;
-        let checks_min = options.lock_timeout.as_secs();
-        let state = if self.stopped_checks >= STOPPED_CHECKS_MAX.max(checks_min) {
-            "is paused"
-        } else if self.silent_checks >= SILENT_CHECKS_MAX.max(checks_min)
-            || self.unanswered_checks >= UNANSWERED_CHECKS_MAX.max(checks_min)
-        {
-            "does not answer"
-        } else {
-            return Ok(());
-        };
+        let Some(state) = self.reason_to_give_up() else { return Ok(()) };
         let text = format!("{leader} leads the shared store {} and {state}; resume or end it", dir.display());
         Err(io::Error::new(io::ErrorKind::TimedOut, text))
     }
 
+    /// Deposes a paused leader if it is idle. Returns whether the leader has lost its role, through this call
+    /// or to a successor.
+    fn depose_if_paused(&self, is_paused: bool) -> io::Result<bool> {
+        let Follower { flags, options, .. } = self.follower;
+        if has_successor(flags, self.socket_inode)? {
+            return Ok(true);
+        }
+        if !is_paused {
+            return Ok(false);
+        }
+        depose(&*options.environment.disk, flags, self.socket_inode)
+    }
+
+    /// The state of the leader for the error message, if a series of checks has reached its limit.
+    fn reason_to_give_up(&self) -> Option<&'static str> {
+        // A check takes a second, so a longer lock timeout raises each limit.
+        let checks_min = self.follower.options.lock_timeout.as_secs();
+        if self.stopped_checks >= STOPPED_CHECKS_MAX.max(checks_min) {
+            return Some("is paused");
+        }
+        let is_mute = self.silent_checks >= SILENT_CHECKS_MAX.max(checks_min)
+            || self.unanswered_checks >= UNANSWERED_CHECKS_MAX.max(checks_min);
+        is_mute.then_some("does not answer")
+    }
+
     /// Probes the leader, and extends or ends each series of checks without a sign of life.
     fn update_counts(&mut self, leader: &Peer) -> io::Result<()> {
-        // Without a probe, for example for lack of descriptors, only the state of the process counts.
-        let has_answered = self.poll_probe().ok();
-        let is_stopped = has_answered != Some(true) && leader.is_stopped();
-        let is_silent = has_answered == Some(false)
-            && self.follower.flags.directory.is_raised(Flag::Publishing)?
-            && !self.follower.is_writer_starting()?;
+        // The probe can fail, for example for lack of descriptors. That does not count as silence.
+        let polled = self.poll_probe();
+        let has_answered = matches!(polled, Ok(true));
+        let is_probe_pending = matches!(polled, Ok(false));
+        let is_stopped = !has_answered && leader.is_stopped();
+        let is_silent = is_probe_pending && self.should_leader_answer()?;
         self.stopped_checks = if is_stopped { self.stopped_checks + 1 } else { 0 };
         self.silent_checks = if is_silent { self.silent_checks + 1 } else { 0 };
-        let is_unanswered = has_answered != Some(true) && !leader.is_known();
+        let is_unanswered = !has_answered && !leader.is_known();
         self.unanswered_checks = if is_unanswered { self.unanswered_checks + 1 } else { 0 };
         Ok(())
     }
 
-    /// Sends a probe unless one is under way. Returns whether the leader has answered or closed it.
+    /// Whether the leader has the store fully open, so that nothing keeps it from answering a probe.
+    fn should_leader_answer(&self) -> io::Result<bool> {
+        let is_publishing = self.follower.flags.directory.is_raised(Flag::Publishing)?;
+        Ok(is_publishing && !self.follower.is_writer_starting()?)
+    }
+
+    /// Sends a probe unless one is under way. Returns whether the leader has answered or closed the last
+    /// probe.
     fn poll_probe(&mut self) -> io::Result<bool> {
         let Some(probe) = self.probe.take() else {
-            let probe = match self.follower.flags.directory.connect(names::SOCKET, SOCKET_TIMEOUT) {
-                Err(e) if e.kind() == io::ErrorKind::WouldBlock => return Ok(false),
-                // macOS refuses a connection if the backlog is full.
-                Ok(None) if !cfg!(target_os = "linux") => return Ok(false),
-                probe => probe?.ok_or(io::ErrorKind::NotFound)?,
-            };
-            probe.get()?.set_nonblocking(true)?;
-            send_greeting(&mut probe.get()?, None)?;
-            self.probe = Some(probe);
+            self.probe = self.send_probe()?;
             return Ok(false);
         };
+        // Any byte is a sign of life, and so is the end of the connection.
         match io::Read::read(&mut probe.get()?, &mut [0]) {
             Err(e) if e.kind() == io::ErrorKind::WouldBlock => {
                 self.probe = Some(probe);
@@ -133,5 +171,20 @@ impl<'a> Watchdog<'a> {
             }
             read => read.map(|_| true),
         }
+    }
+
+    /// Connects to the leader and greets it. Returns `None` if the backlog of the leader's socket is full.
+    fn send_probe(&self) -> io::Result<Option<Uninherited<Stream>>> {
+        let probe = match self.follower.flags.directory.connect(names::SOCKET, SOCKET_TIMEOUT) {
+            Err(e) if e.kind() == io::ErrorKind::WouldBlock => return Ok(None),
+            // macOS refuses a connection if the backlog is full.
+            Ok(None) if !cfg!(target_os = "linux") => return Ok(None),
+            connected => connected?.ok_or(io::ErrorKind::NotFound)?,
+        };
+        probe.get()?.set_nonblocking(true)?;
+        // Only a connection that carries commits names a slot.
+        let slot = None;
+        send_greeting(&mut probe.get()?, slot)?;
+        Ok(Some(probe))
     }
 }
