@@ -1,4 +1,13 @@
-//! Reads the batch log: one retained commit by its sequence, or all in order.
+//! Reads past commits for programs: one commit by its sequence, or all in order with [`Commits`].
+//!
+//! The *batch log* is the end of the log that compaction leaves alone. Its commits are *retained*. A commit
+//! that has left it is *pruned*, and compaction may then remove its segment. A read takes these steps:
+//!
+//! 1. It finds the frame of the commit.
+//! 2. If all entries of the frame are plain values of the store's own keyspace, the fast path returns their
+//!    keys and values in place, without a copy.
+//! 3. Otherwise the general path decodes each entry, adds the keys that range tombstones deleted, and reads
+//!    the values.
 //!
 //! Invariant: a commit that is pruned and compacted during the read counts as not retained, never as damage.
 
@@ -6,12 +15,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::deleted_keys::DeletedKeyLists;
+use super::deleted_keys::{ALL_CHANGES, DeletedKeyLists, ListSource};
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::frame;
 use crate::format::keyspace::{Keyspace, key_hash};
 use crate::log::commit_search::CommitLocation;
-use crate::log::frame_reader::FrameReader;
+use crate::log::frame_reader::{FrameReader, MapSource};
 use crate::log::segment::Segment;
 use crate::numbers::{SegmentId, Sequence, Timestamp};
 use crate::state::log_entries::plain_parts;
@@ -38,7 +47,8 @@ struct ChangeFilter {
     with_range_deletes: bool,
 }
 
-/// The position of the frame after a commit, at which a search for the next commit looks first.
+/// The segment and the offset at which the frame of a commit ends. A search for the next commit looks there
+/// first.
 type PositionHint = (SegmentId, u64);
 
 impl StoreState {
@@ -50,7 +60,8 @@ impl StoreState {
         sequence: Sequence,
     ) -> Result<Option<CommitRecord>> {
         let filter = ChangeFilter { keyspace, with_range_deletes: false };
-        Ok(self.commit_record_with_hint(filter, sequence, None)?.map(|(record, _)| record))
+        let found = self.commit_record_with_hint(filter, sequence, None)?;
+        Ok(found.map(|(record, _end)| record))
     }
 
     /// Reads a retained commit, and returns it with its end. `hint` is the end of the previous commit.
@@ -64,97 +75,110 @@ impl StoreState {
         if sequence > self.published.sequence() {
             return Ok(None);
         }
-        let Some(place) = self.find_commit(sequence, hint)? else { return Ok(None) };
-        let Some(segment) = self.log.segments.get(place.segment) else {
-            // The commit was dropped and compacted since it was found.
+        let Some(location) = self.find_commit(sequence, hint)? else { return Ok(None) };
+        let Some(segment) = self.log.segments.get(location.segment) else {
+            // The commit was pruned and compacted since it was found.
             return Ok(None);
         };
-        let record = self.read_retained(filter, &segment, &place)?;
-        Ok(record.map(|record| (record, (place.segment, place.end()))))
+        let record = self.read_retained(filter, &segment, &location)?;
+        Ok(record.map(|record| (record, (location.segment, location.end()))))
     }
 
-    /// Reads a commit from its segment; `None` if it was dropped and compacted meanwhile.
+    /// Reads a commit from its segment; `None` if the commit was pruned and compacted meanwhile.
     fn read_retained(
         &self,
         filter: ChangeFilter,
         segment: &Arc<Segment>,
-        place: &CommitLocation,
+        location: &CommitLocation,
     ) -> Result<Option<CommitRecord>> {
-        match self.read_commit(filter, segment, place) {
-            // A stream segment is removed together with the last segment that refers to it.
+        match self.read_commit(filter, segment, location) {
+            // Holding `segment` does not keep the separate files of its streamed values. Compaction removes
+            // such a file together with the last segment that refers to it, so the error is not damage.
             Err(_) if self.log.segments.get(segment.id).is_none() => Ok(None),
             read => read.map(Some),
         }
     }
 
+    /// Checks the frame of a commit, and reads its changes by the fast path or else by the general path.
     fn read_commit(
         &self,
-        ChangeFilter { keyspace, with_range_deletes }: ChangeFilter,
+        filter: ChangeFilter,
         segment: &Arc<Segment>,
-        place: &CommitLocation,
+        location: &CommitLocation,
     ) -> Result<CommitRecord> {
+        let alignment = self.log.identity.alignment.bytes();
         let map = segment.map()?;
-        let end = segment.end();
-        let mut frames = FrameReader::up_to(segment, &map, self.log.identity.alignment.bytes(), end);
-        place.check(segment, self.log.identity.alignment.bytes())?;
-        let record =
-            |changes| CommitRecord { sequence: place.header.sequence, time: place.header.time, changes };
-        if keyspace.is_own()
-            && let Some(changes) = self.plain_changes(segment, place)
-        {
-            return Ok(record(changes));
-        }
-        let mut found = Vec::new();
-        let mut numbers = Vec::new();
+        let mut frames = FrameReader::up_to(segment, &map, alignment, segment.end());
+        location.check(segment, alignment)?;
+        let plain = if filter.keyspace.is_own() { self.plain_changes(segment, location) } else { None };
+        let changes = match plain {
+            Some(changes) => changes,
+            None => self.decoded_changes(filter, segment, location, &mut frames)?,
+        };
+        Ok(CommitRecord { sequence: location.header.sequence, time: location.header.time, changes })
+    }
+
+    /// The general path: the changes of a frame with entries of any kind.
+    fn decoded_changes(
+        &self,
+        filter: ChangeFilter,
+        segment: &Arc<Segment>,
+        location: &CommitLocation,
+        frames: &mut FrameReader<MapSource<'_>>,
+    ) -> Result<Vec<(Bytes, Option<Value>)>> {
+        let ChangeFilter { keyspace, with_range_deletes } = filter;
+        // Each changed key, with the offset of its entry, or with `None` for a delete.
+        let mut changed_keys: Vec<(Bytes, Option<u64>)> = Vec::new();
+        let mut entry_numbers = Vec::new();
         let mut lists = DeletedKeyLists::default();
         frames
-            .entries(place.offset, &place.header, &mut |head, layout| {
-                let number = lists.note(head, layout);
+            .entries(location.offset, &location.header, &mut |head, layout| {
+                let entry_number = lists.note(head, layout);
                 if let Some(key) = head.subject.key_in(keyspace) {
-                    let live = (!head.is_tombstone()).then_some(layout.start);
-                    found.push((Bytes::copy_from_slice(key), live));
-                    numbers.push(number);
+                    let entry_offset = (!head.is_tombstone()).then_some(layout.start);
+                    changed_keys.push((Bytes::copy_from_slice(key), entry_offset));
+                    entry_numbers.push(entry_number);
                 }
             })
             .map_err(|e| Error::io("read", &segment.path, &e))?;
-        let of = (self, segment, keyspace);
-        lists.add_to(
-            of,
-            &mut found,
-            &numbers,
-            &(0..usize::MAX),
-            |_| with_range_deletes,
-            |key| (key, None),
-        )?;
-        let with_value = |(key, offset): (Bytes, Option<u64>)| {
-            let Some(offset) = offset else { return Ok((key, None)) };
+
+        let source = ListSource { state: self, segment, keyspace };
+        let is_wanted = |_key: &[u8]| with_range_deletes;
+        let to_delete = |key: Bytes| (key, None);
+        lists.merge_into(source, &mut changed_keys, &entry_numbers, &ALL_CHANGES, is_wanted, to_delete)?;
+
+        let with_value = |(key, entry_offset): (Bytes, Option<u64>)| -> Result<(Bytes, Option<Value>)> {
+            let Some(entry_offset) = entry_offset else { return Ok((key, None)) };
             let subject = keyspace.keys().owned_subject(&keyspace.full(&key));
-            let value = self.payload_in(segment, offset, &subject)?.value()?;
+            let value = self.payload_in(segment, entry_offset, &subject)?.value()?;
             Ok((key, Some(value)))
         };
-        found.into_iter().map(with_value).collect::<Result<_>>().map(record)
+        changed_keys.into_iter().map(with_value).collect()
     }
 
-    /// The fast path: the keys and values in place, if every entry is a plain value that passes its checksum.
+    /// The fast path: the keys and values in place. `None` unless every entry is a plain value in the store's
+    /// own keyspace, has no deadline, and passes its checksum.
     fn plain_changes(
         &self,
         segment: &Segment,
-        place: &CommitLocation,
+        location: &CommitLocation,
     ) -> Option<Vec<(Bytes, Option<Value>)>> {
-        let entries = usize::try_from(place.header.entries).ok()?;
-        let mut at = place.offset + frame::LENGTH;
+        let entries = usize::try_from(location.header.entries).ok()?;
+        // The first entry follows the header of the frame.
+        let mut offset = location.offset + frame::LENGTH;
         let mut changes = Vec::with_capacity(entries);
         for _ in 0..entries {
-            let (plain, entry) = plain_parts(segment, at, self.log.identity.alignment.bytes())?;
-            if plain.is_named() || plain.deadline.is_some() {
+            let (plain, entry) = plain_parts(segment, offset, self.log.identity.alignment.bytes())?;
+            let is_in_namespace = plain.is_named();
+            if is_in_namespace || plain.deadline.is_some() {
                 return None;
             }
-            let value = entry.value?;
-            value.verified(self.options.verify_reads)?;
-            let key = value.map.share(plain.key, plain.key_length);
-            let value = Value::new(value.map, value.start, value.length).with_key_hash(key_hash(&key));
+            let mapped = entry.value?;
+            mapped.verified(self.options.verify_reads)?;
+            let key = mapped.map.share(plain.key, plain.key_length);
+            let value = Value::new(mapped.map, mapped.start, mapped.length).with_key_hash(key_hash(&key));
             changes.push((key, Some(value)));
-            at = plain.end();
+            offset = plain.end();
         }
         Some(changes)
     }
@@ -165,9 +189,10 @@ impl StoreState {
 pub struct Commits {
     state: Arc<StoreState>,
     keyspace: Keyspace,
+    /// The commits `next..=last` are still to be returned.
     next: Sequence,
     last: Sequence,
-    /// The end of the last commit.
+    /// The end of the commit before `next`, if this iterator has read that commit.
     hint: Option<PositionHint>,
 }
 
@@ -176,7 +201,7 @@ impl Commits {
         Self { state, keyspace, next, last, hint: None }
     }
 
-    /// Reads a commit that existed when the iterator was made.
+    /// Reads a commit that existed when the iterator was made. If it is missing, it must have been pruned.
     fn read(&mut self, sequence: Sequence) -> Result<CommitRecord> {
         let filter = ChangeFilter { keyspace: self.keyspace, with_range_deletes: true };
         let Some((record, hint)) = self.state.commit_record_with_hint(filter, sequence, self.hint.take())?
@@ -207,6 +232,8 @@ impl Iterator for Commits {
 mod tests {
     use std::io::Write as _;
 
+    use super::ChangeFilter;
+    use crate::format::keyspace::Keyspace;
     use crate::numbers::Sequence;
     use crate::options::{Options, Retention};
 
@@ -222,37 +249,18 @@ mod tests {
         stream.write_all(b"streamed").unwrap();
         store.put("key", stream.finish().unwrap()).unwrap();
         store.delete("key").unwrap();
+
+        // The reader finds the commit of the stream, and holds its segment.
         let state = &store.locked().state;
-        let place = state.find_commit(Sequence(1), None).unwrap().unwrap();
-        let segment = state.log.segments.get(place.segment).unwrap();
-        assert!(
-            state
-                .read_retained(
-                    super::ChangeFilter {
-                        keyspace: crate::format::keyspace::Keyspace::OWN,
-                        with_range_deletes: true
-                    },
-                    &segment,
-                    &place
-                )
-                .unwrap()
-                .is_some()
-        );
+        let location = state.find_commit(Sequence(1), None).unwrap().unwrap();
+        let segment = state.log.segments.get(location.segment).unwrap();
+        let filter = ChangeFilter { keyspace: Keyspace::OWN, with_range_deletes: true };
+        assert!(state.read_retained(filter, &segment, &location).unwrap().is_some());
+
+        // Both commits are pruned, and their files are removed.
         store.prune(Sequence(3)).unwrap();
         store.compact().unwrap();
-        assert!(
-            state
-                .read_retained(
-                    super::ChangeFilter {
-                        keyspace: crate::format::keyspace::Keyspace::OWN,
-                        with_range_deletes: true
-                    },
-                    &segment,
-                    &place
-                )
-                .unwrap()
-                .is_none()
-        );
+        assert!(state.read_retained(filter, &segment, &location).unwrap().is_none());
         assert!(state.find_commit(Sequence(1), None).unwrap().is_none());
     }
 }

@@ -1,6 +1,13 @@
 //! Reads the keys that a commit deleted with range tombstones, for the batch log and for watches.
 //!
-//! Invariant: the deletes appear among the other changes of the commit in the caller's order.
+//! A range tombstone has no entry for each key that it deletes. So the frame of its commit also holds *lists
+//! of deleted keys*, as system entries. Each list records its namespace, and its position among the entries
+//! of the frame. A reader of a commit uses [`DeletedKeyLists`] in two steps:
+//!
+//! 1. It walks over the frame, collects the ordinary changes, and passes every entry to `note`.
+//! 2. It calls `merge_into`, which inserts the keys of each list at the position of that list.
+//!
+//! Invariant: the deletes appear among the other changes of the commit in the order of the committed batch.
 
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
@@ -21,10 +28,35 @@ use crate::value::Value;
 /// The lists of deleted keys among the entries of a frame.
 #[derive(Debug, Default)]
 pub(crate) struct DeletedKeyLists {
-    /// The number of entries so far.
+    /// The number of entries of the frame that were noted so far.
     entries: u32,
-    /// The offsets of the lists.
+    /// The offsets of the lists in their segment.
     pub(super) offsets: Vec<u64>,
+}
+
+/// Where the lists of a frame are read, and the keyspace whose keys the reader wants.
+pub(super) struct ListSource<'a> {
+    pub(super) state: &'a StoreState,
+    pub(super) segment: &'a Arc<Segment>,
+    pub(super) keyspace: Keyspace,
+}
+
+/// A window that includes every change of a commit.
+pub(super) const ALL_CHANGES: Range<usize> = 0..usize::MAX;
+
+/// Numbers the merged changes of a commit from 0, and picks those in a window.
+struct WindowCounter<'a> {
+    window: &'a Range<usize>,
+    count: usize,
+}
+
+impl WindowCounter<'_> {
+    /// Counts a change, and returns whether it lies in the window.
+    fn count_change(&mut self) -> bool {
+        let position = self.count;
+        self.count += 1;
+        self.window.contains(&position)
+    }
 }
 
 impl StoreState {
@@ -36,7 +68,8 @@ impl StoreState {
 }
 
 impl DeletedKeyLists {
-    /// Processes the next entry of the frame. Returns its number in the frame.
+    /// Counts the next entry of the frame, and remembers it if it is a list. Returns its number in the frame,
+    /// from 0.
     pub(crate) fn note(&mut self, head: &EntryHead<'_>, layout: &Layout) -> u32 {
         if head.subject == Subject::System(DELETED_KEYS) && !head.is_tombstone() {
             self.offsets.push(layout.start);
@@ -45,16 +78,17 @@ impl DeletedKeyLists {
         self.entries - 1
     }
 
-    /// Merges the deleted keys into `changes`, which holds the other changes of the frame. `numbers` has the entry
-    /// number of each other change.
+    /// Merges the deleted keys into `changes`, which holds the ordinary changes of the frame. `entry_numbers`
+    /// has the result of [`Self::note`] for each ordinary change.
     ///
-    /// Takes only the keys of `keyspace` that `is_wanted` accepts, and converts them with `to_change`. Keeps only the
-    /// changes whose positions lie in `window`, and returns whether there are more after it.
-    pub(crate) fn add_to<T>(
+    /// Takes only the keys of the source's keyspace that `is_wanted` accepts, and converts them with
+    /// `to_change`. Keeps only the merged changes whose positions lie in `window`, and returns whether more
+    /// changes follow the window. If the frame has no lists, `changes` stays whole and the result is `false`.
+    pub(super) fn merge_into<T>(
         &self,
-        (state, segment, keyspace): (&StoreState, &Arc<Segment>, Keyspace),
+        source: ListSource<'_>,
         changes: &mut Vec<T>,
-        numbers: &[u32],
+        entry_numbers: &[u32],
         window: &Range<usize>,
         is_wanted: impl Fn(&[u8]) -> bool,
         to_change: impl Fn(Bytes) -> T,
@@ -62,44 +96,42 @@ impl DeletedKeyLists {
         if self.offsets.is_empty() {
             return Ok(false);
         }
-        let mut others = std::mem::take(changes).into_iter().zip(numbers).peekable();
-        let mut at = 0;
-        // Counts a change, and returns whether it lies in the window. Changes outside the window are not converted.
-        let mut count_change = || {
-            at += 1;
-            window.contains(&(at - 1))
-        };
+        let ListSource { state, segment, keyspace } = source;
+        let mut ordinary = std::mem::take(changes).into_iter().zip(entry_numbers).peekable();
+        let mut counter = WindowCounter { window, count: 0 };
         for &offset in &self.offsets {
-            let value = state.deleted_key_list(segment, offset)?;
+            let encoded = state.deleted_key_list(segment, offset)?;
             let corrupt = || {
                 let text = "the list of the keys that a commit deleted is corrupt";
                 Error::damaged(&segment.path, offset, text)
             };
-            let list = DeletedKeys::new(&value).ok_or_else(corrupt)?;
-            while let Some((change, _)) = others.next_if(|(_, number)| **number < list.position) {
-                if count_change() {
+            let list = DeletedKeys::new(&encoded).ok_or_else(corrupt)?;
+            // The ordinary changes before the position of the list come first.
+            while let Some((change, _)) = ordinary.next_if(|(_, number)| **number < list.position) {
+                if counter.count_change() {
                     changes.push(change);
                 }
             }
             if list.namespace != keyspace.number() {
                 continue;
             }
-            let visit = |key: &[u8]| {
+            let add_key = |key: &[u8]| {
                 if is_wanted(key) {
-                    let is_in_window = count_change();
+                    let is_in_window = counter.count_change();
                     if is_in_window {
                         changes.push(to_change(Bytes::copy_from_slice(key)));
                     }
                 }
                 ControlFlow::Continue(())
             };
-            list.each(visit).ok_or_else(corrupt)?;
+            list.each(add_key).ok_or_else(corrupt)?;
         }
-        for (change, _) in others {
-            if count_change() {
+        // The ordinary changes after the last list.
+        for (change, _) in ordinary {
+            if counter.count_change() {
                 changes.push(change);
             }
         }
-        Ok(at > window.end)
+        Ok(counter.count > window.end)
     }
 }

@@ -1,7 +1,12 @@
-//! Finds the namespace that a name meant at an older commit.
+//! Finds the namespace that a name meant at an older commit. Snapshots and reads of the history need this.
 //!
-//! An older view resolves a name to the first namespace of that name that was dropped after the view. The
-//! store keeps such names in memory. After an open, it reads them from the commits of the drops.
+//! A namespace is a name for a numbered *keyspace*. If a name is dropped and created again, it gets a new
+//! keyspace. Suppose commit 10 drops `users`, and commit 12 creates it again. A view of commit 8 must then
+//! read the old keyspace. In general, a view resolves a name to the first namespace of that name that was
+//! dropped after the view.
+//!
+//! The store keeps the names of dropped namespaces in memory. For a drop before the open it knows only the
+//! keyspace and the commit, so it reads the name from the system entries of that commit.
 //!
 //! Invariant: an older view never takes a new namespace for the dropped one of the same name.
 
@@ -20,9 +25,17 @@ impl StoreState {
         sequence: Sequence,
         name: &str,
     ) -> Result<Option<(Keyspace, Sequence)>> {
-        for (by, keyspace, is_certain) in self.namespaces.drops_after(sequence, name) {
-            if is_certain || self.had_name(keyspace, by, name)?.ok_or_else(|| self.not_readable(sequence))? {
-                return Ok(Some((keyspace, by)));
+        // The candidates are the drops of `name` and the drops whose name is unknown, oldest first.
+        for (drop_commit, keyspace, is_name_known) in self.namespaces.drops_after(sequence, name) {
+            if is_name_known {
+                return Ok(Some((keyspace, drop_commit)));
+            }
+            let Some(had_name) = self.had_name(keyspace, drop_commit, name)? else {
+                // The commit of the drop was pruned, so nobody can tell what the name meant.
+                return Err(self.not_readable(sequence));
+            };
+            if had_name {
+                return Ok(Some((keyspace, drop_commit)));
             }
         }
         Ok(None)
@@ -43,16 +56,20 @@ impl StoreState {
         }
     }
 
-    /// Whether `keyspace` was called `name` when the commit `by` dropped it; `None` if that commit was pruned.
-    fn had_name(&self, keyspace: Keyspace, by: Sequence, name: &str) -> Result<Option<bool>> {
-        // The tombstone of the name stands directly before the record of the drop.
-        let wanted = [name_entry(name), dropped_entry(keyspace, by).0];
-        Ok(self.system_keys_of(by)?.map(|keys| keys.windows(2).any(|pair| *pair == wanted)))
+    /// Whether `keyspace` was called `name` when `drop_commit` dropped it; `None` if that commit was pruned.
+    fn had_name(&self, keyspace: Keyspace, drop_commit: Sequence, name: &str) -> Result<Option<bool>> {
+        // A drop writes two system entries in a row: the tombstone of the name, and the record of the drop.
+        let name_key = name_entry(name);
+        let (record_key, _record_value) = dropped_entry(keyspace, drop_commit);
+        let expected_pair = [name_key, record_key];
+        let Some(keys) = self.system_keys_of(drop_commit)? else { return Ok(None) };
+        Ok(Some(keys.windows(2).any(|pair| *pair == expected_pair)))
     }
 
-    /// The namespaces that a commit has dropped.
+    /// The names of the namespaces that a commit has dropped.
     pub(crate) fn names_dropped_by(&self, commit: Sequence) -> Result<Vec<String>> {
         let keys = self.system_keys_of(commit)?.ok_or_else(|| self.not_readable(commit))?;
+        // The key of the entry that registers a name is this prefix, followed by the name.
         let prefix = name_entry("");
         let names = keys.iter().filter_map(|key| key.strip_prefix(&prefix[..]));
         Ok(names.map(|name| String::from_utf8_lossy(name).into_owned()).collect())
@@ -60,14 +77,14 @@ impl StoreState {
 
     /// The keys of the system entries of a commit, in order; `None` if it was pruned.
     fn system_keys_of(&self, commit: Sequence) -> Result<Option<Vec<Vec<u8>>>> {
-        let Some(place) = self.find_commit(commit, None)? else { return Ok(None) };
-        let Some(segment) = self.log.segments.get(place.segment) else { return Ok(None) };
+        let Some(location) = self.find_commit(commit, None)? else { return Ok(None) };
+        let Some(segment) = self.log.segments.get(location.segment) else { return Ok(None) };
         let map = segment.map()?;
         let alignment = self.log.identity.alignment.bytes();
-        place.check(&segment, alignment)?;
+        location.check(&segment, alignment)?;
         let mut keys = Vec::new();
         FrameReader::up_to(&segment, &map, alignment, segment.end())
-            .entries(place.offset, &place.header, &mut |head, _| {
+            .entries(location.offset, &location.header, &mut |head, _| {
                 if let Subject::System(key) = head.subject {
                     keys.push(key.to_vec());
                 }

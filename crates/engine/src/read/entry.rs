@@ -1,4 +1,19 @@
-//! Reads the value and the metadata of an entry, given its version in the index.
+//! Reads the value and the metadata of an entry, once the index has found its address. Gets, ranges, watches
+//! and compaction all use this.
+//!
+//! A *version* is the index's record of one entry, with its address. The *subject* of an entry is what it is
+//! stored under: a key or a hash, perhaps in a namespace, or a system key. A *payload* (`PayloadRef`) locates
+//! the bytes of a value, and verifies them when they are read.
+//!
+//! A read decodes the head of the entry, compares its subject, and follows the head to the value:
+//!
+//! | place | where the value is |
+//! | --- | --- |
+//! | inline, compressed | in the entry itself |
+//! | linked | in a segment of a record log, to which the store has a hard link |
+//! | external | in a *stream segment*, a file that holds only this value |
+//!
+//! Functions whose names end in `_at` take a version. Those that end in `_in` take a segment and an offset.
 //!
 //! Invariant: a value is returned only after the key of its entry has been compared with the requested one.
 
@@ -43,6 +58,7 @@ pub struct EntryInfo {
     pub deadline: Option<Timestamp>,
 }
 
+/// The name of an entry in error messages. It lacks the number of the namespace.
 fn name_of(subject: &OwnedSubject) -> Vec<u8> {
     match subject {
         OwnedSubject::Key(key) => key.to_vec(),
@@ -52,12 +68,26 @@ fn name_of(subject: &OwnedSubject) -> Vec<u8> {
     }
 }
 
+/// The hash of the key without the number of its namespace, or the hash that the entry is stored under.
 fn hash_of(subject: &OwnedSubject) -> u64 {
     match subject {
         OwnedSubject::Key(key) | OwnedSubject::System(key) => key_hash(key),
         OwnedSubject::Named(full) => key_hash(full.get(Keyspace::BYTES..).unwrap_or_default()),
         OwnedSubject::Hash(hash) | OwnedSubject::NamedHash(_, hash) => *hash,
     }
+}
+
+/// The error for the entry at `offset` of `segment`, whose value is in the missing segment `missing`.
+fn value_segment_is_gone(
+    segment: &Segment,
+    offset: u64,
+    subject: &OwnedSubject,
+    kind: SegmentKind,
+    missing: SegmentId,
+) -> Error {
+    let name = escape_key(&name_of(subject));
+    let text = format!("the {} segment {:016x} of {name} is gone", kind.extension(), missing.0);
+    Error::damaged(&segment.path, offset, text)
 }
 
 impl StoreState {
@@ -80,13 +110,13 @@ impl StoreState {
         Error::damaged(&self.dir, version.address.offset(), text)
     }
 
-    /// The value of a version whose segment is known to exist.
+    /// The value of a version. Fails if its segment is gone; the caller may then look the key up again.
     pub(crate) fn payload_at(&self, version: &Version, subject: &OwnedSubject) -> Result<PayloadRef> {
         let segment = self.segment_of(version).ok_or_else(|| self.segment_is_gone(version, subject))?;
         self.payload_in(&segment, version.address.offset(), subject)
     }
 
-    /// The value of the entry at `offset` of `segment`.
+    /// The value of the entry at `offset` of `segment`, decompressed if necessary.
     pub(crate) fn payload_in(
         &self,
         segment: &Arc<Segment>,
@@ -105,12 +135,9 @@ impl StoreState {
     ) -> Result<PayloadRef> {
         let map = segment.map().map_err(|e| e.reading(&name_of(subject)))?;
         let (head, layout) = self.head_in(segment, &map, offset, subject)?;
-        let payload = |map, length, checksum| PayloadRef {
-            form: if matches!(head.place, Place::Compressed { .. }) {
-                Encoding::Compressed
-            } else {
-                Encoding::Plain
-            },
+        let is_compressed = matches!(head.place, Place::Compressed { .. });
+        let inline_payload = |map, length, checksum| PayloadRef {
+            form: if is_compressed { Encoding::Compressed } else { Encoding::Plain },
             start: layout.payload,
             length,
             checksum,
@@ -126,21 +153,18 @@ impl StoreState {
             linked: None,
             map,
         };
-        let is_gone = |kind: SegmentKind, id: SegmentId| {
-            let name = escape_key(&name_of(subject));
-            let text = format!("the {} segment {:016x} of {name} is gone", kind.extension(), id.0);
-            Error::damaged(&segment.path, offset, text)
-        };
+        let is_gone = |kind, missing| value_segment_is_gone(segment, offset, subject, kind, missing);
         match head.place {
             Place::Inline { length, checksum } | Place::Compressed { length, checksum } => {
-                Ok(payload(map.clone(), length, checksum))
+                Ok(inline_payload(map.clone(), length, checksum))
             }
             Place::Linked(LinkedPlace { segment: id, start, length, checksum }) => {
-                // A reader may still hold a segment that compaction has taken out of the table.
-                let held = segment.linked().filter(|linked| linked.id == id).cloned();
-                let linked = held.or_else(|| self.log.segments.get(id));
-                let linked = linked.ok_or_else(|| is_gone(SegmentKind::Linked, id))?;
-                let payload = payload(linked.map()?, length.into(), checksum);
+                // Compaction may have taken both segments out of the table while a reader holds `segment`.
+                // The linked segment is then still reachable through `segment`.
+                let attached = segment.linked().filter(|linked| linked.id == id).cloned();
+                let found = attached.or_else(|| self.log.segments.get(id));
+                let linked = found.ok_or_else(|| is_gone(SegmentKind::Linked, id))?;
+                let payload = inline_payload(linked.map()?, length.into(), checksum);
                 Ok(PayloadRef { start: start.into(), linked: Some(linked), ..payload })
             }
             Place::External { segment: stream, length, checksum } => {
@@ -156,7 +180,9 @@ impl StoreState {
         }
     }
 
-    /// A value in a stream segment; `None` if the store does not have that segment.
+    /// The value in the stream segment `stream`; `None` if the store does not have that segment. `length` and
+    /// `checksum` come from the entry, and must match the segment. `sequence` is the commit of the entry, if
+    /// known.
     pub(crate) fn external_payload(
         &self,
         stream: SegmentId,
@@ -226,30 +252,35 @@ impl StoreState {
         offset: u64,
         subject: &OwnedSubject,
     ) -> Result<(EntryHead<'a>, Layout)> {
-        let decoded = self
-            .verified_head(segment, map, offset)
-            .filter(|(head, layout)| head.subject == subject.as_subject() && layout.end <= segment.end());
-        decoded.ok_or_else(|| {
-            let sequence = sequence_around(segment, self.log.identity.alignment.bytes(), offset);
-            let sequence = sequence.map_or_else(|| "unknown".to_owned(), |sequence| sequence.to_string());
-            let name = escape_key(&name_of(subject));
-            let text = format!("the entry of {name} (sequence {sequence}) cannot be read any more");
-            Error::damaged(&segment.path, offset, text)
-        })
+        if let Some((head, layout)) = self.verified_head(segment, map, offset)
+            && head.subject == subject.as_subject()
+            && layout.end <= segment.end()
+        {
+            return Ok((head, layout));
+        }
+        let sequence = sequence_around(segment, self.log.identity.alignment.bytes(), offset);
+        let sequence = sequence.map_or_else(|| "unknown".to_owned(), |sequence| sequence.to_string());
+        let name = escape_key(&name_of(subject));
+        let text = format!("the entry of {name} (sequence {sequence}) cannot be read any more");
+        Err(Error::damaged(&segment.path, offset, text))
     }
 
-    /// Whether compaction may copy the value of this stream segment, and remove its file.
+    /// Whether `segment` is a stream segment so short that compaction may copy its value, and remove its
+    /// file.
     pub(crate) fn is_short_stream(&self, segment: &Segment) -> bool {
         segment.kind == SegmentKind::Stream && segment.payload_length <= self.options.short_stream_bytes()
     }
 
-    /// The value of a version, ready to be written under another key. A stream segment is shared, unless a running
-    /// compaction may remove it. Any other value is read from the map, and verified again because the copy gets a new
-    /// checksum.
+    /// The value of a version, ready to be written under another key.
+    ///
+    /// The new entry shares a long stream segment with the old entry. It cannot share a short one, which a
+    /// running compaction may remove. Any value that is not shared is verified again, because its copy gets a
+    /// new checksum.
     pub(crate) fn owned_value_at(&self, version: &Version, subject: &OwnedSubject) -> Result<OwnedValue> {
         let payload = PayloadRef { policy: VerifyReads::Always, ..self.payload_at(version, subject)? };
         if self.is_short_stream(&payload.segment) {
-            // A commit may move more of these than a process can have maps.
+            // The value is copied, because each stream segment has its own map. A commit may move more short
+            // streams than a process can have maps.
             return Ok(OwnedValue::Inline(PayloadBytes::Owned(payload.value()?.to_vec().into())));
         }
         if payload.segment.kind == SegmentKind::Stream {

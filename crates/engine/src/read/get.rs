@@ -1,8 +1,17 @@
-//! Point reads, in any keyspace, now or in a snapshot.
+//! Point reads, in any keyspace, now or in a snapshot. `Store` and `Snapshot` call [`PointReader`].
 //!
-//! The fast path reads only the newest entry of a key, and takes no lock. It answers if the view
-//! sees that entry and the value lies in one piece. The general path (`lookup.rs`) answers everything else:
-//! older versions, expired keys, long values, several entries with one hash, and damage.
+//! A read names a [`Target`]: a key, a hash, or a key that a *hash-only entry* may answer for. Such an entry
+//! is stored under the hash of a key, without the key. Most reads first try the fast path, which takes no
+//! lock:
+//!
+//! 1. It asks the hash index for a *candidate*: the newest entry of a key whose hash may match.
+//! 2. It decodes that entry in the mapped segment, and compares its key or hash with the target.
+//! 3. It checks that the view of the read sees the entry.
+//! 4. It passes the entry to the caller's function, which may verify and take the value.
+//!
+//! The fast path answers only if the view sees the newest entry and the value lies in one piece. The general
+//! path (`lookup.rs`) answers everything else: older versions, expired keys, long values, several entries
+//! with one hash, and damage.
 //!
 //! Invariant: a read without a snapshot returns a state that was published at some moment during the call.
 //! The fast path holds the segment table while it lends a value, so a compaction cannot unmap the bytes.
@@ -21,13 +30,23 @@ use crate::index::{
 };
 use crate::likely::likely_some;
 use crate::log::segment::Segment;
+use crate::log::segment_table::Table;
 use crate::numbers::{Sequence, Timestamp};
 use crate::state::log_entries::{plain_entry, reach_entry, reach_key, readable_entry};
 use crate::state::store_state::StoreState;
 use crate::value::Value;
 
 /// How many keys to look up together: a few more than the cache misses that a processor can overlap.
-const TOGETHER: usize = 32;
+const LOOKUPS_AT_ONCE: usize = 32;
+
+/// The outcome of the fast path.
+///
+/// | value | meaning |
+/// | --- | --- |
+/// | `Some(Some(_))` | the target exists, and this was read from its entry |
+/// | `Some(None)` | the target is absent |
+/// | `None` | the general path must decide |
+type FastAnswer<T> = Option<Option<T>>;
 
 /// Reads single keys of one keyspace.
 #[derive(Clone, Copy, Debug)]
@@ -43,7 +62,9 @@ pub(crate) struct PointReader<'a> {
 enum Need {
     /// Any entry with the key or the hash of the target will do.
     Existence,
+    /// The metadata of the right entry, such as its deadline or its length.
     Head,
+    /// The value too, so the fast path prefetches it.
     Value,
 }
 
@@ -117,22 +138,28 @@ impl<'a> PointReader<'a> {
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn contains(self, target: Target<'_>) -> Result<bool> {
         let Some(found) = self.fast_path(target, target.hash(), Need::Existence, |_| Some(())) else {
+            // The reader is built again inside the cold call, so that the fast path need not keep it in
+            // memory.
             let Self { state, keyspace, view } = self;
-            return target.cold_call(move |target| Self { state, keyspace, view }.contains_any(target));
+            return target
+                .cold_call(move |target| Self { state, keyspace, view }.contains_by_general_path(target));
         };
         // Checked last, because a close may have released the index meanwhile.
         self.state.lifecycle.check_open().map(|()| found.is_some())
     }
 
-    /// Whether a target exists, by the general path. An unreadable entry may be a tombstone or belong to another key, so
-    /// the result is then the error of its read.
-    fn contains_any(self, target: Target<'_>) -> Result<bool> {
-        let check =
-            |hit: &Hit| if hit.version.is_readable() { Ok(()) } else { self.state.payload_of(hit).map(drop) };
-        Ok(self.general_path(target, check)?.is_some())
+    /// Whether a target exists, by the general path.
+    fn contains_by_general_path(self, target: Target<'_>) -> Result<bool> {
+        Ok(self.general_path(target, |hit| self.check_readable(hit))?.is_some())
     }
 
-    /// The length of the value of `key`, or 0. The value is not read.
+    /// Fails with the error of its read if the entry is unreadable. Such an entry may be a tombstone or
+    /// belong to another key, so it proves nothing about the target.
+    fn check_readable(self, hit: &Hit) -> Result<()> {
+        if hit.version.is_readable() { Ok(()) } else { self.state.payload_of(hit).map(drop) }
+    }
+
+    /// The length of the value of `key`, or 0 if the key is absent. The value is not read.
     pub(crate) fn length_hint(self, key: &[u8]) -> Result<u64> {
         let target = Target::Key(key);
         match self.fast_path(target, target.hash(), Need::Head, |entry| entry.value?.length_hint()) {
@@ -171,11 +198,13 @@ impl<'a> PointReader<'a> {
         self.general_path(target, |hit| self.state.value_of(hit))
     }
 
+    /// The metadata of an entry, by the general path.
     pub(crate) fn info(self, target: Target<'_>) -> Result<Option<EntryInfo>> {
         self.general_path(target, |hit| self.state.info_of(hit))
     }
 
-    /// The value of a live entry and its deadline, if the fast path finds them. `None` says nothing about the entry.
+    /// The value of a live entry and its deadline, if the fast path finds them. `None` says nothing about the
+    /// entry.
     pub(crate) fn short_entry(self, target: Target<'_>) -> Option<(Value, Option<Timestamp>)> {
         self.state.lifecycle.check_open().ok()?;
         let key_hash = target.hash();
@@ -187,15 +216,13 @@ impl<'a> PointReader<'a> {
     /// The deadline of a live key. Unlike [`Self::info`], this searches no frame.
     pub(crate) fn deadline(self, key: &[u8]) -> Result<Option<Timestamp>> {
         let target = Target::Key(key);
-        if let Some(deadline) =
-            self.fast_path(target, target.hash(), Need::Head, |entry| Some(entry.kind.deadline()))
-        {
-            return self.state.lifecycle.check_open().map(|()| deadline.flatten());
+        let answer = self.fast_path(target, target.hash(), Need::Head, |entry| Some(entry.kind.deadline()));
+        if let Some(found) = answer {
+            // An absent key and a key without a deadline both give `None`.
+            return self.state.lifecycle.check_open().map(|()| found.flatten());
         }
         let deadline_of = |hit: &Hit| {
-            if !hit.version.is_readable() {
-                self.state.payload_of(hit)?;
-            }
+            self.check_readable(hit)?;
             Ok(hit.version.deadline())
         };
         Ok(self.general_path(target, deadline_of)?.flatten())
@@ -205,7 +232,7 @@ impl<'a> PointReader<'a> {
         self.general_path(Target::Key(key), |hit| Ok(ValueReader::new(self.state.payload_of(hit)?)))
     }
 
-    /// Looks up a target, and calls `read` while the segment of its entry exists.
+    /// Looks up a target and passes it to `read`. Repeats both if compaction moves the entry in between.
     pub(crate) fn general_path<T>(
         self,
         target: Target<'_>,
@@ -225,6 +252,8 @@ impl<'a> PointReader<'a> {
     #[cfg_attr(optimized, inline(always))]
     fn read_one<R>(self, target: Target<'_>, read: impl FnOnce(VerifiedValue<'_>) -> R) -> Result<Option<R>> {
         self.state.lifecycle.check_open()?;
+        // `read` can be called only once. The fast path takes it if it has a verified value, and otherwise
+        // leaves it to the general path.
         let mut read = Some(read);
         let key_hash = target.hash();
         let answer = self.fast_path(
@@ -248,28 +277,24 @@ impl<'a> PointReader<'a> {
         Ok(value.map(VerifiedValue::Owned).map(read))
     }
 
-    /// Passes the live entry of a target to `see`.
-    ///
-    /// | result | meaning |
-    /// | --- | --- |
-    /// | `Some(Some(_))` | the result of `see` |
-    /// | `Some(None)` | the target is absent |
-    /// | `None` | the general path must decide, also if `see` returns `None` |
+    /// Passes the live entry of a target to `read_entry`. If `read_entry` returns `None`, the general path
+    /// must decide.
     #[cfg_attr(optimized, inline(always))]
     fn fast_path<T>(
         self,
         target: Target<'_>,
         key_hash: u64,
         need: Need,
-        see: impl FnOnce(&Entry<'_>) -> Option<T>,
-    ) -> Option<Option<T>> {
+        read_entry: impl FnOnce(&Entry<'_>) -> Option<T>,
+    ) -> FastAnswer<T> {
         let StoreState { index, log, .. } = self.state;
-        let before = self.sequence_for(target);
+        let sequence_before = self.guard_sequence(target);
+        // The index mixes the keyspace into each hash.
         let hash = self.keyspace.mixed(key_hash);
         let range_deletes = index.range_tombstones();
         let address = match index.first_candidate(hash) {
             Probe::At(address) => address,
-            Probe::Absent => return (before == self.sequence_for(target)).then_some(None),
+            Probe::Absent => return (sequence_before == self.guard_sequence(target)).then_some(None),
             Probe::Unsure => {
                 std::hint::cold_path();
                 return None;
@@ -278,42 +303,60 @@ impl<'a> PointReader<'a> {
 
         let table = log.segments.now();
         let segment: &Segment = likely_some!(table.in_slot(address.segment_slot()));
+        // Prefetches as much of the entry as the read needs.
         if need == Need::Value {
-            ask_disk_for(segment, address.offset());
+            prefetch_from_disk(segment, address.offset());
             reach_entry(segment, address.offset());
         } else {
             reach_key(segment, address.offset());
         }
-        // A read by hash needs the newest of all entries with that hash, so the candidate must be the only one.
-        let is_enough = need == Need::Existence
+        // A read by hash needs the newest of all entries with that hash, so the candidate must be the only
+        // one.
+        let is_candidate_decisive = need == Need::Existence
             || !self.is_by_hash(target)
             || matches!(index.only_candidate(hash), Probe::At(only) if only == address);
         let alignment = log.identity.alignment.bytes();
-        if is_enough
+        if is_candidate_decisive
             && let Some(entry) = plain_entry(segment, address.offset(), alignment)
             && self.is_target(target, &entry)
         {
-            return self.answer(target, &entry, &range_deletes, before, see);
+            return self.answer(target, &entry, &range_deletes, sequence_before, read_entry);
         }
 
         // The first candidate belongs to another key, or needs the full decoder.
         std::hint::cold_path();
+        self.second_attempt(target, &table, &range_deletes, sequence_before, read_entry)
+    }
+
+    /// Continues the fast path after its first candidate has failed: searches the hash index again, and
+    /// decodes an entry of any form.
+    #[cfg_attr(optimized, inline(always))]
+    fn second_attempt<T>(
+        self,
+        target: Target<'_>,
+        table: &Table,
+        range_deletes: &RangeTombstoneSet,
+        sequence_before: Option<Sequence>,
+        read_entry: impl FnOnce(&Entry<'_>) -> Option<T>,
+    ) -> FastAnswer<T> {
         let Self { state, keyspace, view } = self;
         let address = match target.cold_call(move |target| Self { state, keyspace, view }.search(target)) {
             Probe::At(address) => address,
-            Probe::Absent => return (before == self.sequence_for(target)).then_some(None),
+            Probe::Absent => return (sequence_before == self.guard_sequence(target)).then_some(None),
             Probe::Unsure => return None,
         };
         let mut key_buffer = KeyBuffer::default();
-        let entry =
-            readable_entry(table.in_slot(address.segment_slot())?, address, alignment, &mut key_buffer)?;
-        if !self.is_target(target, &entry) && !self.stands_in(target, &entry) {
+        let segment = table.in_slot(address.segment_slot())?;
+        let alignment = state.log.identity.alignment.bytes();
+        let entry = readable_entry(segment, address, alignment, &mut key_buffer)?;
+        if !self.is_target(target, &entry) && !self.is_hash_only_for(target, &entry) {
             return None;
         }
-        self.answer(target, &entry, &range_deletes, before, see)
+        self.answer(target, &entry, range_deletes, sequence_before, read_entry)
     }
 
-    /// Finds a candidate for the target after the first candidate has failed. Skips the entries of other keys and hashes.
+    /// Finds a candidate for the target after the first candidate has failed. Skips the entries of other keys
+    /// and hashes.
     fn search(self, target: Target<'_>) -> Probe {
         let hash = self.hash_of(target);
         match self.key_of(target) {
@@ -322,6 +365,7 @@ impl<'a> PointReader<'a> {
         }
     }
 
+    /// Whether the entry has the key of the target, or its hash if the target has no key.
     #[cfg_attr(optimized, inline(always))]
     fn is_target(self, target: Target<'_>, entry: &Entry<'_>) -> bool {
         match self.key_of(target) {
@@ -332,28 +376,29 @@ impl<'a> PointReader<'a> {
 
     /// Whether the entry is a hash-only entry that answers for the key of the target.
     #[cfg_attr(optimized, inline(always))]
-    fn stands_in(self, target: Target<'_>, entry: &Entry<'_>) -> bool {
+    fn is_hash_only_for(self, target: Target<'_>, entry: &Entry<'_>) -> bool {
         self.may_be_shadowed(target)
             && entry.space == self.keyspace.hashes()
             && self.owns(entry)
             && entry.hash() == self.hash_of(target)
     }
 
-    /// Ends the fast path. `range_deletes` and `before` are from before the lookup.
+    /// Ends the fast path with the entry that it has found. The caller took `range_deletes` and
+    /// `sequence_before` before it looked the entry up.
     #[cfg_attr(optimized, inline(always))]
     fn answer<T>(
         self,
         target: Target<'_>,
         entry: &Entry<'_>,
         range_deletes: &RangeTombstoneSet,
-        before: Option<Sequence>,
-        see: impl FnOnce(&Entry<'_>) -> Option<T>,
-    ) -> Option<Option<T>> {
+        sequence_before: Option<Sequence>,
+        read_entry: impl FnOnce(&Entry<'_>) -> Option<T>,
+    ) -> FastAnswer<T> {
         let exists = likely_some!(self.exists(target, entry, range_deletes));
-        if before != self.sequence_for(target) {
+        if sequence_before != self.guard_sequence(target) {
             return None;
         }
-        if exists { see(entry).map(Some) } else { Some(None) }
+        if exists { read_entry(entry).map(Some) } else { Some(None) }
     }
 
     /// Whether other entries with the hash of the target may answer for it.
@@ -362,6 +407,7 @@ impl<'a> PointReader<'a> {
         matches!(target, Target::Hash(_)) || self.may_be_shadowed(target)
     }
 
+    /// The hash of the target as the index uses it.
     #[cfg_attr(optimized, inline(always))]
     fn hash_of(self, target: Target<'_>) -> u64 {
         self.keyspace.mixed(target.hash())
@@ -375,10 +421,12 @@ impl<'a> PointReader<'a> {
         }
     }
 
-    /// The published sequence, for a read by hash without a pinned view. Such a read looks at several slots one
-    /// after the other, so the fast path answers only if no commit was published meanwhile.
+    /// The published sequence for a read by hash without a pinned view; `None` for other reads.
+    ///
+    /// Such a read looks at several slots one after the other. So the fast path compares this result before
+    /// and after the lookup, and answers only if no commit was published meanwhile.
     #[cfg_attr(optimized, inline(always))]
-    fn sequence_for(self, target: Target<'_>) -> Option<Sequence> {
+    fn guard_sequence(self, target: Target<'_>) -> Option<Sequence> {
         (self.is_by_hash(target) && self.view.is_none()).then(|| self.state.published.sequence())
     }
 
@@ -388,34 +436,37 @@ impl<'a> PointReader<'a> {
         entry.space.keyspace(entry.key) == self.keyspace
     }
 
-    /// Looks up a few targets at a time in three passes (slots, entries, values), so that their cache misses
-    /// overlap.
+    /// Passes the value of each target to `emit`, in order. Looks up a few targets at a time in three passes,
+    /// so that their cache misses overlap.
     fn read_many<T>(
         pinned: &'a PinnedView,
         items: &[T],
         target_of: impl Fn(&T) -> Target<'_>,
-        mut each: impl FnMut(Option<VerifiedValue<'_>>),
+        mut emit: impl FnMut(Option<VerifiedValue<'_>>),
     ) -> Result<()> {
         let reader = Self::at(pinned);
         reader.state.lifecycle.check_open()?;
-        let one_by_one = |target: Target<'_>| reader.get(target).map(|value| value.map(VerifiedValue::Owned));
+        let get_alone = |target: Target<'_>| reader.get(target).map(|value| value.map(VerifiedValue::Owned));
         let index = &reader.state.index;
         let range_deletes = index.range_tombstones();
         let mut log = index.reader();
-        let mut lookups = [PendingLookup::default(); TOGETHER];
-        let mut key_hashes = [0; TOGETHER];
-        for items in items.chunks(TOGETHER) {
+        let mut lookups = [PendingLookup::default(); LOOKUPS_AT_ONCE];
+        let mut key_hashes = [0; LOOKUPS_AT_ONCE];
+        for chunk in items.chunks(LOOKUPS_AT_ONCE) {
             if !log.is_current() {
                 log.renew();
             }
-            for ((item, lookup), key_hash) in items.iter().zip(&mut lookups).zip(&mut key_hashes) {
+            // The first pass hashes the targets, and prefetches their slots in the hash index.
+            for ((item, lookup), key_hash) in chunk.iter().zip(&mut lookups).zip(&mut key_hashes) {
                 *key_hash = target_of(item).hash();
                 *lookup = index.begin(reader.keyspace.mixed(*key_hash));
             }
-            for lookup in lookups.iter_mut().take(items.len()) {
+            // The second pass reads the slots, and prefetches the entries.
+            for lookup in lookups.iter_mut().take(chunk.len()) {
                 index.prefetch_entry(lookup, &mut log);
             }
-            for ((target, lookup), key_hash) in items.iter().map(&target_of).zip(&lookups).zip(&key_hashes) {
+            // The third pass reads the entries. A target that it cannot decide gets an ordinary get.
+            for ((target, lookup), key_hash) in chunk.iter().map(&target_of).zip(&lookups).zip(&key_hashes) {
                 let newest = match reader.key_of(target) {
                     _ if reader.may_be_shadowed(target) => Newest::Unsure,
                     Some(key) => index.finish(lookup, key, &log),
@@ -426,18 +477,18 @@ impl<'a> PointReader<'a> {
                         if reader.exists(target, &entry, &range_deletes) == Some(true)
                             && let Some(found) = reader.verified(&entry, *key_hash) =>
                     {
-                        each(Some(found))
+                        emit(Some(found))
                     }
-                    Newest::Absent => each(reader.absent()?),
-                    Newest::Plain(..) | Newest::Unsure => each(one_by_one(target)?),
+                    Newest::Absent => emit(reader.absent()?),
+                    Newest::Plain(..) | Newest::Unsure => emit(get_alone(target)?),
                 }
             }
         }
         Ok(())
     }
 
-    /// Whether a target exists, by a readable entry that is the newest of its key; `None` if the general path must
-    /// decide. The caller must take `range_deletes` before it looks up the entry.
+    /// Decides whether a target exists, given the newest entry of its key, which must be readable. `None` if
+    /// the general path must decide. The caller must take `range_deletes` before it looks up the entry.
     #[cfg_attr(optimized, inline(always))]
     fn exists(
         self,
@@ -445,19 +496,21 @@ impl<'a> PointReader<'a> {
         entry: &Entry<'_>,
         range_deletes: &RangeTombstoneSet,
     ) -> Option<bool> {
-        // The published state is read only after the entry was found. If it includes the entry, the entry was
-        // published and the newest of its key at some moment of the call. So was a namespace that still exists.
+        // The published state is read only after the entry was found. If that state includes the entry, the
+        // entry was published and the newest of its key at some moment of the call. If the namespace still
+        // exists in that state, it existed at that moment too.
         let view = self.timeless_view();
+        // A match by hash alone does not prove that the entry belongs to this keyspace.
         let has_no_key = matches!(target, Target::Hash(_));
         if !self.state.namespaces.is_visible(self.keyspace, view) || (has_no_key && !self.owns(entry)) {
             std::hint::cold_path();
-
             return None;
         }
-        let pinned = self.view;
+        let pinned_view = self.view;
         let time = &self.state.time;
         let kind = entry.kind;
-        let now = move || match pinned {
+        // The clock is read only if the entry has a deadline.
+        let now = move || match pinned_view {
             Some(view) => view.time,
             None => time.now_for(kind.deadline().unwrap_or_default()),
         };
@@ -470,7 +523,8 @@ impl<'a> PointReader<'a> {
             // Another entry with the hash may stand in for a deleted key.
             _ if self.is_by_hash(target) => None,
             Visibility::Dead if entry.kind == VersionKind::Tombstone => Some(false),
-            // A put may have replaced the entry before it expired, or in the commit that deleted its range.
+            // The entry is too new, has expired, or lies under a range tombstone. In the last two cases a put
+            // may have replaced it meanwhile: before it expired, or in the commit that deleted its range.
             _ => None,
         }
     }
@@ -481,7 +535,7 @@ impl<'a> PointReader<'a> {
         self.state.lifecycle.check_open().map(|()| None)
     }
 
-    /// The view of the read. Its time has no meaning.
+    /// The view of the read. Without a pinned view, its time is not set, which saves a reading of the clock.
     #[cfg_attr(optimized, inline(always))]
     fn timeless_view(self) -> View {
         if let Some(view) = self.view {
@@ -494,24 +548,26 @@ impl<'a> PointReader<'a> {
     /// The value of an entry, if it lies in one piece and passes its checksum.
     #[cfg_attr(optimized, inline(always))]
     fn verified<'e>(self, entry: &Entry<'e>, key_hash: u64) -> Option<VerifiedValue<'e>> {
-        let place = likely_some!(entry.value);
-        if place.is_compressed {
+        let mapped = likely_some!(entry.value);
+        if mapped.is_compressed {
             std::hint::cold_path();
             let alignment = self.state.log.identity.alignment.bytes();
-            let value = place.to_value(self.state.options.verify_reads, alignment)?;
+            let value = mapped.to_value(self.state.options.verify_reads, alignment)?;
             return Some(VerifiedValue::Owned(value.with_key_hash(key_hash)));
         }
-        let bytes = likely_some!(place.verified(self.state.options.verify_reads));
-        Some(VerifiedValue::Borrowed { bytes, map: place.map, start: place.start, key_hash })
+        let bytes = likely_some!(mapped.verified(self.state.options.verify_reads));
+        Some(VerifiedValue::Borrowed { bytes, map: mapped.map, start: mapped.start, key_hash })
     }
 }
 
-/// Asks for all pages of an entry at once, if this thread reads from a disk.
+/// Asks the disk for all pages of an entry in one request, if this thread has had to read from a disk lately.
 #[cfg_attr(optimized, inline(always))]
-fn ask_disk_for(segment: &Segment, offset: u64) {
+fn prefetch_from_disk(segment: &Segment, offset: u64) {
+    // `length` is a guess from earlier values. The closure returns the memory addresses to load.
     will_read_entry(move |length| {
         segment.before_cold_read(offset);
-        // Small pages would keep the preload from using a huge one.
+        // The segment will soon be preloaded in bulk. Small pages that are loaded now would keep the preload
+        // from using a huge page.
         if offset < segment.covered_end() && segment.expects_preload() {
             return None;
         }

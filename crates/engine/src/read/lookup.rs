@@ -1,4 +1,13 @@
 //! The general path of point reads: from a key or a hash to the version that a view sees, and to its value.
+//! `get.rs` falls back on it when its fast path cannot answer.
+//!
+//! A *view* is a state of the store: a commit and a time. A *hash-only entry* is stored under the hash of a
+//! key, without the key. A read has two steps:
+//!
+//! 1. The lookup asks the index for the version of a [`Target`] that the view sees, and returns a [`Hit`].
+//! 2. The read fetches the value or the metadata of that hit from its segment.
+//!
+//! This file also finds the newest live entry of a whole keyspace.
 //!
 //! Invariant: if a compaction moves the entry between the lookup and the read, both are repeated.
 
@@ -34,8 +43,10 @@ pub(crate) enum Target<'a> {
 }
 
 impl Target<'_> {
-    /// Makes a rare call with a copy of the target. If that call took the target itself, the fast path would keep the
-    /// target in memory.
+    /// Passes the target to `call` in a function that is cold and never inlined.
+    ///
+    /// Only the field of the target crosses that call, and the target is built again behind it. If the call
+    /// took the target itself, the compiler would keep the target in memory on the fast path too.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn cold_call<T>(self, call: impl FnOnce(Self) -> T) -> T {
         #[cold]
@@ -68,8 +79,17 @@ pub(crate) struct Hit {
     pub(crate) hash: u64,
 }
 
+/// The result of the search for a live entry in one commit.
+enum CommitSearch {
+    Found(Hit),
+    NoLiveEntry,
+    /// Compaction, pruning or damage has left no frame to read.
+    NoFrame,
+}
+
 impl StoreState {
-    /// Looks up a target in a view that is in use.
+    /// The live entry of `target` in `view`. The caller must have pinned the view, or else check afterwards
+    /// that none of its versions was dropped.
     pub(crate) fn look_up(&self, keyspace: Keyspace, target: Target<'_>, view: View) -> Option<Hit> {
         if !self.namespaces.is_visible(keyspace, view) {
             return None;
@@ -83,6 +103,7 @@ impl StoreState {
             }
             Target::KeyOrHash(key) => {
                 let hash = key_hash(key);
+                // `space` says whether the index found the entry of the key, or a hash-only entry.
                 let (space, version) = self.index.find_key_or_hash(keyspace, key, view)?;
                 let subject = if space == keyspace.keys() {
                     space.owned_subject(&keyspace.full(key))
@@ -98,15 +119,18 @@ impl StoreState {
         }
     }
 
-    /// Looks up a target in the current view without pinning it, so entries that it sees may be dropped
-    /// meanwhile. Older versions are dropped first, so a version that is found for a key is the right one.
-    /// But "absent", and the choice among several entries, are valid only if nothing that the view sees was
+    /// Looks up a target in the current view without pinning that view, so versions that it sees may be
     /// dropped meanwhile.
+    ///
+    /// Older versions are dropped first, so a version that is found for a key is the right one. But "absent",
+    /// and the choice among several entries with one hash, are valid only if nothing that the view sees was
+    /// dropped. In these cases the lookup is repeated if the oldest snapshot has passed the view.
     pub(crate) fn look_up_now(&self, keyspace: Keyspace, target: Target<'_>) -> Option<Hit> {
+        let is_hit_final = matches!(target, Target::Key(_));
         look_up_unpinned(
             || self.view(),
             |view| self.look_up(keyspace, target, view),
-            |_| matches!(target, Target::Key(_)),
+            |_hit| is_hit_final,
             || self.index.oldest_snapshot(),
         )
     }
@@ -119,7 +143,8 @@ impl StoreState {
     ) -> Result<Option<T>> {
         self.lifecycle.check_open()?;
         let result = read_unmoved(look_up, |hit| self.try_read(hit, &read), &read);
-        // A close may have released the index and the segments meanwhile, or the lookup has found a part lost.
+        // A close may have released the index and the segments meanwhile, or the lookup may have found that a
+        // part of the index is lost. The result is then meaningless.
         self.lifecycle.check_open().and(result)
     }
 
@@ -148,42 +173,48 @@ impl StoreState {
         if !self.namespaces.is_visible(keyspace, view) {
             return Ok(None);
         }
-        // Searches the commits backwards, because the last one nearly always has a live entry. If compaction,
-        // pruning or damage has left no frame to read, searches the index.
+        // The commits are searched backwards, because the last one nearly always has a live entry.
         let mut sequence = view.sequence;
         for _ in 0..RECENT_COMMITS_MAX {
             if sequence.0 == 0 {
                 break;
             }
-            let Ok(Some(place)) = self.find_commit(sequence, None) else { break };
-            let Some(segment) = self.log.segments.get(place.segment) else { break };
-            let map = segment.map()?;
-            let end = segment.end();
-            let mut frames = FrameReader::up_to(&segment, &map, self.log.identity.alignment.bytes(), end);
-            if place.check(&segment, self.log.identity.alignment.bytes()).is_err() {
-                break;
+            match self.last_live_entry_of(sequence, keyspace, view)? {
+                CommitSearch::Found(hit) => return Ok(Some(hit)),
+                CommitSearch::NoLiveEntry => sequence = Sequence(sequence.0 - 1),
+                CommitSearch::NoFrame => break,
             }
-            let mut newest = None;
-            let read = frames.entries(place.offset, &place.header, &mut |head, layout| {
-                if let Some(hit) =
-                    self.hit_if_live(head.subject, segment.address(layout.start), keyspace, view)
-                {
-                    newest = Some(hit);
-                }
-            });
-            read.map_err(|e| crate::Error::io("read", &segment.path, &e))?;
-            if newest.is_some() {
-                return Ok(newest);
-            }
-            sequence = Sequence(sequence.0 - 1);
         }
-        Ok(self.index.newest_live_in(keyspace, view).map(|(space, key, version)| {
-            let hash = keyspace.mixed(space.hash(&key));
-            Hit { version, subject: space.owned_subject(&key), hash }
-        }))
+        // The recent commits gave no answer, so the index must be searched.
+        let Some((space, key, version)) = self.index.newest_live_in(keyspace, view) else { return Ok(None) };
+        // `mixed` converts the hash that the index uses back into the hash of the key.
+        let hash = keyspace.mixed(space.hash(&key));
+        Ok(Some(Hit { version, subject: space.owned_subject(&key), hash }))
     }
 
-    /// The entry at `address`, if it belongs to `keyspace` and is the version of `subject` that the view sees.
+    /// Searches the frame of `commit` for its last entry that belongs to `keyspace` and is live in `view`.
+    fn last_live_entry_of(&self, commit: Sequence, keyspace: Keyspace, view: View) -> Result<CommitSearch> {
+        let Ok(Some(location)) = self.find_commit(commit, None) else { return Ok(CommitSearch::NoFrame) };
+        let Some(segment) = self.log.segments.get(location.segment) else { return Ok(CommitSearch::NoFrame) };
+        let alignment = self.log.identity.alignment.bytes();
+        let map = segment.map()?;
+        let mut frames = FrameReader::up_to(&segment, &map, alignment, segment.end());
+        if location.check(&segment, alignment).is_err() {
+            return Ok(CommitSearch::NoFrame);
+        }
+        let mut outcome = CommitSearch::NoLiveEntry;
+        let read = frames.entries(location.offset, &location.header, &mut |head, layout| {
+            let address = segment.address(layout.start);
+            if let Some(hit) = self.hit_if_live(head.subject, address, keyspace, view) {
+                outcome = CommitSearch::Found(hit);
+            }
+        });
+        read.map_err(|e| crate::Error::io("read", &segment.path, &e))?;
+        Ok(outcome)
+    }
+
+    /// The entry at `address`, if it belongs to `keyspace` and is the version of `subject` that the view
+    /// sees.
     fn hit_if_live(
         &self,
         subject: Subject<'_>,

@@ -1,8 +1,14 @@
-//! All live entries, newest first.
+//! Lists all live entries of a snapshot in the reverse order of their writing: [`Snapshot::newest_first`].
 //!
-//! Invariant: the entries belong to one consistent view. The index finds them; the frames of their segments
-//! give their order. The segments are held, so entries that compaction moves meanwhile stay readable at their
-//! old addresses.
+//! The index knows which entries are live, but not when they were written. The *rank* of an entry says that:
+//! its commit, and its position in that commit. The listing takes these steps:
+//!
+//! 1. It collects the addresses of all live entries from the index.
+//! 2. It walks over the frames of their segments to find the rank of each entry.
+//! 3. It sorts the addresses by rank. The iterator then reads one entry at each call.
+//!
+//! Invariant: the entries belong to one consistent view. The iterator holds their segments, so entries that
+//! compaction moves meanwhile stay readable at their old addresses.
 
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
@@ -43,8 +49,9 @@ pub struct Entry {
 #[derive(Debug)]
 pub struct Entries {
     pinned: PinnedView,
+    /// The segments at the time when the addresses were collected.
     table: Arc<Table>,
-    /// Oldest first, so that the next entry can be popped.
+    /// The entries that were not returned yet. The oldest is first, so that the next entry can be popped.
     remaining: Vec<(Rank, Address)>,
 }
 
@@ -66,24 +73,24 @@ impl Snapshot {
         // Keeps entries from moving while their addresses are collected.
         let _compacting = state.exclude_compaction();
         let table = state.log.segments.held();
-        let mut remaining = self.addresses();
-        // By address, because the segments are read one after the other.
+        let mut remaining = self.unranked_entries();
+        // In the order of addresses, the entries of each segment stand together.
         remaining.sort_unstable_by_key(|(_, address)| *address);
-        let mut rest = &mut remaining[..];
-        while let Some((_, first)) = rest.first() {
-            let slot = first.segment_slot();
-            let count = rest.partition_point(|(_, address)| address.segment_slot() == slot);
-            let (of_segment, others) = rest.split_at_mut(count);
+        for entries in
+            remaining.chunk_by_mut(|(_, left), (_, right)| left.segment_slot() == right.segment_slot())
+        {
+            let (_, first_address) = entries[0];
+            let slot = first_address.segment_slot();
             let segment = table.in_slot(slot).ok_or_else(|| state.lifecycle.closed_error())?;
-            rank(state, segment, of_segment)?;
-            rest = others;
+            fill_in_ranks(state, segment, entries)?;
         }
+        // The rank comes first in each pair, so this sorts by rank.
         remaining.sort_unstable();
         Ok(Entries { pinned: self.pinned.clone(), table, remaining })
     }
 
-    /// The addresses of all live entries, keyed and hash-only.
-    fn addresses(&self) -> Vec<(Rank, Address)> {
+    /// The addresses of all live entries, keyed and hash-only. Each has a placeholder for its rank.
+    fn unranked_entries(&self) -> Vec<(Rank, Address)> {
         let state = &self.pinned.state;
         let keyspace = self.pinned.keyspace;
         let view = self.pinned.view;
@@ -102,48 +109,55 @@ impl Snapshot {
     }
 }
 
-/// Finds the rank of each of these entries of one segment. `places` is sorted by address.
-fn rank(state: &StoreState, segment: &Segment, places: &mut [(Rank, Address)]) -> Result<()> {
+/// Sets the rank of each of `entries`, which must lie in `segment` and be sorted by address. Walks over the
+/// frames from the start of the segment, and decodes only those that contain one of the entries.
+fn fill_in_ranks(state: &StoreState, segment: &Segment, entries: &mut [(Rank, Address)]) -> Result<()> {
     let map = segment.map()?;
-    let end = segment.end();
+    let segment_end = segment.end();
     let alignment = state.log.identity.alignment.bytes();
-    let mut frames = FrameReader::up_to(segment, &map, alignment, end);
-    let io = |e| Error::io("read", &segment.path, &e);
-    let mut remaining = places.iter_mut().peekable();
-    let mut offset = segment_header::LENGTH;
-    while let Some((_, next)) = remaining.peek() {
-        let wanted = next.offset();
-        let header = match frames.header(offset).map_err(io)? {
-            Some((header, _)) if offset < end => header,
-            _ => return Err(Error::damaged(&segment.path, offset, "a frame cannot be read any more")),
+    let mut frames = FrameReader::up_to(segment, &map, alignment, segment_end);
+    let read_error = |e| Error::io("read", &segment.path, &e);
+    let mut unranked = entries.iter_mut().peekable();
+    let mut frame_start = segment_header::LENGTH;
+    while let Some((_, next_address)) = unranked.peek() {
+        let entry_offset = next_address.offset();
+        let header = match frames.header(frame_start).map_err(read_error)? {
+            Some((header, _)) if frame_start < segment_end => header,
+            _ => return Err(Error::damaged(&segment.path, frame_start, "a frame cannot be read any more")),
         };
-        let frame_end = offset + header.frame_length();
-        if wanted < frame_end {
-            if !segment.verify_frame(wanted, alignment) {
-                return Err(Error::damaged(&segment.path, wanted, "an entry cannot be read any more"));
-            }
-            let mut ordinal = 0;
-            let visit = &mut |head: &EntryHead<'_>, layout: &Layout| {
-                if let Some((rank, _)) = remaining.next_if(|(_, address)| address.offset() == layout.start) {
-                    *rank = match head.moved {
-                        Some(moved) => (moved.sequence, moved.ordinal),
-                        None => (header.sequence, ordinal),
-                    };
-                }
-                ordinal += 1;
-            };
-            frames.entries(offset, &header, visit).map_err(io)?;
-            if remaining.peek().is_some_and(|(_, address)| address.offset() < frame_end) {
-                let text = "an entry of this frame cannot be read any more";
-                return Err(Error::damaged(&segment.path, offset, text));
-            }
+        let frame_end = frame_start + header.frame_length();
+        if entry_offset >= frame_end {
+            frame_start = frame_end;
+            continue;
         }
-        offset = frame_end;
+
+        if !segment.verify_frame(entry_offset, alignment) {
+            return Err(Error::damaged(&segment.path, entry_offset, "an entry cannot be read any more"));
+        }
+        let mut ordinal = 0;
+        let rank_entry = &mut |head: &EntryHead<'_>, layout: &Layout| {
+            if let Some((rank, _)) = unranked.next_if(|(_, address)| address.offset() == layout.start) {
+                *rank = match head.moved {
+                    // Compaction has moved the entry here, and has recorded its original rank.
+                    Some(moved) => (moved.sequence, moved.ordinal),
+                    None => (header.sequence, ordinal),
+                };
+            }
+            ordinal += 1;
+        };
+        frames.entries(frame_start, &header, rank_entry).map_err(read_error)?;
+        let has_missed_entry = unranked.peek().is_some_and(|(_, address)| address.offset() < frame_end);
+        if has_missed_entry {
+            let text = "an entry of this frame cannot be read any more";
+            return Err(Error::damaged(&segment.path, frame_start, text));
+        }
+        frame_start = frame_end;
     }
     Ok(())
 }
 
 impl Entries {
+    /// Reads the key and the value of the entry at `address`.
     fn read(&self, (sequence, _): Rank, address: Address) -> Result<Entry> {
         let state = &self.pinned.state;
         state.lifecycle.check_open()?;
@@ -166,6 +180,8 @@ impl Entries {
         let key = key.map(Bytes::copy_from_slice);
         let subject = OwnedSubject::from(subject);
         let value = match state.payload_in(segment, address.offset(), &subject) {
+            // Compaction has replaced the segment. Holding the segment does not keep the separate files of
+            // its short streamed values, so the value must be read from its new copy.
             Err(error) if state.log.segments.get(segment.id).is_none() => {
                 self.moved_value(&subject)?.ok_or(error)?
             }
@@ -174,7 +190,7 @@ impl Entries {
         Ok(Entry { sequence, key, key_hash, value })
     }
 
-    /// Reads a value at its new address. Holding a segment does not keep the files of its short streams.
+    /// Looks an entry up again in the pinned view, and reads its value at the new address.
     fn moved_value(&self, subject: &OwnedSubject) -> Result<Option<Value>> {
         let state = &self.pinned.state;
         let mut buffer = KeyBuffer::default();

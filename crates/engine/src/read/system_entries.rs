@@ -1,4 +1,8 @@
-//! Reads system entries: data that programs built on a store keep about it, outside every keyspace.
+//! Reads system entries: data about a store, kept outside every keyspace.
+//!
+//! The store writes such entries for itself, for example its settings and its *receipts*, which record the
+//! results of requests so that a repeated request is not applied twice. Programs that are built on a store
+//! add their own. This file lists the entries by prefix, and reads them by key.
 //!
 //! Invariant: a read returns a value whose commit is as durable as it asked to be. There are no views of
 //! system entries, only the newest version of each, which can become visible a moment before the rest of its
@@ -28,11 +32,13 @@ pub(crate) const RECEIPTS: &[u8] = b"pentad/receipts/";
 pub(crate) struct SystemKeys {
     /// The readable keys, sorted.
     pub(crate) known: Vec<Bytes>,
-    /// The error of a damaged entry that could be one of them.
+    /// The error of the first entry whose key is damaged, and so might have the prefix.
     pub(crate) lost: Option<Error>,
 }
 
 impl StoreState {
+    /// The keys and values of the system entries with `prefix`, without settings and receipts. Fails if a
+    /// damaged entry might have the prefix.
     pub(crate) fn system_pairs(&self, prefix: &[u8]) -> Result<Vec<(Bytes, Bytes)>> {
         let keys = self.system_keys(prefix);
         // Checked last, because a close may have released the index meanwhile.
@@ -40,13 +46,20 @@ impl StoreState {
         if let Some(lost) = keys.lost {
             return Err(lost);
         }
-        let pair = |key: Bytes| {
-            let value = self.system_value(&key).transpose()?;
-            Some(value.map(|value| (key, Bytes::copy_from_slice(&value))))
-        };
-        keys.known.into_iter().filter(|key| !is_unlisted(key)).filter_map(pair).collect()
+        let mut pairs = Vec::new();
+        for key in keys.known {
+            if is_unlisted(&key) {
+                continue;
+            }
+            // A commit may have deleted the entry since it was listed.
+            if let Some(value) = self.system_value(&key)? {
+                pairs.push((key, Bytes::copy_from_slice(&value)));
+            }
+        }
+        Ok(pairs)
     }
 
+    /// The keys of all system entries with `prefix`, including settings and receipts.
     pub(crate) fn system_keys(&self, prefix: &[u8]) -> SystemKeys {
         let (lower, upper) = prefix_bounds(prefix);
         let bounds = (lower.as_ref().map(Vec::as_slice), upper.as_ref().map(Vec::as_slice));
@@ -60,22 +73,25 @@ impl StoreState {
         keys
     }
 
+    /// The error for an unreadable system entry. It names the file and the commit, as far as they are known.
     fn lost_system_entry(&self, address: Address) -> Error {
         let segment = self.log.segments.now().in_slot(address.segment_slot()).cloned();
-        let place = segment.as_ref().map_or(&self.dir, |segment| &segment.path);
+        let path = segment.as_ref().map_or(&self.dir, |segment| &segment.path);
         let sequence = segment.as_ref().and_then(|segment| {
             sequence_around(segment, self.log.identity.alignment.bytes(), address.offset())
         });
         let sequence = sequence.map_or_else(|| "unknown".to_owned(), |sequence| sequence.to_string());
         let text = format!("a system entry (sequence {sequence}) cannot be read any more");
-        Error::damaged(place, address.offset(), text)
+        Error::damaged(path, address.offset(), text)
     }
 
+    /// The newest value of the system entry `key`.
     pub(crate) fn system_value(&self, key: &[u8]) -> Result<Option<Value>> {
         self.read_with_retry(|| Ok(self.look_up_system(key)), |hit| self.value_of(hit))
     }
 
-    /// The value of a system entry that the store itself relies on. It is always verified, whatever the options say.
+    /// The value of a system entry that the store itself relies on. It is always verified, whatever the
+    /// options say.
     pub(crate) fn verified_system_value(&self, key: &[u8]) -> Result<Option<Value>> {
         let read = |hit: &Hit| PayloadRef { policy: VerifyReads::Always, ..self.payload_of(hit)? }.value();
         self.read_with_retry(|| Ok(self.look_up_system(key)), read)
