@@ -1,13 +1,21 @@
-//! The fast path of ranges: reads rows in blocks. It takes the keys whose newest version the view sees, with a
-//! value in one piece.
+//! The fast path of ranges: reads the rows of one end in *blocks* of up to 25. It takes only the keys whose
+//! newest version the view sees, with a value in one piece.
 //!
-//! One loop decodes the entries of a block, decides their visibility, and verifies their values. The block keeps only
-//! the places of its rows, so it holds no map. Returning a row then takes two slices.
+//! The index supplies the address of the newest version of each key. For each address, one loop:
+//!
+//! 1. decodes the head of the entry;
+//! 2. decides whether the view sees it, and skips a *dead* key, which is deleted or expired;
+//! 3. verifies the value;
+//! 4. adds the location of the row to the block.
+//!
+//! A block keeps only locations, so it holds no map. Returning a row then takes two slices of its segment. If
+//! a step cannot decide a key, the blocks stop, and the general path in `range.rs` continues after the last
+//! row.
 //!
 //! Invariants:
 //! - The blocks have the same rows as `Index::scan`, and stop before the first key that they cannot decide.
-//! - A block verifies no long value before the caller asks for its row. With [`VerifyReads::Always`], that holds
-//!   for all values.
+//! - A block verifies no long value before the caller asks for its row. With [`VerifyReads::Always`], that
+//!   holds for all values.
 
 use crate::env::StoreMap;
 use crate::format::address::Address;
@@ -33,6 +41,7 @@ const SHORT_VALUE_BYTES: u64 = 1024;
 /// Why there is no next row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stop {
+    /// The range has no further key.
     End,
     /// The general path must continue after the last row.
     Undecided,
@@ -41,6 +50,7 @@ enum Stop {
 /// The place of a verified row in its segment.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RowLocation {
+    /// The slot of the segment in the table of segments.
     slot: usize,
     key_start: u64,
     key_length: u64,
@@ -90,14 +100,21 @@ pub(super) fn lost_row() -> ! {
     unreachable!("a row stays in the map in which it was found")
 }
 
-/// The meaning of an entry for a view that has no range tombstone in the range.
+/// Whether the view sees the entry at `offset` of `segment`, whose head is `plain`.
 #[cfg_attr(optimized, inline(always))]
 fn visibility(view: &View, plain: &Plain, segment: &Segment, offset: u64) -> Visibility {
-    // With a call for each case, the compiler builds no position and no kind.
+    // The fast path starts only if no range tombstone of the view touches the range.
+    let is_range_deleted = || false;
+    // Each case has its own call, so that the compiler need not build a position or a kind in memory.
     let decide = |kind| match plain.sequence {
-        Some(sequence) => view.visibility(CommitPosition::Sequence(sequence), kind, || view.time, || false),
+        // An entry that compaction has moved records its commit.
+        Some(sequence) => {
+            view.visibility(CommitPosition::Sequence(sequence), kind, || view.time, is_range_deleted)
+        }
+        // For any other entry, its offset in the log stands for its commit.
         None => {
-            view.visibility(CommitPosition::Offset(segment.log_offset(offset)), kind, || view.time, || false)
+            let position = CommitPosition::Offset(segment.log_offset(offset));
+            view.visibility(position, kind, || view.time, is_range_deleted)
         }
     };
     if plain.is_tombstone() {
@@ -111,17 +128,21 @@ fn visibility(view: &View, plain: &Plain, segment: &Segment, offset: u64) -> Vis
 #[derive(Debug)]
 pub(super) struct Blocks {
     pub(super) direction: Direction,
+    /// The addresses of the keys after the current block. It prefetches the entries of the next few, which
+    /// are then *prepared*.
     versions: NewestVersions,
-    /// The current block, and how many of its rows were returned.
+    /// The current block.
     rows: Vec<RowLocation>,
+    /// How many rows of the current block were returned.
     given: usize,
-    /// The rows of the earlier blocks since the last seek.
+    /// The number of rows in the earlier blocks since the last seek.
     passed: usize,
     /// Set if no further block follows.
     stop: Option<Stop>,
 }
 
-/// The number of rows in the block after `passed` rows. Most limits are round numbers, so blocks end at those.
+/// The number of rows in the block after `passed` rows. Most callers stop after a round number of rows, so
+/// blocks end at such numbers: 1, 5, 10, 15, 20, 30, ... 100, 125, 150, and so on.
 fn block_rows(passed: usize) -> usize {
     let step = match passed {
         0 => 1,
@@ -170,15 +191,17 @@ impl Blocks {
         }
     }
 
-    /// Adds at least one row and at most `count`, unless it stops.
+    /// Fills the empty block with at most `count` rows. `Ok` means that it has at least one, and that another
+    /// block may follow. `Err` says why none follows; the rows that were added before remain valid.
     #[cfg_attr(optimized, inline(always))]
     fn read_rows(&mut self, count: usize, pinned: &PinnedView, table: &Table) -> Result<(), Stop> {
         let state = &**pinned.state;
         let view = pinned.view;
         let alignment = state.log.identity.alignment.bytes();
         let policy = state.options.verify_reads;
-        // A block may wait long for its caller, so an early check would not count as one at the read.
-        let alone_from_bytes = if policy == VerifyReads::Always { 0 } else { SHORT_VALUE_BYTES + 1 };
+        // A value with its own block is verified only when the caller asks for its row. `Always` demands that
+        // for every value, because a block may wait long for its caller.
+        let own_block_bytes_min = if policy == VerifyReads::Always { 0 } else { SHORT_VALUE_BYTES + 1 };
         let mut dead_keys = 0;
         while self.rows.len() < count {
             let Some(address) = self.versions.next(&state.index, |address| fetch_in(table, address)) else {
@@ -197,13 +220,17 @@ impl Blocks {
                 }
                 Visibility::Dead | Visibility::TooNew => return Err(Stop::Undecided),
             }
-            // The cursor does not see the tombstone of a long key in a removed segment, which `table` may still have.
-            if plain.key_length >= LONG_KEY_BYTES as u64 && state.log.segments.now().in_slot(slot).is_none() {
+            // The index cuts long keys, and reads the log to compare them. It overlooks the tombstone of such
+            // a key once compaction has removed a segment, and `table` may still have that segment. So a long
+            // key counts only if its segment is in the current table.
+            let is_long_key = plain.key_length >= LONG_KEY_BYTES as u64;
+            if is_long_key && state.log.segments.now().in_slot(slot).is_none() {
                 return Err(Stop::Undecided);
             }
-            let is_alone = value.length >= alone_from_bytes;
-            if is_alone && !self.rows.is_empty() {
+            let needs_own_block = value.length >= own_block_bytes_min;
+            if needs_own_block && !self.rows.is_empty() {
                 std::hint::cold_path();
+                // This row becomes the next block.
                 self.versions.step_back();
                 break;
             }
@@ -215,24 +242,28 @@ impl Blocks {
                 value_start: value.start,
                 value_length: value.length,
             });
-            if is_alone {
+            if needs_own_block {
                 break;
             }
         }
         if self.versions.is_complete() { Err(Stop::End) } else { Ok(()) }
     }
 
-    /// Skips the keys before the first one that `is_inside` accepts, if that key was prepared. It must accept all
-    /// later keys. After `None`, the blocks are useless.
+    /// Skips the keys before the first key that `is_inside` accepts. `is_inside` must accept all later keys
+    /// too.
+    ///
+    /// This works only if that key is in the current block or among the prepared addresses. Otherwise the
+    /// result is `None`, and the caller must discard the blocks.
     pub(super) fn skip_to(
         &mut self,
         is_inside: impl Fn(&[u8]) -> bool,
         table: &Table,
         alignment: u64,
     ) -> Option<()> {
-        // The caller may seek again after one row.
+        // The blocks begin small again, because the caller may seek again after one row.
         self.passed = 0;
         let is_row_inside = |place: &RowLocation| Some(is_inside(place.row_in(table)?.full_key()));
+        // If the last row of the block is inside, the wanted key is in the block.
         if let Some(last) = self.rows[self.given..].last()
             && is_row_inside(last)?
         {
@@ -241,15 +272,26 @@ impl Blocks {
             }
             return Some(());
         }
-        // After a stop, the versions have passed the key that the general path must decide.
+        // After a stop, `versions` may have passed a key that the general path must decide.
         if self.stop.is_some() {
             return None;
         }
         self.rows.clear();
         self.given = 0;
+        self.skip_prepared_to(is_inside, table, alignment)
+    }
+
+    /// Continues [`Self::skip_to`] after the current block, among the prepared addresses.
+    fn skip_prepared_to(
+        &mut self,
+        is_inside: impl Fn(&[u8]) -> bool,
+        table: &Table,
+        alignment: u64,
+    ) -> Option<()> {
         let is_entry_inside = |address: &Address| {
             let segment = table.in_slot(address.segment_slot())?;
-            match any_head(segment, *address, alignment)?.0.subject {
+            let (head, ..) = any_head(segment, *address, alignment)?;
+            match head.subject {
                 Subject::Key(key) | Subject::Named(key) => Some(is_inside(key)),
                 _ => None,
             }

@@ -1,4 +1,12 @@
-//! The size of a range, exact or estimated, and ranges that are split for several threads.
+//! The size of a range in a snapshot, exact or estimated, and ranges that are split for several threads.
+//!
+//! - [`Snapshot::len`] and [`Snapshot::count`] are exact. The index records the number of live entries of
+//!   each keyspace for the views in use. They take that number where it applies, and otherwise scan the keys.
+//! - [`Snapshot::estimate`] and [`Snapshot::parts`] use the positions of keys in the ordered index, which
+//!   also has old versions. So their results are approximate.
+//!
+//! A *hash-only* entry is stored under the hash of a key, without the key. It counts in `len`, but lies in no
+//! range.
 
 use std::ops::{Bound, ControlFlow, RangeBounds};
 
@@ -16,8 +24,8 @@ pub struct Estimate {
     /// Number of keys. Keys that were deleted or overwritten lately may count too, until the index has merged
     /// its runs.
     pub keys: u64,
-    /// Bytes of their entries on disk, at the store's average per key, without streams. For a whole keyspace, the
-    /// average is that of its own entries, and its streams count.
+    /// Bytes of their entries on disk, at the store's average per key, without streams. For a whole keyspace,
+    /// the average is that of its own entries, and its streams count.
     pub bytes: u64,
 }
 
@@ -55,14 +63,17 @@ impl Snapshot {
         if !state.namespaces.is_visible(keyspace, view) {
             return Some(0);
         }
-        state.index.recorded_len(keyspace, view).or_else(|| {
-            state.note_expiries_at(view.time.min(state.time.now()));
-            state.index.recorded_len(keyspace, view)
-        })
+        if let Some(len) = state.index.recorded_len(keyspace, view) {
+            return Some(len);
+        }
+        // The recorded number may still include keys that have expired by the time of the view. A view can
+        // lie in the future, but no key may be counted as expired before the present time.
+        state.note_expiries_at(view.time.min(state.time.now()));
+        state.index.recorded_len(keyspace, view)
     }
 
-    /// The exact number of keys in `bounds`. Takes time in proportion to them, but reads no value. In a keyspace
-    /// without hash-only entries, the count of all keys is as fast as [`Snapshot::len`].
+    /// The exact number of keys in `bounds`. Takes time in proportion to them, but reads no value. In a
+    /// keyspace without hash-only entries, the count of all keys is as fast as [`Snapshot::len`].
     ///
     /// # Errors
     ///
@@ -71,6 +82,7 @@ impl Snapshot {
     pub fn count<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Result<u64> {
         let state = &self.pinned.state;
         let bounds = bounds_of(&bounds);
+        // The recorded number includes hash-only entries, so it serves only if there are none.
         if is_everything(&bounds)
             && let Some(len) = self.recorded_len()
             && !state.index.may_have_hash_only(self.pinned.keyspace, self.pinned.view)
@@ -78,12 +90,13 @@ impl Snapshot {
             return state.lifecycle.check_open().map(|()| len);
         }
         state.prepare_scan(self.pinned.keyspace)?;
-        let (count, is_readable) = state.count_between(self.pinned.keyspace, self.pinned.view, bounds);
-        state.check_readable(is_readable).map(|()| count)
+        let counted = state.count_between(self.pinned.keyspace, self.pinned.view, bounds);
+        state.check_readable(counted.are_all_readable)?;
+        Ok(counted.keys)
     }
 
-    /// The estimated size of `bounds`. Costs a few searches, whatever the size. For all keys it reads the headers of
-    /// up to 4,096 entries.
+    /// The estimated size of `bounds`. Costs a few searches, whatever the size. For all keys it reads the
+    /// headers of up to 4,096 entries.
     ///
     /// # Errors
     ///
@@ -97,14 +110,16 @@ impl Snapshot {
         }
         let bounds = bounds_of(&bounds);
         let is_whole = is_everything(&bounds);
-        let bounds = keyspace.bounds(bounds);
+        let full_bounds = keyspace.bounds(bounds);
         state.note_expiries();
-        let live = state.index.total_len();
-        let keys = state.index.count_about(keyspace.keys(), borrowed(&bounds)).min(live);
+        let store_keys = state.index.total_len();
+        // The index counts old versions too, so its estimate may exceed the live keys of the whole store.
+        let keys = state.index.count_about(keyspace.keys(), borrowed(&full_bounds)).min(store_keys);
         if is_whole {
             return Ok(Estimate { keys, bytes: self.keyspace_bytes(keys)? });
         }
-        let bytes = u128::from(state.live_bytes()) * u128::from(keys) / u128::from(live.max(1));
+        // The range gets its share of the live bytes of the store.
+        let bytes = u128::from(state.live_bytes()) * u128::from(keys) / u128::from(store_keys.max(1));
         Ok(Estimate { keys, bytes: u64::try_from(bytes).unwrap_or(u64::MAX) })
     }
 
@@ -134,13 +149,7 @@ impl Snapshot {
         let state = &self.pinned.state;
         state.prepare_scan(self.pinned.keyspace)?;
         let bounds = bounds_of(&bounds);
-        let keyspace = self.pinned.keyspace;
-        let full = keyspace.bounds(bounds.clone());
-        let dividers = state.index.dividers(keyspace.keys(), borrowed(&full), parts);
-        let dividers = dividers
-            .into_iter()
-            .filter(|divider| keyspace.is_own() || divider.starts_with(&keyspace.number().to_be_bytes()));
-        let dividers: Vec<Vec<u8>> = dividers.map(|divider| keyspace.strip(&divider).to_vec()).collect();
+        let dividers = state.dividing_keys(self.pinned.keyspace, &bounds, parts);
         let (mut lower, upper) = bounds;
         let mut ranges = Vec::with_capacity(dividers.len() + 1);
         for divider in dividers {
@@ -153,7 +162,27 @@ impl Snapshot {
     }
 }
 
+/// The result of a scan that counts keys.
+struct KeyCount {
+    keys: u64,
+    /// False if the scan has met an entry whose key is damaged.
+    are_all_readable: bool,
+}
+
 impl StoreState {
+    /// At most `parts - 1` ascending keys that divide `bounds` into about equal parts.
+    fn dividing_keys(&self, keyspace: Keyspace, bounds: &Bounds, parts: usize) -> Vec<Vec<u8>> {
+        // In the index, the keys of a namespace begin with its number.
+        let full_bounds = keyspace.bounds(bounds.clone());
+        let mut keys = Vec::new();
+        for full_key in self.index.dividers(keyspace.keys(), borrowed(&full_bounds), parts) {
+            if keyspace.is_own() || full_key.starts_with(&keyspace.number().to_be_bytes()) {
+                keys.push(keyspace.strip(&full_key).to_vec());
+            }
+        }
+        keys
+    }
+
     /// Fails if a scan has met an unreadable key.
     pub(crate) fn check_readable(&self, is_readable: bool) -> Result<()> {
         if is_readable {
@@ -166,25 +195,24 @@ impl StoreState {
         Err(Error::new(ErrorKind::Damaged, text))
     }
 
-    /// The number of keys between the bounds that a view sees, and whether all were readable.
-    fn count_between(&self, keyspace: Keyspace, view: View, bounds: Bounds) -> (u64, bool) {
-        let mut count = 0;
-        let mut is_readable = true;
+    /// Counts the keys between the bounds that a view sees.
+    fn count_between(&self, keyspace: Keyspace, view: View, bounds: Bounds) -> KeyCount {
+        let mut count = KeyCount { keys: 0, are_all_readable: true };
         if self.namespaces.is_visible(keyspace, view) {
             let bounds = keyspace.bounds(bounds);
             self.index.scan_keys(keyspace.keys(), borrowed(&bounds), view, Direction::Forward, |_, entry| {
-                count += 1;
-                is_readable &= !entry.is_damaged;
+                count.keys += 1;
+                count.are_all_readable &= !entry.is_damaged;
                 ControlFlow::Continue(())
             });
         }
-        (count, is_readable)
+        count
     }
 
     /// The number of entries of a keyspace that a view sees, hash-only ones included. Takes time in
     /// proportion to them.
     fn count_live(&self, keyspace: Keyspace, view: View) -> u64 {
-        let (mut count, _) = self.count_between(keyspace, view, (Bound::Unbounded, Bound::Unbounded));
+        let mut count = self.count_between(keyspace, view, (Bound::Unbounded, Bound::Unbounded)).keys;
         if self.namespaces.is_visible(keyspace, view) {
             self.index.scan_hash_only(keyspace, view, |_| count += 1);
         }
@@ -210,7 +238,8 @@ mod tests {
     use crate::env::sim::SimClock;
     use crate::{Batch, Durability, Options, Snapshot, Timestamp};
 
-    /// A reader applies both commits together, and their changes add up to zero.
+    /// A read-only handle applies the put and the delete together, and their changes add up to zero. A view
+    /// between the two commits must still count the key.
     #[test]
     #[cfg_attr(windows, ignore = "needs a reader beside a writer")]
     fn a_view_between_a_put_and_its_delete_counts_the_key() {
@@ -225,7 +254,8 @@ mod tests {
         assert_eq!(reader.at(between).unwrap().len().unwrap(), 2);
     }
 
-    /// A snapshot once counted its keys with a scan.
+    /// Snapshots of a writer and of a reader know their length without a scan, whatever is committed after
+    /// them.
     #[test]
     #[cfg_attr(windows, ignore = "needs a reader beside a writer")]
     fn a_snapshot_knows_its_number_of_keys_after_an_open_and_after_later_commits() {
@@ -235,29 +265,48 @@ mod tests {
         let store = open();
         let reader = Options::new().open_read_only(dir.path()).unwrap();
         let mut snapshots = Vec::new();
-        let mut expect = |len| {
+        // Takes a snapshot of both handles, and notes the length that it must report at the end.
+        let mut snapshot_with_len = |len| {
             for snapshot in [&store, &reader].map(|store| store.snapshot().unwrap()) {
                 snapshots.push((snapshot, len));
             }
         };
-        expect(1);
+        snapshot_with_len(1);
         store.put_expiring("b", "", Duration::from_secs(3600)).unwrap();
-        expect(2);
+        snapshot_with_len(2);
         store.delete_prefix("a").unwrap();
-        expect(1);
+        snapshot_with_len(1);
+        // The hash-only entry counts. The key "c" expires at once, and does not.
         let mut batch = Batch::new();
         batch.put_hashed(7, "").put_expiring("c", "", Duration::ZERO);
         store.commit(batch).unwrap();
-        expect(2);
+        snapshot_with_len(2);
         for (snapshot, len) in &snapshots {
             assert_eq!(snapshot.recorded_len(), Some(*len));
             assert_eq!(snapshot.count::<&str>(..).unwrap(), snapshot.iter().count() as u64);
         }
+        // At the end of time "b" has expired. That view of the future must not change the count of the store.
         assert_eq!(store.snapshot().unwrap().later(Timestamp(u64::MAX)).len().unwrap(), 1);
         assert_eq!(store.len(), 2);
     }
 
-    /// A namespace once counted its keys with a scan.
+    /// One random operation on a small set of keys, which begin with "0" or "1".
+    fn random_batch(random: &mut pentad_testkit::Random) -> Batch {
+        let key = format!("{}{}", random.below(2), random.below(8));
+        let mut batch = Batch::new();
+        match random.below(30) {
+            0 => batch.drop_namespace("a"),
+            1..3 => batch.delete_prefix(&key[..1]),
+            3..6 => batch.put_hashed(random.below(4), ""),
+            6..10 => batch.delete(key),
+            10..20 => batch.put_expiring(key, "", Duration::from_secs(random.below(40))),
+            _ => batch.put(key, ""),
+        };
+        batch
+    }
+
+    /// After each random commit to one of three keyspaces, the recorded length equals the result of a scan.
+    /// Each round opens the store again.
     #[test]
     #[cfg_attr(windows, ignore = "needs a reader beside a writer")]
     fn each_keyspace_knows_its_number_of_keys() {
@@ -267,7 +316,7 @@ mod tests {
         let options =
             options.environment(Environment { clock: Arc::new(clock.clone()), ..Environment::real() });
         let mut random = pentad_testkit::Random::new(3);
-        let scanned = |snapshot: &Snapshot| {
+        let len_by_scan = |snapshot: &Snapshot| {
             snapshot.pinned.state.count_live(snapshot.pinned.keyspace, snapshot.pinned.view)
         };
         for round in 0..4 {
@@ -280,27 +329,20 @@ mod tests {
                     "" => store.clone(),
                     _ => store.namespace(name).unwrap(),
                 });
-                let key = format!("{}{}", random.below(2), random.below(8));
-                let mut batch = Batch::new();
-                match random.below(30) {
-                    0 => batch.drop_namespace("a"),
-                    1..3 => batch.delete_prefix(&key[..1]),
-                    3..6 => batch.put_hashed(random.below(4), ""),
-                    6..10 => batch.delete(key),
-                    10..20 => batch.put_expiring(key, "", Duration::from_secs(random.below(40))),
-                    _ => batch.put(key, ""),
-                };
-                handles[0].commit(batch).unwrap();
+                let [writer, _] = &handles;
+                writer.commit(random_batch(&mut random)).unwrap();
+                // The clock advances by one second after half of the commits, so that keys expire.
                 clock.advance(random.below(2) * 1_000_000_000);
                 for handle in handles {
                     let snapshot = handle.snapshot().unwrap();
-                    let len = scanned(&snapshot);
+                    let len = len_by_scan(&snapshot);
                     assert_eq!((snapshot.recorded_len(), handle.len()), (Some(len), len));
                     if random.below(5) == 0 {
                         snapshots.push((snapshot, len));
                     }
                 }
             }
+            // The snapshots that were kept still report the length that they had.
             let known = snapshots.iter().filter(|(snapshot, _)| snapshot.recorded_len().is_some()).count();
             assert!(known > snapshots.len() / 2, "only an expiry may cost a scan");
             for (snapshot, len) in &snapshots {

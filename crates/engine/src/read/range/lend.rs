@@ -1,10 +1,19 @@
 //! Lends the rows of a range, without a copy or an allocation for each row.
 //!
-//! Cursors, `visit`, tables and iterators take their rows from the same blocks. A cursor holds the table of
-//! segments between two rows, and renews it when a compaction has changed it. An iterator holds none, and
-//! pays with atomic operations for each row. Python borrows the rows of a store or a snapshot. Servers and
-//! transactions use the iterator, because they keep a row beyond the next step. A scan of keys alone, such as
-//! Redis's `SCAN`, takes them from the index.
+//! Each method here tries the fast path of the range, which yields the location of a row in a mapped segment.
+//! If that has no row, the method takes one from the general path. `is_back` picks the descending end.
+//!
+//! A lent row points into its segment, so the range must hold the table of segments. It can do so in two
+//! ways:
+//!
+//! - [`Range::lend`], `into_pairs` and `visit` keep a *loan*: the range holds the table between two rows, and
+//!   renews it when a compaction has changed it. Cursors use this, and so does Python for the rows of a store
+//!   or a snapshot.
+//! - `next_with` and `next_with_value` hold the table only during the call, like the iterator, and pay with
+//!   atomic operations for each row. Typed tables use this.
+//!
+//! Servers and transactions use the iterator, because they keep a row beyond the next step. A scan of keys
+//! alone, such as Redis's `SCAN`, takes them from the index.
 
 use std::ops::ControlFlow;
 
@@ -17,7 +26,8 @@ use crate::index::Direction;
 use crate::likely::likely_some;
 use crate::value::Value;
 
-/// [`Range::into_pairs`] reserves memory for at most this many rows, because a limit may be far above their number.
+/// [`Range::into_pairs`] reserves memory for at most this many rows, because a limit may be far above their
+/// number.
 const RESERVED_ROWS_MAX: usize = 16;
 
 #[inline]
@@ -28,16 +38,17 @@ fn direction_of(is_back: bool) -> Direction {
 impl Range {
     /// For `pentad-any`: the next row of one end. An error that ends the range comes again at each call.
     ///
-    /// The range then holds the maps of all segments. So a file that compaction removes stays until the next row.
+    /// The range then holds the maps of all segments. So a file that compaction removes stays until the next
+    /// row.
     #[doc(hidden)]
     #[cfg_attr(optimized, inline(always))]
     pub fn lend(&mut self, is_back: bool) -> Result<Option<(&[u8], &[u8])>> {
         let direction = direction_of(is_back);
-        let Some(place) = self.next_to_lend(direction) else {
+        let Some(location) = self.next_to_lend(direction) else {
             std::hint::cold_path();
             return self.lend_general_row(direction);
         };
-        let row = self.rest.lend(place, direction);
+        let row = self.rest.lend(location, direction);
         Ok(Some((self.pinned.keyspace.strip(row.full_key()), row.value())))
     }
 
@@ -49,31 +60,37 @@ impl Range {
             return None;
         }
         let loan = self.rest.loan(&self.pinned.state.log.segments);
-        let place = likely_some!(likely_some!(self.fast.as_mut()).next(&self.pinned, &loan.table));
-        self.rest.can_lend(place).then_some(place)
+        let blocks = likely_some!(self.fast.as_mut());
+        let location = likely_some!(blocks.next(&self.pinned, &loan.table));
+        self.rest.can_lend(location).then_some(location)
     }
 
+    /// Lends the next row of the general path. That row owns its key and value, so the loan keeps it until
+    /// the next such row.
     #[inline(never)]
     fn lend_general_row(&mut self, direction: Direction) -> Result<Option<(&[u8], &[u8])>> {
         let row = self.general_row(direction).transpose();
         let loan = self.rest.loan(&self.pinned.state.log.segments);
         loan.general_row = row?;
+        // After the error that ended the range, the general path finds no row. That must not look like a
+        // normal end.
         if let Some(failure) = &self.failure {
             return Err(failure.clone());
         }
         Ok(loan.general_row.as_ref().map(|(key, value)| (&key[..], &value[..])))
     }
 
-    /// For `pentad-local-backend`: at most `limit` rows of one end, owned. It holds the segments throughout, and
-    /// reads no row after the limit.
+    /// For `pentad-local-backend`: at most `limit` rows of one end, owned. It holds the segments throughout,
+    /// and reads no row after the limit.
     #[doc(hidden)]
     pub fn into_pairs(mut self, is_back: bool, limit: usize) -> Result<Vec<(Bytes, Bytes)>> {
         let direction = direction_of(is_back);
         let mut pairs = Vec::with_capacity(limit.min(RESERVED_ROWS_MAX));
         while pairs.len() < limit {
+            // If the fast path starts now, it prepares no row beyond the limit.
             self.expected_rows = limit - pairs.len();
-            if let Some(place) = self.next_to_lend(direction) {
-                let row = self.rest.lend(place, direction);
+            if let Some(location) = self.next_to_lend(direction) {
+                let row = self.rest.lend(location, direction);
                 let key = shared_key(&mut self.keys, self.pinned.keyspace.strip(row.full_key()));
                 pairs.push((key, row.owned_value().into()));
             } else {
@@ -161,9 +178,10 @@ impl Range {
         direction: Direction,
         mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<B>,
     ) -> Result<Option<B>> {
-        while let Some((key, value)) = self.lend(direction == Direction::Backward)? {
-            if let ControlFlow::Break(end) = visit(key, value) {
-                return Ok(Some(end));
+        let is_back = direction == Direction::Backward;
+        while let Some((key, value)) = self.lend(is_back)? {
+            if let ControlFlow::Break(break_value) = visit(key, value) {
+                return Ok(Some(break_value));
             }
         }
         Ok(None)

@@ -1,5 +1,11 @@
 //! Pages: a listing that continues where it stopped, across calls, handles and processes.
 //!
+//! Each page is read from a new snapshot. If more rows follow, the page comes with a [`PageToken`], which
+//! holds its last key. The next call begins after that key, so the store keeps no state between two pages.
+//!
+//! A token also holds a *seal*: a hash of its key, the bounds, the direction, the keyspace and the identity
+//! of the store. The store computes the seal again, and so notices a token from another listing.
+//!
 //! Invariant: the pages of one listing together contain, in order and once, every key that existed
 //! throughout. The store accepts a token only if it made it for the same bounds and direction. A token keeps
 //! no version alive.
@@ -47,12 +53,21 @@ pub struct Page {
 pub struct PageToken {
     /// The last key of the page.
     key: Vec<u8>,
+    /// The hash that ties the token to its store and its listing.
     seal: u64,
 }
 
-/// Bytes in front of the key.
-const HEAD: usize = 9;
+/// An encoded token has one byte with this version, then the seal in 8 little-endian bytes, and then the key.
 const TOKEN_VERSION: u8 = 1;
+const SEAL_OFFSET: usize = 1;
+const KEY_OFFSET: usize = 9;
+
+/// The tags that tell the parts of a seal's input apart.
+const TAG_UNBOUNDED: u8 = 0;
+const TAG_INCLUDED: u8 = 1;
+const TAG_EXCLUDED: u8 = 2;
+const TAG_LAST_KEY: u8 = 3;
+const TAG_NAMESPACE: u8 = 4;
 
 impl PageToken {
     /// The token as bytes: the last key of its page, and 9 bytes in front.
@@ -69,10 +84,10 @@ impl PageToken {
     ///
     /// [`ErrorKind::InvalidInput`] when the bytes do not have the form of a token.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self> {
-        if bytes.len() < HEAD || bytes[0] != TOKEN_VERSION {
+        if bytes.len() < KEY_OFFSET || bytes[0] != TOKEN_VERSION {
             return Err(Error::new(ErrorKind::InvalidInput, "these bytes are no page token"));
         }
-        Ok(Self { key: bytes[HEAD..].to_vec(), seal: u64_at(bytes, 1) })
+        Ok(Self { key: bytes[KEY_OFFSET..].to_vec(), seal: u64_at(bytes, SEAL_OFFSET) })
     }
 }
 
@@ -93,7 +108,7 @@ impl Page {
         limit: usize,
         token: Option<&PageToken>,
     ) -> Result<Self> {
-        let rest = match token {
+        let remaining_bounds = match token {
             None => bounds.clone(),
             Some(token) => state.bounds_after(keyspace, bounds, order, token)?,
         };
@@ -101,7 +116,7 @@ impl Page {
             // The page has no last key, so the listing stays where it was.
             return Ok(Self { rows: Vec::new(), next: token.cloned() });
         }
-        let mut range = Range::new(Snapshot::now(state, keyspace)?.pinned, rest);
+        let mut range = Range::new(Snapshot::now(state, keyspace)?.pinned, remaining_bounds);
         let next_row = |range: &mut Range| match order {
             Order::Forward => range.next(),
             Order::Backward => range.next_back(),
@@ -113,15 +128,15 @@ impl Page {
         }
         // Looks one key further, so that the last page has no token.
         let mut keys = range.keys();
-        let is_more = match order {
+        let following_key = match order {
             Order::Forward => keys.next(),
             Order::Backward => keys.next_back(),
         };
-        let next = match (is_more.transpose()?, rows.last()) {
-            (Some(_), Some((key, _))) => {
-                let key = key.to_vec();
-                let seal = state.seal(keyspace, bounds, order, &key);
-                Some(PageToken { key, seal })
+        let has_more = following_key.transpose()?.is_some();
+        let next = match rows.last() {
+            Some((last_key, _)) if has_more => {
+                let seal = state.seal(keyspace, bounds, order, last_key);
+                Some(PageToken { key: last_key.to_vec(), seal })
             }
             _ => None,
         };
@@ -130,7 +145,7 @@ impl Page {
 }
 
 impl StoreState {
-    /// The part of the bounds that is after a token.
+    /// The part of `bounds` that follows the key of `token`. Fails if the token belongs to another listing.
     fn bounds_after(
         &self,
         keyspace: Keyspace,
@@ -157,25 +172,27 @@ impl StoreState {
     /// mistakes, above all against tokens of another listing. Forging one would gain nothing: it leads only
     /// to rows within bounds that the caller may read anyway.
     fn seal(&self, keyspace: Keyspace, (lower, upper): &Bounds, order: Order, key: &[u8]) -> u64 {
-        let mut seal = Xxh3::with_seed(u64_at(&self.log.identity.secret, 8));
-        seal.update(&self.log.identity.store_id);
-        seal.update(&[u8::from(order == Order::Backward)]);
-        let mut part = |kind: u8, bytes: &[u8]| {
-            seal.update(&[kind]);
-            seal.update(&length_u64(bytes.len()).to_le_bytes());
-            seal.update(bytes);
+        // The seed is the 8 bytes of the secret from offset 8 on.
+        let mut hasher = Xxh3::with_seed(u64_at(&self.log.identity.secret, 8));
+        hasher.update(&self.log.identity.store_id);
+        hasher.update(&[u8::from(order == Order::Backward)]);
+        // Each part has a tag and a length, so that different listings never give the same input.
+        let mut add_part = |tag: u8, bytes: &[u8]| {
+            hasher.update(&[tag]);
+            hasher.update(&length_u64(bytes.len()).to_le_bytes());
+            hasher.update(bytes);
         };
         for bound in [lower, upper] {
             match bound {
-                Bound::Unbounded => part(0, &[]),
-                Bound::Included(key) => part(1, key),
-                Bound::Excluded(key) => part(2, key),
+                Bound::Unbounded => add_part(TAG_UNBOUNDED, &[]),
+                Bound::Included(bound_key) => add_part(TAG_INCLUDED, bound_key),
+                Bound::Excluded(bound_key) => add_part(TAG_EXCLUDED, bound_key),
             }
         }
-        part(3, key);
+        add_part(TAG_LAST_KEY, key);
         if !keyspace.is_own() {
-            part(4, &keyspace.number().to_le_bytes());
+            add_part(TAG_NAMESPACE, &keyspace.number().to_le_bytes());
         }
-        seal.digest()
+        hasher.digest()
     }
 }

@@ -1,9 +1,17 @@
-//! `Rest`: the bounds of a range, and how far its ends have moved.
+//! [`Rest`]: the bounds of the keys that a range has not returned yet.
 //!
-//! A range that lends its rows does not copy their keys. It notes the place of the last row, whose map its [`Loan`]
-//! holds anyway.
+//! A range has two *ends*. The forward end moves the lower bound, and the backward end moves the upper bound.
+//! The current bound of an end is the first of these that exists:
 //!
-//! Invariant: the key of that row is copied before an end moves in another way, and before the loan ends.
+//! 1. the key of the last lent row, excluded, if this end has lent it;
+//! 2. the bound that a returned row or a seek has stored in `lower` or `upper`;
+//! 3. the bound with which the range was created.
+//!
+//! The first case saves a copy for each row. A range that *lends* its rows returns slices of the mapped
+//! segments, and keeps these maps alive in a [`Loan`]. So it needs to note only the location of the last row.
+//!
+//! Invariant: the key of the last lent row is copied before an end moves in another way, and before the loan
+//! ends.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -19,13 +27,16 @@ use crate::value::Value;
 
 pub(super) type BorrowedBounds<'b> = (Bound<&'b [u8]>, Bound<&'b [u8]>);
 
-/// The full keys that a range has not returned yet.
+/// The keys that a range has not returned yet. In a namespace, each bound begins with the number of the
+/// namespace.
 #[derive(Debug)]
 pub(super) struct Rest {
+    /// The bounds with which the range was created.
     whole: Bounds,
     /// `lower` and `upper` replace the bounds of `whole`, once their ends have moved.
     lower: Option<Bound<Vec<u8>>>,
     upper: Option<Bound<Vec<u8>>>,
+    /// `None` until the range lends a row.
     loan: Option<Proven<Box<Loan>>>,
 }
 
@@ -33,19 +44,22 @@ pub(super) struct Rest {
 #[derive(Debug)]
 pub(super) struct Loan {
     pub(super) table: Arc<Table>,
-    /// The number of changes to the segments before `table` was taken.
+    /// The store's count of changes to its segments before `table` was taken. If the count has grown, `table`
+    /// is outdated.
     changes: u64,
-    /// The last row, if it comes from a block. Its key replaces the bound of the end that reads in this direction.
+    /// The last row, if it comes from a block. Its key replaces the bound of the end that reads in this
+    /// direction.
     last: Option<(Direction, RowLocation)>,
-    /// The last row of the general path.
+    /// The last lent row that came by the general path. It owns its bytes, which the caller borrows from
+    /// here.
     pub(super) general_row: Option<(Bytes, Value)>,
 }
 
 impl Loan {
     #[cfg_attr(optimized, inline(always))]
     fn last_row(&self) -> Option<(Direction, MappedRow<'_>)> {
-        let (direction, place) = self.last?;
-        Some((direction, place.row_in(&self.table).unwrap_or_else(|| lost_row())))
+        let (direction, location) = self.last?;
+        Some((direction, location.row_in(&self.table).unwrap_or_else(|| lost_row())))
     }
 }
 
@@ -66,6 +80,7 @@ impl Rest {
         (borrowed(lower), borrowed(upper))
     }
 
+    /// The current bounds.
     #[inline]
     pub(super) fn bounds(&self) -> BorrowedBounds<'_> {
         let (whole_lower, whole_upper) = &self.whole;
@@ -91,21 +106,21 @@ impl Rest {
 
     /// Whether the loan has the segment of a row.
     #[cfg_attr(optimized, inline(always))]
-    pub(super) fn can_lend(&self, place: RowLocation) -> bool {
-        self.loan.as_ref().is_some_and(|loan| place.row_in(&loan.table).is_some())
+    pub(super) fn can_lend(&self, location: RowLocation) -> bool {
+        self.loan.as_ref().is_some_and(|loan| location.row_in(&loan.table).is_some())
     }
 
     /// Moves one end past a row for which [`Self::can_lend`] holds, and returns that row.
     #[cfg_attr(optimized, inline(always))]
-    pub(super) fn lend(&mut self, place: RowLocation, direction: Direction) -> MappedRow<'_> {
+    pub(super) fn lend(&mut self, location: RowLocation, direction: Direction) -> MappedRow<'_> {
         let Some(loan) = &mut self.loan else { lost_row() };
         let loan: &mut Loan = loan;
-        let Some(row) = place.row_in(&loan.table) else { lost_row() };
-        loan.last = Some((direction, place));
+        let Some(row) = location.row_in(&loan.table) else { lost_row() };
+        loan.last = Some((direction, location));
         row
     }
 
-    /// The loan, with the current segments.
+    /// The loan. Begins or renews it, unless it has the current segments.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn loan(&mut self, segments: &SegmentTable) -> &mut Loan {
         let changes = segments.changes();
@@ -123,7 +138,8 @@ impl Rest {
         self.loan = Some(Proven::new(Box::new(loan)));
     }
 
-    /// Makes the bounds independent of the loan.
+    /// Copies the key of the last lent row into the bound of its end, so that the bounds no longer depend on
+    /// the loan.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn copy_last_key(&mut self) {
         if let Some(loan) = &mut self.loan
@@ -136,6 +152,7 @@ impl Rest {
         }
     }
 
+    /// The stored bound of the end that reads in this direction, ready to be changed.
     #[cfg_attr(optimized, inline(always))]
     fn end(&mut self, direction: Direction) -> &mut Option<Bound<Vec<u8>>> {
         self.copy_last_key();
@@ -158,6 +175,7 @@ impl Rest {
     }
 }
 
+/// Sets the bound of an end to just past `key`. Reuses the buffer of the previous key if there is one.
 #[cfg_attr(optimized, inline(always))]
 fn exclude(end: &mut Option<Bound<Vec<u8>>>, key: &[u8]) {
     if let Some(Bound::Excluded(passed)) = end {
@@ -168,8 +186,9 @@ fn exclude(end: &mut Option<Bound<Vec<u8>>>, key: &[u8]) {
     }
 }
 
-/// Replaces `passed` by `key`. Neighbouring keys often have the same length. A short key is then copied without a call,
-/// which would cost more than the copy.
+/// Replaces `passed` by `key`. Neighbouring keys often have the same length. A key of 16 to 32 bytes is then
+/// copied as two halves of 16 bytes, which may overlap. Copies of a fixed size need no call, which would cost
+/// more than the copy.
 #[cfg_attr(optimized, inline(always))]
 fn overwrite(passed: &mut Vec<u8>, key: &[u8]) {
     const HALF_BYTES: usize = 16;
@@ -188,6 +207,7 @@ fn overwrite(passed: &mut Vec<u8>, key: &[u8]) {
 mod tests {
     use super::overwrite;
 
+    /// The lengths cover both sides of the special case of 16 to 32 bytes.
     #[test]
     fn a_key_of_any_length_replaces_the_last_one_whole() {
         for length in 0..40 {
