@@ -1,4 +1,8 @@
-//! Blocks hold rows that the caller has not seen yet. These tests seek, compact, close and damage in their middle.
+//! Tests of the fast path of ranges, which reads rows ahead in blocks.
+//!
+//! A block holds rows that the caller has not seen yet. These tests seek, compact, close and damage in the
+//! middle of a block. The first block has one row and the second has four, so a range is in the middle of a
+//! block after two rows.
 #![expect(clippy::disallowed_methods, reason = "the tests damage the files of a store")]
 
 use std::collections::BTreeMap;
@@ -16,8 +20,16 @@ use crate::format::space::Space;
 use crate::log::writer::WritePurpose;
 use crate::{Batch, Durability, ErrorKind, Options, Range, Retention, Store, VerifyReads};
 
+/// The rows that a store or a range should have.
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;
 
+/// The values of the argument `is_back`.
+const FORWARD: bool = false;
+const BACKWARD: bool = true;
+/// The number of keys in the random test.
+const MODEL_KEYS: usize = 1500;
+
+/// Options without background threads or retained commits, so that a test decides when segments are removed.
 fn options() -> Options {
     let environment = Environment { background: false, ..Environment::real() };
     Options::new().durability(Durability::Os).retention(Retention::Commits(0)).environment(environment)
@@ -31,6 +43,7 @@ fn value(number: usize) -> Vec<u8> {
     format!("value {number:04}").into_bytes()
 }
 
+/// Puts the keys `0..rows` in one commit.
 fn load(store: &Store, rows: usize) {
     let mut batch = Batch::new();
     for number in 0..rows {
@@ -59,7 +72,8 @@ fn damage(dir: &Path, text: &[u8]) {
 /// Overwrites or deletes a few adjacent keys. Some values are long.
 fn change(store: &Store, model: &mut Model, random: &mut Random) {
     let mut batch = Batch::new();
-    let first = random.index(1500);
+    let first = random.index(MODEL_KEYS);
+    // Kind 0 deletes, kind 1 puts long values, and kind 2 puts short values.
     let kind = random.index(3);
     for key in (first..=first + random.index(6)).map(key) {
         if kind == 0 {
@@ -74,63 +88,81 @@ fn change(store: &Store, model: &mut Model, random: &mut Random) {
     store.commit(batch).unwrap();
 }
 
+/// Moves the reading end of `range` and of its model past up to 19 rows. Returns `false` if too few rows are
+/// left.
+fn seek_ahead(range: &mut Range, unread: &mut Model, is_back: bool, random: &mut Random) -> bool {
+    let skipped = random.index(20);
+    let sought = if is_back { unread.keys().nth_back(skipped) } else { unread.keys().nth(skipped) };
+    let Some(sought) = sought.cloned() else { return false };
+    // The bound at the other end stays. It is copied, because `restart` changes the range.
+    let (lower, upper) = range.remaining().unwrap_or(range.whole());
+    let owned_far = if is_back { lower } else { upper }.map(Vec::from);
+    let far = owned_far.as_ref().map(Vec::as_slice);
+    let near = Bound::Included(&sought[..]);
+    range.restart(if is_back { (far, near) } else { (near, far) });
+    unread.retain(|key, _| if is_back { *key <= sought } else { *key >= sought });
+    true
+}
+
+/// Reads a new range of `store` amid random events, and compares each row with the state at its creation.
+fn check_one_range(store: &Store, model: &mut Model, random: &mut Random, round: usize) {
+    let mut range = store.iter();
+    let mut unread = model.clone();
+    let mut is_back = round % 2 == 1;
+    // Every third round is one long scan. The next also changes its direction, and the third seeks too.
+    let may_turn = !round.is_multiple_of(3);
+    let may_seek = round % 3 == 2;
+    for _ in 0..1200 {
+        match random.index(1000) {
+            0 => drop(store.compact().unwrap()),
+            1..10 => change(store, model, random),
+            10..20 if may_turn => is_back = !is_back,
+            20..80 if may_seek => {
+                let has_sought = seek_ahead(&mut range, &mut unread, is_back, random);
+                if !has_sought {
+                    break;
+                }
+            }
+            _ => {}
+        }
+        let expected = if is_back { unread.pop_last() } else { unread.pop_first() };
+        assert_eq!(lend(&mut range, is_back), expected, "round {round}");
+
+        // The bound of the reading end lies just past the lent row.
+        let Some((key, _)) = expected else { break };
+        let (lower, upper) = range.remaining().unwrap();
+        assert_eq!(if is_back { upper } else { lower }, Bound::Excluded(&key[..]), "round {round}");
+    }
+    let pairs = range.into_pairs(FORWARD, usize::MAX).unwrap();
+    assert!(pairs.iter().map(|(key, value)| (key.to_vec(), value.to_vec())).eq(unread), "round {round}");
+}
+
 #[test]
 fn lent_rows_and_their_bounds_follow_the_view_amid_seeks_turns_writes_and_compactions() {
     let dir = tempfile::tempdir().unwrap();
     let own = options().open(dir.path()).unwrap();
     for store in [&own, &own.namespace("other").unwrap()] {
         let mut random = Random::new(5);
-        let mut model: Model = (0..1500).map(|number| (key(number), value(number))).collect();
-        load(store, 1500);
+        let mut model: Model = (0..MODEL_KEYS).map(|number| (key(number), value(number))).collect();
+        load(store, MODEL_KEYS);
         for round in 0..12 {
-            let mut range = store.iter();
-            let mut rest = model.clone();
-            let mut is_back = round % 2 == 1;
-            for _ in 0..1200 {
-                // Every third round is one long scan.
-                match random.index(1000) {
-                    0 => drop(store.compact().unwrap()),
-                    1..10 => change(store, &mut model, &mut random),
-                    10..20 if round % 3 > 0 => is_back = !is_back,
-                    20..80 if round % 3 > 1 => {
-                        let skipped = random.index(20);
-                        let sought =
-                            if is_back { rest.keys().nth_back(skipped) } else { rest.keys().nth(skipped) };
-                        let Some(sought) = sought.cloned() else { break };
-                        let (lower, upper) = range.remaining().unwrap_or(range.whole());
-                        let far = if is_back { lower } else { upper }.map(Vec::from);
-                        let far = far.as_ref().map(Vec::as_slice);
-                        let near = Bound::Included(&sought[..]);
-                        range.restart(if is_back { (far, near) } else { (near, far) });
-                        rest.retain(|key, _| if is_back { *key <= sought } else { *key >= sought });
-                    }
-                    _ => {}
-                }
-                let expected = if is_back { rest.pop_last() } else { rest.pop_first() };
-                assert_eq!(lend(&mut range, is_back), expected, "round {round}");
-                let Some((key, _)) = expected else { break };
-                let (lower, upper) = range.remaining().unwrap();
-                assert_eq!(if is_back { upper } else { lower }, Bound::Excluded(&key[..]), "round {round}");
-            }
-            let pairs = range.into_pairs(false, usize::MAX).unwrap();
-            assert!(
-                pairs.iter().map(|(key, value)| (key.to_vec(), value.to_vec())).eq(rest),
-                "round {round}"
-            );
+            check_one_range(store, &mut model, &mut random, round);
         }
     }
 }
 
+/// The second block stops at key 3, whose newest version the view does not see. A seek to that key must still
+/// find its old value.
 #[test]
 fn a_seek_does_not_pass_the_key_at_which_a_block_has_stopped() {
     let store = options().open_in_memory().unwrap();
     load(&store, 20);
     let mut range = store.iter();
     store.put(key(3), "too new").unwrap();
-    lend(&mut range, false);
-    lend(&mut range, false);
+    lend(&mut range, FORWARD);
+    lend(&mut range, FORWARD);
     range.restart((Bound::Included(&key(3)), Bound::Unbounded));
-    assert_eq!(lend(&mut range, false), Some((key(3), value(3))));
+    assert_eq!(lend(&mut range, FORWARD), Some((key(3), value(3))));
 }
 
 #[test]
@@ -141,17 +173,23 @@ fn f03_a_damaged_value_in_a_block_fails_in_its_turn_and_alone() {
     store.close().unwrap();
     damage(dir.path(), &value(33));
     let store = options().open(dir.path()).unwrap();
-    for is_back in [false, true] {
+
+    // From either end, only row 33 fails, and the rows after it follow.
+    for is_back in [FORWARD, BACKWARD] {
         let mut range = store.iter();
         for step in 0..60 {
             let number = if is_back { 59 - step } else { step };
-            let found = range.lend(is_back).map(|row| row.unwrap().1.to_vec()).map_err(|error| error.kind());
+            let found = match range.lend(is_back) {
+                Ok(row) => Ok(row.map(|(_, value)| value.to_vec()).unwrap()),
+                Err(error) => Err(error.kind()),
+            };
             assert_eq!(found, if number == 33 { Err(ErrorKind::Damaged) } else { Ok(value(number)) });
         }
         assert_eq!(lend(&mut range, is_back), None);
     }
-    assert_eq!(store.iter().into_pairs(false, 33).unwrap().len(), 33);
-    assert_eq!(store.iter().into_pairs(false, 34).unwrap_err().kind(), ErrorKind::Damaged);
+    // A list that ends right before the damaged row succeeds. One more row fails it.
+    assert_eq!(store.iter().into_pairs(FORWARD, 33).unwrap().len(), 33);
+    assert_eq!(store.iter().into_pairs(FORWARD, 34).unwrap_err().kind(), ErrorKind::Damaged);
 }
 
 #[test]
@@ -161,11 +199,11 @@ fn a_close_ends_a_range_in_the_middle_of_a_block() {
     let mut lending = store.iter();
     let mut owning = store.iter();
     for _ in 0..2 {
-        lend(&mut lending, false);
+        lend(&mut lending, FORWARD);
         owning.next();
     }
     store.close().unwrap();
-    assert_eq!(lending.lend(false).unwrap_err().kind(), ErrorKind::Closed);
+    assert_eq!(lending.lend(FORWARD).unwrap_err().kind(), ErrorKind::Closed);
     assert_eq!(owning.next().unwrap().unwrap_err().kind(), ErrorKind::Closed);
     assert!(owning.next().is_none());
 }
@@ -174,18 +212,20 @@ fn a_close_ends_a_range_in_the_middle_of_a_block() {
 fn a_block_keeps_no_segment_that_compaction_has_removed() {
     let dir = tempfile::tempdir().unwrap();
     let store = options().open(dir.path()).unwrap();
+    // The second load turns the first into garbage, so that the compaction has work.
     load(&store, 20);
     load(&store, 20);
     let mut lending = store.iter();
     let mut owning = store.iter();
     for _ in 0..2 {
-        lend(&mut lending, false);
+        lend(&mut lending, FORWARD);
         owning.next();
     }
     let segment = Arc::downgrade(&store.state().log.segments.now().logs()[0]);
     store.compact().unwrap();
     assert!(segment.upgrade().is_some(), "the lent row is in it");
-    assert_eq!(lend(&mut lending, false), Some((key(2), value(2))));
+    // The next row releases the old segment. The iterator, which is also within a block, never held it.
+    assert_eq!(lend(&mut lending, FORWARD), Some((key(2), value(2))));
     assert!(segment.upgrade().is_none());
     assert_eq!(owning.next().unwrap().unwrap().1, value(2));
 }
@@ -194,15 +234,19 @@ fn a_block_keeps_no_segment_that_compaction_has_removed() {
 fn a_short_list_reads_no_long_value_ahead_and_no_key_after_its_limit() {
     let store = options().open_in_memory().unwrap();
     load(&store, 1000);
+    // `steps::take` returns the steps of the index since its last call. Each row costs one.
     for limit in [1, 7, 100] {
         steps::take();
-        assert_eq!(store.iter().into_pairs(false, limit).unwrap().len(), limit);
+        assert_eq!(store.iter().into_pairs(FORWARD, limit).unwrap().len(), limit);
         assert_eq!(steps::take(), limit as u64);
     }
+
+    // Row 3 gets a long value. The blocks are then [0], [1, 2] and [3].
     store.put(key(3), vec![0; usize::try_from(SHORT_VALUE_BYTES).unwrap() + 1]).unwrap();
     let mut range = store.iter();
+    // Takes a row, and counts the rows that remain in its block.
     let mut unseen_rows = || {
-        lend(&mut range, false);
+        lend(&mut range, FORWARD);
         let blocks = range.fast.as_ref().unwrap();
         blocks.rows.len() - blocks.given
     };
@@ -215,12 +259,13 @@ fn a_store_that_verifies_every_read_verifies_no_row_ahead() {
     load(&store, 20);
     let mut range = store.iter();
     for _ in 0..20 {
-        lend(&mut range, false);
+        lend(&mut range, FORWARD);
         assert_eq!(range.fast.as_ref().unwrap().rows.len(), 1);
     }
 }
 
-/// The guide promises this for values above 1 MiB.
+/// The guide promises this for values above 1 MiB. The first piece of 64 KiB is damaged, so a read that
+/// begins after it succeeds, and a read that includes its last byte fails.
 #[test]
 fn a_reader_verifies_only_the_pieces_that_it_reads() {
     for is_streamed in [false, true] {
@@ -247,16 +292,21 @@ fn a_reader_verifies_only_the_pieces_that_it_reads() {
     }
 }
 
+/// A long key and its tombstone lie in a segment that compaction removes while a range still has the old
+/// table of segments. The range must not return the deleted key.
 #[test]
 fn f12_a_block_takes_no_deleted_long_key_from_a_removed_segment() {
     let dir = tempfile::tempdir().unwrap();
     let store = options().open(dir.path()).unwrap();
     let open = store.locked();
+    // Listing the addresses makes the index sort its buffer into a run.
     let flush = || open.state.index.each_address(Space::Keys, |_| ());
+    // The index cuts keys after 127 bytes. This key sorts after all others.
     let long = [b'z'; 127];
     store.put(long, "deleted").unwrap();
     flush();
     store.delete(long).unwrap();
+    // The other 100 keys go into a new segment.
     open.committer.with_log_writer(|writer| writer.roll(0, WritePurpose::Maintenance)).unwrap();
     load(&store, 100);
     flush();
@@ -269,7 +319,8 @@ fn f12_a_block_takes_no_deleted_long_key_from_a_removed_segment() {
     range.next().unwrap().unwrap();
     // The last step of a compaction.
     segments.change([], &[first.id]);
-    let rest = range.map(Result::unwrap).count();
+    let remaining_rows = range.map(Result::unwrap).count();
+    // The segment is put back, so that the store can close normally.
     segments.change([first], &[]);
-    assert_eq!(rest, 99);
+    assert_eq!(remaining_rows, 99);
 }
