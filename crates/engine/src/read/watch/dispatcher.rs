@@ -1,11 +1,17 @@
-//! Reads the keys of each commit once for all watches: new commits to wake the idle watches of their keys, and past
-//! commits to summarise them for the watches that catch up.
+//! Reads the keys of each commit once for all watches, so that a watch need not read the commits of other
+//! keys. This works in two ways.
 //!
-//! A writer only checks a counter and wakes the watch task, which wakes the watches. For asynchronous watches
-//! it runs the *dispatcher*, which reads each commit once and wakes only the affected ones. A dropped
-//! namespace wakes all. A thread that blocks in a watch of the engine wakes at every commit.
+//! **New commits.** An asynchronous watch that has read everything is *idle*, and leaves its waker in
+//! `idle_watches`. A writer only checks a counter and wakes a background task, which runs the *dispatcher*.
+//! The dispatcher reads each new commit and expiry once, and wakes only the idle watches of their keys. A
+//! dropped namespace wakes all. A thread that blocks in a watch does not use the dispatcher, and wakes at
+//! every commit.
 //!
-//! Invariant: if the keys of a commit are unreadable, every watch reads that commit itself, and reports the error.
+//! **Past commits.** Watches that catch up share *summaries*: the sorted keys of up to 128 commits. A watch
+//! looks its keys up there, and skips to the next commit that may change one of them.
+//!
+//! Invariant: if the keys of a commit are unreadable, every watch reads that commit itself, and reports the
+//! error.
 
 use std::ops::{ControlFlow, Range};
 use std::sync::atomic::Ordering;
@@ -30,21 +36,27 @@ use crate::state::watched_keys::WatchedKeys;
 const DISPATCHER: u64 = 0;
 /// With fewer watches than this, reading the log costs less than sorting its keys into a summary.
 const SUMMARY_WATCHES_MIN: u64 = 8;
-/// A summary ends at a multiple of this sequence, or with the commit that takes it beyond this size.
+/// The commits form blocks of this many, aligned to its multiples. A summary covers at most one block.
 const SUMMARY_COMMITS: u64 = 128;
+/// A summary ends early with the commit that takes it to this size.
 const SUMMARY_BYTES: usize = 256 << 10;
-/// A summary leaves out the keys beyond this size.
+/// A summary leaves out the keys of its last commit beyond this size, and marks that commit as incomplete.
 const SUMMARY_BYTES_MAX: usize = 4 << 20;
 
+/// Receives each changed key with its keyspace.
 type Visit<'v> = &'v mut dyn FnMut(Keyspace, &[u8]);
 
+/// A waker that runs the dispatcher when it is woken.
 struct Dispatcher(Weak<StoreState>);
 
 impl Wake for Dispatcher {
     fn wake(self: Arc<Self>) {
         let Some(state) = self.0.upgrade().filter(|state| !state.idle_watches.is_empty()) else { return };
-        // Later events cause another call, so this one ends even under constant writes.
+        // The dispatcher registers again before it reads. Later events then cause another call, so this call
+        // can stop at a fixed end even under constant writes.
         state.wakeups.register(DISPATCHER, &self.into());
+        // Every watch must learn that the store was closed, or replaced by a newer state of the same
+        // directory.
         if state.lifecycle.check_open().is_err() || state.lifecycle.is_replaced.load(Ordering::Acquire) {
             return wake_all(state.idle_watches.take_all());
         }
@@ -53,6 +65,7 @@ impl Wake for Dispatcher {
             hint: None,
             expiry: state.index.expiry_log_end(),
         };
+        // Each step passes one expiry or one commit.
         while let Some(wakers) =
             state.idle_watches.step(end, |from, to, wakers| state.dispatch(from, to, wakers))
         {
@@ -68,8 +81,9 @@ impl StoreState {
         self.wakeups.register(DISPATCHER, &Arc::new(Dispatcher(Arc::downgrade(self))).into());
     }
 
-    /// Passes the expiry or the commit at `from`, and adds the wakers of the watches that it affects. Returns the next
-    /// position, or `None` if the affected keys are unknown.
+    /// Reads the one expiry or commit between `from` and `to`, and adds the wakers of the watches that it
+    /// affects. Returns `to`, with the place of the next frame after a commit. After `None`, all idle watches
+    /// must look for themselves.
     fn dispatch(&self, from: Position, to: Position, wakers: &mut Vec<Waker>) -> Option<Position> {
         let mut visit = |keyspace, key: &[u8]| self.idle_watches.take_affected(keyspace, key, wakers);
         if from.expiry < to.expiry {
@@ -77,23 +91,29 @@ impl StoreState {
             visit_subject(expiry.space.subject(&expiry.key), &mut visit);
             return Some(to);
         }
-        Some(Position { hint: Some(self.visit_keys(from.commit, from.hint, &mut visit)?), ..to })
+        let commit_end = self.visit_keys(from.commit, from.hint, &mut visit)?;
+        Some(Position { hint: Some(commit_end), ..to })
     }
 
-    /// The first commit from `from` on that may change one of `keys`, as far as one summary shows. Builds a missing
-    /// summary for the next call, and adds the number of its keys to `work`.
+    /// The first commit from `from` on that may change one of `keys`, as far as one summary shows.
+    ///
+    /// Returns `from` if no summary covers it. It may then build a summary for the next call, and adds the
+    /// number of its keys to `work`.
     pub(super) fn skip_commits(&self, keys: &WatchedKeys, from: Sequence, work: &mut usize) -> Sequence {
         let block_start = Sequence(from.0 - from.0 % SUMMARY_COMMITS);
         let block_end = Sequence(block_start.0 + SUMMARY_COMMITS);
-        if block_end > self.published.sequence() || self.wakeups.watches() < SUMMARY_WATCHES_MIN {
+        let is_block_past = block_end <= self.published.sequence();
+        if !is_block_past || self.wakeups.watches() < SUMMARY_WATCHES_MIN {
             return from;
         }
-        let start = match self.key_summaries.find(from) {
+        // `find` gives the last summary that begins at or before `from`. A new summary must begin after it.
+        let uncovered_start = match self.key_summaries.find(from) {
             Some(summary) if summary.commits.contains(&from) => return summary.next_change(keys, from),
             Some(summary) => summary.commits.end.max(block_start),
             None => block_start,
         };
-        let start = start.max(self.batches.oldest_or_next());
+        // Pruned commits cannot be read.
+        let start = uncovered_start.max(self.batches.oldest_or_next());
         if start <= from && !self.key_summaries.is_full() {
             let summary = self.summarise(start..block_end);
             *work += summary.changes.len();
@@ -116,7 +136,11 @@ impl StoreState {
                     changes.push((keyspace.number(), Box::from(key), next));
                 }
             });
-            incomplete = (hint.is_none() || bytes >= SUMMARY_BYTES_MAX).then_some(next);
+            // No watch skips an incomplete commit, and the summary ends with it.
+            let must_be_read = hint.is_none() || bytes >= SUMMARY_BYTES_MAX;
+            if must_be_read {
+                incomplete = Some(next);
+            }
             next = next.next();
         }
         changes.sort_unstable();
@@ -124,26 +148,28 @@ impl StoreState {
         KeySummary { commits: commits.start..next, changes, incomplete, bytes }
     }
 
-    /// Visits the keys that a commit changes, and returns its end. `None` if it is unreadable, or drops a namespace.
+    /// Visits the keys that a commit changes, and returns the end of its frame. `None` if the commit is
+    /// unreadable or drops a namespace, so that the visited keys do not tell which watches it affects.
     fn visit_keys(
         &self,
         commit: Sequence,
         hint: Option<PositionHint>,
         visit: Visit<'_>,
     ) -> Option<PositionHint> {
-        let place = self.find_commit(commit, hint).ok()??;
-        let segment = self.log.segments.get(place.segment)?;
+        let location = self.find_commit(commit, hint).ok()??;
+        let segment = self.log.segments.get(location.segment)?;
         let map = segment.map().ok()?;
         let mut frames =
             FrameReader::up_to(&segment, &map, self.log.identity.alignment.bytes(), segment.end());
         let mut lists = DeletedKeyLists::default();
         let mut drops_namespace = false;
-        let read = frames.entries(place.offset, &place.header, &mut |head, layout| {
+        let read = frames.entries(location.offset, &location.header, &mut |head, layout| {
             lists.note(head, layout);
             drops_namespace |= matches!(head.subject, Subject::System(key) if key.starts_with(DROPPED));
             visit_subject(head.subject, visit);
         });
         read.ok()?;
+        // The keys that range tombstones deleted have no entries. The frame records them in lists.
         for &offset in &lists.offsets {
             let encoded = self.deleted_key_list(&segment, offset).ok()?;
             let list = DeletedKeys::new(&encoded)?;
@@ -153,10 +179,11 @@ impl StoreState {
                 ControlFlow::Continue(())
             })?;
         }
-        (!drops_namespace).then(|| (place.segment, place.end()))
+        (!drops_namespace).then(|| (location.segment, location.end()))
     }
 }
 
+/// Visits the key of an entry. Does nothing for a system entry, or an entry that has only a hash.
 fn visit_subject(subject: Subject<'_>, visit: Visit<'_>) {
     let keyspace = if let Subject::Named(full) = subject { Keyspace::of_full(full) } else { Keyspace::OWN };
     if let Some(key) = subject.key_in(keyspace) {
