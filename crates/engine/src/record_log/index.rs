@@ -1,10 +1,23 @@
-//! The records as readers see them: the addresses of written records, the newest records themselves, and the
-//! small records.
+//! The records of a record log as readers see them: the addresses of written records, the newest records
+//! themselves, and the *small records*, which have keys instead of numbers.
 //!
-//! Invariants: the records `first_retained..next` exist without a hole. The addresses of
-//! `first_retained..first_retained + positions.len()` are known. Records from `next - recent.len()` on are in
-//! memory, including all without a known address. The index takes 8 bytes per record, and the bytes of the
-//! recent records.
+//! A record passes through these states:
+//!
+//! 1. *Appended*: `append` keeps it in `recent`, where readers see it at once.
+//! 2. *Written*: `set_addresses` adds its address to `positions`. From then on, `keep_recent` may drop it
+//!    from memory.
+//! 3. *Durable*: `synced` moves `durable_end` past it.
+//!
+//! ```text
+//! first_retained        recent_first     written_end          next
+//!       |--------------- positions ------------|
+//!                            |------------ recent -------------|
+//! ```
+//!
+//! A *purge* removes records from the beginning, and a *truncation* from the end.
+//!
+//! Invariants: the records `first_retained..next` exist without a hole. Each has a known address, or is in
+//! memory, or both. The index takes 8 bytes per record, and the bytes of the recent records.
 //!
 //! The index changes when a call is made, not when it is written, so addresses arrive late. An address is
 //! accepted only if its record was neither purged nor truncated meanwhile. [`Index::pending_truncations`]
@@ -20,17 +33,23 @@ use crate::format::address::Address;
 /// The records as readers see them.
 #[derive(Debug, Default)]
 pub(super) struct Index {
+    /// The number of the first record that was not purged.
     pub(super) first_retained: u64,
+    /// The number of the next record to be appended.
     pub(super) next: u64,
     /// The records before this number are on disk.
     durable_end: u64,
+    /// The addresses of the written records, from `first_retained` on.
     positions: VecDeque<Address>,
+    /// The newest records, up to `next`.
     recent: VecDeque<Bytes>,
+    /// The memory that `recent` takes.
     recent_bytes: u64,
     /// The truncations that are not written yet, each as the first removed number.
     pending_truncations: VecDeque<u64>,
     /// The number of truncations. A reader that works in pieces starts again if it has changed.
     pub(super) truncations: u64,
+    /// The values of the small records, by their keys.
     pub(super) small: BTreeMap<Bytes, Bytes>,
     /// Why the log accepts no further calls.
     pub(super) refusal: Option<Error>,
@@ -62,7 +81,7 @@ impl Index {
     /// Removes the records from `first` on. The next group writes the truncation.
     pub(super) fn truncate(&mut self, first: u64) {
         self.forget_recent_from(first);
-        self.positions.truncate(count(first - self.first_retained));
+        self.positions.truncate(to_length(first - self.first_retained));
         self.next = first;
         self.durable_end = self.durable_end.min(first);
         self.pending_truncations.push_back(first);
@@ -76,8 +95,9 @@ impl Index {
 
     /// Removes the records before `first_retained`, which must be greater than the current one.
     pub(super) fn purge(&mut self, first_retained: u64) {
-        let gone = count((first_retained - self.first_retained).min(self.positions.len() as u64));
-        self.positions.drain(..gone);
+        // The purge may reach beyond the written records, and even beyond the last record.
+        let purged_addresses = (first_retained - self.first_retained).min(self.positions.len() as u64);
+        self.positions.drain(..to_length(purged_addresses));
         self.first_retained = first_retained;
         if first_retained >= self.next {
             self.next = first_retained;
@@ -94,10 +114,10 @@ impl Index {
 
     /// Notes the addresses of the written records from `first` on.
     pub(super) fn set_addresses(&mut self, first: u64, addresses: &[Address]) {
-        // The waiting truncations are newer than these records, so the numbers that they remove belong to
-        // other records by now.
-        let end = self.pending_truncations.iter().copied().min().unwrap_or(u64::MAX);
-        for (number, &address) in (first..end).zip(addresses) {
+        // The waiting truncations were called after these records were appended. The numbers that they remove
+        // may belong to other records by now, so those addresses are ignored.
+        let first_truncated = self.pending_truncations.iter().copied().min().unwrap_or(u64::MAX);
+        for (number, &address) in (first..first_truncated).zip(addresses) {
             if number >= self.first_retained {
                 debug_assert_eq!(self.written_end(), number, "records are written in their order");
                 self.positions.push_back(address);
@@ -137,8 +157,9 @@ impl Index {
     /// The last written record whose address satisfies `is_early`. The predicate must hold for a prefix of
     /// the log.
     pub(super) fn last_matching(&self, is_early: impl Fn(Address) -> bool) -> Option<u64> {
-        let early = self.positions.partition_point(|address| is_early(*address));
-        Some(self.first_retained + early.checked_sub(1)? as u64)
+        let matching = self.positions.partition_point(|address| is_early(*address));
+        let last_position = matching.checked_sub(1)?;
+        Some(self.first_retained + last_position as u64)
     }
 
     /// Fails if the log accepts no further calls.
@@ -174,6 +195,7 @@ impl Index {
         self.recent.iter().skip(written).map(|record| record.len() as u64).sum()
     }
 
+    /// The number of the oldest record in memory; `next` if there is none.
     fn recent_first(&self) -> u64 {
         self.next - self.recent.len() as u64
     }
@@ -189,6 +211,7 @@ impl Index {
         }
     }
 
+    /// Drops the records from `first` on from memory. The caller must then set `next`.
     fn forget_recent_from(&mut self, first: u64) {
         let mut end = self.next;
         while end > first
@@ -200,12 +223,15 @@ impl Index {
     }
 }
 
-/// The memory of a record: its bytes, its handle, and the approximate cost of an allocation.
+/// The approximate memory of a record beyond its bytes: its handle, and the cost of an allocation.
+const RECORD_OVERHEAD_BYTES: u64 = 64;
+
 fn memory_of(record: &Bytes) -> u64 {
-    record.len() as u64 + 64
+    record.len() as u64 + RECORD_OVERHEAD_BYTES
 }
 
-/// Frees memory that a formerly longer log needed.
+/// Shrinks a deque to about twice its length, once it uses less than about a quarter of its capacity. The
+/// margins keep a log that grows and shrinks by turns from reallocating each time.
 fn trim<T>(deque: &mut VecDeque<T>) {
     const SPARE: usize = 1024;
     if deque.capacity() > 4 * deque.len() + SPARE {
@@ -214,6 +240,6 @@ fn trim<T>(deque: &mut VecDeque<T>) {
 }
 
 /// Converts a number of records to a length in memory.
-fn count(records: u64) -> usize {
+fn to_length(records: u64) -> usize {
     usize::try_from(records).unwrap_or(usize::MAX)
 }

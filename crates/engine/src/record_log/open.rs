@@ -1,10 +1,19 @@
 //! The options of a record log, and its open. It uses the recovery of a store, with records in place of
 //! commits.
 //!
+//! An open takes these steps:
+//!
+//! 1. It finds or creates the directory, and locks it.
+//! 2. It replays all frames into memory, and checks that no acknowledged record is missing or damaged.
+//! 3. It makes the log writable. That includes writing the *undecided* frames again: the valid frames after
+//!    the last recorded sync, which may exist only in the page cache.
+//! 4. It builds the shared state, and starts the log's thread.
+//!
 //! Invariant: the open changes nothing until it has read the whole log and found it valid. A log that has
 //! lost acknowledged records is refused, because its owner would break promises to other nodes.
 
-use std::path::Path;
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
@@ -32,6 +41,9 @@ use crate::log::reserve::Reserve;
 use crate::log::sealing::sealer::{Sealer, Sealing};
 use crate::log::segment_table::SegmentTable;
 use crate::log::writer::{LogContext, PAGE_BYTES};
+
+/// The permitted lengths of a segment: 4 KiB to 1 GiB.
+const SEGMENT_BYTES_RANGE: RangeInclusive<u64> = (4 << 10)..=(1 << 30);
 
 /// Settings of a [`RecordLog`]. The defaults work.
 #[derive(Clone, Debug)]
@@ -118,7 +130,7 @@ impl RecordLogOptions {
     ///
     /// None of these changes anything on disk.
     pub fn open(&self, path: impl AsRef<Path>) -> Result<RecordLog> {
-        if !(4 << 10..=1 << 30).contains(&self.segment_bytes) {
+        if !SEGMENT_BYTES_RANGE.contains(&self.segment_bytes) {
             let text = format!("segment_bytes is {}; it must be between 4 KiB and 1 GiB", self.segment_bytes);
             return Err(Error::new(ErrorKind::InvalidInput, text));
         }
@@ -130,11 +142,14 @@ impl RecordLog {
     pub(super) fn open_with(path: &Path, options: &RecordLogOptions) -> Result<Self> {
         let plan = Plan { kind: LogKind::Records, alignment: Alignment::Compact };
         find_or_create(&options.environment, path, plan, options.create).map_err(with_advice)?;
+        // From here on, `dir` leads to this very directory in `environment`, whatever happens to `path`.
         let (dir, environment) = hold(&options.environment, path, names::IDENTITY)?;
         let options = &options.clone().environment(environment);
         let disk = &options.environment.disk;
         let lock = take_lock(&**disk, &dir, LockMode::Exclusive)?;
-        let identity = find_or_create(&options.environment, &dir, plan, false).map_err(with_advice)?;
+        // The identity is read again under the lock.
+        let may_create = false;
+        let identity = find_or_create(&options.environment, &dir, plan, may_create).map_err(with_advice)?;
         if identity.features.read_only_compatible != 0 {
             let text = format!(
                 "{} uses features that this program cannot write (bits {:#x})",
@@ -143,6 +158,7 @@ impl RecordLog {
             );
             return Err(Error::newer_format(text));
         }
+        // The creator of the log may have crashed before it synced the parent directory.
         sync_name(&**disk, &dir)?;
         let state = load(dir, *identity, options).map_err(with_advice)?;
         *state.lock.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = Some(lock);
@@ -150,41 +166,31 @@ impl RecordLog {
     }
 }
 
-fn load(dir: std::path::PathBuf, identity: Identity, options: &RecordLogOptions) -> Result<RecordLogState> {
+/// Recovers the log in `dir`, makes it writable, and builds its state. The caller holds the lock.
+fn load(dir: PathBuf, identity: Identity, options: &RecordLogOptions) -> Result<RecordLogState> {
+    // The fence stops this writer if a writer on another mount takes the directory. Its `poisoned` holds the
+    // failure that ends all writes.
     let mut environment = options.environment.clone();
     let fence = Fence::new(&dir);
     ownership::take(&environment, &dir, &fence)?;
     let poisoned = Arc::clone(&fence.poisoned);
     environment.disk = Arc::new(PoisoningDisk::new(environment.disk, fence));
+
     let segments = Arc::new(SegmentTable::default());
     let mut replayed = ReplayState::new(Arc::clone(&segments));
     let recovered = recover_and_check(&environment, &dir, &identity, &mut replayed)?;
     let first_retained = recovered.catalog.retention_watermark.0;
-
     segments.change(recovered.segments.iter().cloned(), &[]);
-    let catalog = CatalogFile::new(Arc::clone(&environment.disk), dir.clone(), recovered.catalog.clone());
+
     let segment_bytes = align_up(options.segment_bytes, PAGE_BYTES);
-    let context = LogContext {
-        environment: environment.clone(),
-        dir: dir.clone(),
-        identity,
-        catalog: Arc::new(catalog),
-        segments: Arc::clone(&segments),
-        next_segment: Arc::new(AtomicU64::new(0)),
-        reserve: Arc::new(Reserve::open(
-            &environment.disk,
-            &dir,
-            identity.log_kind(),
-            segment_bytes,
-            &segments,
-        )),
-        sealer: Arc::new(Sealer::new(Sealing::AtOnce, segment_bytes)),
-    };
+    let context = writer_context(&environment, &dir, identity, &recovered, &segments, segment_bytes);
+    // `resume` replays the undecided frames into `replayed`, so the result is checked once more below.
     let writer = resume(context, recovered, &mut replayed)?;
     if let Some(error) = poisoned.get() {
         return Err(error.clone());
     }
     replayed.check(&dir, first_retained)?;
+
     let (index, written) = replayed.finish();
     let sharing = Sharing::new(FeatureFlags::load(&identity, &writer.context.catalog), segment_bytes);
     let clock = Arc::clone(&environment.clock);
@@ -212,6 +218,30 @@ fn load(dir: std::path::PathBuf, identity: Identity, options: &RecordLogOptions)
     })
 }
 
+/// Assembles what the writer of the log needs.
+fn writer_context(
+    environment: &Environment,
+    dir: &Path,
+    identity: Identity,
+    recovered: &Recovered,
+    segments: &Arc<SegmentTable>,
+    segment_bytes: u64,
+) -> LogContext {
+    let catalog = CatalogFile::new(Arc::clone(&environment.disk), dir.to_owned(), recovered.catalog.clone());
+    let reserve = Reserve::open(&environment.disk, dir, identity.log_kind(), segment_bytes, segments);
+    LogContext {
+        environment: environment.clone(),
+        dir: dir.to_owned(),
+        identity,
+        catalog: Arc::new(catalog),
+        segments: Arc::clone(segments),
+        // `resume` sets the real id.
+        next_segment: Arc::new(AtomicU64::new(0)),
+        reserve: Arc::new(reserve),
+        sealer: Arc::new(Sealer::new(Sealing::AtOnce, segment_bytes)),
+    }
+}
+
 /// Reads the log into `replayed`, and refuses it if it is invalid. This changes nothing on disk.
 fn recover_and_check(
     environment: &Environment,
@@ -224,16 +254,18 @@ fn recover_and_check(
         recover(&environment.disk, dir, identity, &mut RecoveryPolicy::Refuse, &no_checkpoint, replayed)?;
     let first_retained = recovered.catalog.retention_watermark.0;
     replayed.check(dir, first_retained)?;
-    let mut end = recovered.state;
+    let mut end_state = recovered.state;
     if let Some(active) = recovered.active.as_ref().filter(|active| !active.undecided.is_empty()) {
         // The undecided frames are replayed on a copy first, because a refusal must come before they are
         // written again.
-        let mut tried = replayed.clone();
-        replay_undecided(active, identity, &mut end, &mut RecoveryPolicy::Refuse, &mut tried)?;
+        let mut trial = replayed.clone();
+        replay_undecided(active, identity, &mut end_state, &mut RecoveryPolicy::Refuse, &mut trial)?;
+        // The trial has moved the end of the segment. The undecided frames count only after they are written
+        // again.
         active.segment.set_end(active.durable_end);
-        tried.check(dir, first_retained)?;
+        trial.check(dir, first_retained)?;
     }
-    check_numbers(dir, &recovered, &end)?;
+    check_numbers(dir, &recovered, &end_state)?;
     Ok(recovered)
 }
 

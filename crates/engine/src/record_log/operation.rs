@@ -1,4 +1,8 @@
-//! The calls that wait in the queue, their callbacks, and the limits on their arguments.
+//! The calls that wait in the queue of a record log, their callbacks, and the limits on their arguments.
+//!
+//! Each public method that changes the log queues a [`Call`]. The thread that writes the call then runs its
+//! [`Callback`] with the result. A log holds numbered *records*, and a few *small records*, which have keys
+//! instead of numbers.
 //!
 //! Invariant: a callback runs exactly once. If a panic drops it uncalled, it runs with an error, so no caller
 //! waits for ever.
@@ -20,13 +24,13 @@ pub const SMALL_BYTES_MAX: usize = 64 << 10;
 /// The most small records in a log. All of them are written again when space is freed.
 pub const SMALL_COUNT_MAX: usize = 64;
 
-/// A call.
+/// A call of the log that is visible to readers, and waits to be written.
 #[derive(Debug)]
 pub(super) struct Call {
     pub(super) operation: Operation,
     /// Runs after the sync that covers this call and all earlier ones.
     pub(super) callback: Option<Callback>,
-    /// Whether the call can wait for the next one, or for the next tick.
+    /// Whether the call needs no sync of its own. It becomes durable with the next call that does.
     pub(super) lazy: bool,
 }
 
@@ -45,7 +49,7 @@ pub(super) enum Operation {
 
 type BoxedCallback = Box<dyn FnOnce(Result<()>) + Send>;
 
-/// A callback that runs exactly once.
+/// A callback that runs exactly once. The option is `None` once it has run.
 pub(super) struct Callback(Option<BoxedCallback>);
 
 impl Callback {
@@ -53,11 +57,8 @@ impl Callback {
         Self(Some(Box::new(call)))
     }
 
-    /// Runs the callback.
-    ///
-    /// # Errors
-    ///
-    /// When it panics. The calling thread has other callbacks to run.
+    /// Runs the callback. A panic of the callback becomes an error, because the calling thread has other
+    /// callbacks to run.
     pub(super) fn call(mut self, result: Result<()>) -> Result<()> {
         let Some(call) = self.0.take() else { return Ok(()) };
         catch_unwind(AssertUnwindSafe(|| call(result)))
@@ -80,7 +81,7 @@ impl fmt::Debug for Callback {
     }
 }
 
-/// Refuses a purge that would leave too few numbers.
+/// Refuses a purge through a number so great that the log could not be opened again.
 pub(super) fn check_purge(through: u64) -> Result<()> {
     if through < START_NUMBER_MAX { Ok(()) } else { Err(number_too_large(through)) }
 }
@@ -96,7 +97,9 @@ fn number_too_large(number: u64) -> Error {
 pub(super) fn check_records(first: u64, records: &[Bytes]) -> Result<()> {
     let end = first.saturating_add(records.len() as u64);
     if end > START_NUMBER_MAX {
-        return Err(number_too_large(end.saturating_sub(1).max(first)));
+        // An empty append reports `first`.
+        let last = end.saturating_sub(1).max(first);
+        return Err(number_too_large(last));
     }
     for (number, record) in (first..).zip(records) {
         let length = record.len() as u64;
@@ -108,20 +111,20 @@ pub(super) fn check_records(first: u64, records: &[Bytes]) -> Result<()> {
     Ok(())
 }
 
-/// Refuses a small record that is too long.
+/// Refuses a small record whose key is empty, or whose key or value is too long.
 pub(super) fn check_small(key: &[u8], value: &[u8]) -> Result<()> {
     if key.is_empty() {
         return Err(Error::new(ErrorKind::InvalidInput, "the key of a small record is empty"));
     }
-    let over = |what: &str, length: usize, most: usize| {
-        let text = format!("the {what} of a small record has {length} bytes; it has at most {most}");
+    let too_long = |part: &str, length: usize, length_max: usize| {
+        let text = format!("the {part} of a small record has {length} bytes; it has at most {length_max}");
         Err(Error::new(ErrorKind::LimitExceeded, text))
     };
     if key.len() > SMALL_KEY_BYTES_MAX {
-        return over("key", key.len(), SMALL_KEY_BYTES_MAX);
+        return too_long("key", key.len(), SMALL_KEY_BYTES_MAX);
     }
     if value.len() > SMALL_BYTES_MAX {
-        return over("value", value.len(), SMALL_BYTES_MAX);
+        return too_long("value", value.len(), SMALL_BYTES_MAX);
     }
     Ok(())
 }

@@ -1,8 +1,17 @@
-//! A queue that combines a state with the work that its changes cause.
+//! A queue that combines a state with the work that its changes cause. In a record log, the state is the
+//! readers' index, and the work is the calls that must be written.
+//!
+//! [`Queue::submit`] changes the state and adds work. The work is done in one of three ways:
+//!
+//! - [`Queue::serve`] is the loop of the log's own thread, the *server*. It does *urgent* work at once. Other
+//!   work waits until urgent work arrives, or for a *tick* of 100 ms.
+//! - [`Queue::help`] lets a caller do the waiting work in place of the server.
+//! - [`Queue::run_on_this_thread`] serves a log without a server, and a close.
+//!
+//! [`Queue::hold`] holds all work back, so that several calls are done together.
 //!
 //! Invariants: the state is changed and the work is added under the same lock, so both have the same order.
-//! One thread at a time works, and it takes all waiting work. It is either the log's own thread or any
-//! caller.
+//! One thread at a time works, and it takes all waiting work.
 
 use std::sync::PoisonError;
 use std::time::Duration;
@@ -16,6 +25,7 @@ pub(super) const TICK: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(super) struct Queue<S, T> {
     inner: Mutex<Inner<S, T>>,
+    /// Wakes the server.
     changed: Condvar,
 }
 
@@ -24,34 +34,35 @@ struct Inner<S, T> {
     state: S,
     waiting: Vec<T>,
     /// Some waiting work must not wait for the next tick.
-    urgent: bool,
-    /// The thread wakes up by itself after a tick, so only urgent work needs to wake it.
-    ticking: bool,
-    /// `idle` was called after the last work.
-    settled: bool,
+    is_urgent: bool,
+    /// The server waits with a timeout. It wakes up by itself after a tick, so only urgent work needs to wake
+    /// it.
+    is_ticking: bool,
+    /// The server has called its `idle` function since the last work, so it needs no further tick.
+    is_settled: bool,
     /// A thread is working.
-    busy: bool,
-    /// How many groups hold back the waiting work, so that it is done together.
+    is_busy: bool,
+    /// The number of calls of [`Queue::hold`] that were not released yet.
     holders: u32,
     closed: bool,
 }
 
 impl<S, T> Inner<S, T> {
-    /// Whether work waits that no group holds back.
+    /// Whether work waits that is not held back. A close overrides all holds.
     fn has_released_work(&self) -> bool {
         !self.waiting.is_empty() && (self.holders == 0 || self.closed)
     }
 }
 
-/// Marks the queue as busy until it is dropped.
+/// Clears `is_busy` when it is dropped, also if the work panics.
 struct Busy<'q, S, T>(&'q Queue<S, T>);
 
 impl<S, T> Drop for Busy<'_, S, T> {
     fn drop(&mut self) {
         let mut inner = self.0.lock();
-        inner.busy = false;
-        // The queue's own thread may have waited for this one.
-        if inner.ticking && (inner.urgent || inner.closed) {
+        inner.is_busy = false;
+        // The server may be waiting for this thread to finish, with urgent work or a close ahead of it.
+        if inner.is_ticking && (inner.is_urgent || inner.closed) {
             drop(inner);
             self.0.changed.notify_one();
         }
@@ -63,10 +74,10 @@ impl<S, T> Queue<S, T> {
         let inner = Inner {
             state,
             waiting: Vec::new(),
-            urgent: false,
-            ticking: false,
-            settled: false,
-            busy: false,
+            is_urgent: false,
+            is_ticking: false,
+            is_settled: false,
+            is_busy: false,
             holders: 0,
             closed: false,
         };
@@ -78,19 +89,21 @@ impl<S, T> Queue<S, T> {
         access(&mut self.lock().state)
     }
 
-    /// Changes the state and adds work.
-    pub(super) fn submit<R>(&self, urgent: bool, change: impl FnOnce(&mut S, &mut Vec<T>) -> R) -> R {
+    /// Calls `change` under the lock with the state and the waiting work, to which it may add. Wakes the
+    /// server if necessary.
+    pub(super) fn submit<R>(&self, is_urgent: bool, change: impl FnOnce(&mut S, &mut Vec<T>) -> R) -> R {
         let mut guard = self.lock();
         let inner = &mut *guard;
-        let before = inner.waiting.len();
+        let waiting_before = inner.waiting.len();
         let result = change(&mut inner.state, &mut inner.waiting);
-        let added = inner.waiting.len() > before;
-        let becomes_urgent = urgent && !inner.urgent;
-        let needs_tick = before == 0 && !inner.ticking;
-        let wake = added && (becomes_urgent || needs_tick);
-        inner.urgent |= added && urgent;
+        let has_added = inner.waiting.len() > waiting_before;
+        let becomes_urgent = is_urgent && !inner.is_urgent;
+        // The server may sleep without a timeout. The first waiting work must make it start a tick.
+        let needs_tick = waiting_before == 0 && !inner.is_ticking;
+        let must_wake = has_added && (becomes_urgent || needs_tick);
+        inner.is_urgent |= has_added && is_urgent;
         drop(guard);
-        if wake {
+        if must_wake {
             self.changed.notify_one();
         }
         result
@@ -107,38 +120,34 @@ impl<S, T> Queue<S, T> {
         self.changed.notify_one();
     }
 
-    /// Does the waiting work on this thread. Returns at once if a thread is already working, possibly this
-    /// one further up its stack, because that one continues until nothing waits.
+    /// Does the waiting work on this thread, until none is left. Returns at once if the work is held back, or
+    /// if a thread is already working. That may be this very thread, further up its stack.
     pub(super) fn run_on_this_thread(&self, mut work: impl FnMut(Vec<T>)) {
         loop {
-            let mut guard = self.lock();
-            if guard.busy || !guard.has_released_work() {
+            let guard = self.lock();
+            if guard.is_busy || !guard.has_released_work() {
                 return;
             }
-            let taken = take(&mut guard);
-            drop(guard);
-            let _busy = Busy(self);
-            work(taken);
+            self.do_waiting_work(guard, &mut work);
         }
     }
 
-    /// Does the waiting work on this thread, once. If the queue has other or urgent work, leaves all of it to
-    /// [`Queue::serve`], as urgent work.
+    /// Does the waiting work on this thread, once. Leaves it to the server if the server is due to take it
+    /// anyway. If another thread is working or the work is held back, makes it urgent and leaves it to the
+    /// server too.
     pub(super) fn help(&self, work: impl FnOnce(Vec<T>)) {
         let mut guard = self.lock();
-        if guard.waiting.is_empty() || guard.urgent || guard.closed {
+        let is_server_due = guard.is_urgent || guard.closed;
+        if guard.waiting.is_empty() || is_server_due {
             return;
         }
-        if guard.busy || guard.holders > 0 {
-            guard.urgent = true;
+        if guard.is_busy || guard.holders > 0 {
+            guard.is_urgent = true;
             drop(guard);
             self.changed.notify_one();
             return;
         }
-        let taken = take(&mut guard);
-        drop(guard);
-        let _busy = Busy(self);
-        work(taken);
+        self.do_waiting_work(guard, work);
     }
 
     /// Works until the queue is closed and empty. Calls `idle` when nothing has come for a tick after some
@@ -146,35 +155,55 @@ impl<S, T> Queue<S, T> {
     pub(super) fn serve(&self, mut work: impl FnMut(Vec<T>), mut idle: impl FnMut()) {
         let mut guard = self.lock();
         loop {
-            if guard.has_released_work() && !guard.busy && (guard.urgent || guard.closed) {
-                let taken = take(&mut guard);
-                drop(guard);
-                let busy = Busy(self);
-                work(taken);
-                drop(busy);
+            let is_due = guard.is_urgent || guard.closed;
+            let can_start = guard.has_released_work() && !guard.is_busy;
+            if is_due && can_start {
+                self.do_waiting_work(guard, &mut work);
                 guard = self.lock();
-            } else if guard.closed && !guard.busy {
+            } else if guard.closed && !guard.is_busy {
                 return;
-            } else if guard.settled && guard.waiting.is_empty() {
+            } else if guard.is_settled && guard.waiting.is_empty() {
+                // Nothing is left for a tick to do, so the server sleeps until it is woken.
                 guard = self.changed.wait(guard).unwrap_or_else(PoisonError::into_inner);
             } else {
-                guard.ticking = true;
-                let waited = self.changed.wait_timeout(guard, TICK);
-                let (relocked, timeout) = waited.unwrap_or_else(PoisonError::into_inner);
-                guard = relocked;
-                guard.ticking = false;
-                if timeout.timed_out() && !guard.busy {
-                    if guard.waiting.is_empty() {
-                        guard.settled = true;
-                        drop(guard);
-                        idle();
-                        guard = self.lock();
-                    } else {
-                        guard.urgent = true;
-                    }
-                }
+                guard = self.wait_for_tick(guard, &mut idle);
             }
         }
+    }
+
+    /// Waits for a wakeup, but no longer than a tick. After a whole tick, makes the waiting work urgent, or
+    /// calls `idle` if there is none.
+    fn wait_for_tick<'q>(
+        &'q self,
+        mut guard: MutexGuard<'q, Inner<S, T>>,
+        idle: &mut impl FnMut(),
+    ) -> MutexGuard<'q, Inner<S, T>> {
+        guard.is_ticking = true;
+        let waited = self.changed.wait_timeout(guard, TICK);
+        let (mut guard, timeout) = waited.unwrap_or_else(PoisonError::into_inner);
+        guard.is_ticking = false;
+        if !timeout.timed_out() || guard.is_busy {
+            return guard;
+        }
+        if !guard.waiting.is_empty() {
+            guard.is_urgent = true;
+            return guard;
+        }
+        guard.is_settled = true;
+        drop(guard);
+        idle();
+        self.lock()
+    }
+
+    /// Takes all waiting work, releases the lock, and passes the work to `work`. The queue is busy meanwhile.
+    fn do_waiting_work(&self, mut guard: MutexGuard<'_, Inner<S, T>>, work: impl FnOnce(Vec<T>)) {
+        guard.is_urgent = false;
+        guard.is_settled = false;
+        guard.is_busy = true;
+        let taken = std::mem::take(&mut guard.waiting);
+        drop(guard);
+        let _busy = Busy(self);
+        work(taken);
     }
 
     /// Makes [`Queue::serve`] do all waiting work, even if it is held back, and return.
@@ -193,13 +222,6 @@ impl<S, T> Queue<S, T> {
         // without the lock.
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-fn take<S, T>(inner: &mut Inner<S, T>) -> Vec<T> {
-    inner.urgent = false;
-    inner.settled = false;
-    inner.busy = true;
-    std::mem::take(&mut inner.waiting)
 }
 
 #[cfg(all(test, loom))]

@@ -1,4 +1,12 @@
-//! Reads records from memory or from their segment.
+//! Reads the records of a record log, from memory or from their segments.
+//!
+//! Appending callers need the lock of the index, so a read holds it only briefly, and works in pieces:
+//!
+//! 1. Under the lock, it looks up the *source* of up to 64 records: their bytes, or else their address.
+//! 2. Without the lock, it reads and verifies the records that have only an address.
+//!
+//! It repeats both until the range or the limit on bytes ends. If a truncation comes between two pieces, the
+//! read starts again. If a purge removes the next records, the read ends early.
 //!
 //! Invariant: a record from a segment is verified at every read. One result never mixes records from before
 //! and after a truncation.
@@ -21,7 +29,7 @@ const LOOKUPS_PER_LOCK: usize = 64;
 /// Records up to this length are copied. Longer ones keep their segment mapped while they are held.
 const COPIED_BYTES_MAX: u64 = 4096;
 
-/// The head of a record consists of the fixed part and the number.
+/// The length of the head of a record's entry: 12 fixed bytes, and the key, which is the number in 8 bytes.
 pub(super) const HEAD_BYTES: u64 = 20;
 
 /// The source of a record.
@@ -31,8 +39,11 @@ enum Source {
     Segment(Address),
 }
 
-/// Looks up the records of a range. Returns the first number, and collects the source of each record. Stops
-/// when the records in memory exceed `bytes_left`, but takes at least one.
+/// Collects the sources of the first records of `range`, and returns the number of the first. That is later
+/// than the start of the range if a purge has removed records.
+///
+/// Stops when the records from memory exceed `bytes_left`, but takes at least one. The lengths of the other
+/// records are not known yet.
 fn look_up(index: &Index, range: Range<u64>, bytes_left: u64, sources: &mut Vec<Source>) -> u64 {
     let first = range.start.max(index.first_retained);
     let mut bytes = 0;
@@ -62,8 +73,9 @@ impl RecordLogState {
         }
     }
 
-    /// One attempt of [`Self::read`], which looks the records up in pieces. Returns `None` if a truncation came between
-    /// two pieces: the records that were already read may have been replaced, and must not be combined with later ones.
+    /// One attempt of [`Self::read`], which looks the records up in pieces. Returns `None` if a truncation
+    /// came between two pieces: the records that were already read may have been replaced, and must not be
+    /// combined with later ones.
     fn try_read(
         &self,
         range: &Range<u64>,
@@ -73,7 +85,7 @@ impl RecordLogState {
         let mut records: Vec<(u64, Bytes)> = Vec::new();
         let mut bytes_left = bytes_max;
         let mut from = range.start;
-        let mut first_truncations = None;
+        let mut truncations_at_start = None;
         loop {
             sources.clear();
             // The segment table is taken under the lock. Records that are purged later stay mapped while
@@ -82,31 +94,36 @@ impl RecordLogState {
                 let first = look_up(index, from..range.end, bytes_left, sources);
                 (first, index.truncations, self.segments.held())
             });
-            if *first_truncations.get_or_insert(truncations) != truncations {
+            let expected_truncations = *truncations_at_start.get_or_insert(truncations);
+            if truncations != expected_truncations {
                 return Ok(None);
             }
             let count = sources.len();
+            // A purge has removed the records after those already read, and the result must have no hole.
             let has_purged_gap = first > from && !records.is_empty();
             if count == 0 || has_purged_gap {
                 return Ok(Some(records));
             }
             for (number, source) in (first..).zip(sources.drain(..)) {
+                // The first record is returned whatever its length.
                 let limit = if records.is_empty() { u64::MAX } else { bytes_left };
                 let record = match source {
                     Source::Memory(record) => Some(record).filter(|record| record.len() as u64 <= limit),
                     Source::Segment(address) => self.record_at(&table, address, number, limit)?,
                 };
                 let Some(record) = record else { return Ok(Some(records)) };
-                let left = bytes_left.checked_sub(record.len() as u64);
+                let length = record.len() as u64;
                 records.push((number, record));
-                let Some(left) = left else { return Ok(Some(records)) };
-                bytes_left = left;
+                if length > bytes_left {
+                    return Ok(Some(records));
+                }
+                bytes_left -= length;
             }
             from = first + count as u64;
         }
     }
 
-    /// The record at an address, unless it has more than `bytes_max` bytes.
+    /// Reads and verifies the record `number` at `address`. `None` if it has more than `bytes_max` bytes.
     pub(super) fn record_at(
         &self,
         table: &Table,
@@ -120,10 +137,9 @@ impl RecordLogState {
         })?;
         let damaged = |what: &str| Error::damaged(&segment.path, offset, format!("record {number} {what}"));
         let map = segment.map()?;
-        let head = map
-            .slice(offset, HEAD_BYTES)
-            .and_then(|head| EntryHead::decode(head, offset, self.alignment).ok());
-        let (head, layout) = head.ok_or_else(|| damaged("cannot be read any more"))?;
+        let head_bytes = map.slice(offset, HEAD_BYTES);
+        let decoded = head_bytes.and_then(|bytes| EntryHead::decode(bytes, offset, self.alignment).ok());
+        let (head, layout) = decoded.ok_or_else(|| damaged("cannot be read any more"))?;
         let (Subject::Key(key), Place::Inline { length, checksum }) = (head.subject, head.place) else {
             return Err(damaged("is not a record any more"));
         };
@@ -142,15 +158,20 @@ impl RecordLogState {
         Ok(Some(Value::new(&map, layout.payload, length).into()))
     }
 
-    /// See [`RecordLog::cut_for`](super::RecordLog::cut_for).
+    /// The newest record that begins at least `bytes` before the record `last` in the log. If `last` is not
+    /// written yet, the distance counts from the last written record.
     pub(super) fn cut_for(&self, last: u64, bytes: u64) -> Option<u64> {
         self.queue.with(|index| {
             // The table is taken under the lock, so it has the segments of all records.
             let table = self.segments.now();
-            let offset = |at: Address| Some(table.in_slot(at.segment_slot())?.log_offset(at.offset()).0);
-            let last = last.min(index.written_end().checked_sub(1)?);
-            let limit = offset(index.position(last)?)?.checked_sub(bytes)?;
-            index.last_matching(|address| offset(address) <= Some(limit))
+            let log_offset_of = |address: Address| {
+                let segment = table.in_slot(address.segment_slot())?;
+                Some(segment.log_offset(address.offset()).0)
+            };
+            let last_written = index.written_end().checked_sub(1)?;
+            let last_offset = log_offset_of(index.position(last.min(last_written))?)?;
+            let offset_max = last_offset.checked_sub(bytes)?;
+            index.last_matching(|address| log_offset_of(address) <= Some(offset_max))
         })
     }
 }
@@ -160,7 +181,7 @@ mod tests {
     use super::{LOOKUPS_PER_LOCK, Source, look_up};
     use crate::record_log::index::Index;
 
-    /// A reader that wanted few bytes once copied a thousand records while appending callers waited.
+    /// Appending callers wait during a lookup, so a reader that wants few bytes must take few records.
     #[test]
     fn a_lookup_takes_no_more_from_memory_than_the_limit() {
         let mut index = Index::default();
@@ -171,7 +192,9 @@ mod tests {
             assert!(sources.iter().all(|source| matches!(source, Source::Memory(_))));
             sources.len()
         };
+        // Each record has 100 bytes. The first is always taken, and further ones only if they fit.
         assert_eq!([taken(3, 0), taken(3, 99), taken(3, 100), taken(3, 299)], [1, 1, 1, 2]);
+        // Without a limit on bytes, a lookup ends after a whole piece, or at the end of the log.
         assert_eq!(
             [taken(0, u64::MAX), taken(2 * LOOKUPS_PER_LOCK as u64 - 2, u64::MAX)],
             [LOOKUPS_PER_LOCK, 2]

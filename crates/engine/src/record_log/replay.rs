@@ -1,5 +1,17 @@
 //! Reconstructs the state of a record log from its frames at open, or finds out why the log is invalid.
 //!
+//! Recovery calls the methods of `Replay` in the order of the log. Four kinds of frames matter:
+//!
+//! | frame | effect |
+//! | --- | --- |
+//! | records | appends records, each with its number as its key |
+//! | small | sets small records, which have arbitrary keys |
+//! | retention watermark | a *purge*: drops the records before a number |
+//! | truncate | removes the records from a number on |
+//!
+//! These methods cannot fail, so they note what is wrong. [`ReplayState::check`] then accepts or refuses the
+//! log.
+//!
 //! Invariant: every accepted record and small record was verified, and records are consecutive. Nothing on
 //! disk is changed meanwhile, so a refusal leaves the log as it was. A damaged record that was later purged,
 //! truncated or replaced is no reason for a refusal, because nobody relies on it.
@@ -26,20 +38,29 @@ use crate::log::recovery::counter_limits::START_NUMBER_MAX;
 use crate::log::segment::Segment;
 use crate::log::segment_table::SegmentTable;
 
+/// The key of a record is its number, as a little-endian `u64`.
+const NUMBER_BYTES: usize = 8;
+
 /// The state of a log while it is replayed.
 #[derive(Clone, Debug)]
 pub(super) struct ReplayState {
     segments: Arc<SegmentTable>,
     /// The number of the first record, once it is known.
     first: Option<u64>,
+    /// The addresses of the records from `first` on.
     positions: VecDeque<Address>,
+    /// The highest retention watermark so far: the records before it are purged.
     first_retained: u64,
+    /// What each segment holds. The writer needs this to free segments later.
     written: SegmentContents,
     /// The kind of the frame whose entries are being replayed.
     kind: FrameKind,
+    /// The first fault that no later frame can make harmless.
     fault: Option<Error>,
-    /// Damaged records and small records that are still needed.
+    /// The errors of the records that fail their checksum, by number. A purge or a truncation removes them.
     corrupt: BTreeMap<u64, Error>,
+    /// The errors of the small records that fail their checksum, by key. A later valid record of the key
+    /// removes its error.
     corrupt_small: BTreeMap<Bytes, Error>,
 }
 
@@ -72,6 +93,7 @@ impl ReplayState {
             return Err(Error::damaged(dir, 0, text));
         }
         match self.first {
+            // The stored records begin later than any purge explains.
             Some(first) if first > self.first_retained => {
                 let text = format!("the records from {} to {} are missing", self.first_retained, first - 1);
                 Err(Error::damaged(dir, 0, text))
@@ -80,7 +102,8 @@ impl ReplayState {
         }
     }
 
-    /// The final state of the log.
+    /// The final state of the log: the index for the readers, and the contents of the segments for the
+    /// writer.
     pub(super) fn finish(self) -> (Index, SegmentContents) {
         let small = self.written.small.iter();
         let small: BTreeMap<Bytes, Bytes> =
@@ -88,34 +111,58 @@ impl ReplayState {
         (Index::new(self.first_retained, self.positions, small), self.written)
     }
 
+    /// The number that the next record must have, once the beginning is known.
     fn next(&self) -> Option<u64> {
         self.first.map(|first| first + self.positions.len() as u64)
     }
 
+    /// Replays a purge of the records before `first_retained`.
     fn purge_before(&mut self, first_retained: u64) {
         self.first_retained = self.first_retained.max(first_retained);
+        // Only the errors of retained records stay.
         self.corrupt = self.corrupt.split_off(&self.first_retained);
         let Some(first) = self.first else { return };
-        let gone = self.first_retained.saturating_sub(first).min(self.positions.len() as u64);
-        self.positions.drain(..usize::try_from(gone).unwrap_or(usize::MAX));
+        let purged = self.first_retained.saturating_sub(first).min(self.positions.len() as u64);
+        self.positions.drain(..usize::try_from(purged).unwrap_or(usize::MAX));
         self.first = Some(first.max(self.first_retained));
+    }
+
+    /// Replays a truncation in `segment`, which removes the records from `number` on.
+    fn truncate_from(&mut self, segment: &Segment, number: u64) {
+        // The errors of the removed records are split off and dropped.
+        self.corrupt.split_off(&number);
+        let Some(first) = self.first else {
+            self.first = Some(number);
+            return;
+        };
+        let next = first + self.positions.len() as u64;
+        if (first..=next).contains(&number) {
+            self.positions.truncate(usize::try_from(number - first).unwrap_or(usize::MAX));
+        } else if (self.first_retained..first).contains(&number) {
+            // The truncation begins among records whose segments have been freed, and removes all stored
+            // ones.
+            self.positions.clear();
+            self.first = Some(number);
+        } else {
+            self.note_fault(segment, 0, &format!("a truncation to {number} is outside the stored records"));
+        }
     }
 
     fn note_fault(&mut self, segment: &Segment, offset: u64, what: &str) {
         self.fault.get_or_insert_with(|| Error::damaged(&segment.path, offset, what));
     }
 
-    /// Processes a record.
-    fn record(&mut self, segment: &Segment, layout: &Layout, key: &[u8]) {
-        if key.len() != 8 {
+    /// Adds the address of a record, or notes a fault if its key is not the next number.
+    fn add_record(&mut self, segment: &Segment, layout: &Layout, key: &[u8]) {
+        if key.len() != NUMBER_BYTES {
             return self.note_fault(segment, layout.start, "a record has no number");
         }
         let number = u64_at(key, 0);
+        if number > START_NUMBER_MAX {
+            let what = format!("record {number} has a number that no log reaches");
+            return self.note_fault(segment, layout.start, &what);
+        }
         match self.next() {
-            _ if number > START_NUMBER_MAX => {
-                let what = format!("record {number} has a number that no log reaches");
-                return self.note_fault(segment, layout.start, &what);
-            }
             Some(next) if next != number => {
                 let what = format!("found record {number}, expected record {next}");
                 return self.note_fault(segment, layout.start, &what);
@@ -124,8 +171,22 @@ impl ReplayState {
             None => self.first = Some(number),
         }
         self.positions.push_back(segment.address(layout.start));
+        // The segment can be freed once all numbers before this end are purged.
         let end = self.written.ends.entry(segment.id).or_default();
         *end = (*end).max(number + 1);
+    }
+
+    /// Replays a small record. `payload` is `None` if it fails its checksum.
+    fn set_small(&mut self, segment: &Segment, layout: &Layout, key: &[u8], payload: Option<&[u8]>) {
+        if let Some(payload) = payload {
+            let record = SmallRecord { value: Bytes::copy_from_slice(payload), segment: segment.id };
+            self.corrupt_small.remove(key);
+            self.written.small.insert(Bytes::copy_from_slice(key), record);
+        } else {
+            let what = format!("the small record {} fails its checksum", crate::escape_key(key));
+            let fault = Error::damaged(&segment.path, layout.payload, what);
+            self.corrupt_small.insert(Bytes::copy_from_slice(key), fault);
+        }
     }
 }
 
@@ -139,6 +200,7 @@ impl Replay for ReplayState {
     }
 
     fn entry(&mut self, segment: &Arc<Segment>, head: &EntryHead<'_>, layout: &Layout) {
+        // A record has a key and an inline value, and none of the extras of a store's entries.
         let (Subject::Key(key), Place::Inline { length, checksum }, None, None, None) =
             (head.subject, head.place, head.deadline, head.moved, head.revision)
         else {
@@ -153,24 +215,19 @@ impl Replay for ReplayState {
         };
         let payload =
             map.slice(layout.payload, length).filter(|payload| checksum::plain(payload) == checksum);
-        if self.kind == FrameKind::Records {
-            self.record(segment, layout, key);
-            if payload.is_none() && key.len() == 8 {
-                let number = u64_at(key, 0);
-                let what = format!("record {number} was acknowledged and fails its checksum");
-                self.corrupt.insert(number, Error::damaged(&segment.path, layout.payload, what));
-            }
-        } else if let Some(payload) = payload {
-            let record = SmallRecord { value: Bytes::copy_from_slice(payload), segment: segment.id };
-            self.corrupt_small.remove(key);
-            self.written.small.insert(Bytes::copy_from_slice(key), record);
-        } else {
-            let what = format!("the small record {} fails its checksum", crate::escape_key(key));
-            let fault = Error::damaged(&segment.path, layout.payload, what);
-            self.corrupt_small.insert(Bytes::copy_from_slice(key), fault);
+        if self.kind != FrameKind::Records {
+            return self.set_small(segment, layout, key, payload);
+        }
+        // A damaged record takes its place too, because a later purge or truncation may remove it.
+        self.add_record(segment, layout, key);
+        if payload.is_none() && key.len() == NUMBER_BYTES {
+            let number = u64_at(key, 0);
+            let what = format!("record {number} was acknowledged and fails its checksum");
+            self.corrupt.insert(number, Error::damaged(&segment.path, layout.payload, what));
         }
     }
 
+    /// Replays a frame that holds only a number: a purge or a truncation.
     fn number(&mut self, segment: &Arc<Segment>, kind: FrameKind, number: u64) {
         if number > START_NUMBER_MAX {
             return self.note_fault(
@@ -181,25 +238,9 @@ impl Replay for ReplayState {
         }
         if kind == FrameKind::RetentionWatermark {
             self.written.watermark_segment = Some(segment.id);
-            return self.purge_before(number);
-        }
-        // The frame is a truncation, which removes the records from `number` on.
-        self.corrupt.split_off(&number);
-        match (self.first, self.next()) {
-            (Some(first), Some(next)) if (first..=next).contains(&number) => {
-                self.positions.truncate(usize::try_from(number - first).unwrap_or(usize::MAX));
-            }
-            // The removed records were freed already, as far as they were before the first remaining one.
-            (Some(first), _) if number < first && number >= self.first_retained => {
-                self.positions.clear();
-                self.first = Some(number);
-            }
-            (None, _) => self.first = Some(number),
-            _ => self.note_fault(
-                segment,
-                0,
-                &format!("a truncation to {number} is outside the stored records"),
-            ),
+            self.purge_before(number);
+        } else {
+            self.truncate_from(segment, number);
         }
     }
 }

@@ -1,9 +1,19 @@
 //! Lets a store refer to values where the record log has written them, and decides when that pays.
 //!
-//! A store keeps a whole segment for the values in it, and all other bytes of the segment are garbage there.
-//! With more than an eighth of garbage an idle store compacts, and then writes the values after all. So the
-//! log shares a segment only while values make up seven eighths of its recent bytes, and only from near its
-//! beginning.
+//! A replica would write each value twice: in its record log, and then in its store. Instead it can *offer*
+//! each record to [`RecordLog::share`](crate::RecordLog::share). If the log shares the record, the store
+//! makes a hard link to the segment of the log, and writes only the position of the value.
+//!
+//! The store then keeps the whole segment, and all bytes but the values are garbage there. With more than an
+//! eighth of garbage an idle store compacts, and then writes the values after all. So the log decides like
+//! this:
+//!
+//! 1. It keeps a *credit*. Each byte of a value adds one, and each other byte takes seven. So the credit
+//!    grows only while values make up more than seven eighths of the log.
+//! 2. Once the credit reaches a threshold, the log shares the rest of the segment, but only from within the
+//!    first eighth of that segment.
+//! 3. If the offer comes too late, or the log has not set its feature flag yet, the segment is only marked as
+//!    *wanted*. Before its next write, the writer then sets the flag and, if necessary, begins a new segment.
 //!
 //! Invariant: a shared record is synced, and its bytes never change. The log sets the feature flag for linked
 //! segments first, so no recovery truncates them.
@@ -23,9 +33,9 @@ use crate::log::segment::Segment;
 use crate::log::writer::{LogWriter, WriteFailure, WritePurpose};
 use crate::numbers::{LogOffset, SegmentId};
 
-/// The part of a shared segment that may be garbage is one in this many bytes.
+/// At most one eighth of a shared segment may be garbage.
 const GARBAGE_DIVISOR: u64 = 8;
-/// Sharing begins after values of this fraction of a segment, so that a single long value starts nothing.
+/// The threshold of the credit is the length of a segment divided by this.
 const THRESHOLD_DIVISOR: u64 = 64;
 
 /// The decisions of a record log about sharing.
@@ -47,11 +57,31 @@ struct State {
     wanted: Option<SegmentId>,
 }
 
+/// A record that the caller has offered to share.
 #[derive(Clone, Copy, Debug)]
 struct Offer {
-    /// The position of the record.
+    /// The position of the record in the whole log.
     at: LogOffset,
+    /// The bytes of the record that the store would refer to.
     value_bytes: u64,
+}
+
+impl State {
+    /// Adds an offer to the credit. Returns the credit without the values of this offer, because a single
+    /// record is no evidence, however long it is.
+    fn add_offer(&mut self, offer: Offer, threshold: u64) -> u64 {
+        // The bytes since the previous offer that are not its values would be garbage in the store.
+        let garbage_bytes = match self.last_offer {
+            Some(previous) => offer.at.0.saturating_sub(previous.at.0).saturating_sub(previous.value_bytes),
+            None => 0,
+        };
+        let earlier_credit = self.credit.saturating_sub(garbage_bytes.saturating_mul(GARBAGE_DIVISOR - 1));
+        // The limits on one record and on the sum make the credit follow the recent records.
+        let gain = offer.value_bytes.min(2 * threshold);
+        self.credit = earlier_credit.saturating_add(gain).min(4 * threshold);
+        self.last_offer = Some(offer);
+        earlier_credit
+    }
 }
 
 impl Sharing {
@@ -71,16 +101,10 @@ impl Sharing {
     /// Notes an offer of the record at `offset`, and returns whether it is shared.
     fn admits(&self, segment: &Segment, offset: u64, value_bytes: u64) -> bool {
         let mut state = self.state();
-        let at = segment.log_offset(offset);
+        let offer = Offer { at: segment.log_offset(offset), value_bytes };
         let threshold = self.segment_bytes / THRESHOLD_DIVISOR;
-        let other_bytes = state
-            .last_offer
-            .map_or(0, |last| at.0.saturating_sub(last.at.0).saturating_sub(last.value_bytes));
-        let left = state.credit.saturating_sub(other_bytes.saturating_mul(GARBAGE_DIVISOR - 1));
-        // A single record is no evidence, however long: the bytes around it decide.
-        state.credit = left.saturating_add(value_bytes.min(2 * threshold)).min(4 * threshold);
-        state.last_offer = Some(Offer { at, value_bytes });
-        if state.shared != Some(segment.id) && left >= threshold {
+        let earlier_credit = state.add_offer(offer, threshold);
+        if state.shared != Some(segment.id) && earlier_credit >= threshold {
             if self.is_late(offset) || !self.feature_flags.is_enabled(Feature::LinkedSegments) {
                 state.wanted = Some(segment.id);
             } else {
@@ -90,8 +114,9 @@ impl Sharing {
         state.shared == Some(segment.id)
     }
 
-    /// Makes the next records shareable, if an offer has asked for that. A refusal, as on a full disk,
-    /// changes nothing, and the next offer asks again.
+    /// Makes the next records shareable, if an offer has asked for that: sets the feature flag, and begins a
+    /// new segment if too much of the wanted one is written. A refusal, as on a full disk, changes nothing,
+    /// and the next offer asks again.
     pub(super) fn prepare(&self, writer: &mut LogWriter) -> Result<(), WriteFailure> {
         let Some(wanted) = self.state().wanted.take() else { return Ok(()) };
         let context = &writer.context;
@@ -113,9 +138,14 @@ impl Sharing {
 }
 
 impl RecordLogState {
+    /// Offers the record `number`, of which `value_bytes` are values. `None` if the record is not durable, or
+    /// sharing does not pay.
     pub(super) fn share(&self, number: u64, value_bytes: u64) -> Result<Option<SharedRecord>> {
         let found = self.queue.with(|index| {
-            Some((index.durable_position(number)?, index.recent(number).cloned(), self.segments.held()))
+            let address = index.durable_position(number)?;
+            let recent = index.recent(number).cloned();
+            // The table is taken under the lock, so it has the segment of the record.
+            Some((address, recent, self.segments.held()))
         });
         let Some((address, recent, table)) = found else { return Ok(None) };
         let Some(segment) = table.in_slot(address.segment_slot()) else { return Ok(None) };
@@ -126,6 +156,7 @@ impl RecordLogState {
             Some(recent) => Some(recent),
             None => self.record_at(&table, address, number, u64::MAX)?,
         };
+        // The bytes of the record follow the head of its entry.
         let start = align_up(address.offset() + HEAD_BYTES, self.alignment);
         Ok(bytes.map(|bytes| SharedRecord { segment: segment.clone(), start, bytes }))
     }
@@ -161,6 +192,7 @@ pub struct SharedRecord {
 pub(crate) struct SharedValue {
     /// The segment of the record log.
     pub(crate) segment: Arc<Segment>,
+    /// The offset of the part in the segment.
     pub(crate) start: u32,
     pub(crate) bytes: Bytes,
 }
@@ -171,15 +203,17 @@ impl SharedRecord {
         &self.bytes
     }
 
-    /// The offset of `part` in the segment, if an entry can refer to it there.
+    /// The offset of `part` in the segment, if an entry can refer to it there. `part` must be a slice of
+    /// `self.bytes` itself; a copy gives `None`.
     pub(crate) fn start_of(&self, part: &[u8]) -> Option<u32> {
-        let skipped = part.as_ptr().addr().checked_sub(self.bytes.as_ptr().addr())?;
-        let is_inside = !part.is_empty() && skipped.checked_add(part.len())? <= self.bytes.len();
+        let offset_in_record = part.as_ptr().addr().checked_sub(self.bytes.as_ptr().addr())?;
+        let is_inside = !part.is_empty() && offset_in_record.checked_add(part.len())? <= self.bytes.len();
         if !is_inside {
             return None;
         }
-        let start = self.start + skipped as u64;
+        let start = self.start + offset_in_record as u64;
         let end = start + part.len() as u64;
+        // An entry can refer only to an aligned value within the first 4 GiB of a segment.
         if !start.is_multiple_of(UNIT) || u32::try_from(end).is_err() {
             return None;
         }

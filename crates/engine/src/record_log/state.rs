@@ -1,5 +1,14 @@
-//! The state of an open record log. It applies each call to the index, and later runs the waiting calls as a
-//! group.
+//! The state of an open record log, which its handles and its thread share.
+//!
+//! A call has two phases:
+//!
+//! 1. On the caller's thread, `submit` checks the call, applies it to the index, and queues it. Readers see
+//!    its effect from then on.
+//! 2. Later, `run_group` takes all waiting calls as one *group*. It writes them, syncs once, runs their
+//!    callbacks, and then frees the segments that a purge has emptied. This happens on the log's own thread,
+//!    or on a caller's thread.
+//!
+//! A failure in the second phase *poisons* the log: it refuses all further calls until it is opened again.
 //!
 //! Invariants: callbacks run in the order of the calls, after the sync that covers their call and all earlier
 //! ones. The first failure is permanent: every callback from then on gets an error. Nothing is retried,
@@ -17,7 +26,7 @@ use super::operation::{Call, Callback, Operation, SMALL_COUNT_MAX, check_purge, 
 use super::queue::Queue;
 use super::share::Sharing;
 use super::writer::{RecordWriter, WriteEvent};
-use crate::env::lock::{Mutex, OnceLock};
+use crate::env::lock::{Mutex, MutexGuard, OnceLock};
 use crate::env::{Environment, Lock};
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::segment_table::SegmentTable;
@@ -47,10 +56,11 @@ pub struct RecordLogStats {
 /// The time at which the log's thread writes a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Urgency {
+    /// At once.
     Now,
-    /// With the next call or tick.
+    /// With the next urgent call, or after at most 100 ms.
     Later,
-    /// With the next call or tick, and the call needs no sync.
+    /// Like `Later`, and the call needs no sync.
     Lazy,
 }
 
@@ -59,15 +69,21 @@ pub(super) enum Urgency {
 pub(super) struct RecordLogState {
     pub(super) environment: Environment,
     pub(super) dir: PathBuf,
+    /// The alignment of the records in the segments, in bytes.
     pub(super) alignment: u64,
+    /// How many bytes of written records stay in memory.
     pub(super) recent_bytes: u64,
     pub(super) segments: Arc<SegmentTable>,
+    /// The readers' index and the calls that wait to be written, under one lock.
     pub(super) queue: Queue<Index, Call>,
+    /// `None` once the log is closed.
     pub(super) record_writer: Mutex<Option<RecordWriter>>,
     pub(super) sharing: Sharing,
+    /// The first failure.
     pub(super) poisoned: Arc<OnceLock<Error>>,
     /// Whether the log is being closed, so that nobody waits for disk space any more.
     pub(super) closing: Arc<AtomicBool>,
+    /// The lock of the directory, until the close.
     pub(super) lock: Mutex<Option<Box<dyn Lock>>>,
 }
 
@@ -79,13 +95,15 @@ impl RecordLogState {
         callback: Callback,
         urgency: Urgency,
     ) -> Result<()> {
-        let lengths = check_records(first, &records);
+        // The limits are checked outside the lock. Their error is raised inside, so that the callback gets it
+        // too.
+        let within_limits = check_records(first, &records);
         self.submit(Some(callback), urgency, |index, calls| {
-            lengths?;
+            within_limits?;
             index.check_next(first)?;
             if first > index.next {
-                // Numbers before the very first record count as purged, so that a missing beginning is
-                // noticed.
+                // Only a new log can begin at a later number. The numbers before its first record count as
+                // purged, so that recovery can tell them from a missing beginning.
                 index.purge(first);
                 calls.push(Call {
                     operation: Operation::Purge { first_retained: first },
@@ -98,6 +116,7 @@ impl RecordLogState {
         })
     }
 
+    /// Queues an append without records, whose callback runs after all earlier calls are synced.
     pub(super) fn flush(&self, callback: Callback) -> Result<()> {
         self.submit(Some(callback), Urgency::Now, |index, _| {
             Ok(Some(Operation::Append { first: index.next, records: Vec::new() }))
@@ -135,10 +154,10 @@ impl RecordLogState {
     }
 
     pub(super) fn put_small(&self, key: Bytes, value: Bytes, callback: Option<Callback>) -> Result<()> {
-        let lengths = check_small(&key, &value);
+        let within_limits = check_small(&key, &value);
         let urgency = if callback.is_none() { Urgency::Lazy } else { Urgency::Now };
         self.submit(callback, urgency, |index, _| {
-            lengths?;
+            within_limits?;
             if index.small.len() >= SMALL_COUNT_MAX && !index.small.contains_key(&key) {
                 let text = format!("a record log has at most {SMALL_COUNT_MAX} small records");
                 return Err(Error::new(ErrorKind::LimitExceeded, text));
@@ -148,7 +167,11 @@ impl RecordLogState {
         })
     }
 
-    /// Queues a call, if `decide` returns work for it.
+    /// Applies a call and queues it.
+    ///
+    /// `decide` runs under the lock of the queue. It changes the index, and returns the operation to write,
+    /// or `None` if the call has no effect. It may also queue calls that must come first. If `decide` fails
+    /// or the log accepts no more calls, both the callback and the caller get the error.
     fn submit(
         &self,
         callback: Option<Callback>,
@@ -167,6 +190,7 @@ impl RecordLogState {
                 Err(error) => Some((error, callback)),
             }
         });
+        // The callback of a refused call runs here, outside the lock, because it may call the log.
         if let Some((error, callback)) = refused {
             if let Some(callback) = callback {
                 callback.call(Err(error.clone()))?;
@@ -187,22 +211,33 @@ impl RecordLogState {
             Ok(result) => result.map_err(|error| self.poison(&error)),
             Err(panic) => {
                 self.poison_by_panic();
+                // A dropped callback runs with an error.
                 drop(calls);
                 resume_unwind(panic);
             }
         };
-        let purges = calls.iter().any(|call| matches!(call.operation, Operation::Purge { .. }) && !call.lazy);
-        let is_written = result.is_ok();
+        // A lazy purge only marks the beginning of a new log, and has nothing to free.
+        let has_purge =
+            calls.iter().any(|call| matches!(call.operation, Operation::Purge { .. }) && !call.lazy);
+        self.run_callbacks(calls, &result);
+        // This comes last, so that it delays no callback.
+        if has_purge && result.is_ok() {
+            self.free_segments_or_poison();
+        }
+    }
+
+    /// Passes `result` to each callback, in order. A callback that panics poisons the log, and the others
+    /// still run.
+    fn run_callbacks(&self, calls: Vec<Call>, result: &Result<()>) {
         for call in calls {
             let Some(callback) = call.callback else { continue };
             if let Err(error) = callback.call(result.clone()) {
                 self.poison(&error);
             }
         }
-        if !(purges && is_written) {
-            return;
-        }
-        // This comes last, so that it delays no callback.
+    }
+
+    fn free_segments_or_poison(&self) {
         match catch_unwind(AssertUnwindSafe(|| self.free_segments())) {
             Ok(Ok(())) => {}
             Ok(Err(error)) => drop(self.poison(&error)),
@@ -217,8 +252,13 @@ impl RecordLogState {
         self.poison(&Error::new(ErrorKind::Poisoned, "writing to the record log panicked"));
     }
 
+    fn lock_writer(&self) -> MutexGuard<'_, Option<RecordWriter>> {
+        self.record_writer.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Writes the calls of a group, and syncs them unless all are lazy.
     fn write(&self, calls: &[Call]) -> Result<()> {
-        let mut guard = self.record_writer.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut guard = self.lock_writer();
         let Some(record_writer) = guard.as_mut() else {
             return Err(Error::new(ErrorKind::Closed, format!("{} was closed", self.dir.display())));
         };
@@ -238,7 +278,7 @@ impl RecordLogState {
 
     /// Frees purged segments, unless a callback has closed the log or a failure has ended it.
     fn free_segments(&self) -> Result<()> {
-        let mut guard = self.record_writer.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut guard = self.lock_writer();
         let Some(record_writer) = guard.as_mut() else { return Ok(()) };
         if self.poisoned.get().is_some() {
             return Ok(());
@@ -246,6 +286,7 @@ impl RecordLogState {
         record_writer.free_segments().map_err(WriteFailure::into_error)
     }
 
+    /// Tells the readers' index what the writer has written, and lets it drop written records from memory.
     fn update_index(&self, events: Vec<WriteEvent>) {
         self.queue.with(|index| {
             for event in events {
@@ -258,15 +299,16 @@ impl RecordLogState {
         });
     }
 
-    /// Accepts no further calls because of `error`. Returns the error for callers.
+    /// Refuses all further calls because of `error`, unless an earlier failure has done so. Returns a copy of
+    /// `error` for the callbacks of the current group.
     fn poison(&self, error: &Error) -> Error {
         let cause = self.poisoned.get_or_init(|| error.clone());
         let text = format!(
             "{} takes no more records after a failure ({cause}); open it again to find out what reached the disk",
             self.dir.display()
         );
-        let later = Error::new(ErrorKind::Poisoned, text);
-        self.queue.with(|index| index.refuse(&later));
+        let refusal = Error::new(ErrorKind::Poisoned, text);
+        self.queue.with(|index| index.refuse(&refusal));
         error.clone()
     }
 
@@ -276,15 +318,18 @@ impl RecordLogState {
             self.queue.serve(|calls| self.run_group(calls), || self.idle())
         }));
         if let Err(panic) = served {
-            // The panic has poisoned the log. Calls that came since then get the error too.
+            // No thread will write the calls that still wait. Dropping them runs their callbacks with an
+            // error.
             self.poison(&Error::new(ErrorKind::Poisoned, "the thread of the record log panicked"));
             drop(self.queue.abandon());
             resume_unwind(panic);
         }
     }
 
+    /// Runs when no call has come for 100 ms. Appends a *sync marker*, a frame that records the last sync, so
+    /// that recovery can tell damage in the last group from a torn write.
     fn idle(&self) {
-        let mut guard = self.record_writer.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut guard = self.lock_writer();
         let Some(record_writer) = guard.as_mut() else { return };
         if self.poisoned.get().is_some() {
             return;
@@ -305,9 +350,10 @@ impl RecordLogState {
         self.queue.with(|index| index.refuse(&Error::new(ErrorKind::Closed, text)));
     }
 
-    /// Records the end of the log and releases the lock. The queue is empty by now. Later calls return `Ok`.
+    /// Records the end of the log and releases the lock of the directory. Further calls of this function
+    /// return `Ok`.
     pub(super) fn finish(&self) -> Result<()> {
-        let mut guard = self.record_writer.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut guard = self.lock_writer();
         let Some(mut record_writer) = guard.take() else { return Ok(()) };
         let result = match self.poisoned.get() {
             // The state of the disk is unknown. The next open must examine it, so the log must not be marked
@@ -324,7 +370,7 @@ impl RecordLogState {
 
     pub(super) fn stats(&self) -> RecordLogStats {
         let segments = self.segments.held();
-        let record_writer = self.record_writer.lock().unwrap_or_else(PoisonError::into_inner);
+        let record_writer = self.lock_writer();
         let syncs = record_writer.as_ref().map_or(0, |record_writer| record_writer.writer.syncs);
         drop(record_writer);
         self.queue.with(|index| RecordLogStats {
