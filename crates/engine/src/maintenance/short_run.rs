@@ -1,20 +1,21 @@
-//! Compacts at the close of a short run, which ends before the compactor task can finish its work. If runs never
-//! close the store, the next open compacts in their place.
+//! Compacts at the close of a short run, and at the open that follows runs without a close.
 //!
-//! The log is divided into steps of equal length. A run owes one partial compaction for each step that it has
-//! completed. Log offsets survive a close, so the writes of many small runs add up without a counter on disk.
+//! A *run* here is one use of a store for writing, from its open to its close, such as a cron job. A run is
+//! *short* if it lasts less than a minute. A close cancels the background compaction, so a store with only
+//! short runs might never free its garbage. `OpenStore` therefore calls this module at two points:
 //!
-//! A close cancels the background compaction. So a writer that was open for less than a minute compacts
-//! before it closes, if the garbage exceeds the limit of a busy store. It runs at most one compaction for
-//! each multiple of 4 MiB (a sixteenth of a segment) that its writes have passed in the log. Most small runs
-//! therefore do nothing, and one of them pays for its predecessors.
+//! - Before the close, a short run compacts if the garbage exceeds the limit of a busy store. The log is
+//!   divided into *steps* of a sixteenth of a segment, 4 MiB by default. The run *owes* one partial
+//!   compaction for each boundary between steps that its writes have crossed. A run that appends from offset
+//!   7 MiB to 13 MiB owes two, and most small runs owe none. Log offsets survive a close, so the writes of
+//!   many small runs add up without a counter on disk.
+//! - At the open, a run compacts up to about 256 MiB if three earlier runs never closed the store. Each of
+//!   those runs has left a log segment that is not full.
 //!
-//! A run that never closes the store leaves a segment that is not full. Once there are three, an open
-//! compacts up to 256 MiB in their place. More than sixteen nearly empty log segments also make a compaction
-//! due, whatever their garbage.
+//! More than sixteen nearly empty log segments also make a compaction due, whatever their garbage.
 //!
-//! Invariant: a run that completes no step does no work here, unless it writes to a store with long streams, or
-//! has replayed the whole log for [an undo](super::undo).
+//! Invariant: a run that crosses no boundary does no work at its close, unless it writes to a store with long
+//! streams, or has replayed the whole log for [an undo](super::undo).
 
 use std::cell::Cell;
 use std::path::Path;
@@ -29,17 +30,20 @@ use crate::log::writer::PAGE_BYTES;
 
 /// A longer run gives the compactor task enough time, so its close does not wait.
 const SHORT_RUN_NS: u64 = 60_000_000_000;
-/// A partial compaction frees a quarter of a segment or more, so the runs also reduce a backlog.
+/// A partial compaction frees a quarter of a segment or more. That is several steps, so short runs free more
+/// than they write, and also reduce a backlog of garbage.
 const STEPS_PER_SEGMENT: u64 = 16;
-/// The log segments before the entry of a stream must be compacted first.
+/// A run that writes to a store with long streams owes this many further partial compactions. To free a
+/// stream, compaction must first take all log segments before the entry of the stream.
 const PARTS_FOR_STREAMS: u64 = 4;
 /// An open compacts only after this many unclosed runs, so that it stays quick after a single crash.
 const UNCLOSED_RUNS_MIN: usize = 3;
-/// It then copies at most about this much.
+/// The compactions of an open copy at most about this many bytes.
 const OPEN_BYTES_MAX: u64 = 256 << 20;
 
 impl Maintenance {
-    /// Runs the compactions that earlier runs owe, if they did not close the store. The statistics report a failure.
+    /// Runs the compactions that earlier runs owe, if those runs did not close the store. The statistics
+    /// report a failure.
     pub(crate) fn compact_at_open(&self) {
         let state = &self.state;
         if !self.may_owe_compactions() || !self.follows_unclosed_runs() {
@@ -48,26 +52,33 @@ impl Maintenance {
         let compacted = state.lifecycle.poison_on_panic("compacting", || {
             let Some(_permit) = state.permit()? else { return Ok(()) };
             let parts = OPEN_BYTES_MAX.div_ceil(state.options.segment_bytes);
-            self.compact_owed(if self.owes_everything() { u64::MAX } else { parts }, None)?;
+            let parts = if self.owes_everything() { u64::MAX } else { parts };
+            // The background tasks start after this call, so there is no compactor to stop.
+            self.compact_owed(parts, None)?;
             self.checkpoint_if_due(GarbageLimit::Busy).map(drop)
         });
         state.background_errors.record("compacting", compacted);
     }
 
-    /// Whether several earlier runs did not close the store. An open after a kill seals the active segment early, and
-    /// begins a new segment.
+    /// Whether several earlier runs did not close the store. The open after such a run seals the active
+    /// segment before it is full, and begins a new segment.
     fn follows_unclosed_runs(&self) -> bool {
         let table = self.state.log.segments.held();
         let Some((active, sealed)) = table.logs().split_last() else { return false };
-        if active.end() >= PAGE_BYTES || sealed.len() < UNCLOSED_RUNS_MIN {
+        let is_active_new = active.end() < PAGE_BYTES;
+        if !is_active_new || sealed.len() < UNCLOSED_RUNS_MIN {
             return false;
         }
+        // A segment counts as full from seven eighths of the usual length.
         let full_bytes = self.state.log.reserve.ordinary().segment_bytes / 8 * 7;
-        let early = sealed.iter().filter(|log| log.end() < full_bytes && log.linked().is_none());
-        early.count() >= UNCLOSED_RUNS_MIN
+        let sealed_early = sealed.iter().filter(|log| log.end() < full_bytes && log.linked().is_none());
+        sealed_early.count() >= UNCLOSED_RUNS_MIN
     }
 
-    /// Whether this run must compact without a limit. Only a run with the history can compact beside an undo.
+    /// Whether this run must compact without a limit, because later runs may be unable to compact.
+    ///
+    /// While a range delete can still be undone, compaction must keep the deleted entries. Only an index that
+    /// was built from the whole log knows them. An index from a checkpoint does not.
     fn owes_everything(&self) -> bool {
         self.has_replayed_all && self.state.undo_window().is_some()
     }
@@ -104,31 +115,47 @@ impl Maintenance {
         }
         let tail = self.state.published.tail();
         let step_bytes = self.state.options.segment_bytes / STEPS_PER_SEGMENT;
-        let start = tail.0 - self.state.counters.appended(tail);
-        let has_streams = start < tail.0 && !self.split_by_streams().listed.is_empty();
-        tail.0 / step_bytes - start / step_bytes + u64::from(has_streams) * PARTS_FOR_STREAMS
+        let run_end = tail.0;
+        let run_start = run_end - self.state.counters.appended(tail);
+        let crossed_boundaries = run_end / step_bytes - run_start / step_bytes;
+        let has_written = run_start < run_end;
+        let stream_parts = if has_written && self.has_long_streams() { PARTS_FOR_STREAMS } else { 0 };
+        crossed_boundaries + stream_parts
     }
 
+    /// Whether a segment refers to streams that are longer than the segment itself. In a store whose writes
+    /// wait for free space, every stream counts.
+    fn has_long_streams(&self) -> bool {
+        !self.split_by_streams().listed.is_empty()
+    }
+
+    /// Runs up to `parts` partial compactions, if the store needs any. If `threads` is given, this stops
+    /// their compactor task before it compacts.
     fn compact_owed(&self, parts: u64, threads: Option<&Threads>) -> Result<()> {
         let limit = GarbageLimit::Busy;
+        // Expired and deleted entries must count as garbage before the garbage is measured.
         self.state.note_expiries();
         self.sweep_namespaces();
         self.try_sweep_ranges();
-        // `compaction_is_due` returns `false` while the compactor task holds the compaction lock.
-        if !self.compaction_is_due(limit)
-            && !self.garbage().exceeds(limit)
-            && !self.has_pending()
-            && self.split_by_streams().listed.is_empty()
-        {
+        // `compaction_is_due` returns `false` while the compactor task holds the compaction lock, so the
+        // garbage is tested directly too.
+        let has_work = self.compaction_is_due(limit)
+            || self.garbage().exceeds(limit)
+            || self.has_pending()
+            || self.has_long_streams();
+        if !has_work {
             return Ok(());
         }
         if let Some(threads) = threads {
             threads.stop_compactor();
         }
-        // The close must cancel a requested compaction, and not wait for it.
+        // The holder of the lock may be a compaction that the program has requested. The close must cancel
+        // that compaction, and not wait for it.
         if self.state.compaction_lock.try_lock().is_err() {
             return Ok(());
         }
+        // The compaction calls `has_paid` after each part, and ends with `Cancelled` once that returns
+        // `true`.
         let parts_left = Cell::new(parts);
         let has_paid = || {
             parts_left.set(parts_left.get() - 1);
@@ -136,7 +163,8 @@ impl Maintenance {
         };
         match self.compact_garbage_until(limit, None, &has_paid) {
             Err(error) if error.kind() != ErrorKind::Cancelled => Err(error),
-            // The close of a shared store may write no checkpoint, which would undo pending compactions.
+            // A compaction stays pending until the next checkpoint, and an open undoes it without one. The
+            // close of a shared store may write no checkpoint, so the checkpoint is written here.
             _ => self.checkpoint_if_due(GarbageLimit::Idle).map(drop),
         }
     }

@@ -1,10 +1,21 @@
 //! Removes dropped namespaces and deleted ranges from the index, and obsolete range tombstones from the log.
 //!
+//! Dropping a namespace or deleting a long range only hides the entries. A later *sweep* removes them from
+//! the index, and counts their bytes as garbage. The compactor task sweeps before it compacts.
+//!
+//! A *range tombstone* is the system entry that hides a deleted range. Its field `covered` says where the
+//! hidden entries may remain, and goes through these states:
+//!
+//! 1. `InIndex`: the index still has the entries, until a sweep finds that no view in use sees them.
+//! 2. `InGarbageQueue(commit)`: keys of the range may have been overwritten before the sweep. Their replaced
+//!    versions wait in the garbage queue of the index, until every view in use includes `commit`.
+//! 3. `BeforeSegment(id)`: the entries remain only in the files of segments below `id`. Once compaction has
+//!    removed all of those, `retire_ranges` deletes the tombstone.
+//!
 //! Invariants:
 //! - A sweep removes only entries that no view in use sees.
-//! - A range tombstone leaves the log only after every segment that may hold an entry which it covers. These
-//!   segments existed when the last covered entry left the index and its garbage queue. Obsolete segments
-//!   count, because a crash brings them back.
+//! - A range tombstone leaves the log only after every segment that may hold an entry which it covers. The
+//!   inputs of a pending compaction count too, because a crash brings them back.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -25,12 +36,14 @@ impl Maintenance {
     pub(super) fn sweep_ranges(&self) {
         let state = &self.state;
         let tombstones = &self.committer.range_tombstones;
-        let is_swept =
+        let is_in_last_state =
             |tombstone: &LiveRangeTombstone| matches!(tombstone.covered, CoveredEntries::BeforeSegment(_));
-        if tombstones.list().iter().all(is_swept) {
+        if tombstones.list().iter().all(is_in_last_state) {
             return;
         }
-        // Collects older garbage first, so that none of it is still queued when its versions are gone.
+
+        // From `InIndex` to `InGarbageQueue`. Older garbage is collected first, so that the garbage queue
+        // does not refer to versions that the sweep removes.
         let oldest_snapshot = self.collect_dead();
         let swept = state.index.sweep_ranges(oldest_snapshot, &mut |version| state.count_dead(version));
         let newest = state.published.sequence();
@@ -38,16 +51,16 @@ impl Maintenance {
         for tombstone in list.iter_mut().filter(|tombstone| swept.contains(&tombstone.id)) {
             tombstone.covered = CoveredEntries::InGarbageQueue(newest);
         }
+
+        // From `InGarbageQueue` to `BeforeSegment`. Only a writer knows the id of the next segment.
         let Some(context) = &self.committer.context else { return };
-        // Keys in the range may have been overwritten meanwhile, and the replaced versions are in the garbage
-        // queue.
         let oldest_snapshot = self.collect_dead();
-        let next = SegmentId(context.next_segment.load(Ordering::Relaxed));
+        let next_segment = SegmentId(context.next_segment.load(Ordering::Relaxed));
         for tombstone in list.iter_mut() {
             if let CoveredEntries::InGarbageQueue(until) = tombstone.covered
                 && until <= oldest_snapshot.sequence
             {
-                tombstone.covered = CoveredEntries::BeforeSegment(next);
+                tombstone.covered = CoveredEntries::BeforeSegment(next_segment);
             }
         }
     }
@@ -63,19 +76,23 @@ impl Maintenance {
     pub(super) fn retire_ranges(&self) -> Result<()> {
         let tombstones = &self.committer.range_tombstones;
         let table = self.state.log.segments.held();
+        // Finds the oldest segment with entries that exists now, or would exist again after a crash.
         let framed = table.all().filter(|segment| segment.kind.has_frames());
-        let mut listed = self.state.log.catalog.obsolete();
-        listed.retain(|record| record.kind.has_frames() && !planted(NewerBug::RangeRetiredWhilePending));
-        let ids = framed.map(|segment| segment.id).chain(listed.iter().map(|record| record.id));
-        let Some(oldest) = ids.min() else { return Ok(()) };
+        let mut pending_inputs = self.state.log.catalog.obsolete();
+        pending_inputs
+            .retain(|record| record.kind.has_frames() && !planted(NewerBug::RangeRetiredWhilePending));
+        let ids = framed.map(|segment| segment.id).chain(pending_inputs.iter().map(|record| record.id));
+        let Some(oldest_segment) = ids.min() else { return Ok(()) };
+
         let is_obsolete = |tombstone: &LiveRangeTombstone| {
-            let is_clean =
-                matches!(tombstone.covered, CoveredEntries::BeforeSegment(clean) if clean <= oldest);
-            is_clean || planted(NewerBug::RangeRetiredTooEarly)
+            let covers_nothing =
+                matches!(tombstone.covered, CoveredEntries::BeforeSegment(end) if end <= oldest_segment);
+            covers_nothing || planted(NewerBug::RangeRetiredTooEarly)
         };
         let obsolete: Vec<LiveRangeTombstone> =
             tombstones.list().iter().filter(|tombstone| is_obsolete(tombstone)).cloned().collect();
-        // The commit would queue up behind a write that is waiting for this compaction.
+        // If a write is waiting for this compaction to free space, the commit below would queue up behind
+        // that write, and each would wait for the other.
         if obsolete.is_empty() || self.state.space_requests.is_pending() {
             return Ok(());
         }
@@ -98,15 +115,16 @@ impl Maintenance {
         }
         let oldest_snapshot = state.oldest_snapshot();
         for keyspace in state.namespaces.unswept(oldest_snapshot.sequence) {
-            // Collects the garbage of older commits first; it would otherwise refer to versions that are
-            // gone.
+            // Older garbage is collected first, so that the garbage queue does not refer to versions that the
+            // sweep removes.
             state.index.collect(oldest_snapshot, &mut |version| state.count_dead(version));
             state.index.sweep(keyspace, oldest_snapshot, &mut |version: &Extent| state.count_dead(version));
             state.namespaces.note_swept(keyspace);
         }
     }
 
-    /// Drops the garbage that no view in use sees. Returns the oldest view.
+    /// Drops the replaced versions that no view in use sees, and counts them as garbage. Returns the oldest
+    /// view in use.
     fn collect_dead(&self) -> View {
         let state = &self.state;
         let oldest_snapshot = state.oldest_snapshot();

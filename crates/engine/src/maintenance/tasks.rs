@@ -1,8 +1,14 @@
-//! The state of all background work, its short periodic tasks, and one round of every task.
+//! [`Maintenance`]: the state of all background work, and its short tasks.
 //!
-//! Each of the longer tasks adds its methods to [`Maintenance`] in its own module.
+//! Each of the longer tasks, such as compaction, adds its methods to [`Maintenance`] in its own module. The
+//! background threads call the tasks on a schedule. [`Maintenance::maintain`] runs each of them once on the
+//! caller's thread, for `Store::maintain`.
 //!
-//! Invariant: a task that fails leaves the store unchanged or poisons it.
+//! A *sync marker* is a frame without entries. Like every frame, it records the store time and the *durable
+//! watermark*, the position up to which the log has been synced. It is written when no commit records them.
+//!
+//! Invariant: a task that fails leaves the store unchanged or poisons it. A *poisoned* store refuses all
+//! writes until it is opened again.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError};
@@ -27,19 +33,22 @@ pub(crate) struct Maintenance {
     pub(crate) state: Arc<StoreState>,
     pub(crate) committer: Arc<Committer>,
     pub(crate) checkpoints: Checkpoints,
-    /// The size of the segments that pending compactions have replaced.
+    /// The size of the segments that pending compactions have replaced. A compaction is pending, and its
+    /// inputs stay on the disk, until the next checkpoint.
     pub(crate) obsolete_bytes: AtomicU64,
+    /// Verifies the checksums of the store in the background.
     pub(crate) scrub: Scrub,
     /// Wakes the compactor task.
     pub(crate) compaction_may_be_due: Trigger,
-    /// When receipts were last evicted. A sweep of receipts holds the lock.
+    /// When the receipts of old requests were last evicted. A sweep of receipts holds this mutex.
     pub(super) last_eviction: Mutex<Timestamp>,
-    /// The monotonic time of the open or the takeover.
+    /// The monotonic time at which this process opened the store, or became its writer.
     pub(super) started_ns: u64,
-    /// Whether the open found no checkpoint.
+    /// Whether the open found no checkpoint, and therefore built the indexes from the whole log.
     pub(super) has_replayed_all: bool,
-    /// Taken only under the compaction lock.
+    /// The results of earlier compactions and sorts. Locked only under the compaction lock.
     compaction_state: Mutex<CompactionState>,
+    /// The entries of long streams, which compaction lists to find the streams that are garbage.
     pub(super) stream_entries: Mutex<StreamEntries>,
 }
 
@@ -66,16 +75,16 @@ impl Maintenance {
         self.compaction_state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Merges runs of the index, if that pays after this much time without writes. Returns `true` if there
-    /// may be more to do.
+    /// Merges runs of the index, if a merge is worth its cost in a store that has had no write for the time
+    /// `idle`. Returns `true` if there may be more to do.
     pub(crate) fn maintain_index(&self, idle: Duration) -> bool {
         let state = &self.state;
-        // So that the merge does not treat expired entries as live.
+        // Without this call, the merge would treat expired entries as live.
         state.note_expiries();
         state.index.maintain(state.view(), idle)
     }
 
-    /// Poisons the store if its active segment was removed.
+    /// Poisons a writable store if the file of its active segment was removed.
     pub(super) fn check_not_removed(&self) -> Result<()> {
         if self.state.lifecycle.check_writable().is_err() {
             return Ok(());
@@ -83,21 +92,30 @@ impl Maintenance {
         self.committer.with_log_writer(|writer| writer.check_not_removed())
     }
 
-    /// Does all background work that is due in a busy or an idle store, once.
+    /// Runs each background task once, if it is due. `limit` is the tolerated garbage, and also says whether
+    /// the store counts as busy or idle.
     pub(crate) fn maintain(&self, limit: GarbageLimit) -> Result<()> {
         let state = &self.state;
         state.lifecycle.check_writable()?;
+
+        // The log, and the store's own entries in it.
         self.check_not_removed()?;
         self.committer.seal_full_segments()?;
         self.committer.prepare_next_file()?;
         state.background_errors.record(RECORDING, self.committer.record_settings());
         self.sweep_receipts();
-        self.write_sync_marker_if_due(true)?;
+        let record_expiries = true;
+        self.write_sync_marker_if_due(record_expiries)?;
+
+        // The index.
         let is_idle = limit == GarbageLimit::Idle;
-        while self.maintain_index(if is_idle { Duration::MAX } else { Duration::ZERO }) {}
+        let idle_time = if is_idle { Duration::MAX } else { Duration::ZERO };
+        while self.maintain_index(idle_time) {}
         state.scratch.check()?;
         self.sweep_namespaces();
         self.try_sweep_ranges();
+
+        // The files.
         if state.options.auto_compact && self.compaction_is_due(limit) {
             state.lifecycle.poison_on_panic("compacting", || self.compact_garbage(limit, None))?;
         }
@@ -111,8 +129,13 @@ impl Maintenance {
         Ok(())
     }
 
-    /// Appends a sync marker if no later frame has recorded the last sync, or if expiries must be recorded.
-    /// In the latter case it syncs the marker. Also frees the buffers that large groups have left.
+    /// Appends a sync marker in two cases:
+    ///
+    /// - No frame has recorded the last sync yet.
+    /// - `record_expiries` is set, and keys have expired since the log last recorded the time. This marker is
+    ///   synced, so that the keys cannot return after a crash.
+    ///
+    /// Also frees the buffers that large groups of commits have left.
     pub(super) fn write_sync_marker_if_due(&self, record_expiries: bool) -> Result<()> {
         let state = &self.state;
         if state.lifecycle.check_writable().is_err() {
@@ -121,19 +144,19 @@ impl Maintenance {
         if record_expiries {
             state.note_expiries();
         }
-        // Cleared before the time of the marker is read. Later expiries belong to the next marker.
+        // The flag is cleared before the marker reads the time, so later expiries belong to the next marker.
         let has_expiries = record_expiries && state.expiry_seen.swap(false, Ordering::AcqRel);
-        let mut needs_marker = false;
-        // If a commit is being written, its frame carries the durable watermark.
+        let mut has_unrecorded_sync = false;
+        // If the log writer is busy with a commit, the frame of that commit records the durable watermark.
         if let Ok(mut guard) = self.committer.writer.try_lock()
             && let Some(writer) = guard.as_mut()
         {
             writer.buffers.trim(Buffers::IDLE_BYTES_MAX);
             self.committer.buffers().trim();
             buffer_pool::trim();
-            needs_marker = writer.state.durable_watermark > writer.written_watermark;
+            has_unrecorded_sync = writer.state.durable_watermark > writer.written_watermark;
         }
-        if !has_expiries && !needs_marker {
+        if !has_expiries && !has_unrecorded_sync {
             return Ok(());
         }
         let mut written = self.committer.with_log_writer(|writer| {
@@ -144,6 +167,7 @@ impl Maintenance {
         if has_expiries && written.is_ok() {
             written = self.committer.sync_beside_commits();
         }
+        // The expiries are not recorded, so the next call must try again.
         if has_expiries && written.is_err() {
             state.expiry_seen.store(true, Ordering::Release);
         }

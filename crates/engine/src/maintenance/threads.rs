@@ -1,4 +1,16 @@
-//! Starts and stops the background tasks of a store. They run on the thread pool of the process.
+//! Starts and stops the background tasks of a store. The open calls [`Threads::start`], and the close calls
+//! [`Threads::join`].
+//!
+//! The tasks run on the thread pool of the process. A *lane* is a group of its threads. The urgent lane grows
+//! as needed, while the index lane and the bulk lane have a bounded number of threads.
+//!
+//! A task is a closure that does some work, and returns the delay until its next run, or `None` to sleep.
+//! Other code wakes it with a [`Trigger`]. Most tasks follow the same steps, so that they miss no event:
+//!
+//! 1. `take` the trigger, which clears it.
+//! 2. Do the work.
+//! 3. `arm` the trigger, and sleep. Arming fails if the trigger has fired meanwhile, and the task then runs
+//!    again.
 //!
 //! | task | lane | work |
 //! | --- | --- | --- |
@@ -17,6 +29,9 @@
 //! | preload | index | preloads the hash index after an open |
 //!
 //! A read-only store has at most the last two tasks.
+//!
+//! In a shared store, other processes may *depose* the writer and take over. So a task that changes files
+//! needs a *permit*, which a deposed writer does not get; see [`with_permit`].
 //!
 //! The tasks of a store run periodically until about two seconds after its last change. Then they sleep.
 //!
@@ -47,7 +62,7 @@
 //! | every five seconds, on a nearly full disk | grows the reserve in time |
 //! | every second, with both a watch and a deadline | reports expiries after a jump of the wall clock |
 //!
-//! The last three fall on the same instants in all stores, so the stores share those wakeups.
+//! The last three timers fall on the same instants in all stores, so the stores share those wakeups.
 //!
 //! Invariants: a task that panics poisons its store, so that no caller waits for its work. If a necessary
 //! thread cannot be started, no task keeps running.
@@ -73,15 +88,20 @@ use crate::env::{Lane, Task, Trigger, memory_limit};
 use crate::error::{Error, ErrorKind, Result};
 use crate::write::queue::Queue;
 
+/// How often a store with receipts looks for old ones. A receipt records the result of a request, so that a
+/// repeated request is not applied twice.
+const RECEIPT_SWEEP_PERIOD: Duration = Duration::from_mins(1);
+
 /// The background tasks of a store, which end when the store is closed.
 #[derive(Debug, Default)]
 pub(crate) struct Threads {
     tasks: Mutex<Vec<Task>>,
+    /// A second handle of the compactor task, which is also in `tasks`.
     compactor: OnceLock<Task>,
     stop: Arc<StopSignal>,
 }
 
-/// Ends the pauses of long work.
+/// Tells long work to stop, and wakes it from its pauses.
 #[derive(Debug, Default)]
 struct StopSignal {
     stopped: Mutex<bool>,
@@ -98,36 +118,40 @@ impl StopSignal {
         *self.stopped.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits for this long. Returns `true` when it is time to stop. Spurious wakeups only shorten the wait.
-    fn wait_for(&self, time: Duration) -> bool {
+    /// Pauses for `time`, or until the signal is set. Returns whether the work may go on. A spurious wakeup
+    /// only shortens the pause.
+    fn pause(&self, time: Duration) -> bool {
         let mut stopped = self.stopped.lock().unwrap_or_else(PoisonError::into_inner);
         if !*stopped {
             let waited = self.changed.wait_timeout(stopped, time);
             (stopped, _) = waited.unwrap_or_else(PoisonError::into_inner);
         }
-        *stopped
+        !*stopped
     }
 }
 
 impl Threads {
-    /// Starts the tasks of a store, if it should have any. They replace earlier tasks of the same state.
+    /// Starts the tasks of a store, unless its environment forbids background work. The new tasks take over
+    /// the triggers from any earlier tasks of the same state.
     pub(crate) fn start(maintenance: &Arc<Maintenance>) -> Result<Self> {
         let state = &maintenance.state;
         let threads = Self::default();
-        // By default, readers share the pages of the checkpoint. A writer will need its own anyway.
-        let allowed = if state.lifecycle.is_read_only() {
+        // The hash index starts out in the map of the checkpoint. By default, readers share those pages with
+        // other processes. A writer will need a private copy anyway.
+        let allowed_bytes = if state.lifecycle.is_read_only() {
             state.options.index_memory_bytes.unwrap_or(0)
         } else {
             u64::MAX
         };
-        let preloads_slots = state.index.copy_slots_within(allowed.min(memory_limit() / 5 * 4));
+        let copy_bytes_max = allowed_bytes.min(memory_limit() / 5 * 4);
+        let preloads_hash_index = state.index.copy_slots_within(copy_bytes_max);
         if !state.environment.background {
             return Ok(threads);
         }
         if !state.lifecycle.is_read_only() {
             threads.start_for_writes(maintenance)?;
         }
-        threads.start_preloads(maintenance, preloads_slots);
+        threads.start_preloads(maintenance, preloads_hash_index);
         Ok(threads)
     }
 
@@ -157,7 +181,8 @@ impl Threads {
         let state = &maintenance.state;
         let mut merger = Merger::new(state);
         let task = self.add(maintenance, Lane::Index, "merging the index", move |maintenance, _| {
-            // A merge changes no file, but a deposed leader must not report the expiries of outdated keys.
+            // The merge changes no file, so it runs without the permit. This line only puts the task of a
+            // deposed writer to sleep, because that writer must not report expiries of outdated keys.
             with_permit(maintenance, || Some(Duration::ZERO))?;
             merger.run(maintenance)
         });
@@ -195,7 +220,7 @@ impl Threads {
         for trigger in Marker::triggers(state) {
             trigger.connect(&task);
         }
-        // The last process may have left work.
+        // The previous writer of the store may have left work.
         state.changed.fire();
     }
 
@@ -205,7 +230,8 @@ impl Threads {
                 maintenance.sweep_receipts();
                 let is_due = &maintenance.state.receipts.sweep_is_due;
                 is_due.take();
-                Some(if is_due.arm() { 60 * delay::SECOND } else { Duration::ZERO })
+                // Receipts grow old without an event, so the task also has a timer.
+                Some(if is_due.arm() { RECEIPT_SWEEP_PERIOD } else { Duration::ZERO })
             })
         });
         maintenance.state.receipts.sweep_is_due.connect(&task);
@@ -214,6 +240,7 @@ impl Threads {
         }
     }
 
+    /// Starts the task that syncs and seals full segments, and lets the disk reserve grow.
     fn start_sealer(&self, maintenance: &Arc<Maintenance>) {
         const SEALING: &str = "sealing a segment";
         let Some(context) = &maintenance.committer.context else { return };
@@ -228,7 +255,8 @@ impl Threads {
             if maintenance.state.lifecycle.check_writable().is_err() {
                 return None;
             }
-            if !maintenance.state.background_errors.succeeded(SEALING, sealed) {
+            let is_sealed = maintenance.state.background_errors.succeeded(SEALING, sealed);
+            if !is_sealed {
                 return Some(delay::SECOND);
             }
             sleep_until(&sealer.is_due)
@@ -240,8 +268,8 @@ impl Threads {
         }
     }
 
-    /// Starts the task for the next file. It is not part of the sealer task, because a seal may take longer than the
-    /// writer needs for the rest of its segment.
+    /// Starts the task that allocates the file of the next log segment. The sealer task cannot do this,
+    /// because a seal may take longer than the writer needs to fill the rest of its segment.
     fn start_next_file(&self, maintenance: &Arc<Maintenance>) {
         let Some(context) = &maintenance.committer.context else { return };
         let sealer = Arc::clone(&context.sealer);
@@ -255,8 +283,8 @@ impl Threads {
         context.sealer.next_file.is_requested.connect(&task);
     }
 
-    /// Starts the task that compacts for a waiting write. It is not part of the compactor task, because the lane of the
-    /// compactor may be busy with other stores.
+    /// Starts the task that compacts while a write waits for space. The compactor task cannot do this,
+    /// because its lane may be busy with other stores.
     fn start_freeing_space(&self, maintenance: &Arc<Maintenance>) {
         const FREEING: &str = "freeing space";
         let task = self.add(maintenance, Lane::Urgent, FREEING, |maintenance, _| {
@@ -275,14 +303,16 @@ impl Threads {
         maintenance.state.space_requests.is_due.connect(&task);
     }
 
-    /// Starts the scrub task. A pass sleeps between its reads and can take hours, so it must not occupy a bounded lane.
+    /// Starts the scrub task. A pass sleeps between its reads and can take hours, so it must not occupy a
+    /// bounded lane.
     fn start_scrub(&self, maintenance: &Arc<Maintenance>) {
         let mut first_delay = Some(delay::SECOND);
         let task = self.add(maintenance, Lane::Urgent, "scrubbing", move |maintenance, stop| {
+            // The first run only sets the timer, so the first pass begins a second after the start.
             if let Some(delay) = first_delay.take() {
                 return Some(delay);
             }
-            maintenance.scrub.run(Some(&|time| !stop.wait_for(time)));
+            maintenance.scrub.run(Some(&|time| stop.pause(time)));
             Some(maintenance.scrub.until_next_pass().max(delay::SECOND))
         });
         task.wake();
@@ -290,22 +320,23 @@ impl Threads {
 
     /// Starts the warm-up and preload tasks, which readers wake. If the system refuses a thread, the readers do
     /// the work themselves.
-    fn start_preloads(&self, maintenance: &Arc<Maintenance>, preloads_slots: bool) {
+    fn start_preloads(&self, maintenance: &Arc<Maintenance>, preloads_hash_index: bool) {
         let state = &maintenance.state;
         let mut warm_up = WarmUp::default();
         let task = self.add(maintenance, Lane::Bulk, "warming up", move |maintenance, stop| {
             let is_due = &maintenance.state.log.segments.warm_up_is_due;
             let has_fired = is_due.take();
-            let has_more =
-                maintenance.warm_up(&mut warm_up, &|| !stop.is_set(), &|time| !stop.wait_for(time));
+            let has_more = maintenance.warm_up(&mut warm_up, &|| !stop.is_set(), &|time| stop.pause(time));
+            // An event that races with `take` may go unnoticed, so one more run follows each event.
             if has_more || has_fired { Some(Duration::ZERO) } else { sleep_until(is_due) }
         });
         state.log.segments.warm_up_is_due.connect(&task);
         if state.log.segments.now().all().any(|segment| segment.is_in_demand()) {
             task.wake();
         }
-        // A separate task, because gets need both the hash index and the segments.
-        if preloads_slots {
+        // The hash index has a task of its own. A get needs both the index and the segments, so the two are
+        // loaded side by side.
+        if preloads_hash_index {
             let task =
                 self.add(maintenance, Lane::Index, "preloading the hash index", |maintenance, stop| {
                     maintenance.state.index.preload_slots(&|| !stop.is_set());
@@ -327,6 +358,7 @@ impl Threads {
         if self.stop.is_set() || state.wakeups.has_task() {
             return Ok(());
         }
+        // The waker ignores wakeups while the server pauses, so both share this flag.
         let is_pausing = Arc::default();
         let mut server = WatchServer::new(Arc::clone(maintenance), Arc::clone(&is_pausing));
         let task = Task::new(Lane::Urgent, move || server.serve());
@@ -337,6 +369,7 @@ impl Threads {
     }
 
     /// Adds a sleeping task. `work` returns the delay until its next run, or `None` to sleep until a wakeup.
+    /// `doing` names the work in the error that a panic causes.
     fn add(
         &self,
         maintenance: &Arc<Maintenance>,
@@ -344,10 +377,11 @@ impl Threads {
         doing: &'static str,
         mut work: impl FnMut(&Maintenance, &StopSignal) -> Option<Duration> + Send + 'static,
     ) -> Task {
-        let served = Arc::clone(maintenance);
+        let maintenance = Arc::clone(maintenance);
         let stop = Arc::clone(&self.stop);
-        let task =
-            Task::new(lane, move || served.state.lifecycle.poison_on_panic(doing, || work(&served, &stop)));
+        let task = Task::new(lane, move || {
+            maintenance.state.lifecycle.poison_on_panic(doing, || work(&maintenance, &stop))
+        });
         self.tasks().push(task.clone());
         task
     }
@@ -375,12 +409,14 @@ impl Threads {
     }
 }
 
-/// Arms `trigger`, and returns the delay of its task: `None` to sleep, or zero if the trigger has fired meanwhile.
+/// Arms `trigger`, and returns the delay of its task: `None` to sleep, or zero if the trigger has fired
+/// meanwhile.
 fn sleep_until(trigger: &Trigger) -> Option<Duration> {
     if trigger.arm() { None } else { Some(Duration::ZERO) }
 }
 
-/// Runs a task that changes files. The tasks of a deposed leader sleep.
+/// Runs `work` under a permit to change files, and returns the delay of its task. The task of a deposed
+/// writer sleeps instead. If the request for the permit fails, the task tries again after a second.
 fn with_permit(maintenance: &Maintenance, work: impl FnOnce() -> Option<Duration>) -> Option<Duration> {
     let permit = maintenance.state.permit();
     maintenance.state.background_errors.record("locking the store", permit.as_ref().map_err(Error::clone));
@@ -403,19 +439,23 @@ mod tests {
     fn tasks_start_again_on_the_same_state_after_a_join() {
         let store = Options::new().open_in_memory().unwrap();
         let state = store.state();
-        // Each start takes the triggers from the earlier tasks.
+        // The store has started its own tasks. Each round starts new ones, which must take over the triggers.
         for _ in 0..2 {
             let committer = Arc::clone(&store.locked().maintenance.committer);
             let maintenance = Arc::new(Maintenance::new(committer, Default::default()));
             let threads = Threads::start(&maintenance).unwrap();
             threads.serve_watches(&maintenance).unwrap();
             assert!(state.wakeups.has_task());
+
+            // The commits wake the new merger, which drops all but the newest version of the key.
             for _ in 0..10 {
                 store.put("key", "value").unwrap();
             }
             pentad_testkit::until_within(Duration::from_secs(45), "a merge", || {
                 state.index.current_records() == 1
             });
+
+            // After the join, no task holds a reference to `maintenance`.
             threads.join();
             assert!(!state.wakeups.has_task() && Arc::strong_count(&maintenance) == 1);
         }

@@ -1,24 +1,31 @@
 //! Loads and maps segments in the background, so that readers avoid page faults and reads of single pages.
 //!
-//! This applies only to a store that fits into memory. A segment is preloaded whenever readers have missed enough of
-//! its pages. Written pages are cached but not mapped, and the system evicts such pages first, so this module maps
-//! them. Finally it moves sealed segments into huge pages, which make random reads cheaper.
+//! This applies only to a store that fits into memory. All work is done in *extents*, the aligned pieces of 2
+//! MiB of a segment. To *map* an extent means to enter its cached pages into the page table of the process.
+//! There are three jobs:
 //!
-//! The warm-up task maps each *extent* of 2 MiB as the log completes it. A compaction or a sort maps each
-//! segment that it finishes, and reads any evicted part again before the swap.
+//! 1. The warm-up task maps each extent as the log completes it. Written pages are cached but not mapped, and
+//!    the system evicts such pages first. A compaction or a sort maps its own output, and reads any evicted
+//!    part again before the swap.
+//! 2. The warm-up task *preloads* a segment once readers have missed enough of its pages. It loads the
+//!    extents, verifies their keys, and moves them into huge pages; see [`Step`].
+//! 3. The compactor task of a quiet store moves the newly written, sealed segments into huge pages.
 //!
-//! Missed pages begin a preload, also in a read-only store. After an open, the first read of a page counts as
-//! a miss. Later, a thread that has read from a disk probes a sample of its pages. After one miss for each
-//! extent of a segment, readers load the extents that they need, which is noticeable on a slow disk. The
-//! warm-up task loads the others, and verifies their keys. Readers load checkpoints and spilled runs in the
-//! same way, without the task. Streams, segments of long values, and values in a node's Raft log are not
-//! preloaded.
+//! # When a preload begins
 //!
-//! Huge pages save misses of the TLB. Preloads read into them. Compacted segments, long streams and
-//! checkpoints are written in steps of 2 MiB to get them. That needs a recent Linux and a file system with
-//! large folios, and transparent huge pages must not be set to `never`. The log is written in small pages,
-//! because a huge page slows down short appends. A quiet store moves its sealed segments into huge pages, if
-//! the kernel has `CONFIG_READ_ONLY_THP_FOR_FS`.
+//! Readers count the misses, also in a read-only store. After an open, the first read of a page counts as a
+//! miss. Later, a thread that has read from a disk probes a sample of its pages. Once a segment has as many
+//! misses as extents, readers load each extent that they need as a whole, which is noticeable on a slow disk.
+//! The warm-up task loads the other extents. Readers load checkpoints and spilled runs in the same way,
+//! without the task. Streams, segments of long values, and values in a node's Raft log are not preloaded.
+//!
+//! # Huge pages
+//!
+//! Huge pages save misses of the TLB, so they make random reads cheaper. Preloads read into them. Compacted
+//! segments, long streams and checkpoints are written in steps of 2 MiB to get them. That needs a recent
+//! Linux and a file system with large folios, and transparent huge pages must not be set to `never`. The log
+//! is written in small pages, because a huge page slows down short appends. Moving it into huge pages later
+//! needs a kernel with `CONFIG_READ_ONLY_THP_FOR_FS`.
 //!
 //! Invariant: only the speed depends on this module. It reads a byte only after the operating system has
 //! mapped its page, so a bad block that no reader needs does not end the process.
@@ -41,8 +48,11 @@ const EXTENTS_MAX: usize = 256;
 /// The steps of a preload, the most urgent one first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Step {
+    /// Reads the extents from the disk.
     Load,
+    /// Verifies the pages that the open has skipped, because a checkpoint covers them.
     Verify,
+    /// Moves the extents into huge pages, if the segment is sealed.
     UseHugePages,
 }
 
@@ -57,12 +67,15 @@ pub(super) struct WarmUp {
 /// How far the written bytes of each segment are mapped.
 #[derive(Debug, Default)]
 pub(super) struct MapProgress {
+    /// For each segment, the offset of the next extent to map.
     ends: BTreeMap<SegmentId, u64>,
 }
 
 impl Maintenance {
-    /// Maps the new part of the log, and takes one step of a preload. Returns whether steps are left. Returns early
-    /// when `continues` returns `false`.
+    /// One run of the warm-up task: maps the new part of the log, and takes one step of a preload. Returns
+    /// whether steps are left.
+    ///
+    /// The work ends early when `continues` returns `false`. `wait` makes the pauses of the rate limiter.
     pub(super) fn warm_up(
         &self,
         warm_up: &mut WarmUp,
@@ -76,52 +89,69 @@ impl Maintenance {
         self.map_written(&mut warm_up.mapped, Pages::AsCached, continues);
         let steps = &mut warm_up.steps;
         for segment in segments.now().all() {
+            // Readers report a demand when they have missed enough pages of the segment.
             if segment.take_demand() {
                 steps.insert(segment.id, Step::Load);
             }
         }
-        let Some((&id, &step)) = steps.iter().min_by_key(|(_, step)| **step) else { return false };
+        let most_urgent = steps.iter().min_by_key(|(_, step)| **step);
+        let Some((&id, &step)) = most_urgent else { return false };
         match step {
             Step::Load => {
                 self.each_extent(id, continues, |segment, _, extent| segment.preload_extent(extent.start));
                 steps.insert(id, Step::Verify);
             }
             Step::Verify => {
-                self.each_extent(id, continues, |segment, map, extent| {
-                    if extent.start < segment.covered_end() && map.map_cached(extent.clone(), Pages::AsCached)
-                    {
-                        segment.verify_pages(extent);
-                    }
-                });
+                self.verify_covered_extents(id, continues);
                 steps.insert(id, Step::UseHugePages);
             }
             Step::UseHugePages => {
-                let limiter = RateLimiter::new(&self.state, Some(wait));
-                if self.is_sealed(id) {
-                    self.each_extent(id, continues, |_, map, extent| {
-                        map.map_cached(extent, Pages::Huge);
-                        limiter.step_uncancellable(EXTENT_BYTES);
-                    });
-                }
+                self.use_huge_pages_if_sealed(id, continues, wait);
                 steps.remove(&id);
             }
         }
         !steps.is_empty()
     }
 
-    /// Calls `work` for each extent of a segment. Stops when the store is closed or the segment is removed.
+    /// Verifies the cached extents of a segment that a checkpoint covered at the open.
+    fn verify_covered_extents(&self, id: SegmentId, continues: &dyn Fn() -> bool) {
+        self.each_extent(id, continues, |segment, map, extent| {
+            if extent.start >= segment.covered_end() {
+                return;
+            }
+            let is_mapped = map.map_cached(extent.clone(), Pages::AsCached);
+            if is_mapped {
+                segment.verify_pages(extent);
+            }
+        });
+    }
+
+    fn use_huge_pages_if_sealed(&self, id: SegmentId, continues: &dyn Fn() -> bool, wait: &Wait<'_>) {
+        let limiter = RateLimiter::new(&self.state, Some(wait));
+        if self.is_sealed(id) {
+            self.each_extent(id, continues, |_, map, extent| {
+                map.map_cached(extent, Pages::Huge);
+                limiter.step_uncancellable(EXTENT_BYTES);
+            });
+        }
+    }
+
+    /// Calls `work` for each extent of a segment. Stops when the store is closing, the segment is removed, or
+    /// `continues` returns `false`.
     fn each_extent(
         &self,
         id: SegmentId,
         continues: &dyn Fn() -> bool,
         work: impl Fn(&Segment, &StoreMap, Range<u64>),
     ) {
-        let segment = || {
+        // The segment is looked up again for each extent, so that a compaction can free it meanwhile.
+        let find_segment = || {
             let segment = self.state.log.segments.get(id)?;
             if self.state.lifecycle.closing.load(Ordering::Acquire) { None } else { Some(segment) }
         };
-        for extent in extents(segment().map_or(0, |segment| segment.end())) {
-            let Some(segment) = segment() else { return };
+        let length = find_segment().map_or(0, |segment| segment.end());
+        for extent in extents(length) {
+            let Some(segment) = find_segment() else { return };
             if !continues() {
                 return;
             }
@@ -131,7 +161,8 @@ impl Maintenance {
         }
     }
 
-    /// Whether the file of a segment is immutable. A record log may still write to a linked segment.
+    /// Whether a segment is a compacted segment, or a log segment before the active one. Such a file is
+    /// immutable. A linked segment does not count, because a record log may still write to it.
     fn is_sealed(&self, id: SegmentId) -> bool {
         self.state.log.segments.get(id).is_some_and(|segment| match segment.kind {
             SegmentKind::Log => self.state.log.segments.now().logs().last().is_some_and(|last| last.id != id),
@@ -148,14 +179,18 @@ impl Maintenance {
         }
         let limiter = RateLimiter::new(state, Some(wait));
         let tail = state.published.tail();
-        let mut budget = 0..EXTENTS_MAX;
+        let mut extents_left = EXTENTS_MAX;
         self.map_written(moved, Pages::Huge, || {
-            budget.next().is_some() && self.is_quiet_since(tail) && limiter.step(EXTENT_BYTES).is_ok()
+            if extents_left == 0 || !self.is_quiet_since(tail) {
+                return false;
+            }
+            extents_left -= 1;
+            limiter.step(EXTENT_BYTES).is_ok()
         })
     }
 
-    /// Maps the cached extents that no checkpoint covered at the open. Asks `continues` before each one, and returns
-    /// whether it has finished.
+    /// Maps the cached extents that no checkpoint covered at the open, from where `mapped` has left off. Asks
+    /// `continues` before each extent, and returns whether it has finished.
     fn map_written(
         &self,
         mapped: &mut MapProgress,
@@ -163,16 +198,19 @@ impl Maintenance {
         mut continues: impl FnMut() -> bool,
     ) -> bool {
         let table = self.state.log.segments.held();
+        // Forgets the segments that compactions have removed.
         if mapped.ends.len() > table.all().count() {
             mapped.ends.retain(|id, _| self.state.log.segments.get(*id).is_some());
         }
         for segment in table.all().filter(|segment| segment.end() > segment.covered_end()) {
             let Some(map) = segment.kept_map() else { continue };
-            let start =
-                mapped.ends.entry(segment.id).or_insert(segment.covered_end() / EXTENT_BYTES * EXTENT_BYTES);
+            let first_uncovered = segment.covered_end() / EXTENT_BYTES * EXTENT_BYTES;
+            let start = mapped.ends.entry(segment.id).or_insert(first_uncovered);
             while *start < segment.end() {
-                let is_complete = pages == Pages::AsCached && *start + EXTENT_BYTES <= segment.end();
-                if !is_complete && !self.is_sealed(segment.id) {
+                // A segment that may still grow gets no huge pages, and its last extent waits until it is
+                // complete.
+                let may_map_unsealed = pages == Pages::AsCached && *start + EXTENT_BYTES <= segment.end();
+                if !may_map_unsealed && !self.is_sealed(segment.id) {
                     break;
                 }
                 if !continues() {

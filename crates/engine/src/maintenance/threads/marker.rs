@@ -1,7 +1,14 @@
-//! The marker task: it records the durable watermark, expiries and settings.
+//! The marker task: it records the durable watermark, expiries and settings in the log.
 //!
-//! Every change of the store wakes this task, which then wakes the merger and the compactor. So a commit fires
-//! only one trigger. The task ticks while the store changes, and then sleeps until the next expiry.
+//! A *sync marker* is a frame without entries. It records the store time and how far the log has been synced,
+//! when no later commit does so. The task works in three phases:
+//!
+//! 1. It sleeps until the store changes, or a key expires.
+//! 2. It *ticks* every 100 ms, in *rounds* of ten ticks. Each tick writes a sync marker if one is due. The
+//!    last tick of a round also records expiries and settings.
+//! 3. If the last tick of a round finds no change, the task sleeps again. Otherwise a new round begins.
+//!
+//! A tick that finds a change also wakes the merger and the compactor. So a commit fires only one trigger.
 //!
 //! Invariant: the task sleeps only after it has recorded everything without an error.
 
@@ -17,21 +24,21 @@ use crate::write::settings::RECORDING;
 
 /// How often to check whether a sync marker is due. A marker follows each synced group within this time.
 const TICK: Duration = Duration::from_millis(100);
-/// Expiries and settings are recorded once in this many ticks, which is one second.
-const RECORD_TICKS: u32 = 10;
+/// The ticks in a round, which make one second.
+const ROUND_TICKS: u32 = 10;
 
 /// The state of the marker task.
 #[derive(Debug)]
 pub(super) struct Marker {
-    /// The ticks until expiries and settings are recorded. Zero while the task sleeps.
+    /// The ticks until the end of the round. Zero while the task sleeps.
     ticks_left: u32,
     /// The end of the log when the task last checked that the log exists.
-    checked: LogOffset,
+    checked_tail: LogOffset,
 }
 
 impl Marker {
     pub(super) fn new(state: &StoreState) -> Self {
-        Self { ticks_left: 0, checked: state.published.tail() }
+        Self { ticks_left: 0, checked_tail: state.published.tail() }
     }
 
     /// The events that wake this task.
@@ -39,33 +46,47 @@ impl Marker {
         [&state.changed, &state.time.jumped, &state.wakeups.watched_changed]
     }
 
+    /// One run of the task. Returns the delay until the next run.
     pub(super) fn run(&mut self, maintenance: &Maintenance) -> Option<Duration> {
         let state = &maintenance.state;
         state.note_expiries();
+        // The `map` of an array is eager, so every trigger is cleared.
         let has_changed = Self::triggers(state).map(Trigger::take).contains(&true);
-        if has_changed && self.ticks_left == 0 {
-            // The change waits for the first tick, because the next commit may make a marker unnecessary.
+        let was_asleep = self.ticks_left == 0;
+        if has_changed && was_asleep {
+            // The change is left to the first tick, because the next commit may make a marker unnecessary.
             state.changed.fire();
-            self.ticks_left = if state.expiry_seen.load(Ordering::Acquire) { 1 } else { RECORD_TICKS };
+            // Expiries do not wait for a whole round.
+            let has_expiries = state.expiry_seen.load(Ordering::Acquire);
+            self.ticks_left = if has_expiries { 1 } else { ROUND_TICKS };
             return Some(TICK);
         }
+
         if has_changed {
             state.index.merge_may_be_due.fire();
             maintenance.compaction_may_be_due.fire();
         }
         self.ticks_left = self.ticks_left.saturating_sub(1);
-        let marked = maintenance.write_sync_marker_if_due(self.ticks_left == 0);
+        let is_last_tick = self.ticks_left == 0;
+        // Only the marker of the last tick records expiries.
+        let marked = maintenance.write_sync_marker_if_due(is_last_tick);
         let is_marked = state.background_errors.succeeded("writing a sync marker", marked);
-        if self.ticks_left > 0 {
+        if !is_last_tick {
             return Some(TICK);
         }
-        let is_recorded = self.record_and_check(maintenance);
-        let is_done = is_recorded && is_marked && !has_changed;
-        if is_done && Self::triggers(state).into_iter().all(Trigger::arm) {
-            maintenance.committer.cancel_next_file();
-            return Some(sleep_time(state));
+
+        let are_settings_recorded = self.record_and_check(maintenance);
+        let is_done = are_settings_recorded && is_marked && !has_changed;
+        if is_done {
+            // Arming fails if a trigger has fired during this run.
+            let is_armed = Self::triggers(state).into_iter().all(Trigger::arm);
+            if is_armed {
+                // An idle store does not need the file that was allocated for its next segment.
+                maintenance.committer.cancel_next_file();
+                return Some(sleep_time(state));
+            }
         }
-        self.ticks_left = RECORD_TICKS;
+        self.ticks_left = ROUND_TICKS;
         Some(TICK)
     }
 
@@ -76,20 +97,23 @@ impl Marker {
             state.background_errors.succeeded(RECORDING, maintenance.committer.record_settings());
         // Commits without a sync do not notice that the directory was removed.
         let tail = state.published.tail();
-        if tail != self.checked {
-            self.checked = tail;
+        if tail != self.checked_tail {
+            self.checked_tail = tail;
             state.background_errors.record("checking that the log exists", maintenance.check_not_removed());
         }
         is_recorded
     }
 }
 
+/// How long the task may sleep: until the next key expires, or until the next periodic check of an idle
+/// store.
 fn sleep_time(state: &StoreState) -> Duration {
     let mut next = NextRun::idle();
     let now = state.time.now();
-    // Otherwise the index would reap these keys without a report.
+    // `next_deadline` would otherwise remove the keys that have just expired without reporting them.
     state.note_expiries_at(now);
-    if let Some(delay) = state.index.next_deadline(now).and_then(|deadline| delay::until(state, deadline)) {
+    let next_deadline = state.index.next_deadline(now);
+    if let Some(delay) = next_deadline.and_then(|deadline| delay::until(state, deadline)) {
         next.within(delay.max(TICK));
         // A watch learns of an expiry within a second, even if the wall clock jumps and no read notices it.
         if state.wakeups.has_watches() {

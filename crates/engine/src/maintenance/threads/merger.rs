@@ -1,12 +1,14 @@
-//! The merger task: it merges the runs of the index.
+//! The merger task: it merges the sorted runs of the ordered index.
 //!
-//! It merges often while there are writes, down to one run when there are none, and at once when a range asks.
+//! Each time, the task measures how long the log has not grown, and passes this *idle time* to the index. The
+//! longer it is, the larger the merges that the index makes. So the task merges often while there are writes,
+//! and down to one run when there are none. A range that reads several runs requests a merge at once.
+//!
+//! A store that takes more than half of the memory waits much longer for a pause in the writes before it
+//! merges. The merge would rewrite its spilled runs and evict hot pages. Ranges still start a merge at once.
 //!
 //! A close cancels a merge of the merger task, but waits for a merge that a compaction or a checkpoint has
 //! begun.
-//!
-//! A store that takes more than half of the memory waits much longer for a pause in the writes before it
-//! merges. The merge would rewrite its spilled runs and evict hot pages. Ranges still start it at once.
 //!
 //! Invariant: the task sleeps without a timer only when a longer idle time would justify no further merge.
 
@@ -18,56 +20,70 @@ use crate::numbers::LogOffset;
 use crate::state::store_state::StoreState;
 
 /// The pause during writes, and between merges.
-const BUSY: Duration = Duration::from_millis(5);
+const BUSY_PAUSE: Duration = Duration::from_millis(5);
 /// The least pause without writes.
-const TICK: Duration = Duration::from_millis(100);
-/// If the store exceeds memory, a merge rewrites its spilled runs and evicts hot
-/// pages. So the writers must be idle this many times longer before a merge starts.
+const IDLE_PAUSE_MIN: Duration = Duration::from_millis(100);
+/// A store that does not fit into memory must be idle this many times longer before a merge starts.
 const DISK_FACTOR: u32 = 32;
 
 /// The state of the merger task.
 #[derive(Debug)]
 pub(super) struct Merger {
     /// The end of the log at the last run.
-    seen: LogOffset,
-    /// The uptime at which the task first saw that end.
-    seen_at: Duration,
+    last_tail: LogOffset,
+    /// The uptime at which the task first saw `last_tail`.
+    idle_since: Duration,
 }
 
 impl Merger {
     pub(super) fn new(state: &StoreState) -> Self {
-        Self { seen: state.published.tail(), seen_at: Uptime::now().awake }
+        Self { last_tail: state.published.tail(), idle_since: Uptime::now().awake }
     }
 
+    /// Makes one round of merges. Returns the delay until the next round, or `None` to sleep until a trigger
+    /// fires.
     pub(super) fn run(&mut self, maintenance: &Maintenance) -> Option<Duration> {
         let state = &maintenance.state;
         let index = &state.index;
-        let has_changed = index.merge_may_be_due.take() | index.merge_requested.take();
+        let may_be_due = index.merge_may_be_due.take();
+        let is_requested = index.merge_requested.take();
+        let has_changed = may_be_due || is_requested;
         let now = Uptime::now().awake;
         let tail = state.published.tail();
-        if tail != self.seen {
-            self.seen = tail;
-            self.seen_at = now;
+        if tail != self.last_tail {
+            self.last_tail = tail;
+            self.idle_since = now;
         }
-        let idle = now.saturating_sub(self.seen_at);
+        let idle = now.saturating_sub(self.idle_since);
         let is_cheap = idle.is_zero() || state.log.segments.now().fits_in_memory();
-        let counted = if is_cheap { idle } else { idle / DISK_FACTOR };
-        let records = index.current_records();
-        // So that the merge does not treat expired entries as live.
+        let counted_idle = if is_cheap { idle } else { idle / DISK_FACTOR };
+
+        let records_before = index.current_records();
+        // Without this call, the merge would treat expired entries as live.
         state.note_expiries();
-        let has_more = index.maintain_until_close(state.view(), counted);
-        if index.current_records() < records {
+        let has_more = index.maintain_until_close(state.view(), counted_idle);
+        if index.current_records() < records_before {
             // A much smaller index is worth a new checkpoint.
             maintenance.compaction_may_be_due.fire();
         }
-        if !index.merge_requested.arm() {
-            Some(Duration::ZERO)
-        } else if has_more || idle.is_zero() {
-            Some(BUSY)
-        } else if has_changed || !index.merge_may_be_due.arm() {
-            Some(TICK)
-        } else {
-            (counted < index.idle_time_max()).then(|| TICK.max(idle / 4))
+
+        // Arming a trigger fails if the trigger has fired during this round.
+        let is_requested_again = !index.merge_requested.arm();
+        if is_requested_again {
+            return Some(Duration::ZERO);
         }
+        if has_more || idle.is_zero() {
+            return Some(BUSY_PAUSE);
+        }
+        if has_changed {
+            return Some(IDLE_PAUSE_MIN);
+        }
+        let may_be_due_again = !index.merge_may_be_due.arm();
+        if may_be_due_again {
+            return Some(IDLE_PAUSE_MIN);
+        }
+        // Only a longer idle time can justify another merge. The pauses grow with the idle time.
+        let may_merge_later = counted_idle < index.idle_time_max();
+        if may_merge_later { Some(IDLE_PAUSE_MIN.max(idle / 4)) } else { None }
     }
 }
