@@ -1,5 +1,12 @@
 //! Finds the checkpoint for an open, and builds an index from it.
 //!
+//! A *checkpoint* is a file that holds the indexes as they were at one point of the log. It *covers* the log
+//! up to that point, and consists of *sections*, such as the hash index and each sorted run. An open calls:
+//!
+//! 1. [`find`], which picks the newest checkpoint that matches the segments in the catalog.
+//! 2. [`recover_from`], which replays the log after that checkpoint, and builds an index on the map of the
+//!    file. If the checkpoint turns out to be unusable, it starts again and replays the whole log.
+//!
 //! The open verifies only the sections that it reads. The [`source`] verifies the others at their first use.
 //!
 //! Invariant: if the open finds damage in a checkpoint, or the checkpoint does not match the segments, the
@@ -38,11 +45,14 @@ use crate::state::store_state::StoreState;
 /// The result of the search for checkpoints.
 #[derive(Debug, Default)]
 pub(super) struct FoundCheckpoint {
+    /// What the recovery of the log needs to know: the covered part of the log, and how far the log is
+    /// durable.
     checkpointed: Checkpointed,
     /// The checkpoint from which to continue.
     file: Option<Arc<CheckpointFile>>,
     /// The error of an unreadable checkpoint.
     pub(super) read_error: Option<Error>,
+    /// The threads that may help to verify long sections.
     helpers: Helpers,
 }
 
@@ -51,6 +61,7 @@ pub(super) struct FoundCheckpoint {
 pub(super) struct Replayed {
     pub(super) recovered: Recovered,
     pub(super) segments: Arc<SegmentTable>,
+    /// Holds the replayed entries, which no index has yet.
     pub(super) builder: IndexBuilder,
     /// The checkpoint that was used, and its index.
     pub(super) checkpoint: Option<Arc<IndexSource>>,
@@ -67,8 +78,10 @@ impl FoundCheckpoint {
     }
 }
 
-/// Finds the checkpoints of the store in `dir`. Unreadable ones are ignored. A checkpoint of at most
-/// `short_bytes` is verified at once.
+/// Finds the newest checkpoint of the store in `dir` that matches the catalog. Unreadable ones are ignored.
+///
+/// `observed` is the catalog and the end of the log that a reader beside a writer has seen. A checkpoint of
+/// at most `short_bytes` is verified at once, and passed over if it is damaged.
 pub(super) fn find(
     environment: &Environment,
     dir: &Path,
@@ -79,29 +92,32 @@ pub(super) fn find(
     let disk = &*environment.disk;
     let mut found = FoundCheckpoint { helpers: environment.helpers(), ..FoundCheckpoint::default() };
     found.checkpointed.observed = observed;
-    let listed = checkpoint::reader::list(disk, dir)?;
-    if listed.is_empty() {
+    let newest_first = checkpoint::reader::list(disk, dir)?;
+    if newest_first.is_empty() {
         return Ok(found);
     }
     let Some(catalog) = load_catalog(disk, dir, found.checkpointed.observed.as_ref())?.catalog else {
         return Ok(found);
     };
-    for (_, path) in listed {
+    for (_, path) in newest_first {
         let file = match CheckpointFile::open(disk, &path, store_id) {
             Ok(Some(file)) => Arc::new(file),
             Ok(None) => continue,
-            // The log has everything. If the disk keeps failing, reading the log fails too.
+            // The open can do without a checkpoint. If the disk keeps failing, reading the log fails too.
             Err(error) => {
                 found.read_error = Some(error);
                 continue;
             }
         };
+        // Every readable checkpoint proves how far the log was synced, even one that is not used.
         found.checkpointed.durable_watermark =
             found.checkpointed.durable_watermark.max(file.head.durable_watermark);
-        if found.file.is_none()
-            && let Some(covered) = covered_of(&file, &catalog)
-            && (file.length() > short_bytes || file.first_fault().is_none())
-        {
+        if found.file.is_some() {
+            continue;
+        }
+        let Some(covered) = coverage_of(&file, &catalog) else { continue };
+        let is_known_damaged = file.length() <= short_bytes && file.first_fault().is_some();
+        if !is_known_damaged {
             found.checkpointed.covered = Some(covered);
             found.file = Some(file);
         }
@@ -109,20 +125,23 @@ pub(super) fn find(
     Ok(found)
 }
 
-/// The checkpoint that an open would try. Its indexes are not verified.
+/// The newest checkpoint that matches `catalog`, which is the one that an open would try. Its indexes are not
+/// verified.
 pub(super) fn newest_fitting(state: &StoreState, catalog: &Catalog) -> Result<Option<Arc<CheckpointFile>>> {
     let disk = &*state.environment.disk;
     for (_, path) in checkpoint::reader::list(disk, &state.dir)? {
         let file = CheckpointFile::open(disk, &path, state.log.identity.store_id)?;
-        if let Some(file) = file.map(Arc::new).filter(|file| covered_of(file, catalog).is_some()) {
+        if let Some(file) = file.map(Arc::new).filter(|file| coverage_of(file, catalog).is_some()) {
             return Ok(Some(file));
         }
     }
     Ok(None)
 }
 
-/// Reads everything that the checkpoint does not cover. Reads the whole log if there is no checkpoint, or no
-/// index can be built from it.
+/// Replays the log after the checkpoint, and builds the index of the checkpoint. Replays the whole log if
+/// there is no checkpoint, or if no index can be built from it.
+///
+/// `secret` is the random number with which the hash index mixes its hashes.
 pub(super) fn recover_from(
     found: FoundCheckpoint,
     disk: &Arc<dyn Disk>,
@@ -133,6 +152,7 @@ pub(super) fn recover_from(
     scratch: &Scratch,
 ) -> Result<Replayed> {
     let FoundCheckpoint { mut checkpointed, file: mut checkpoint, helpers, .. } = found;
+    // The loop runs at most twice: with the checkpoint, and then without it.
     loop {
         let mut builder = IndexBuilder::new(secret, scratch);
         if checkpoint.is_some() {
@@ -151,8 +171,9 @@ pub(super) fn recover_from(
                 live_ranges: Vec::new(),
             });
         };
+        // An address names its segment by a *slot* in the segment table. The addresses in the checkpoint must
+        // stay valid, so the covered segments get their old slots before the others get new ones.
         segments.set_next_slot(file.head.next_slot);
-        // First the segments whose slots are known.
         recovered.segments.sort_by_key(|segment| segment.known_slot().is_none());
         segments.change(recovered.segments.iter().cloned(), &[]);
         let entries = LogEntries::new(Arc::clone(&segments), identity.alignment.bytes(), scratch.clone());
@@ -177,17 +198,20 @@ pub(super) fn recover_from(
 }
 
 /// The covered part of the log, if the checkpoint has the current version and matches the catalog.
-fn covered_of(file: &Arc<CheckpointFile>, catalog: &Catalog) -> Option<Coverage> {
+fn coverage_of(file: &Arc<CheckpointFile>, catalog: &Catalog) -> Option<Coverage> {
     let head = &file.head;
+    // Two sections hold the frame starts and the page checksums of all segments, segment by segment. So the
+    // part of each segment begins where that of the previous segment ends.
     let mut parts = SegmentSections { file: Arc::downgrade(file), end: 0, starts: 0..0, page_sums: 0..0 };
     let mut segments = BTreeMap::new();
     for covered in &file.table.segments {
+        let whole_pages = covered.end / PAGE;
         parts.end = covered.end;
         parts.starts = parts.starts.end..parts.starts.end + u64::from(covered.starts);
-        parts.page_sums = parts.page_sums.end..parts.page_sums.end.checked_add(covered.end / PAGE)?;
+        parts.page_sums = parts.page_sums.end..parts.page_sums.end.checked_add(whole_pages)?;
         segments.insert(covered.id, (covered.clone(), parts.clone()));
     }
-    let covered = Coverage {
+    let coverage = Coverage {
         frame: head.frame,
         sequence: head.sequence,
         time: head.time,
@@ -196,7 +220,7 @@ fn covered_of(file: &Arc<CheckpointFile>, catalog: &Catalog) -> Option<Coverage>
         end: head.end,
         segments,
     };
-    (head.version == VERSION && covered.fits(catalog)).then_some(covered)
+    (head.version == VERSION && coverage.fits(catalog)).then_some(coverage)
 }
 
 /// The range tombstones that hide entries in the index of a checkpoint; `None` if they are unreadable.
@@ -208,13 +232,14 @@ fn live_ranges_of(file: &CheckpointFile) -> Option<Vec<RangeId>> {
 /// The index in a checkpoint; `None` if it cannot be built.
 fn index_of(source: &Arc<IndexSource>) -> Option<Index<LogEntries>> {
     let file = &source.file;
-    // The index uses these sections straight from the map of the file.
+    // The index uses these sections straight from the map of the file, so they must be verified now.
     for kind in [SectionKind::SystemRun, SectionKind::Deadlines] {
         if !file.of_kind(kind).all(|section| file.verify(section, source.helpers)) {
             return None;
         }
     }
     let buckets = file.tuples(SectionKind::Collisions)?;
+    // Each entry of a collision bucket takes two pairs of words, and no pair may be left over.
     let (buckets, []) = buckets.as_chunks::<2>() else { return None };
     let deadlines = match file.of_kind(SectionKind::Deadlines).next() {
         Some(section) => {
@@ -223,10 +248,14 @@ fn index_of(source: &Arc<IndexSource>) -> Option<Index<LogEntries>> {
         }
         None => Slab::default(),
     };
+    // Each keyspace has its number, its live keys, and its keys with a deadline. The live keys of all
+    // keyspaces must add up to the number in the head.
     let counts: Vec<[u64; 3]> = file.tuples(SectionKind::KeyCounts)?;
-    // The live keys of all keyspaces must add up to the number in the head.
-    let uncounted = counts.iter().try_fold(file.head.live, |rest, [_, live, _]| rest.checked_sub(*live));
-    if uncounted != Some(0) {
+    let mut uncounted = file.head.live;
+    for [_, live, _] in &counts {
+        uncounted = uncounted.checked_sub(*live)?;
+    }
+    if uncounted != 0 {
         return None;
     }
     let parts = IndexParts {
@@ -243,7 +272,8 @@ fn index_of(source: &Arc<IndexSource>) -> Option<Index<LogEntries>> {
     Index::of_parts(source.secret, source.entries.clone(), parts, source.helpers)
 }
 
-/// The hashes and the addresses of the tombstones in the index of a checkpoint; `None` if they are unreadable.
+/// The hashes and the addresses of the tombstones in the index of a checkpoint; `None` if they are
+/// unreadable.
 fn tombstones_of(file: &CheckpointFile) -> Option<Vec<(u64, Address)>> {
     let tombstone = |[hash, address]: [u64; 2]| Some((hash, Address::checked(address)?));
     file.tuples(SectionKind::Tombstones)?.into_iter().map(tombstone).collect()

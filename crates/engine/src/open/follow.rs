@@ -1,4 +1,15 @@
-//! Opens a store for reading beside its writer, and makes such a store the writer.
+//! Opens a store for reading beside its writer, and changes the role of an open store.
+//!
+//! The *follower* of `processes/` reads a store that another process writes. It calls:
+//!
+//! - [`PinnedStore::open`], to load the store without its lock. A *pin* is a flag that keeps the writer from
+//!   removing the file of a segment.
+//! - [`PinnedStore::replayer`], to apply the writer's later commits.
+//! - [`OpenStore::promote`], when this process takes over as the writer.
+//! - [`OpenStore::demote`], when another process has *deposed* this writer and taken over.
+//!
+//! The *head* is a small mapped file in which the writer publishes the end of the log. Each new writer of a
+//! store has a higher *epoch*.
 //!
 //! Invariant: a promoted store has the state that an open for writing would have built.
 
@@ -31,16 +42,19 @@ use crate::write::range_tombstones::read_range_tombstones;
 #[derive(Debug)]
 pub(crate) struct PinnedStore {
     pub(crate) store: OpenStore,
+    /// `None` if the store has no head yet.
     pub(crate) head: Option<Head>,
-    /// The version of the head from before the moment of this state.
+    /// The version that the head had before the store was read. A commit since then has changed it.
     pub(crate) version: u64,
-    /// See [`Observation::may_become_stale`].
+    /// Whether the maps of the head and of the active segment may miss the next writer, as on overlayfs.
     pub(crate) may_become_stale: bool,
+    /// The flags of this reader, including its pins.
     flags: Arc<Flags>,
+    /// The state of the log at the last frame that was read.
     pub(crate) log: LogState,
 }
 
-/// The flags of a store that must be shared.
+/// Opens a new set of flags on the directory. Fails if processes cannot share a store on this disk.
 pub(crate) fn required_flags(dir: &Path, options: &Options) -> Result<Flags> {
     Flags::open(&*options.environment.disk, dir, options.shared)?.ok_or_else(|| {
         let text =
@@ -50,18 +64,24 @@ pub(crate) fn required_flags(dir: &Path, options: &Options) -> Result<Flags> {
 }
 
 impl PinnedStore {
-    /// Opens the store in a held directory.
+    /// Opens the store in `dir` for reading. `dir` and `options` come from `find_and_hold`. Starts again if
+    /// the load fails while a new writer starts.
     pub(crate) fn open(dir: &Path, options: &Options) -> Result<Self> {
         loop {
             let flags = Arc::new(required_flags(dir, options)?);
             let Observation { log, head, version, may_become_stale } = observe(&flags, options)?;
-            let scanned_epoch = log.as_ref().filter(|log| log.frame.is_none()).map(|log| log.catalog.epoch);
+            // If no writer has published a last frame, the load scans for the end of the log.
+            let epoch_without_writer = match &log {
+                Some(observed) if observed.frame.is_none() => Some(observed.catalog.epoch),
+                _ => None,
+            };
             let identity = identity_of(dir, options, Intent::Read)?;
             let lock = Box::new(ReaderLock(Arc::clone(&flags)));
             let role = Role::Reader(log.map(Box::new));
             match load(dir.to_owned(), identity, options, role, RecoveryPolicy::Refuse, lock) {
                 Ok((maintenance, log)) => {
-                    // With this flag, the next writer begins a new segment, which gets a new map.
+                    // A reader with stale maps keeps this flag. It makes the next writer begin a new segment,
+                    // for which the reader gets a new map.
                     if !may_become_stale {
                         flags.lower(Flag::Scanning)?;
                     }
@@ -75,9 +95,14 @@ impl PinnedStore {
                     });
                 }
                 Err(error) => {
-                    // A writer may have started meanwhile. Its checkpoint names frames that the scan lacks.
-                    let now = catalog_file::load(&*options.environment.disk, dir)?.catalog;
-                    if scanned_epoch.zip(now).is_none_or(|(epoch, now)| epoch == now.epoch) {
+                    // A writer may have started during the scan. Its checkpoint then names frames that the
+                    // scan lacks, and a second attempt can succeed.
+                    let current_catalog = catalog_file::load(&*options.environment.disk, dir)?.catalog;
+                    let has_new_writer = match (epoch_without_writer, current_catalog) {
+                        (Some(epoch), Some(catalog)) => epoch != catalog.epoch,
+                        _ => false,
+                    };
+                    if !has_new_writer {
                         return Err(error);
                     }
                 }
@@ -85,7 +110,8 @@ impl PinnedStore {
         }
     }
 
-    /// Begins to follow the log. From then on, only the streams are pinned.
+    /// Begins to follow the log. From then on, only the streams are pinned, because maps keep the other
+    /// files.
     pub(crate) fn replayer(&self) -> Result<Replayer> {
         let state = Arc::clone(&self.store.state);
         let map_bytes = map_bytes(self.head.as_ref(), &state.options);
@@ -94,7 +120,8 @@ impl PinnedStore {
 }
 
 impl OpenStore {
-    /// Lets a deposed leader follow its successor, so that its watches miss nothing. `None` if it cannot.
+    /// Turns a deposed writer into a reader of its successor's commits, so that its watches miss nothing.
+    /// Returns `None` if the store is closed or poisoned, or cannot follow the log.
     pub(crate) fn demote(&self, head: &Head) -> Option<Replayer> {
         let state = &self.state;
         let writer = self.committer.writer().take()?;
@@ -103,21 +130,27 @@ impl OpenStore {
         }
         writer.active.segment.set_end(writer.active.tail);
         let flags = Arc::clone(&state.log.catalog.publisher.get()?.flags);
-        // The open of the next generation reports any lasting error.
+        // The error can be dropped: the follower opens the store again next, and that open reports any
+        // lasting error.
         Replayer::new(Arc::clone(state), flags, writer.state, map_bytes(Some(head), &state.options)).ok()
     }
 
-    /// Retires this reader, and returns a writer with the same indexes.
-    /// `recovered` comes from [`Replayer::finish`].
+    /// Retires this reader, and returns a writer with the same state and indexes.
+    ///
+    /// `recovered` comes from [`Replayer::finish`], so the indexes have the whole log.
     pub(crate) fn promote(&self, recovered: Recovered, lock: WriterLock) -> Result<Self> {
         let state = &self.state;
-        // A member that has lost a part of its index would refuse the commits of all others.
+        // A writer that has lost a part of its index would refuse the commits of all processes.
         state.verify_checkpoint()?;
         let identity = identity_of(&state.dir, &state.options, Intent::Write)?;
         check_end(&state.dir, &identity, &recovered, Intent::Write)?;
+
+        // The previous writer may have changed these since this store was opened.
         let checkpoint = super::checkpoint::newest_fitting(state, &recovered.catalog)?;
         state.log.feature_flags.reload(&identity, &state.log.catalog);
         state.log.reserve.reload();
+
+        // Makes the log writable. `Ignore` replays nothing, because the indexes are up to date.
         let context = LogContext {
             environment: state.environment.clone(),
             dir: state.dir.clone(),
@@ -137,7 +170,9 @@ impl OpenStore {
             &state.options,
             &state.background_errors,
         )?;
-        let (ranges, _) = read_range_tombstones(&state.index);
+
+        // Builds the write path and the maintenance around the existing state.
+        let (ranges, _is_any_lost) = read_range_tombstones(&state.index);
         let committer = Committer {
             buffers: Default::default(),
             state: Arc::clone(state),
@@ -150,6 +185,8 @@ impl OpenStore {
         };
         let checkpoints = Checkpoints::new(checkpoint.as_deref(), None, &state.log.segments);
         let maintenance = Maintenance::new(Arc::new(committer), checkpoints);
+
+        // Hands the state over from the reader to the writer.
         self.retire();
         state.lifecycle.begin_writing(Box::new(lock));
         let promoted =

@@ -1,5 +1,18 @@
 //! The steps of an open: identify the directory, take the lock, read the log, and make it writable.
 //!
+//! [`find_and_hold`] finds or creates the directory. It also *holds* it: all later paths lead to this
+//! directory, even if it is moved. The caller then takes a lock, and every kind of open goes through
+//! [`load`]:
+//!
+//! 1. Find the checkpoint, and replay the log after it.
+//! 2. Settle the end of the log. Valid frames that may not be durable are *undecided*. A reader just replays
+//!    them, and a writer also makes them durable.
+//! 3. Decide where the batch log and the history begin. The *batch log* is the retained commits. The
+//!    *history* is the commits whose older versions the index keeps.
+//! 4. Build the indexes.
+//! 5. Assemble the state that answers reads.
+//! 6. Add the write path and the maintenance.
+//!
 //! Invariant: nothing is created or changed, including the lock file, before the identity was checked.
 //! No content is changed before the log was read and found valid.
 
@@ -61,7 +74,8 @@ use crate::write::settings::RECORDING;
 pub(super) enum Role {
     /// For writing. The writer has a publisher if other processes can read beside it.
     Writer(Option<Arc<Publisher>>),
-    /// For reading. The reader has an observed state unless a lock excludes writers.
+    /// For reading. `Observed` fixes the catalog and the end of the log, and is not needed if a lock excludes
+    /// writers.
     Reader(Option<Box<Observed>>),
 }
 
@@ -74,13 +88,14 @@ pub(super) enum Intent {
 
 /// Finds or creates the store at `path`. Returns its directory, and options whose disk stays with it.
 pub(crate) fn find_and_hold(path: &Path, options: &Options, may_create: bool) -> Result<(PathBuf, Options)> {
-    find(path, options, may_create).map_err(with_advice)?;
+    find_identity(path, options, may_create).map_err(with_advice)?;
     options.hold(path, names::IDENTITY)
 }
 
-/// Reads the identity again, because a writer may have enabled a feature since the store was found.
+/// Reads the identity file again, because a writer may have enabled a feature since the store was found.
 pub(super) fn identity_of(dir: &Path, options: &Options, intent: Intent) -> Result<Identity> {
-    let identity = find(dir, options, false).map_err(with_advice)?;
+    let may_create = false;
+    let identity = find_identity(dir, options, may_create).map_err(with_advice)?;
     if intent == Intent::Write && identity.features.read_only_compatible != 0 {
         let text = format!(
             "{} uses features that this program can read and not write (bits {:#x}); open it for reading only",
@@ -97,6 +112,7 @@ impl OpenStore {
     pub(crate) fn open_writer(dir: &Path, options: &Options, lock: WriterLock) -> Result<Self> {
         let identity = identity_of(dir, options, Intent::Write)?;
         let role = Role::Writer(lock.publisher.clone());
+        // A killed process may have left the directory's name unsynced, or sealed segments untruncated.
         sync_name(&*options.environment.disk, dir)?;
         trim_sealed(&*options.environment.disk, dir)?;
         let (maintenance, _) =
@@ -139,12 +155,13 @@ pub(super) fn with_advice(error: Error) -> Error {
     Error::new(ErrorKind::Damaged, format!("{error}; {step}"))
 }
 
-fn find(path: &Path, options: &Options, may_create: bool) -> Result<Box<Identity>> {
+fn find_identity(path: &Path, options: &Options, may_create: bool) -> Result<Box<Identity>> {
     let plan = Plan { kind: LogKind::Commits, alignment: options.alignment };
     find_or_create(&options.environment, path, plan, may_create)
 }
 
-/// Reads the store, and builds its state, its write path and its maintenance. Also returns the state of its log.
+/// Reads the store, and builds its state, its write path and its maintenance. Also returns the state of its
+/// log. `policy` says whether damage refuses the open, or is skipped.
 pub(super) fn load(
     dir: PathBuf,
     identity: Identity,
@@ -161,13 +178,14 @@ pub(super) fn load(
     let background_errors = BackgroundErrors::default();
     let process = Process::current().map_err(|e| Error::io("open", &dir, &e))?;
     let mut environment = options.environment.clone();
+    // The fence stops this writer if a writer on another mount takes the store, where locks do not work.
     let fence = Fence::new(&dir);
     if !read_only {
         take_ownership(&environment, &dir, &fence, options)?;
     }
     environment.disk = Arc::new(PoisoningDisk::new(environment.disk, Arc::clone(&fence)));
 
-    // 1. Find the checkpoint, and replay the log after it.
+    // 1. Find the checkpoint, and replay the log after it. The hash index mixes its hashes with `secret`.
     let secret = u64::from_le_bytes(identity.secret[..8].try_into().expect("eight of sixteen bytes"));
     let mut found = match policy {
         RecoveryPolicy::Refuse => {
@@ -177,7 +195,8 @@ pub(super) fn load(
         }
         RecoveryPolicy::Skip(_) => FoundCheckpoint::default(),
     };
-    let scratch = scratch_of(options, &dir, read_only && !options.shared);
+    let never_writes = read_only && !options.shared;
+    let scratch = scratch_of(options, &dir, never_writes);
     let read_error = found.read_error.take();
     let replayed =
         checkpoint::recover_from(found, &environment.disk, &dir, &identity, &mut policy, secret, &scratch)
@@ -198,7 +217,8 @@ pub(super) fn load(
     let reserve = Arc::new(reserve.kept_small(options.count_overhead));
     let torn_bytes = recovered.active.as_ref().map_or(0, |active| active.torn_bytes);
     let mut log_state = recovered.state;
-    let history = recovered.catalog.history;
+    // The files have every version that a view needs from right before this commit on; 0 if unknown.
+    let recorded_history = recovered.catalog.history;
     let (context, writer, tail) = if read_only {
         let tail = match &recovered.active {
             Some(active) => {
@@ -243,23 +263,24 @@ pub(super) fn load(
 
     // 3. Decide which commits the batch log and the history have.
     let time = StoreTime::new(Arc::clone(&environment.clock), log_state.time);
-    let batches =
-        batches_of(&segments, log_state.retention_watermark.max(Sequence(1)), log_state.last_sequence.next());
+    let first_retained = log_state.retention_watermark.max(Sequence(1));
+    let next_commit = log_state.last_sequence.next();
+    let batches = batches_of(&segments, first_retained, next_commit);
     if let Some(Retention::Commits(count)) = options.retention {
         batches.keep_newest(count);
     }
     // The index of a checkpoint knows only the state at that moment, without the dead versions before it.
-    let is_whole = checkpoint_index.is_none() && history.0 > 0 && !policy.skips();
-    let keeps_history = is_whole && options.history_bytes != Some(0);
-    let begin =
-        if keeps_history { history.max(batches.oldest_or_next()) } else { log_state.last_sequence.next() };
-    // The versions that the first commit of the history replaced belong to the history.
-    let oldest = Sequence(begin.0 - 1);
-    // At the recorded time. Entries that have expired since are handled below.
+    let has_old_versions = checkpoint_index.is_none() && recorded_history.0 > 0 && !policy.skips();
+    let keeps_history = has_old_versions && options.history_bytes != Some(0);
+    let history_begin =
+        if keeps_history { recorded_history.max(batches.oldest_or_next()) } else { next_commit };
+    // The history includes the versions that its first commit replaced, so views reach one commit further.
+    let oldest_view = Sequence(history_begin.0 - 1);
+    // This view has the time that the log records. Step 6 handles the entries that have expired since.
     let now = View { sequence: log_state.last_sequence, tail, time: log_state.time };
 
-    // 4. Build the indexes.
-    // The index reads single entries. The pages around them are worth reading only if they stay in memory.
+    // 4. Build the indexes. That reads single entries. The system's read-ahead is worth its cost only if the
+    // pages stay in memory, so a large store turns it off before this step, and a small store after it.
     let fits_in_memory = segments.now().fits_in_memory();
     if !fits_in_memory {
         for segment in segments.now().all() {
@@ -271,7 +292,7 @@ pub(super) fn load(
     }
     let counters = Counters::default();
     counters.replayed_bytes.store(builder.replayed_bytes, Ordering::Relaxed);
-    let index = builder.finish(checkpoint_index, (oldest, now), &segments, identity.alignment.bytes());
+    let index = builder.finish(checkpoint_index, (oldest_view, now), &segments, identity.alignment.bytes());
     index.resume_after(log_state.last_sequence);
     let range_tombstones = ranges.finish(&dir, &index, &segments, log_state.last_sequence)?;
     counters.torn_bytes.store(torn_bytes, Ordering::Relaxed);
@@ -284,8 +305,8 @@ pub(super) fn load(
     }
 
     // 5. Assemble the state, and load the namespaces and the settings from its system entries.
-    let file = checkpoint.as_ref().map(|source| &*source.file);
-    let checkpoints = Checkpoints::new(file, read_error, &segments);
+    let checkpoint_file = checkpoint.as_ref().map(|source| &*source.file);
+    let checkpoints = Checkpoints::new(checkpoint_file, read_error, &segments);
     let feature_flags = FeatureFlags::load(&identity, &catalog);
     let mut state = StoreState {
         lifecycle: Lifecycle::new(dir.clone(), read_only, fence, lock, process),
@@ -297,7 +318,7 @@ pub(super) fn load(
         scratch,
         namespaces: Namespaces::default(),
         published: Published::new(log_state.last_sequence, tail),
-        pins: Pins::new(begin),
+        pins: Pins::new(history_begin),
         staged_bytes: Arc::default(),
         receipts: Default::default(),
         space_requests: Default::default(),
@@ -305,7 +326,7 @@ pub(super) fn load(
         log_holds: Default::default(),
         watch_window: Default::default(),
         time,
-        replayed: ReplayedHistory::new(history, begin),
+        replayed: ReplayedHistory::new(recorded_history, history_begin),
         commit_time: Default::default(),
         // `load_settings` decides these five.
         compression: Default::default(),
@@ -324,6 +345,7 @@ pub(super) fn load(
         followed: OnceLock::new(),
         compaction_lock: Mutex::default(),
     };
+    // The closure says that no view of an older commit is pinned.
     state.index.publish_counts(log_state.last_sequence, |_| false);
     load_namespaces(&state)?;
     let settings = Mutex::new(state.load_settings());
@@ -339,17 +361,19 @@ pub(super) fn load(
         range_tombstones,
         settings,
     };
+    // From here on, damage in the arrays of the index makes the store fail.
     committer.state.scratch.attach(Arc::<StoreState>::downgrade(&committer.state))?;
-    if file.is_none_or(|file| file.length() <= short_bytes(options)) {
+    // A long checkpoint is verified later, part by part, so that the open stays quick.
+    if checkpoint_file.is_none_or(|file| file.length() <= short_bytes(options)) {
         committer.state.verify_checkpoint()?;
     }
     let maintenance = Maintenance::new(Arc::new(committer), checkpoints);
     if read_only {
-        // A reader frees nothing, and a short-lived one should not wait until all expired entries have been
-        // counted.
+        // A reader applies only the retention. It frees nothing, and a short-lived reader should not wait
+        // until all expired entries have been counted.
         maintenance.state.apply_retention(tail);
     } else {
-        begin_writes(&maintenance, file)?;
+        begin_writes(&maintenance, checkpoint_file)?;
     }
     Ok((maintenance, log_state))
 }
@@ -365,7 +389,8 @@ fn take_ownership(
     if fence.is_armed() {
         options.warn(Warning::SharedFolder, &ownership::warning(dir));
     }
-    // Only now, because an earlier writer on another mount would go on in the replaced files.
+    // This replaces the segments that the catalog does not list yet by copies. It must follow the takeover,
+    // because an earlier writer on another mount would go on writing to the replaced files.
     unlisted::renew_names(&*environment.disk, dir)
 }
 
@@ -376,14 +401,16 @@ fn end_of_frames(segments: &SegmentTable) -> LogOffset {
 }
 
 /// For a damaged store: raises the last sequence to the newest commit of any segment, and retains no commit.
-/// Moved entries can be newer than everything that is left of the log, and every view must include them.
+/// Entries that compaction has moved can be newer than all that is left of the log, and every view must
+/// include them.
 fn include_moved_entries(log_state: &mut LogState, segments: &SegmentTable) {
     let newest = segments.all().iter().map(|segment| segment.last_sequence()).max().unwrap_or(0);
     log_state.last_sequence = log_state.last_sequence.max(Sequence(newest));
     log_state.retention_watermark = log_state.last_sequence.next();
 }
 
-/// Makes the log writable, and admits readers.
+/// Makes the log writable, and publishes its end to the readers in other processes. `replay` gets the
+/// undecided frames. Fails if a writer on another mount takes the store meanwhile.
 pub(super) fn resume_and_publish(
     context: &LogContext,
     recovered: Recovered,
@@ -400,7 +427,7 @@ pub(super) fn resume_and_publish(
     if let Some(publisher) = publisher {
         match publisher.start(&mut writer, align_up(options.segment_bytes, PAGE_BYTES), options) {
             Err(error) if options.shared => return Err(error),
-            // A full disk or a file system without shared maps must not prevent an open.
+            // A full disk or a file system without shared maps must not prevent an unshared open.
             started => errors.record("admitting readers", started),
         }
     }
@@ -419,6 +446,7 @@ pub(super) fn check_end(
         Some(active) => state_with_undecided(active, identity, recovered.state)?,
         None => recovered.state,
     };
+    // The retention watermark is the oldest retained commit, or the next commit if none is retained.
     if state.retention_watermark > state.last_sequence.next() {
         let text = format!(
             "the retention watermark of {} is {}, after the last commit, {}",
@@ -434,8 +462,9 @@ pub(super) fn check_end(
     }
 }
 
-/// Drops the entries that expired or left the retention while the store was closed, and records its settings.
-/// Removes all checkpoints but `kept`, and `kept` too if the open has found damage in it.
+/// Prepares a loaded store for commits. Removes all checkpoints but `kept`, and `kept` too if the open has
+/// found damage in it. Then drops the entries that expired or left the retention while the store was closed,
+/// and records the settings.
 pub(super) fn begin_writes(maintenance: &Maintenance, kept: Option<&CheckpointFile>) -> Result<()> {
     let intact = kept.filter(|file| file.damage.get().is_none());
     maintenance.remove_checkpoints(intact.map(|file| &file.path))?;
@@ -453,6 +482,8 @@ pub(super) fn begin_writes(maintenance: &Maintenance, kept: Option<&CheckpointFi
     Ok(())
 }
 
+/// When the writer seals its full segments. The leader of a shared store does so at once, because it may lose
+/// its lock whenever it is idle.
 fn sealing_of(options: &Options) -> Sealing {
     if options.shared {
         Sealing::AtOnce
@@ -463,16 +494,19 @@ fn sealing_of(options: &Options) -> Sealing {
     }
 }
 
-/// An array of this length needs no file, and a checkpoint of this length no deferred verification.
+/// The length up to which data counts as short. A short array stays in memory, and a short checkpoint is
+/// verified at the open.
 fn short_bytes(options: &Options) -> u64 {
     (options.segment_bytes / 64).min(1 << 20)
 }
 
-/// The storage for long arrays. A reader creates no files unless the options set a memory limit.
-fn scratch_of(options: &Options, dir: &Path, read_only: bool) -> Scratch {
-    let stays_in_memory = read_only && options.index_memory_bytes.is_none();
-    let least = if stays_in_memory { u64::MAX } else { short_bytes(options) };
-    Scratch::new(Arc::clone(&options.environment.disk), dir.to_owned(), options.index_memory_bytes, least)
+/// The storage for the long arrays of the index, which spill into files beyond a memory limit. A store that
+/// `never_writes` creates no files, unless the options set that limit.
+fn scratch_of(options: &Options, dir: &Path, never_writes: bool) -> Scratch {
+    let stays_in_memory = never_writes && options.index_memory_bytes.is_none();
+    let spilled_bytes_min = if stays_in_memory { u64::MAX } else { short_bytes(options) };
+    let disk = Arc::clone(&options.environment.disk);
+    Scratch::new(disk, dir.to_owned(), options.index_memory_bytes, spilled_bytes_min)
 }
 
 /// The commits from `retention_watermark` up to `next` that the log contains.
@@ -516,10 +550,13 @@ mod tests {
         let disk = SimDisk::new(1);
         let options = options(&disk);
         options.open("/store").unwrap().close().unwrap();
+
+        // Each open for writing raises the epoch. The test skips ahead to the last one.
         let mut catalog = catalog_file::load(&disk, Path::new("/store")).unwrap().catalog.unwrap();
         catalog.generation += 1;
         catalog.epoch = u32::MAX;
         catalog_file::replace(&disk, Path::new("/store"), &catalog).unwrap();
+
         let error = options.open("/store").unwrap_err();
         assert_eq!(error.kind(), ErrorKind::LimitExceeded, "{error}");
         assert!(error.to_string().contains("/store was opened for writing 2^32 times"), "{error}");
@@ -533,18 +570,20 @@ mod tests {
         let store = options.open("/store").unwrap();
         store.put("key", "value").unwrap();
         store.compact().unwrap();
-        let checkpoint_index = disk.image()[Path::new("/store/reserve")].len() as u64;
-        let counted = |store: &crate::Store| {
+        let reserve_bytes = disk.image()[Path::new("/store/reserve")].len() as u64;
+        // Checks that the statistics agree with the files and with `disk_bytes`, and returns that size.
+        let checked_disk_bytes = |store: &crate::Store| {
             let stats = store.stats();
-            assert_eq!((stats.reserve_bytes, stats.disk_bytes), (checkpoint_index, store.disk_bytes()));
+            assert_eq!((stats.reserve_bytes, stats.disk_bytes), (reserve_bytes, store.disk_bytes()));
             stats.disk_bytes
         };
-        assert!(checkpoint_index > 0 && counted(&store) > checkpoint_index);
+        assert!(reserve_bytes > 0 && checked_disk_bytes(&store) > reserve_bytes);
         store.close().unwrap();
-        let files: u64 = disk.image().values().map(|bytes| bytes.len() as u64).sum();
+
+        let file_bytes: u64 = disk.image().values().map(|bytes| bytes.len() as u64).sum();
         assert_eq!(
-            counted(&options.open_read_only("/store").unwrap()),
-            files,
+            checked_disk_bytes(&options.open_read_only("/store").unwrap()),
+            file_bytes,
             "all that a closed store takes"
         );
     }

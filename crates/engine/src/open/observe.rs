@@ -1,5 +1,18 @@
 //! Finds a consistent state of a store without its lock, while writers may run, start and die.
 //!
+//! A reader beside a writer calls [`observe`] before it loads the store, and so does a backup. Processes
+//! signal to each other in two ways. A *flag* states a fact about a living process, and ends with it. The
+//! *head* is a small mapped file, in whose *words* the writer publishes the end of the log. One attempt has
+//! these steps:
+//!
+//! 1. Raise the flags of a reader. `Reader` forbids recovery to move frames, `Scanning` forbids any change of
+//!    the active segment, and `Polling` makes a new writer wait before its first commit.
+//! 2. Test whether a writer runs. It raises `Changing` when it begins to change files, and `Publishing` once
+//!    the head is valid. Between the two it recovers the log, and the attempt fails.
+//! 3. Read the catalog, and *pin* its segments with flags, so that the writer keeps their files.
+//! 4. If a writer runs, take the last frame from the head. Otherwise the caller must scan for the end of the
+//!    log.
+//!
 //! Invariants: every segment of an observed catalog is pinned, so its file exists. A reader raises its flags
 //! before it tests those of the writer, and the writer does the same. So at least one sees the other.
 
@@ -34,23 +47,26 @@ impl Drop for ReaderLock {
     }
 }
 
-/// A state of the log, and the head from before it.
+/// The result of [`observe`].
 #[derive(Debug)]
 pub(crate) struct Observation {
-    /// `None` if both copies of the catalog are lost.
+    /// The catalog and the last frame; `None` if both copies of the catalog are lost.
     pub(crate) log: Option<Observed>,
+    /// `None` if the store has no head yet.
     pub(super) head: Option<Head>,
+    /// The version that the head had before the catalog was read; 0 without a head.
     pub(super) version: u64,
     /// Whether the maps of the head and of the active segment may miss the next writer, as on overlayfs.
     pub(super) may_become_stale: bool,
 }
 
-/// Observes the store. If no writer runs, [`Flag::Scanning`] stays raised.
+/// Observes the store, and waits for a writer that is starting. If no writer runs, [`Flag::Scanning`] stays
+/// raised.
 pub(crate) fn observe(flags: &Flags, options: &Options) -> Result<Observation> {
     let clock = SystemClock::new();
-    let begun = clock.monotonic_ns();
+    let begun_ns = clock.monotonic_ns();
     loop {
-        let waited = Duration::from_nanos(clock.monotonic_ns() - begun);
+        let waited = Duration::from_nanos(clock.monotonic_ns() - begun_ns);
         match try_observe(flags, options) {
             Ok(Some(observation)) => return Ok(observation),
             Err(error) if error.kind() != ErrorKind::Locked || waited > FLAG_WAIT_MAX => return Err(error),
@@ -61,6 +77,7 @@ pub(crate) fn observe(flags: &Flags, options: &Options) -> Result<Observation> {
                 );
                 return Err(Error::new(ErrorKind::Locked, text));
             }
+            // Each attempt begins without flags.
             _ => flags.directory.lower_all(),
         }
         clock.sleep(Duration::from_millis(1));
@@ -75,51 +92,56 @@ fn try_observe(flags: &Flags, options: &Options) -> Result<Option<Observation>> 
         flags.raise(flag)?;
     }
     let is_published = flags.is_raised(Flag::Publishing)?;
-    let head = flags.map_head(false)?;
+    let is_writable = false;
+    let head = flags.map_head(is_writable)?;
     let word = |word| head.as_ref().map_or(0, |head| head.load(word));
     let version = word(Word::Version);
     if is_published && head.is_none() {
         let text = format!("the file `head` was removed from {}; restart its writer", flags.path.display());
         return Err(Error::new(ErrorKind::Locked, text));
     }
-    if !is_published && flags.is_raised(Flag::Changing)? {
+    let is_recovering = !is_published && flags.is_raised(Flag::Changing)?;
+    if is_recovering {
         return Ok(None);
     }
     let may_become_stale = !is_published && head.as_ref().is_some_and(Head::may_become_stale);
+
+    // `Word::Catalog` is the generation of the catalog that the published frames need.
     let earlier_generation = word(Word::Catalog);
-    let newest = || SegmentId(if is_published { word(Word::Segment) } else { 0 });
-    let Some(catalog) = pinned_catalog(disk, flags, newest, |_| true)? else {
+    let newest_segment = || SegmentId(if is_published { word(Word::Segment) } else { 0 });
+    let Some(catalog) = pinned_catalog(disk, flags, newest_segment, |_| true)? else {
         return Ok(Some(Observation { log: None, head, version, may_become_stale }));
     };
-    let is_own_epoch = word(Word::Epoch) == u64::from(catalog.epoch);
+    // Each writer has its own epoch, and records it in both the head and the catalog.
+    let have_same_writer = word(Word::Epoch) == u64::from(catalog.epoch);
+
     let frame = if is_published {
         let frame = FrameNumber(word(Word::Frame));
-        if !is_own_epoch || catalog.active().is_none_or(|active| active.id.0 < word(Word::Segment)) {
+        let lacks_newest_segment = || catalog.active().is_none_or(|active| active.id.0 < word(Word::Segment));
+        if !have_same_writer || lacks_newest_segment() {
             return Ok(None);
         }
-        // The frame may refer to a stream that only a newer catalog lists. If the file was behind the head from the
-        // start, another attempt would not help.
+        // The writer has published a newer catalog during this attempt, and the frame may refer to a stream
+        // that only the newer catalog lists. If the catalog was behind the head from the start, another
+        // attempt would not help.
         if word(Word::Catalog) > catalog.generation.max(earlier_generation) {
             return Ok(None);
         }
         flags.lower(Flag::Scanning)?;
         Some(frame.max(catalog.last_frame))
     } else {
-        // Recovery may continue in these segments.
-        for segment in unlisted::find(disk, &flags.path, &catalog)? {
-            if segment.first_frame.is_some() {
-                flags.raise(Flag::Pin(segment.record.id))?;
-            }
-        }
+        pin_unlisted_segments(disk, flags, &catalog)?;
         // A writer that has started meanwhile may have put its own segment into this catalog.
         if flags.is_raised(Flag::Changing)? {
             return Ok(None);
         }
-        if !catalog.closed && !is_own_epoch {
+        // The last writer has neither closed the store nor used the head, so it may still run.
+        if !catalog.closed && !have_same_writer {
             check_no_older_writer(disk, flags)?;
         }
         None
     };
+    // A reader with a reliable map of the head sees each commit there, and need not poll.
     if head.is_some() && !may_become_stale {
         flags.lower(Flag::Polling)?;
     }
@@ -128,13 +150,26 @@ fn try_observe(flags: &Flags, options: &Options) -> Result<Option<Observation>> 
     Ok(Some(Observation { log, head, version, may_become_stale }))
 }
 
-/// The least length of the map of a file that may grow.
+/// Pins the segments with frames that a killed writer has begun, and that the catalog does not list. The log
+/// may continue in them.
+fn pin_unlisted_segments(disk: &dyn Disk, flags: &Flags, catalog: &Catalog) -> Result<()> {
+    for segment in unlisted::find(disk, &flags.path, catalog)? {
+        if segment.first_frame.is_some() {
+            flags.raise(Flag::Pin(segment.record.id))?;
+        }
+    }
+    Ok(())
+}
+
+/// The least length of the map of a segment that may grow. This is the segment size of the writer or of the
+/// reader, whichever is larger, and at most 1 GiB, the largest segment size.
 pub(super) fn map_bytes(head: Option<&Head>, options: &Options) -> u64 {
     head.map_or(0, |head| head.load(Word::SegmentBytes)).clamp(options.segment_bytes, 1 << 30)
 }
 
-/// Fails if a writer that publishes nothing holds the lock.
+/// Fails if a writer that raises no flags holds the lock, such as an older version or one on another machine.
 fn check_no_older_writer(disk: &dyn Disk, flags: &Flags) -> Result<()> {
+    // With one of these flags, the holder of the lock follows the protocol.
     if flags.is_raised(Flag::Exclusive)? || flags.is_raised(Flag::Leader)? {
         return Ok(());
     }
@@ -148,10 +183,12 @@ fn check_no_older_writer(disk: &dyn Disk, flags: &Flags) -> Result<()> {
     }
 }
 
-/// The newest catalog with the unlisted segments up to `newest`, and with a pin on each segment that `is_wanted` accepts.
+/// Reads the catalog, and pins each segment that `is_wanted` accepts. The result also lists the segments up
+/// to `newest` that the writer has begun and not listed yet. It is `None` if the catalog is lost.
 ///
 /// The writer replaces the catalog before it tests a pin. So a pin counts only if a later read of the catalog
-/// still finds its segment. Each read asks for `newest` again, because a fast writer may begin a segment meanwhile.
+/// still finds its segment, and the loop ends when a read finds no unpinned segment. Each read asks for
+/// `newest` again, because a fast writer may begin a segment meanwhile.
 pub(super) fn pinned_catalog(
     disk: &dyn Disk,
     flags: &Flags,

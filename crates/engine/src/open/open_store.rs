@@ -1,4 +1,16 @@
-//! Owns the parts of an open store, and closes them in order.
+//! [`OpenStore`] owns the parts of an open store, and closes them in order.
+//!
+//! The close of a writer has these steps:
+//!
+//! 1. Record the settings, and run the compactions that a short run owes.
+//! 2. Tell long work to stop, close the commit queue, and wait for a running compaction.
+//! 3. End the log, and write a checkpoint if one is worth its cost.
+//! 4. Release the lock of the directory.
+//! 5. Stop the background tasks, unmap the files, and truncate those that could not be truncated while
+//!    mapped.
+//!
+//! A reader skips the first three steps. A *retired* store has stopped its tasks, and its drop closes
+//! nothing, because snapshots or a new owner still use its state.
 //!
 //! Invariant: after a successful close, the next open knows the end of the log and that it is durable.
 //!
@@ -31,33 +43,36 @@ pub(crate) struct OpenStore {
     /// Compacts, writes checkpoints and scrubs.
     pub(crate) maintenance: Arc<Maintenance>,
     threads: Threads,
-    /// Whether the state lives on without this owner.
+    /// Set by [`Self::retire`].
     is_retired: AtomicBool,
-    /// The trim takes the store's lock again, so a concurrent close must wait for it.
+    /// Runs the truncation at the end of the close. That takes the store's lock again, so a concurrent close
+    /// must wait for it.
     trim: Once,
 }
 
 impl Drop for OpenStore {
     fn drop(&mut self) {
-        if self.state.lifecycle.process.is_current() {
-            if !self.is_retired.load(Ordering::Acquire)
-                && let Err(error) = self.close()
-            {
-                let dir = self.state.dir.display();
-                let text = format!(
-                    "the dropped store {dir} did not close properly, so its next open recovers it: {error}"
-                );
-                self.state.options.warn(Warning::FailedClose, &text);
-            }
-        } else {
-            // The files and threads belong to the parent of this process.
+        if !self.state.lifecycle.process.is_current() {
+            // This is a forked child. The files and threads belong to its parent, so they are leaked.
             std::mem::forget((Arc::clone(&self.maintenance), std::mem::take(&mut self.threads)));
+            return;
+        }
+        if self.is_retired.load(Ordering::Acquire) {
+            return;
+        }
+        if let Err(error) = self.close() {
+            let dir = self.state.dir.display();
+            let text = format!(
+                "the dropped store {dir} did not close properly, so its next open recovers it: {error}"
+            );
+            self.state.options.warn(Warning::FailedClose, &text);
         }
     }
 }
 
 impl OpenStore {
-    /// Starts the background threads of a store that has just been loaded.
+    /// Starts the background tasks of a store that has just been loaded. First runs any compactions that
+    /// earlier runs have left undone.
     pub(super) fn start(maintenance: Maintenance) -> Result<Self> {
         maintenance.compact_at_open();
         let maintenance = Arc::new(maintenance);
@@ -79,7 +94,8 @@ impl OpenStore {
         self.threads.serve_watches(&self.maintenance)
     }
 
-    /// Ends the background work, and leaves the state open for snapshots or for a promotion.
+    /// Ends the background work, but leaves the state open: for snapshots, or for its promotion to the
+    /// writer.
     pub(crate) fn retire(&self) {
         self.is_retired.store(true, Ordering::Release);
         self.threads.join();
@@ -93,54 +109,73 @@ impl OpenStore {
         self.state.release_files();
         buffer_pool::trim();
         self.trim.call_once_force(|_| {
-            if result.is_ok() && self.committer.context.is_some() {
+            if result.is_ok() && self.is_writer() {
                 result = trim_after_close(&*self.state.environment.disk, &self.state.dir);
             }
         });
         result
     }
 
+    /// Whether the store was opened for writing, or promoted to the writer.
+    fn is_writer(&self) -> bool {
+        self.committer.context.is_some()
+    }
+
+    /// Runs the compactions that a short run owes, unless another process has taken over as the writer.
     pub(crate) fn compact_before_close(&self) {
-        // The close reports an error.
+        // The close asks for a permit again, and reports any error.
         if let Ok(Some(_permit)) = self.state.permit() {
             self.maintenance.compact_before_close(&self.threads);
         }
     }
 
+    /// Ends the commits and the log, and releases the lock.
     fn close_log(&self) -> Result<()> {
         let state = &self.state;
+        // A permit is the right to change files. A writer that another process has replaced gets none.
         let permit = state.permit();
-        if self.committer.context.is_none() || !matches!(permit, Ok(Some(_))) {
+        let may_write = self.is_writer() && matches!(permit, Ok(Some(_)));
+        if !may_write {
             state.close_reader();
             return permit.map(drop);
         }
         state.background_errors.record(RECORDING, self.committer.record_settings());
         self.compact_before_close();
+
         state.lifecycle.closing.store(true, Ordering::Release);
         state.index.stop_merger();
         self.committer.queue.close(&*self.committer);
         self.committer.turns.close();
         let _compacting = state.exclude_compaction();
+
+        // A store whose next open must replay the whole log gives up its checkpoint here.
         let wants_checkpoint = !self.maintenance.forgo_checkpoint();
-        let finish = || {
-            state.lifecycle.closed.store(true, Ordering::Release);
-            let Some(mut writer) = self.committer.writer().take() else { return Ok(()) };
-            writer.context.sealer.stop();
-            if let Some(cause) = state.lifecycle.poisoned.get() {
-                // The state of the disk is unknown. The next open must examine it, so the store must not be
-                // marked as closed properly.
-                return Err(Error::new(cause.kind(), format!("closed after a failure: {cause}")));
-            }
-            self.finish(&mut writer, wants_checkpoint).map_err(WriteFailure::into_error)
-        };
-        let result = self.committer.queue.exclusive(|| state.lifecycle.poison_on_panic("closing", finish));
+        let close_writer = || self.close_writer(wants_checkpoint);
+        let result =
+            self.committer.queue.exclusive(|| state.lifecycle.poison_on_panic("closing", close_writer));
         self.committer.queue.stop();
         state.wakeups.stop();
         state.lifecycle.unlock();
         result
     }
 
-    fn finish(&self, writer: &mut LogWriter, wants_checkpoint: bool) -> Result<(), WriteFailure> {
+    /// Makes reads fail, and takes and finishes the log writer. The caller must exclude all commits.
+    fn close_writer(&self, wants_checkpoint: bool) -> Result<()> {
+        let state = &self.state;
+        state.lifecycle.closed.store(true, Ordering::Release);
+        // An earlier close has taken the writer already.
+        let Some(mut writer) = self.committer.writer().take() else { return Ok(()) };
+        writer.context.sealer.stop();
+        if let Some(cause) = state.lifecycle.poisoned.get() {
+            // The state of the disk is unknown. The next open must examine it, so the store must not be
+            // marked as closed properly.
+            return Err(Error::new(cause.kind(), format!("closed after a failure: {cause}")));
+        }
+        self.finish_log(&mut writer, wants_checkpoint).map_err(WriteFailure::into_error)
+    }
+
+    /// Records the oldest retained commit and the end of the log, and writes the last checkpoint.
+    fn finish_log(&self, writer: &mut LogWriter, wants_checkpoint: bool) -> Result<(), WriteFailure> {
         writer.state.retention_watermark =
             writer.state.retention_watermark.max(self.state.batches.oldest_or_next());
         writer.finish(|| self.state.time.now())?;
@@ -151,8 +186,8 @@ impl OpenStore {
         Ok(())
     }
 
-    /// Whether the store is shared, and has other members. They would wait for a checkpoint at the close, and
-    /// they have their own indexes.
+    /// Whether other processes have this shared store open for writing. The close then writes no checkpoint:
+    /// they would have to wait for it, and they have their own indexes.
     fn has_other_members(&self) -> bool {
         let Some(publisher) = self.state.log.catalog.publisher.get() else { return false };
         self.state.options.shared && matches!(publisher.flags.is_raised(Flag::Member), Ok(true))

@@ -1,5 +1,13 @@
 //! Loads the range tombstones from the system entries at open.
 //!
+//! A *range tombstone* is a system entry that deletes all older keys in a range. The index must know it, to
+//! hide those keys until a sweep removes them. The open uses a [`RangeLoader`] in three steps:
+//!
+//! 1. `of_checkpoint` reads the tombstones that the checkpoint covers.
+//! 2. `restore` gives the index of the checkpoint those of them that still hide entries in it.
+//! 3. After the log has been applied to the index, `finish` adds the tombstones that came after the
+//!    checkpoint. Without a checkpoint, that is all of them.
+//!
 //! Invariant: no read starts before the index has every live range tombstone. If one may be lost, the open is
 //! refused, because deleted keys would return.
 
@@ -22,43 +30,45 @@ use crate::write::range_tombstones::{
 /// Loads the range tombstones during an open.
 #[derive(Debug, Default)]
 pub(super) struct RangeLoader {
-    /// Whether the store can have range tombstones.
+    /// Whether the format version of the store has range tombstones.
     is_supported: bool,
     /// Whether to ignore lost range tombstones, as the open of a damaged store does.
-    skips: bool,
+    skips_damage: bool,
     /// The range tombstones that the checkpoint covers.
     covered: BTreeSet<RangeId>,
-    /// The covered tombstones that still hide entries in the index of the checkpoint.
+    /// The covered tombstones that still hide entries in the index of the checkpoint. `restore` takes them.
     live_ranges: Vec<RangeKey>,
 }
 
 impl RangeLoader {
-    /// Reads the range tombstones from the index of a checkpoint. `live_ranges` still hide entries in it.
+    /// Reads the range tombstones from the index of a checkpoint, if there is one. `live_ids` name the
+    /// tombstones that still hide entries in that index.
     pub(super) fn of_checkpoint(
         dir: &Path,
         identity: &Identity,
         checkpoint_index: Option<&Index<LogEntries>>,
-        live_ranges: &[RangeId],
-        skips: bool,
+        live_ids: &[RangeId],
+        skips_damage: bool,
     ) -> Result<Self> {
         let is_supported =
             identity.version >= FormatVersion::RANGE_TOMBSTONES && !planted(NewerBug::RangeForgotten);
-        let mut ranges = Self { is_supported, skips, ..Self::default() };
+        let mut loader = Self { is_supported, skips_damage, ..Self::default() };
         if let Some(index) = checkpoint_index {
-            let keys = ranges.read_keys(dir, index)?;
-            ranges.covered = keys.iter().map(|range| range.id).collect();
-            let live_ranges = BTreeSet::from_iter(live_ranges);
-            ranges.live_ranges = keys.into_iter().filter(|range| live_ranges.contains(&range.id)).collect();
+            let keys = loader.read_keys(dir, index)?;
+            loader.covered = keys.iter().map(|range| range.id).collect();
+            let live_ids = BTreeSet::from_iter(live_ids);
+            loader.live_ranges = keys.into_iter().filter(|range| live_ids.contains(&range.id)).collect();
         }
-        Ok(ranges)
+        Ok(loader)
     }
 
+    /// The range tombstones among the system entries of `index`. Fails if an unreadable entry may be one.
     fn read_keys(&self, dir: &Path, index: &Index<LogEntries>) -> Result<Vec<RangeKey>> {
         if !self.is_supported {
             return Ok(Vec::new());
         }
         let (keys, is_lost) = read_range_tombstones(index);
-        if is_lost && !self.skips { Err(lost_range(dir)) } else { Ok(keys) }
+        if is_lost && !self.skips_damage { Err(lost_range(dir)) } else { Ok(keys) }
     }
 
     /// Restores the live tombstones in the index of a checkpoint, before anything is applied to it.
@@ -85,40 +95,43 @@ impl RangeLoader {
         Ok(live_tombstones(keys, index, newest))
     }
 
-    /// Determines the view right before the commit of a tombstone.
+    /// Builds the index's form of a tombstone. That needs the view right before the commit of the delete, so
+    /// this searches the log for the position of that commit.
     fn locate(&self, range: RangeKey, segments: &SegmentTable) -> Result<RangeTombstone> {
         let (sequence, _) = range.id;
         let search = CommitSearch::new(segments.held());
-        let first = match search.first_not(|commit| commit.header.sequence < sequence) {
-            Err(_) if self.skips => None,
-            first => first?,
+        // The commit of the delete, or else the first later commit that the log still has.
+        let commit = match search.first_not(|commit| commit.header.sequence < sequence) {
+            Err(_) if self.skips_damage => None,
+            found => found?,
         };
-        // If there is no such commit, the log has nothing older, and all older entries were moved by
-        // compaction.
-        let tail = first.map_or(LogOffset(0), |commit| commit.log_offset);
+        // If there is no such commit, the log has nothing older, and compaction has moved all older entries.
+        let tail = commit.map_or(LogOffset(0), |commit| commit.log_offset);
         let before = View { sequence: Sequence(sequence.0.saturating_sub(1)), tail, time: Timestamp(0) };
         Ok(RangeTombstone { id: range.id, span: range.span, before, bytes: 0, is_swept: false })
     }
 }
 
 /// The error for a store in which a range tombstone may be lost.
-fn lost_range(dir: &std::path::Path) -> Error {
+fn lost_range(dir: &Path) -> Error {
     let text =
         "an entry that may be a range tombstone cannot be read any more, so deleted keys could come back";
     Error::damaged(dir, 0, text)
 }
 
-/// The range tombstones `keys` of a log whose last commit is `newest`.
+/// Builds the writer's list of range tombstones, which tracks when each may leave the log. `keys` are all
+/// tombstones in the log, and `newest` is its last commit.
 pub(super) fn live_tombstones(
     keys: Vec<RangeKey>,
     index: &Index<LogEntries>,
     newest: Sequence,
 ) -> LiveRangeTombstones {
-    let live_ranges: BTreeSet<RangeId> = index.range_ids().into_iter().collect();
+    let ids_in_index: BTreeSet<RangeId> = index.range_ids().into_iter().collect();
     let tombstones = keys.into_iter().map(|range| {
-        let covered = if live_ranges.contains(&range.id) {
+        let covered = if ids_in_index.contains(&range.id) {
             CoveredEntries::InIndex
         } else {
+            // The range was swept, but replaced versions of its keys may still wait for collection.
             CoveredEntries::InGarbageQueue(newest)
         };
         LiveRangeTombstone { id: range.id, key: range.encode(), covered }

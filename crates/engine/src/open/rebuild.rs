@@ -1,4 +1,15 @@
 //! Builds the indexes at open, from the whole log or from a checkpoint and the frames after it.
+//!
+//! Recovery passes each frame and each entry to an [`IndexBuilder`], which only collects them. At the end,
+//! [`IndexBuilder::finish`] builds the indexes in one of two ways:
+//!
+//! - Without a checkpoint, the builder has all entries of the store, and sorts them into a new index.
+//! - With a checkpoint, it has only the [`Tail`], the entries after the checkpoint. It applies them to the
+//!   index of the checkpoint.
+//!
+//! A reader that follows a writer also collects new entries in a builder, and takes the tail again and again.
+//!
+//! On the way, the builder fills in the statistics of each segment, and notes where its frames start.
 
 use std::sync::Arc;
 
@@ -18,17 +29,19 @@ use crate::state::log_entries::{LogEntries, entry_of};
 /// Collects the replayed frames and entries.
 #[derive(Debug)]
 pub(super) struct IndexBuilder {
+    /// The random number with which the hash index mixes its hashes.
     secret: u64,
     scratch: Scratch,
-    /// The entries. The slots in their addresses are positions in `segments`.
+    /// The entries, if there is no checkpoint. An address names its segment by a slot in the segment table,
+    /// which does not exist yet. So these addresses hold a position in `segment_ids` instead.
     scanned: ScannedEntries,
-    segments: Vec<SegmentId>,
+    segment_ids: Vec<SegmentId>,
     /// The number and the sequence of the current frame.
-    number: FrameNumber,
-    sequence: Sequence,
+    frame_number: FrameNumber,
+    frame_sequence: Sequence,
     /// How many entries of the current frame have been replayed.
-    entries: u32,
-    /// The entries after the checkpoint on which the index will be based.
+    entries_in_frame: u32,
+    /// The entries, if the index will be based on a checkpoint.
     tail: Option<Tail>,
     /// The total length of the frames so far.
     pub(super) replayed_bytes: u64,
@@ -40,10 +53,10 @@ impl IndexBuilder {
             secret,
             scratch: scratch.clone(),
             scanned: ScannedEntries::new(scratch),
-            segments: Vec::new(),
-            number: FrameNumber(0),
-            sequence: Sequence(0),
-            entries: 0,
+            segment_ids: Vec::new(),
+            frame_number: FrameNumber(0),
+            frame_sequence: Sequence(0),
+            entries_in_frame: 0,
             tail: None,
             replayed_bytes: 0,
         }
@@ -69,13 +82,17 @@ impl IndexBuilder {
             tail.apply(&index, segments, now);
             return index;
         }
-        // Entries of a segment that recovery has replaced were replayed again from the new one.
+        // Turns each position in `segment_ids` into the real slot. A segment that recovery has replaced has
+        // no slot. Its entries are dropped, because they were replayed again from the new segment.
         let slots: Vec<Option<u32>> =
-            self.segments.iter().map(|id| segments.get(*id).map(|segment| segment.slot())).collect();
-        let readdress =
-            |scanned: Address| Some(Address::at(slots[scanned.segment_slot()]?, scanned.offset()));
+            self.segment_ids.iter().map(|id| segments.get(*id).map(|segment| segment.slot())).collect();
+        let readdress = |scanned: Address| {
+            let slot = slots[scanned.segment_slot()]?;
+            Some(Address::at(slot, scanned.offset()))
+        };
         let table = segments.now();
         let entries = LogEntries::new(Arc::clone(segments), alignment, self.scratch);
+        // The closure gets each version that the new index keeps.
         Index::rebuild(self.secret, entries, (self.scanned, readdress), (oldest, now.time), &mut |version| {
             if let Some(segment) = table.in_slot(version.address.segment_slot()) {
                 segment.count_live(version.bytes.cast_signed());
@@ -88,28 +105,34 @@ impl IndexBuilder {
         self.tail.replace(Tail::new(&self.scratch)).expect("the builder continues an index")
     }
 
-    /// The position of a segment in `segments`. The replay visits one segment after the other.
+    /// The position of a segment in `segment_ids`, to which this adds a new segment. The replay visits one
+    /// segment after the other, so only the last id needs a comparison.
     fn position_of(&mut self, segment: SegmentId) -> u32 {
-        if self.segments.last() != Some(&segment) {
-            self.segments.push(segment);
+        if self.segment_ids.last() != Some(&segment) {
+            self.segment_ids.push(segment);
         }
-        u32::try_from(self.segments.len() - 1).expect("a store has at most 2^20 segments")
+        u32::try_from(self.segment_ids.len() - 1).expect("a store has at most 2^20 segments")
     }
 }
 
 impl Replay for IndexBuilder {
     fn frame(&mut self, segment: &Arc<Segment>, offset: u64, header: &FrameHeader) {
-        self.number = header.number;
-        self.sequence = header.sequence;
-        self.entries = 0;
+        self.frame_number = header.number;
+        self.frame_sequence = header.sequence;
+        self.entries_in_frame = 0;
         self.replayed_bytes += header.frame_length();
-        // A close leaves an empty frame after the checkpoint. Noting it would load the segment's sections.
-        if header.entries == 0 && self.replayed_bytes < PAGE && segment.is_covered() {
+        // A close leaves an empty frame after the checkpoint. To note that frame, the segment would have to
+        // load its frame starts and page checksums from the checkpoint, which slows down the open.
+        let is_first_page = self.replayed_bytes < PAGE;
+        let is_left_by_close = header.entries == 0 && is_first_page && segment.is_covered();
+        if is_left_by_close {
             return;
         }
         segment.frame_starts().note(offset);
-        // The open has not read the pages of long values.
-        if header.body_length <= u64::from(header.entries.max(1)) * PAGE
+        // The page checksums read every byte of the frame. The open has not read the pages of long values, so
+        // frames with more than a page for each entry get none.
+        let has_short_values = header.body_length <= u64::from(header.entries.max(1)) * PAGE;
+        if has_short_values
             && let Some(frame) = segment.kept_map().and_then(|map| map.slice(offset, header.frame_length()))
         {
             segment.page_sums().append(offset, frame);
@@ -119,6 +142,7 @@ impl Replay for IndexBuilder {
     fn entry(&mut self, segment: &Arc<Segment>, head: &EntryHead<'_>, layout: &Layout) {
         let mut key_buffer = KeyBuffer::default();
         let (space, key) = IndexKey::encode(head.subject, &mut key_buffer);
+        // The value may lie in another file: in a stream, or in a linked segment of a record log.
         match head.place {
             Place::External { segment: stream, .. } => segment.refer(stream),
             Place::Linked(place) => {
@@ -127,25 +151,27 @@ impl Replay for IndexBuilder {
             }
             Place::None | Place::Inline { .. } | Place::Compressed { .. } => {}
         }
-        let rank = rank_in(self.number, self.sequence, head.subject);
-        let position = self.entries;
-        self.entries += 1;
-        let (sequence, ordinal) =
-            head.moved.map_or((rank, position), |moved| (moved.sequence, moved.ordinal));
+
+        // The versions of a key are ordered by a sequence, and then by their position in the commit. An entry
+        // that compaction has moved carries both from its original frame.
+        let sequence_of_frame = rank_in(self.frame_number, self.frame_sequence, head.subject);
+        let position = self.entries_in_frame;
+        self.entries_in_frame += 1;
+        let (sequence, ordinal) = match head.moved {
+            Some(moved) => (moved.sequence, moved.ordinal),
+            None => (sequence_of_frame, position),
+        };
+        // Compaction has kept this tombstone because it may hide an entry in another segment.
         if head.moved.is_some() && head.is_tombstone() {
             segment.count_hiding(layout.end - layout.start);
         }
         if space.is_versioned() {
             segment.raise_last_sequence(sequence.0);
         }
+
         if let Some(tail) = &mut self.tail {
-            tail.push(
-                segment,
-                head,
-                layout,
-                IndexKey { space, key, hash: space.hash(key) },
-                (sequence, position),
-            );
+            let index_key = IndexKey { space, key, hash: space.hash(key) };
+            tail.push(segment, head, layout, index_key, (sequence, position));
             return;
         }
         let address = Address::at(self.position_of(segment.id), layout.start);

@@ -1,7 +1,14 @@
-//! Collects the entries after a checkpoint at open, and applies them to the index of the checkpoint.
+//! Collects the entries after a checkpoint, and applies them to the index of the checkpoint.
 //!
-//! Invariant: entries are applied in log order and in few large batches, so the cost is about one sort. No
-//! view exists yet, so replaced versions are dropped at once.
+//! The replay calls [`Tail::push`] for each entry. The entries wait in arrays that spill into files if memory
+//! is short. Then one of two calls applies them:
+//!
+//! - An open calls [`Tail::apply`], which works in slices that fit into memory. No view exists yet, so
+//!   replaced versions are dropped at once.
+//! - A reader that follows a writer calls [`Tail::apply_whole`] for each group of new frames. Replaced
+//!   versions stay while a view in use sees them.
+//!
+//! Invariant: entries are applied in log order and in few large batches, so the cost is about one sort.
 
 use std::sync::Arc;
 
@@ -24,7 +31,7 @@ const CHANGE_BYTES: u64 = 288;
 #[derive(Debug)]
 pub(super) struct Tail {
     entries: SpillVec<TailEntry>,
-    /// The concatenated keys.
+    /// The keys of the entries, concatenated in the same order.
     keys: SpillVec<u8>,
     scratch: Scratch,
 }
@@ -33,18 +40,26 @@ pub(super) struct Tail {
 #[derive(Clone, Copy, Debug, bytemuck::Pod, bytemuck::Zeroable)]
 #[repr(C)]
 struct TailEntry {
+    /// The id of the segment, and the offset of the entry in it.
     segment: u64,
     offset: u64,
+    /// The offset of the entry in the whole log, which decides which views see it.
     commit_position: u64,
+    /// The length of the entry on the disk.
     bytes: u64,
+    /// What the entry counts towards a size bound.
     size: u64,
+    /// Valid only if `has_deadline` is 1.
     deadline: u64,
     hash: u64,
+    /// Orders the versions of a key, together with `ordinal`.
     sequence: u64,
     key_length: u64,
+    /// The position of the entry in its frame.
     ordinal: u32,
     /// The position in [`Space::ALL`].
     space: u16,
+    /// These two are 0 or 1, because a `bool` is not `Pod`.
     is_tombstone: u8,
     has_deadline: u8,
 }
@@ -92,16 +107,17 @@ impl Tail {
     /// segment.
     pub(super) fn apply(&self, index: &Index<LogEntries>, segments: &SegmentTable, now: View) {
         index.expect_changes(self.entries.len());
-        let mut slice = self.entries.len();
-        while slice > SLICE_MIN && !self.scratch.has_memory_for(slice as u64 * CHANGE_BYTES) {
-            slice = slice.div_ceil(2);
+        let mut slice_length = self.entries.len();
+        while slice_length > SLICE_MIN && !self.scratch.has_memory_for(slice_length as u64 * CHANGE_BYTES) {
+            slice_length = slice_length.div_ceil(2);
         }
         let mut entries = &self.entries[..];
         let mut keys = &self.keys[..];
+        // An empty tail is applied too, because `apply_slice` also collects the garbage of the index.
         loop {
-            let (next, rest) = entries.split_at(slice.min(entries.len()));
-            Self::apply_slice(next, &mut keys, index, segments, now);
-            entries = rest;
+            let (slice, later_entries) = entries.split_at(slice_length.min(entries.len()));
+            Self::apply_slice(slice, &mut keys, index, segments, now);
+            entries = later_entries;
             if entries.is_empty() {
                 return;
             }
@@ -115,22 +131,25 @@ impl Tail {
         segments: &SegmentTable,
         oldest_snapshot: View,
     ) {
-        Self::apply_slice(&self.entries, &mut &self.keys[..], index, segments, oldest_snapshot);
+        let mut keys = &self.keys[..];
+        Self::apply_slice(&self.entries, &mut keys, index, segments, oldest_snapshot);
     }
 
-    /// Applies entries as one change, and takes their keys from the beginning of `keys`.
+    /// Applies entries as one change, and takes their keys from the beginning of `keys`. Then drops the
+    /// versions that no view from `oldest_snapshot` on sees.
     fn apply_slice(
         entries: &[TailEntry],
         keys: &mut &[u8],
         index: &Index<LogEntries>,
         segments: &SegmentTable,
-        now: View,
+        oldest_snapshot: View,
     ) {
         let mut changes: Vec<Change<'_>> = Vec::with_capacity(entries.len());
         for entry in entries {
-            let (key, rest) = keys.split_at(usize::try_from(entry.key_length).expect("it was in memory"));
-            *keys = rest;
-            // Entries of a segment that recovery has replaced were replayed again from the new one.
+            let (key, later_keys) =
+                keys.split_at(usize::try_from(entry.key_length).expect("it was in memory"));
+            *keys = later_keys;
+            // If recovery has replaced the segment, the tail has this entry again, from the new segment.
             let Some(segment): Option<Arc<Segment>> = segments.get(SegmentId(entry.segment)) else {
                 continue;
             };
@@ -146,18 +165,19 @@ impl Tail {
             let rank = (Sequence(entry.sequence), entry.ordinal);
             changes.push(Change::new(IndexKey { space, key, hash: entry.hash }, version, rank));
         }
-        // These lookups overlap their reads of the replaced versions. `apply` would wait for each read.
+        // Looks up the replaced versions of all changes together, so that their reads overlap. `Index::apply`
+        // would wait for each read in turn.
         index.resolve(&mut changes);
         let table = segments.now();
-        let mut dropped = |version: &Extent| {
+        let mut count_dead = |version: &Extent| {
             if let Some(segment) = table.in_slot(version.address.segment_slot()) {
                 segment.count_live(-version.bytes.cast_signed());
             }
         };
         if !changes.is_empty() {
-            index.raise_oldest_snapshot(now);
-            index.apply(&changes, &mut dropped);
+            index.raise_oldest_snapshot(oldest_snapshot);
+            index.apply(&changes, &mut count_dead);
         }
-        index.collect(now, &mut dropped);
+        index.collect(oldest_snapshot, &mut count_dead);
     }
 }

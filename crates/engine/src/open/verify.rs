@@ -1,4 +1,8 @@
-//! The two steps of a verification: the checksums of all files, and then the indexes.
+//! Verifies a whole store, open or closed, for `verify`. There are two steps:
+//!
+//! 1. Verify the checksums of all files.
+//! 2. Compare the indexes with the log. A mismatch is reported as damage of the newest checkpoint, or of the
+//!    directory if the store has none.
 //!
 //! Invariant: the indexes are compared only with a log that is free of damage.
 
@@ -19,27 +23,32 @@ impl OpenStore {
     pub(crate) fn verify(&self, progress: &mut OnProgress<'_>) -> Result<VerifyReport> {
         let state = &self.state;
         if state.lifecycle.check_writable().is_ok() {
-            // The verification covers the segments of the catalog.
+            // The verification covers the segments of the catalog, and sealing adds the newest ones to it.
             self.committer.seal_full_segments()?;
         }
         let report = verify_open(state, progress)?;
         if !report.damage.is_empty() || !state.log.skipped.is_empty() {
             return Ok(report);
         }
-        let file = newest_checkpoint(&*state.environment.disk, &state.dir)?;
-        let compared = self.verify_indexes(file.is_some(), &report, progress);
-        with_finding(report, file.unwrap_or_else(|| state.dir.clone()), compared)
+        let checkpoint = newest_checkpoint(&*state.environment.disk, &state.dir)?;
+        let compared = self.verify_indexes(checkpoint.is_some(), &report, progress);
+        let blamed_path = checkpoint.unwrap_or_else(|| state.dir.clone());
+        with_finding(report, blamed_path, compared)
     }
 
+    /// Fails if the indexes disagree with the log, or if the store could not use its checkpoint.
     fn verify_indexes(
         &self,
         has_checkpoint: bool,
         report: &VerifyReport,
         progress: &mut OnProgress<'_>,
     ) -> Result<()> {
+        // All bytes count as done. The comparison still reports progress, so that the caller can cancel it.
         let done = Progress { done_bytes: report.bytes, total_bytes: report.bytes };
         compare_with_log(&self.state, &mut || progress(done))?;
-        // The indexes are right too if the log has replaced the checkpoint. A writer's failed write is no damage.
+        // The indexes are also right if the store has rebuilt a bad checkpoint from the log, so the recorded
+        // failure must be checked too. In a writer, that failure may also be a failed write of a new
+        // checkpoint, which is no damage.
         let concerns_file =
             |error: &Error| error.kind() == ErrorKind::Damaged || self.state.lifecycle.is_read_only();
         match self.maintenance.checkpoints.failure() {
@@ -49,7 +58,8 @@ impl OpenStore {
     }
 }
 
-/// Verifies a store that has no writer. Without a checkpoint it has no indexes.
+/// Verifies a store that has no writer. Its indexes exist only in its checkpoint, so without one this
+/// verifies only the files.
 pub(crate) fn verify_closed(mut store: LockedStore, progress: &mut OnProgress<'_>) -> Result<VerifyReport> {
     let report = verify_locked(&mut store, progress)?;
     if !report.damage.is_empty() {
@@ -58,8 +68,9 @@ pub(crate) fn verify_closed(mut store: LockedStore, progress: &mut OnProgress<'_
     let Some(file) = newest_checkpoint(&*store.options.environment.disk, &store.dir)? else {
         return Ok(report);
     };
-    let compared =
-        OpenStore::open_for_verify(store).and_then(|store| store.verify_indexes(true, &report, progress));
+    let has_checkpoint = true;
+    let compared = OpenStore::open_for_verify(store)
+        .and_then(|opened| opened.verify_indexes(has_checkpoint, &report, progress));
     with_finding(report, file, compared)
 }
 
@@ -67,6 +78,8 @@ fn newest_checkpoint(disk: &dyn Disk, dir: &Path) -> Result<Option<PathBuf>> {
     Ok(checkpoint::reader::list(disk, dir)?.into_iter().next().map(|(_, path)| path))
 }
 
+/// Adds the result of the comparison to `report`. Damage becomes a finding in `file`, and any other error is
+/// returned.
 fn with_finding(mut report: VerifyReport, file: PathBuf, compared: Result<()>) -> Result<VerifyReport> {
     match compared {
         Err(error) if error.kind() == ErrorKind::Damaged => {
@@ -78,7 +91,7 @@ fn with_finding(mut report: VerifyReport, file: PathBuf, compared: Result<()>) -
                 what: error.to_string(),
             });
         }
-        other => other?,
+        no_damage => no_damage?,
     }
     Ok(report)
 }

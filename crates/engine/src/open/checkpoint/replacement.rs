@@ -1,7 +1,15 @@
-//! Replays the log that a checkpoint covers, to replace its damaged parts in an open store.
+//! Replays the log that a checkpoint covers, to replace the damaged parts of that checkpoint in an open
+//! store.
 //!
-//! The log still holds dead entries that had left the index. They must not return to the hash index, because
-//! the counts of the checkpoint exclude them.
+//! The index reads a checkpoint part by part: a *group* of pages of the hash index, or the sorted runs of one
+//! key space. When such a part is damaged, the [source](super::source) calls [`Replacement::build`]:
+//!
+//! 1. It scans all entries in the covered part of the log.
+//! 2. It sorts the newest value of each key into one run for each space.
+//! 3. It enters those values into new copies of the damaged groups.
+//!
+//! The log still holds dead entries that had left the index: expired keys, deleted ranges and dropped
+//! namespaces. They must not return to the hash index, because the counts of the checkpoint exclude them.
 //!
 //! After the replacement of a group, the store may count some dead entries of that group as live bytes, those
 //! of dropped namespaces too, until it compacts their segments.
@@ -20,7 +28,7 @@ use bytes::Bytes;
 use super::live_ranges_of;
 use crate::error::{Error, Result};
 use crate::format::checkpoint::SectionKind;
-use crate::format::range::RangeKey;
+use crate::format::range::{RangeId, RangeKey};
 use crate::format::segment_header;
 use crate::format::space::Space;
 use crate::index::{Entries, GroupBuilder, Run, ScannedEntries, VersionKind};
@@ -28,10 +36,12 @@ use crate::log::checkpoint::reader::CheckpointFile;
 use crate::state::log_entries::LogEntries;
 use crate::state::namespaces::DROPPED;
 
-/// The damaged groups of the hash index, and one run for each space.
+/// New copies of the damaged groups of the hash index, and one run for each space.
 #[derive(Debug)]
 pub(super) struct Replacement {
+    /// The encoded groups, by their numbers.
     groups: BTreeMap<u64, Bytes>,
+    /// Indexed by `Space`. Empty after [`Self::free_runs`].
     runs: Vec<Run>,
 }
 
@@ -44,62 +54,102 @@ impl Replacement {
     ) -> Result<Self> {
         let mismatch = || Error::damaged(&file.path, 0, "this checkpoint does not match the log; remove it");
         let live_ranges = live_ranges_of(file).ok_or_else(mismatch)?;
-        let mut scanned = ScannedEntries::new(entries.scratch());
-        // The deleted ranges whose entries had left the index, and the numbers of the dropped namespaces.
-        let mut swept = Vec::new();
-        let mut dropped = BTreeSet::new();
-        for covered in file.table.segments.iter().filter(|covered| covered.end > segment_header::LENGTH) {
-            let gone = || Error::damaged(&file.path, 0, "the file has changed; open the store again");
-            let segment = entries.segments.get(covered.id).ok_or_else(gone)?;
-            let unreadable = "this frame cannot be read, and the checkpoint that covers it is damaged too";
-            entries.scan(&segment, covered.end, unreadable, &mut |space, key, entry| {
-                if space == Space::System && entry.kind != VersionKind::Tombstone {
-                    swept.extend(RangeKey::decode(key).filter(|range| !live_ranges.contains(&range.id)));
-                    dropped.extend(key.strip_prefix(DROPPED).and_then(<[u8]>::first_chunk::<4>).copied());
-                }
-                scanned.push(space, key, entry);
-            })?;
-        }
+        let CoveredLog { scanned, swept_ranges, dropped_namespaces } =
+            scan_covered_log(file, entries, &live_ranges)?;
+
+        // Keys with colliding hashes are in buckets, which the open has read from their own section.
         let collisions = file.tuples::<4>(SectionKind::Collisions).ok_or_else(mismatch)?;
-        let in_buckets: BTreeSet<_> = collisions.into_iter().map(|[hash, ..]| hash).collect();
-        let deadlines = file.tuples::<3>(SectionKind::Deadlines).ok_or_else(mismatch)?;
+        let colliding_hashes: BTreeSet<_> = collisions.into_iter().map(|[hash, ..]| hash).collect();
         // The expired entries that the index still had, each as its deadline, its hash and its keyspace.
-        let uncollected: BTreeSet<_> =
+        let deadlines = file.tuples::<3>(SectionKind::Deadlines).ok_or_else(mismatch)?;
+        let expired_in_index: BTreeSet<_> =
             deadlines.into_iter().filter(|[deadline, ..]| *deadline <= file.head.time.0).collect();
+
+        // The closure gets the newest value of each key, and returns whether that value enters the run. It
+        // fills the groups on the way.
         let mut all_fit = true;
         let runs = scanned.into_runs(entries, |space, key, entry| {
             let is_swept_by = |range: &RangeKey| {
                 let (commit, _) = range.id;
                 entry.sequence < commit && range.span.holds(space, key)
             };
-            if swept.iter().any(is_swept_by) {
+            if swept_ranges.iter().any(is_swept_by) {
                 return false;
             }
             let hash = space.hash(key);
             let keyspace = space.keyspace(key).number();
-            let is_collected = matches!(entry.kind, VersionKind::Value { deadline: Some(at) }
-                if at <= file.head.time && !uncollected.contains(&[at.0, hash, keyspace.into()]));
-            let is_dropped = dropped.contains(&keyspace.to_be_bytes());
-            if !is_collected && !is_dropped && !in_buckets.contains(&hash) {
+            let was_collected = match entry.kind {
+                VersionKind::Value { deadline: Some(deadline) } if deadline <= file.head.time => {
+                    !expired_in_index.contains(&[deadline.0, hash, keyspace.into()])
+                }
+                _ => false,
+            };
+            let is_dead = was_collected || dropped_namespaces.contains(&keyspace.to_be_bytes());
+            if !is_dead && !colliding_hashes.contains(&hash) {
                 all_fit &= groups.insert(hash, entry.address);
             }
             true
         });
+        // The original groups had room for these entries, so a full page means a mismatch too.
         match runs {
             Some(runs) if all_fit => Ok(Self { runs, groups: groups.finish() }),
             _ => Err(mismatch()),
         }
     }
 
+    /// The new copy of a group; `None` if that group was intact when this replacement was built.
     pub(super) fn group(&self, number: u64) -> Option<Bytes> {
         self.groups.get(&number).cloned()
     }
 
+    /// Hands out the run of a space, and leaves an empty run in its place.
     pub(super) fn take_run(&mut self, space: Space) -> Option<Run> {
         self.runs.get_mut(space as usize).map(std::mem::take)
     }
 
+    /// Frees the runs, once the index has loaded all that it needs.
     pub(super) fn free_runs(&mut self) {
         self.runs.clear();
     }
+}
+
+/// The contents of the log that a checkpoint covers.
+struct CoveredLog {
+    scanned: ScannedEntries,
+    /// The deleted ranges whose entries had left the index.
+    swept_ranges: Vec<RangeKey>,
+    /// The numbers of the dropped namespaces, as big-endian bytes.
+    dropped_namespaces: BTreeSet<[u8; 4]>,
+}
+
+/// Reads all entries that `file` covers. `live_ranges` are the range tombstones that still hid entries in its
+/// index.
+fn scan_covered_log(
+    file: &CheckpointFile,
+    entries: &LogEntries,
+    live_ranges: &[RangeId],
+) -> Result<CoveredLog> {
+    let mut scanned = ScannedEntries::new(entries.scratch());
+    let mut swept_ranges = Vec::new();
+    let mut dropped_namespaces = BTreeSet::new();
+    for covered in file.table.segments.iter().filter(|covered| covered.end > segment_header::LENGTH) {
+        let gone = || Error::damaged(&file.path, 0, "the file has changed; open the store again");
+        let segment = entries.segments.get(covered.id).ok_or_else(gone)?;
+        let unreadable = "this frame cannot be read, and the checkpoint that covers it is damaged too";
+        entries.scan(&segment, covered.end, unreadable, &mut |space, key, entry| {
+            // System entries record the deleted ranges and the dropped namespaces in their keys.
+            if space == Space::System && entry.kind != VersionKind::Tombstone {
+                if let Some(range) = RangeKey::decode(key)
+                    && !live_ranges.contains(&range.id)
+                {
+                    swept_ranges.push(range);
+                }
+                if let Some(number) = key.strip_prefix(DROPPED).and_then(<[u8]>::first_chunk::<4>) {
+                    dropped_namespaces.insert(*number);
+                }
+            }
+            scanned.push(space, key, entry);
+        })?;
+    }
+    Ok(CoveredLog { scanned, swept_ranges, dropped_namespaces })
 }

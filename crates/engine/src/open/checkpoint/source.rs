@@ -1,7 +1,16 @@
 //! Serves the large sections of a checkpoint to the index, and verifies each part as it hands it out.
 //!
-//! Invariant: the index gets no damaged byte. A [replacement](super::replacement) from the log takes the place
-//! of a damaged part. If the log is damaged too, the store fails before the index learns of the loss.
+//! An open does not read these sections. The index asks [`IndexSource`] for a part when it first needs it:
+//!
+//! - Through [`Groups`], it asks for a *group* of pages of the hash index. Each group is one checksummed
+//!   chunk of the file.
+//! - Through [`Runs`], it asks for the sorted runs of one key space.
+//!
+//! If the part is damaged, the source builds a [replacement](super::replacement) from the log, and serves the
+//! part from there. It keeps the replacement for later requests.
+//!
+//! Invariant: the index gets no damaged byte. If the log is damaged too, the store fails before the index
+//! learns of the loss.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError};
@@ -11,7 +20,7 @@ use bytes::Bytes;
 use super::replacement::Replacement;
 use crate::env::Helpers;
 use crate::env::lock::{Mutex, MutexGuard};
-use crate::error::Error;
+use crate::error::{Error, Result};
 use crate::format::checkpoint::SectionKind;
 use crate::format::space::Space;
 use crate::index::{Entries, GroupBuilder, Groups, Run, Runs, TableHeader};
@@ -24,19 +33,25 @@ use crate::state::log_entries::LogEntries;
 #[derive(Debug)]
 pub(in crate::open) struct IndexSource {
     pub(in crate::open) file: Arc<CheckpointFile>,
+    /// The size and the state of the hash table.
     pub(super) header: TableHeader,
-    /// The section of the hash index.
-    slots: usize,
+    /// The position of the hash index in the file's table of sections.
+    hash_section: usize,
+    /// The random number with which the hash index mixes its hashes.
     pub(super) secret: u64,
+    /// Reads the entries of the log, for a replacement.
     pub(super) entries: LogEntries,
+    /// The threads that may help to verify long sections.
     pub(super) helpers: Helpers,
+    /// `None` until a damaged part is found.
     replacement: Mutex<Option<Replacement>>,
-    /// Whether the index has all its runs. The lock of `replacement` orders its accesses.
+    /// Whether the index has all its runs, so that a replacement need not keep any. Accessed only under the
+    /// lock of `replacement`, so relaxed ordering is enough.
     are_runs_loaded: AtomicBool,
 }
 
 impl IndexSource {
-    /// Returns `None` if the table of the file contradicts itself or the head.
+    /// Returns `None` if the file's table of sections contradicts itself or the head of the file.
     pub(super) fn new(
         file: Arc<CheckpointFile>,
         secret: u64,
@@ -45,14 +60,16 @@ impl IndexSource {
     ) -> Option<Self> {
         let (state, len) = file.head.slots;
         let header = TableHeader { state, len };
-        let slots = file.of_kind(SectionKind::Slots).next()?;
+        let hash_section = file.of_kind(SectionKind::Slots).next()?;
         let sections = &file.table.sections;
-        let is_consistent = header.groups()? == sections[slots].chunks.len() as u64
-            && sections.iter().all(|section| section.shape[0] <= section.length);
+        let has_chunk_per_group = header.groups()? == sections[hash_section].chunks.len() as u64;
+        // `shape[0]` is the number of records in a run, and each record takes at least a byte.
+        let is_consistent =
+            has_chunk_per_group && sections.iter().all(|section| section.shape[0] <= section.length);
         is_consistent.then_some(Self {
             file,
             header,
-            slots,
+            hash_section,
             secret,
             entries,
             helpers,
@@ -65,35 +82,34 @@ impl IndexSource {
         self.replacement.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// The bytes of a group in the file; `None` if they are damaged.
     fn intact_group(&self, number: u64) -> Option<Bytes> {
-        let bytes = self.file.chunk(self.slots, usize::try_from(number).ok()?)?;
+        let bytes = self.file.chunk(self.hash_section, usize::try_from(number).ok()?)?;
         self.header.is_group(number, &bytes).then_some(bytes)
     }
 
     fn damaged_groups(&self) -> impl Iterator<Item = u64> {
-        let groups = self.file.table.sections[self.slots].chunks.len() as u64;
+        let groups = self.file.table.sections[self.hash_section].chunks.len() as u64;
         (0..groups).filter(|group| self.intact_group(*group).is_none())
     }
 
-    /// Takes a part of the replacement. Builds a new one if it lacks the part, because damage can spread. If that
-    /// fails, the store fails.
+    /// Notes that the checkpoint is damaged, and calls `take_part` to get the part from the replacement.
+    ///
+    /// If an earlier replacement lacks the part, this builds a new one, because damage can spread. If that
+    /// fails, the whole store fails, and the result is `None`.
     #[cold]
-    fn replace<T>(&self, part: impl Fn(&mut Replacement) -> Option<T>) -> Option<T> {
+    fn replace<T>(&self, take_part: impl Fn(&mut Replacement) -> Option<T>) -> Option<T> {
         self.file.note_damage(0);
+        // `scratch` records the loss of any part of the index, and passes it on to the store.
         let scratch = self.entries.scratch();
         let mut replacement = self.replacement();
         scratch.check().ok()?;
-        if let Some(part) = replacement.as_mut().and_then(&part) {
+        if let Some(part) = replacement.as_mut().and_then(&take_part) {
             return Some(part);
         }
-        let groups = GroupBuilder::new(self.secret, self.header, self.damaged_groups());
-        let built = Replacement::build(&self.file, &self.entries, groups).map_err(with_advice);
-        let taken = built.and_then(|mut built| {
-            if self.are_runs_loaded.load(Ordering::Relaxed) {
-                built.free_runs();
-            }
+        let taken = self.build_replacement().and_then(|built| {
             let changed = || Error::damaged(&self.file.path, 0, "the file has changed; open the store again");
-            part(replacement.insert(built)).ok_or_else(changed)
+            take_part(replacement.insert(built)).ok_or_else(changed)
         });
         match taken {
             Ok(part) => Some(part),
@@ -104,15 +120,31 @@ impl IndexSource {
         }
     }
 
-    /// Whether all groups are valid. Reads them in long requests.
-    fn are_groups_intact(&self) -> bool {
-        let Some(mut rest) = self.file.section(self.slots, self.helpers) else { return false };
-        (0..).zip(self.file.table.sections[self.slots].chunks.iter()).all(|(number, chunk)| {
-            let group = usize::try_from(chunk.length()).ok().and_then(|length| rest.split_off(..length));
-            group.is_some_and(|bytes| self.header.is_group(number, bytes))
-        })
+    /// Builds a replacement for all groups that are damaged now. The caller holds the lock of `replacement`.
+    fn build_replacement(&self) -> Result<Replacement> {
+        let groups = GroupBuilder::new(self.secret, self.header, self.damaged_groups());
+        let mut built = Replacement::build(&self.file, &self.entries, groups).map_err(with_advice)?;
+        if self.are_runs_loaded.load(Ordering::Relaxed) {
+            built.free_runs();
+        }
+        Ok(built)
     }
 
+    /// Whether all groups are valid. Reads the section as a whole, which takes fewer and longer requests.
+    fn are_groups_intact(&self) -> bool {
+        let Some(mut unchecked) = self.file.section(self.hash_section, self.helpers) else { return false };
+        let chunks = &self.file.table.sections[self.hash_section].chunks;
+        for (number, chunk) in (0..).zip(chunks.iter()) {
+            let Ok(length) = usize::try_from(chunk.length()) else { return false };
+            let Some(group) = unchecked.split_off(..length) else { return false };
+            if !self.header.is_group(number, group) {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// The runs of a space in the file; `None` if any of them is damaged.
     fn intact_runs(&self, space: Space) -> Option<Vec<Run>> {
         let kind = kind_of(space);
         let is_intact = self.file.of_kind(kind).all(|section| self.file.verify(section, self.helpers));
@@ -120,8 +152,10 @@ impl IndexSource {
     }
 }
 
+/// The kind of the sections that hold the runs of `space`. `SPACES` lists every space but that of the system
+/// entries.
 fn kind_of(space: Space) -> SectionKind {
-    SPACES.iter().find(|(large, _)| *large == space).map_or(SectionKind::SystemRun, |(_, kind)| *kind)
+    SPACES.iter().find(|(listed, _)| *listed == space).map_or(SectionKind::SystemRun, |(_, kind)| *kind)
 }
 
 impl Groups for IndexSource {
@@ -131,7 +165,7 @@ impl Groups for IndexSource {
 
     fn will_read(&self, number: u64) {
         if let Ok(chunk) = usize::try_from(number) {
-            self.file.will_read(self.slots, chunk);
+            self.file.will_read(self.hash_section, chunk);
         }
     }
 
@@ -141,8 +175,10 @@ impl Groups for IndexSource {
 
     fn verify(&self) {
         if !self.are_groups_intact() {
+            // Builds a replacement unless there is one, and takes no part from it.
             self.replace(|_| Some(()));
         }
+        // The index loads all its runs before it calls this.
         let mut replacement = self.replacement();
         self.are_runs_loaded.store(true, Ordering::Relaxed);
         if let Some(replacement) = &mut *replacement {
@@ -153,15 +189,16 @@ impl Groups for IndexSource {
 
 impl Runs for IndexSource {
     fn lengths(&self, space: Space) -> Vec<usize> {
-        let records =
-            self.file.of_kind(kind_of(space)).map(|section| self.file.table.sections[section].shape[0]);
-        records.map(|records| usize::try_from(records).expect("the file is mapped as a whole")).collect()
+        let sections = &self.file.table.sections;
+        let record_counts = self.file.of_kind(kind_of(space)).map(|section| sections[section].shape[0]);
+        record_counts.map(|count| usize::try_from(count).expect("the file is mapped as a whole")).collect()
     }
 
     fn load(&self, space: Space) -> Vec<Run> {
         let Some(runs) = self.intact_runs(space) else {
             return Vec::from_iter(self.replace(|replacement| replacement.take_run(space)));
         };
+        // The file has served this space, so the run in a replacement only takes memory.
         if let Some(replacement) = &mut *self.replacement() {
             drop(replacement.take_run(space));
         }
