@@ -1,7 +1,18 @@
-//! A store that follows the log of another process.
+//! [`Follower`]: an open store that reads the log of another process, and may become the writer itself.
 //!
-//! A *generation* is one open of the store. When a compaction has replaced segments, the follower opens the
-//! next generation, so that their space returns. Snapshots and ranges keep the generation in which they began.
+//! Read-only stores and the members of a shared store use it. The writer publishes its commits in the *head*,
+//! a small mapped file. Each read calls [`Follower::current`], which tries three things in order:
+//!
+//! 1. If the head has not changed, the read goes ahead. This is the fast path.
+//! 2. Otherwise the *replayer* applies the new frames to the indexes.
+//! 3. If the replayer cannot go on, the follower opens the store again.
+//!
+//! A *generation* is one open of the store. The follower also opens the next generation when a compaction has
+//! *outdated* the present one, so that the space of the old segments returns. Snapshots and ranges keep the
+//! generation in which they began.
+//!
+//! In a shared store, a generation can be the writer, or *leader*. It stays the leader until another process
+//! *deposes* it. Each new writer has a higher *epoch*, which the head shows.
 //!
 //! Invariant: a read sees every commit that was acknowledged before it began, or fails.
 //!
@@ -37,14 +48,18 @@ use crate::state::store_state::{Followed, Generations, StoreState};
 pub(crate) struct Follower {
     pub(super) dir: PathBuf,
     pub(super) options: Options,
+    /// The flags of this handle on the directory, and the way to test those of other processes.
     pub(super) flags: Flags,
+    /// Unset if the store has no background threads.
     pub(super) tasks: OnceLock<Tasks>,
     pub(super) clock: SystemClock,
     current: ArcSwap<Generation>,
     /// The earlier generations; `None` after the close. Held while the next generation is opened.
     earlier: Mutex<Option<Vec<Weak<StoreState>>>>,
+    /// Whether a watch should wait for further commits after the last one.
     // Relaxed: `catch_up` sets it before it releases the applied version, and a watch catches up first.
     has_seen_writer: AtomicBool,
+    /// The state of each generation gets this, so that its watches can find the newest generation.
     this: Weak<Self>,
 }
 
@@ -65,7 +80,7 @@ pub(crate) struct Generation {
 /// How a generation learns of commits.
 #[derive(Debug)]
 enum Source {
-    /// This generation is the writer, until the head has another epoch.
+    /// This generation was opened or promoted as the writer. It leads until the head has another epoch.
     Own(Arc<Head>),
     /// Another process writes.
     Other(HeadReader),
@@ -91,31 +106,36 @@ impl Generation {
         Ok(Self { store: pinned.store, source, epoch, led_since: None, replayer })
     }
 
+    /// Whether this generation began as the writer. It may have been deposed since; see [`Self::is_leader`].
     pub(super) fn is_writer(&self) -> bool {
         matches!(self.source, Source::Own(_))
     }
 
-    /// Whether `snapshot` belongs to this generation, which has itself made every later commit.
+    /// Whether this generation can check a transaction against the commits after `snapshot`. The snapshot
+    /// must belong to it, and it must have made every later commit itself.
     pub(super) fn can_validate(&self, snapshot: &Snapshot) -> bool {
         Arc::ptr_eq(&self.store.state, &snapshot.pinned.state)
             && self.led_since.is_some_and(|since| since <= snapshot.sequence())
     }
 
-    /// `None` unless this generation leads the store.
+    /// The right to change files; `None` unless this generation leads the store.
     pub(super) fn permit(&self) -> Result<Option<Permit>> {
         if self.is_writer() { self.store.state.permit() } else { Ok(None) }
     }
 
-    /// After an error, the leader has either its lock file or a directory that it cannot read.
+    /// Whether this generation is the writer and has not been deposed. An error counts as yes: the writer
+    /// then still has its lock file, or cannot read the directory to find out.
     pub(super) fn is_leader(&self) -> bool {
         !matches!(self.permit(), Ok(None))
     }
 
-    /// A word of the head; 0 without one.
+    /// A word of the head; 0 in a writer, and if the store has no head.
     pub(super) fn word(&self, word: Word) -> u64 {
         if let Source::Other(reader) = &self.source { reader.word(word) } else { 0 }
     }
 
+    /// Locks the replayer. After a panic it may be in the middle of a change, so the generation stops
+    /// following.
     fn replayer(&self) -> MutexGuard<'_, Option<Replayer>> {
         self.replayer.lock().unwrap_or_else(|poisoned| {
             let mut replayer = poisoned.into_inner();
@@ -124,11 +144,12 @@ impl Generation {
         })
     }
 
+    /// Whether a new open would find other segments or settings.
     pub(super) fn is_outdated(&self) -> bool {
         self.replayer().as_ref().is_some_and(Replayer::is_outdated)
     }
 
-    /// Stops following, and sends all later reads to the slow path.
+    /// Stops following, and sends all later reads to the slow path. `replayer` is the locked field.
     fn stop(&self, replayer: &mut Option<Replayer>) {
         let stopped = replayer.take();
         if let Source::Other(reader) = &self.source {
@@ -136,7 +157,8 @@ impl Generation {
             if let Some(stopped) = stopped
                 && reader.head().is_none()
             {
-                // The flags only delay writers, and end with the generation if this fails.
+                // A reader without a reliable head has flags that delay writers. If lowering them fails, they
+                // end with the generation.
                 drop(stopped.end_leases());
             }
         }
@@ -168,7 +190,8 @@ impl Follower {
         self.current.load_full()
     }
 
-    /// A generation with all acknowledged commits. If there is none, the reads of the result fail.
+    /// A generation with all acknowledged commits. If the follower cannot catch up, this returns a generation
+    /// whose reads fail with the cause.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn current(&self) -> Guard<Arc<Generation>> {
         let generation = self.current.load();
@@ -195,18 +218,22 @@ impl Follower {
             let state = &generation.store.state;
             let reloaded = if let Err(forked) = state.lifecycle.check_process() {
                 // Other threads may have held locks at the fork, so a child reads only an unchanged store.
-                let has_no_head =
-                    || matches!(self.options.environment.disk.kind(&self.dir.join(names::HEAD)), Ok(None));
-                if matches!(&generation.source, Source::Other(reader) if reader.awaits_writer(has_no_head)) {
+                if self.has_had_no_writer(&generation) {
                     return generation;
                 }
                 Err(forked)
-            } else if generation.is_leader() || self.catch_up(&generation, &mut generation.replayer()) {
-                break;
             } else {
+                if generation.is_leader() {
+                    break;
+                }
+                let has_caught_up = self.catch_up(&generation, &mut generation.replayer());
+                if has_caught_up {
+                    break;
+                }
                 self.reload(&generation)
             };
             if let Err(error) = reloaded {
+                // Reads fail with this error, until a later call succeeds in opening a new generation.
                 state.lifecycle.suspend(Some(error));
                 if state.lifecycle.process.is_current() {
                     state.wakeups.notify();
@@ -215,39 +242,46 @@ impl Follower {
             }
             generation = self.current.load();
         }
-        if !matches!(&generation.source, Source::Other(reader) if reader.head().is_none()) {
+
+        // A reader without a reliable head gets here only if no writer has come, so it has no new commits.
+        let is_polling_for_writer =
+            matches!(&generation.source, Source::Other(reader) if reader.head().is_none());
+        if !is_polling_for_writer {
             generation.store.state.wakeups.notify();
         }
-        if self.tasks.get().is_none() && !self.options.environment.background && generation.is_outdated() {
+        // Without background tasks, the reader itself replaces an outdated generation.
+        let has_no_tasks = self.tasks.get().is_none() && !self.options.environment.background;
+        if has_no_tasks && generation.is_outdated() {
             self.reload_outdated();
         }
         generation
     }
 
-    /// Applies the published frames. Returns `false` if only a new generation can go on. Its open then finds
-    /// and reports any lasting error.
+    /// Whether `generation` is still polling for its first writer. This takes no lock, so a forked child may
+    /// call it.
+    fn has_had_no_writer(&self, generation: &Generation) -> bool {
+        let Source::Other(reader) = &generation.source else { return false };
+        let has_no_head =
+            || matches!(self.options.environment.disk.kind(&self.dir.join(names::HEAD)), Ok(None));
+        reader.awaits_writer(has_no_head)
+    }
+
+    /// Applies the published frames to `generation`, whose locked replayer is `replayer`.
+    ///
+    /// Returns `false` if only a new generation can go on. Errors are dropped here, because the open of that
+    /// generation finds and reports any lasting error.
     fn catch_up(&self, generation: &Generation, replayer: &mut Option<Replayer>) -> bool {
         let Some(following) = replayer else { return false };
         match &generation.source {
-            // A deposed leader catches up only for its watches, while the next generation takes its place.
+            // A deposed leader catches up only for its watches. It needs a new generation even after a
+            // success.
             Source::Own(head) => {
                 if following.catch_up(head).is_ok() {
                     return false;
                 }
             }
             Source::Other(reader) => {
-                if reader.renew_lease(&self.flags, &self.clock, following) {
-                    return true;
-                }
-                let epoch = reader.word(Word::Epoch);
-                let version = reader.word(Word::Version);
-                if reader.head().is_some() && version == reader.applied_version() {
-                    return true;
-                }
-                self.has_seen_writer.store(true, Ordering::Relaxed);
-                if reader.head().is_some_and(|head| following.catch_up(head).is_ok()) {
-                    generation.epoch.store(epoch, Ordering::Relaxed);
-                    reader.set_applied_version(version);
+                if self.catch_up_reader(generation, reader, following) {
                     return true;
                 }
             }
@@ -256,7 +290,31 @@ impl Follower {
         false
     }
 
-    /// Finds the changes that the head does not show: compactions, and writers that do not use this head.
+    /// The part of [`Self::catch_up`] for a reader. Returns whether it has all acknowledged commits.
+    fn catch_up_reader(&self, generation: &Generation, reader: &HeadReader, replayer: &mut Replayer) -> bool {
+        // A reader without a reliable head gets a *lease* if no writer has come yet.
+        let has_lease = reader.renew_lease(&self.flags, &self.clock, replayer);
+        if has_lease {
+            return true;
+        }
+        // The version is read before the replay, so that a commit during the replay shows as a new version.
+        let epoch = reader.word(Word::Epoch);
+        let version = reader.word(Word::Version);
+        if reader.head().is_some() && version == reader.applied_version() {
+            return true;
+        }
+        self.has_seen_writer.store(true, Ordering::Relaxed);
+        let Some(head) = reader.head() else { return false };
+        if replayer.catch_up(head).is_err() {
+            return false;
+        }
+        generation.epoch.store(epoch, Ordering::Relaxed);
+        reader.set_applied_version(version);
+        true
+    }
+
+    /// Reads the catalog, to find the changes that the head does not show: compactions, and writers that do
+    /// not use this head. If the generation cannot follow them, it stops, and the next read opens a new one.
     pub(super) fn check_catalog(&self, generation: &Generation) -> Result<()> {
         let Some(catalog) = catalog_file::load(&*self.options.environment.disk, &self.dir)?.catalog else {
             return Ok(());
@@ -265,19 +323,28 @@ impl Follower {
             return Ok(());
         }
         let mut replayer = generation.replayer();
-        let is_known = catalog.generation <= generation.store.state.log.catalog.current().generation;
+        // The `generation` of a catalog counts its updates, and is unrelated to those of the follower.
+        let is_catalog_new = catalog.generation > generation.store.state.log.catalog.current().generation;
         let Some(following) = replayer.as_mut() else { return Ok(()) };
         if let Source::Other(reader) = &generation.source {
-            // A stale map lacks the epoch of a new writer.
+            // This replaces a stale map of the head, which would lack the epoch of a new writer.
             reader.renew_lease(&self.flags, &self.clock, following);
         }
-        let epoch = generation.epoch.load(Ordering::Relaxed).max(generation.word(Word::Epoch));
-        if u64::from(catalog.epoch) > epoch || (!is_known && following.read_catalog().is_err()) {
+        let known_epoch = generation.epoch.load(Ordering::Relaxed).max(generation.word(Word::Epoch));
+        let has_unknown_writer = u64::from(catalog.epoch) > known_epoch;
+        if has_unknown_writer {
             generation.stop(&mut replayer);
+        } else if is_catalog_new {
+            let read = following.read_catalog();
+            if read.is_err() {
+                generation.stop(&mut replayer);
+            }
         }
         Ok(())
     }
 
+    /// Whether a writer has begun to change files, and has not published its head yet. Older versions lack
+    /// the flag `Recovering`, so the two other flags are tested too.
     pub(super) fn is_writer_starting(&self) -> Result<bool> {
         Ok(self.flags.is_raised(Flag::Recovering)?
             || (self.flags.is_raised(Flag::Changing)? && !self.flags.is_raised(Flag::Publishing)?))
@@ -296,13 +363,15 @@ impl Follower {
         has_worked
     }
 
-    /// Replaces the generation `old`, unless another thread has done that.
+    /// Replaces the generation `old` by a new reader, unless `old` still leads or another thread has replaced
+    /// it.
     pub(super) fn reload(&self, old: &Arc<Generation>) -> Result<()> {
         if old.is_leader() {
             return Ok(());
         }
         if old.is_writer() {
-            // Before the lock, because the watch task runs wakers that may read.
+            // The tasks of the deposed writer must end before `earlier` is locked. The watch task runs wakers
+            // that may read, and so may wait for that lock.
             old.store.state.index.stop_merger();
             old.store.retire();
         }
@@ -317,64 +386,79 @@ impl Follower {
         Ok(())
     }
 
-    /// Makes `new` the current generation. Watches finish the old one, and go on in the new one without a gap.
+    /// Makes `new` the current generation. Watches finish the old one, and go on in the new one without a
+    /// gap.
     fn replace(&self, earlier: &mut Vec<Weak<StoreState>>, old: &Generation, new: Generation) {
-        let before = &old.store.state;
-        let after = &new.store.state;
-        let is_watched = before.wakeups.has_watches();
+        let old_state = &old.store.state;
+        let new_state = &new.store.state;
+        let is_watched = old_state.wakeups.has_watches();
         if is_watched {
-            // This registration stands for the watches that will come.
-            after.wakeups.add_watch(|| ());
+            // This registration stands in for the watches that will move over, so that the new generation
+            // acts as a watched store from the start.
+            new_state.wakeups.add_watch(|| ());
         }
+
+        // 1. Bring both generations up to date. The new one does most of its replay before the old one is
+        // locked. It also catches up last, so that it has every commit of the old one.
         self.catch_up(&new, &mut new.replayer());
-        let mut replayer = old.replayer();
+        let mut old_replayer = old.replayer();
         if let Source::Own(head) = &old.source {
-            *replayer = old.store.demote(head);
+            *old_replayer = old.store.demote(head);
             if !is_watched {
                 // Only watches need the old generation to catch up.
-                *replayer = None;
+                *old_replayer = None;
             }
         }
-        self.catch_up(old, &mut replayer);
+        self.catch_up(old, &mut old_replayer);
         self.catch_up(&new, &mut new.replayer());
-        let now = before.time.now();
-        after.time.raise(now);
+
+        // 2. Hand over the time and the expiries. The old generation logs the expiries up to `now` for the
+        // watches. The new one drops those first, and logs only later ones.
+        let now = old_state.time.now();
+        new_state.time.raise(now);
         if is_watched {
-            before.index.reap(now);
-            after.index.reap(now);
-            after.index.log_expiries(true);
+            old_state.index.reap(now);
+            new_state.index.reap(now);
+            new_state.index.log_expiries(true);
         }
-        let expiries_before = before.expiries_before() + before.index.expiry_log_end();
-        after.followed.get_or_init(|| Followed { generations: self.this.clone(), expiries_before });
+        let expiries_before = old_state.expiries_before() + old_state.index.expiry_log_end();
+        new_state.followed.get_or_init(|| Followed { generations: self.this.clone(), expiries_before });
+
+        // 3. Switch. The old state stays readable for its snapshots, even if a failed reload has suspended
+        // it.
         self.current.store(Arc::new(new));
-        old.stop(&mut replayer);
-        drop(replayer);
+        old.stop(&mut old_replayer);
+        drop(old_replayer);
         old.store.retire();
-        before.lifecycle.suspend(None);
-        before.lifecycle.is_replaced.store(true, Ordering::Release);
+        old_state.lifecycle.suspend(None);
+        old_state.lifecycle.is_replaced.store(true, Ordering::Release);
         earlier.retain(|state| state.strong_count() > 0);
-        earlier.push(Arc::downgrade(before));
+        earlier.push(Arc::downgrade(old_state));
     }
 
-    /// Makes this process the writer. Keeps the indexes, unless a compaction has just outdated them.
+    /// Makes this process the writer. The current generation keeps its indexes if its replayer can finish the
+    /// log. Otherwise, as after a compaction, the store is opened anew.
     pub(super) fn promote(&self, lock: WriterLock) -> Result<()> {
         let mut guard = self.earlier();
         let old = self.generation();
         let earlier = guard.as_mut().ok_or_else(|| old.store.state.lifecycle.closed_error())?;
         let mut replayer = old.replayer();
         self.catch_up(&old, &mut replayer);
-        // In a shared folder, only a new open takes the store from a writer on the other side.
-        let may_go_on = ownership::is_local(&*self.options.environment.disk, &self.dir)?;
-        let finished = if may_go_on { replayer.as_mut().map(Replayer::finish) } else { None };
+        // In a folder that a host shares with a container, only a new open takes the store from a writer on
+        // the other side.
+        let is_local = ownership::is_local(&*self.options.environment.disk, &self.dir)?;
+        let finished = if is_local { replayer.as_mut().map(Replayer::finish) } else { None };
         match finished {
+            // The replayer has read the whole log.
             Some(Ok(Some(recovered))) => {
                 old.stop(&mut replayer);
                 let store = old.store.promote(recovered, lock)?;
                 self.current.store(Arc::new(Generation::of_writer(store)));
                 drop(replayer);
             }
-            finished => {
-                if matches!(finished, Some(Err(_))) {
+            // There is no replayer, or it has declined or failed.
+            unfinished => {
+                if matches!(unfinished, Some(Err(_))) {
                     // The open finds and reports any lasting error.
                     old.stop(&mut replayer);
                 }

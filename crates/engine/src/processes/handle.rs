@@ -1,4 +1,17 @@
-//! The part of a store that its clones share. It opens the store in the right role, and routes its writes.
+//! [`Handle`]: the part of a `Store` that its clones share. It opens the store in the right role, and routes
+//! its writes.
+//!
+//! | role | reads | writes |
+//! | --- | --- | --- |
+//! | the only writer, or a reader under a lock | its own open store | its own commit queue, if it may write |
+//! | a reader beside a writer | a *follower*, which applies the writer's log | are refused |
+//! | a *member* of a shared store | a follower | its own queue as the *leader*, or else the leader's socket |
+//!
+//! A read calls [`Handle::current`]. A write calls [`Handle::route`], and commits locally under a *permit*,
+//! which keeps other members from taking over meanwhile.
+//!
+//! A *turn* is a short lease on some keys, with which a contended transaction can finish. Writes to those
+//! keys wait for it. The process that commits keeps the queue of turns.
 //!
 //! Invariant: the drop of a handle closes the store, except in a forked child.
 
@@ -46,6 +59,7 @@ pub(crate) enum Handle {
 /// The open store that serves one call.
 pub(crate) enum Current<'a> {
     Locked(&'a OpenStore),
+    /// One open of a followed store. The follower may replace it at any time, so the guard keeps it alive.
     Following(Guard<Arc<Generation>>),
 }
 
@@ -75,6 +89,7 @@ impl Deref for CurrentState<'_> {
 
 /// Where a write is executed.
 pub(crate) enum Route<'a> {
+    /// In this process, which may change files while it keeps the permit.
     Local(Current<'a>, Permit),
     /// Through the leader's server.
     Forwarded(&'a Arc<Member>),
@@ -89,37 +104,49 @@ enum QueuedTurn<'a> {
 }
 
 impl Handle {
+    /// Opens the store for writing: as a member of a shared store, or as the only writer.
     pub(crate) fn open(path: &Path, options: &Options) -> Result<Self> {
         let (dir, mut options) = find_and_hold(path, options, options.create)?;
         let is_about = |error: &Error, name| error.to_string().contains(&*dir.join(name).to_string_lossy());
+
+        // A tool with `join_shared` does as the other writers do.
+        let is_writer = true;
         if options.join_shared
-            && let Some(flags) = Flags::open(&*options.environment.disk, &dir, true)?
+            && let Some(flags) = Flags::open(&*options.environment.disk, &dir, is_writer)?
         {
             options.shared |= flags.is_raised(Flag::Member)?;
-            // The open below reports a head that cannot be mapped.
+            // The head records whether the last writer shared the store. If the head cannot be mapped, the
+            // open below reports that.
             let was_shared = matches!(flags.map_head(false), Ok(Some(head)) if head.load(Word::Shared) == 1);
+            // From here on, `admit_shared` means that only this option makes the store shared.
             options.admit_shared &= !was_shared;
+            // No member runs, so sharing is optional.
             if !options.shared && (was_shared || options.admit_shared) {
                 match Self::open_shared(flags, options.clone().shared(true)) {
-                    // A tool must also work on a disk that has no space or no support for these two files.
+                    // A tool must also work on a disk that has no space or no support for these two files. It
+                    // then opens the store alone.
                     Err(error) if is_about(&error, names::SOCKET) || is_about(&error, names::HEAD) => {}
                     opened => return opened,
                 }
             }
         }
+
         if options.shared {
+            let lacks_sockets = |error: &Error| {
+                error.io_kind() == Some(io::ErrorKind::Unsupported) && is_about(error, names::SOCKET)
+            };
             return match Self::open_shared(required_flags(&dir, &options)?, options.clone()) {
-                Err(error)
-                    if error.io_kind() == Some(io::ErrorKind::Unsupported)
-                        && is_about(&error, names::SOCKET) =>
-                {
+                // On a file system without sockets, the first writer gets the store alone.
+                Err(error) if lacks_sockets(&error) => {
                     let lock = WriterLock::take_without_socket(&options.environment.disk, &dir)?;
                     OpenStore::open_writer(&dir, &options.shared(false), lock).map(Self::Locked)
                 }
                 opened => opened,
             };
         }
-        let lock = WriterLock::take(&options.environment.disk, &dir, false)?;
+
+        let is_shared = false;
+        let lock = WriterLock::take(&options.environment.disk, &dir, is_shared)?;
         OpenStore::open_writer(&dir, &options, lock).map(Self::Locked)
     }
 
@@ -129,10 +156,14 @@ impl Handle {
         Ok(Self::Following(Arc::clone(&member.follower), Some(member)))
     }
 
+    /// Opens the store beside any writer. If processes cannot share a store on this disk, it takes a lock
+    /// that excludes writers instead.
     pub(crate) fn open_read_only(path: &Path, options: &Options) -> Result<Self> {
-        let (dir, mut options) = find_and_hold(path, options, false)?;
+        let may_create = false;
+        let (dir, mut options) = find_and_hold(path, options, may_create)?;
         options.shared = false;
-        let Some(flags) = Flags::open(&*options.environment.disk, &dir, false)? else {
+        let is_writer = false;
+        let Some(flags) = Flags::open(&*options.environment.disk, &dir, is_writer)? else {
             return OpenStore::open_locked_reader(&dir, &options).map(Self::Locked);
         };
         let first = Generation::of_reader(PinnedStore::open(&dir, &options)?)?;
@@ -150,15 +181,15 @@ impl Handle {
         }
     }
 
-    /// The newest open store, which may lack acknowledged commits.
-    fn any(&self) -> Current<'_> {
+    /// The newest open store, without catching up. It may lack acknowledged commits.
+    fn maybe_stale(&self) -> Current<'_> {
         match self {
             Self::Locked(store) => Current::Locked(store),
             Self::Following(follower, _) => Current::Following(Guard::from_inner(follower.generation())),
         }
     }
 
-    /// As [`Self::current`]; `None` if the store first has to catch up with another process.
+    /// The store with every acknowledged commit; `None` if it first has to catch up with another process.
     pub(crate) fn try_current(&self) -> Option<Current<'_>> {
         match self {
             Self::Locked(store) => Some(Current::Locked(store)),
@@ -171,10 +202,12 @@ impl Handle {
     pub(crate) fn with_files<T>(&self, work: impl FnOnce(&OpenStore) -> Result<T>) -> Result<T> {
         self.current().state.lifecycle.check_open()?;
         match (self, self.route(&[])?) {
+            // Another process may compact. A second open pins the files, so that the writer keeps them.
             (Self::Following(follower, None), _) | (Self::Following(follower, _), Route::Forwarded(_)) => {
                 work(&PinnedStore::open(&follower.dir, &follower.options)?.store)
             }
-            (_, _permitted) => work(&self.any()),
+            // The binding keeps the permit, so no other process can take over during the work.
+            (_, _permitted) => work(&self.maybe_stale()),
         }
     }
 
@@ -189,8 +222,8 @@ impl Handle {
         matches!(self, Self::Following(_, Some(_)))
     }
 
-    /// Whether this process commits, so that it can look for changes since `snapshot`. If another process takes over
-    /// meanwhile, [`Self::route`] reports a conflict.
+    /// Whether this process makes all commits, so that a transaction can look here for changes since
+    /// `snapshot`. If another process takes over meanwhile, [`Self::route`] reports a conflict.
     pub(crate) fn can_validate(&self, snapshot: &Snapshot) -> bool {
         match self {
             Self::Following(follower, Some(member)) => {
@@ -201,22 +234,27 @@ impl Handle {
     }
 
     pub(crate) fn is_read_only(&self) -> bool {
-        !self.is_shared() && self.any().state.lifecycle.is_read_only()
+        !self.is_shared() && self.maybe_stale().state.lifecycle.is_read_only()
     }
 
-    /// The route of these jobs, or of other work that changes files.
+    /// Decides where these jobs are executed. Other work that changes files passes no jobs.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn route(&self, jobs: &[Job]) -> Result<Route<'_>> {
         let Self::Following(follower, Some(member)) = self else {
-            return Ok(Route::Local(self.any(), Permit::default()));
+            return Ok(Route::Local(self.maybe_stale(), Permit::default()));
         };
         let generation = follower.generation();
+        // A *spool* is a stream that was written without the lock. Only the server can copy it into the
+        // store.
         let needs_server = |job: &Job| job.batch().is_some_and(Batch::has_spool);
         let mut permit = generation.permit()?;
-        // The server also makes a job wait for the locks of the previous leader.
+        // So even the leader sends such jobs to its own server. It sends all jobs there during a handover,
+        // because the server makes them wait for the locks that the previous leader has granted.
         if permit.is_some() && (jobs.iter().any(needs_server) || member.handover.is_pending()) {
             permit = None;
         }
+        // The reads of a transaction refer to a snapshot in this process, so only a local commit can check
+        // them.
         let mut validations = jobs.iter().filter_map(Job::batch).flat_map(|batch| &batch.reads);
         if validations.any(|reads| permit.is_none() || !generation.can_validate(&reads.snapshot)) {
             let text =
@@ -243,6 +281,7 @@ impl Handle {
         }
     }
 
+    /// Runs one job, and waits for its result. A commit first waits for the turns on its keys.
     pub(crate) fn run(&self, mut job: Job) -> JobResult {
         likely_ok!(self.check(&job));
         let (store, _permit) = match likely_ok!(self.route(std::slice::from_ref(&job))) {
@@ -255,16 +294,16 @@ impl Handle {
         committer.prefetch(&job);
         if let Some(ticket) = committer.ticket(&mut job) {
             likely_ok!(wait_for_turns(ticket, &store.state.options));
+            // A long exclusive transaction refuses a batch that must not wait for it.
             if ticket.is_turned_away() {
                 std::hint::cold_path();
-
                 return Err(turned_away());
             }
         }
         committer.run(job)
     }
 
-    /// Runs jobs that have passed [`Self::check`], in order. They pass the turns together.
+    /// Runs jobs that have passed [`Self::check`], in order. They wait for the turns as one write.
     pub(crate) fn run_all(&self, jobs: Vec<Job>) -> Result<Vec<JobResult>> {
         let (store, _permit) = match self.route(&jobs)? {
             Route::Local(store, permit) => (store, permit),
@@ -273,11 +312,13 @@ impl Handle {
         let committer = &store.committer;
         committer.check_writable()?;
         let keys = || written_keys(&committer.state, jobs.iter().filter_map(Job::batch));
-        let ticket = committer.turns.write(turn_of_thread(), false, keys);
+        let has_fence = false;
+        let ticket = committer.turns.write(turn_of_thread(), has_fence, keys);
         wait_for_turns(&ticket, &store.state.options)?;
         committer.run_all(jobs)
     }
 
+    /// Starts one job, and returns the future of its result.
     pub(crate) fn submit(&self, job: Job) -> Result<CommitFuture> {
         match self.route(std::slice::from_ref(&job))? {
             Route::Forwarded(member) => {
@@ -294,7 +335,7 @@ impl Handle {
         }
     }
 
-    /// Waits for a turn. `None` if the queue is full, or the leader is too old.
+    /// Waits for a turn. `None` if the queue is full, or the leader's version has no turns.
     pub(crate) fn turn_blocking(&self, claim: &Claim) -> Result<Option<Turn>> {
         match self.queue_turn(claim)? {
             QueuedTurn::Local(Some(ticket)) => {
@@ -306,13 +347,14 @@ impl Handle {
         }
     }
 
-    /// Waits for a turn without blocking the thread. `None` if the queue is full, the leader is too old, or an exclusive
-    /// turn is no longer intact.
+    /// Waits for a turn without blocking the thread. `None` if the queue is full, the leader's version has no
+    /// turns, or an exclusive turn has already been lost.
     pub(crate) async fn turn(&self, claim: &Claim) -> Result<Option<Turn>> {
         match self.queue_turn(claim)? {
             QueuedTurn::Local(Some(ticket)) => {
                 ticket.ready().await;
                 if let Some(lease) = claim.lease() {
+                    // Tells the transaction that its lock lasts for as long as it stays active.
                     lease.honour();
                 }
                 if claim.is_exclusive() && !ticket.is_intact() {
@@ -344,11 +386,12 @@ impl Handle {
         }
     }
 
+    /// Begins a stream. A member that does not lead writes a spool, which the leader copies at the commit.
     pub(crate) fn stream(&self) -> Result<StreamWriter> {
         match self.route(&[])? {
             Route::Forwarded(member) => {
                 member.check_writable()?;
-                Ok(StreamWriter::new(&self.any().state, None, Permit::default()))
+                Ok(StreamWriter::new(&self.maybe_stale().state, None, Permit::default()))
             }
             Route::Local(store, permit) => store.committer.stream(permit),
         }
@@ -364,7 +407,7 @@ impl Handle {
     }
 
     pub(crate) fn close(&self) -> Result<()> {
-        self.any().state.lifecycle.check_process()?;
+        self.maybe_stale().state.lifecycle.check_process()?;
         match self {
             Self::Locked(store) => store.close(),
             Self::Following(_, Some(member)) => member.close(),
@@ -376,7 +419,7 @@ impl Handle {
 impl Drop for Handle {
     fn drop(&mut self) {
         let Self::Following(follower, member) = &*self else { return };
-        if self.any().state.lifecycle.process.is_current() {
+        if self.maybe_stale().state.lifecycle.process.is_current() {
             // A caller who needs the error calls `close`.
             drop(self.close());
         } else {

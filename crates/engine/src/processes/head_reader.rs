@@ -1,14 +1,20 @@
 //! Tells a reader whether another process has committed.
 //!
-//! Usually a map of the head shows that. But a store may have no head yet, and on overlayfs a map from before the
-//! first writer may stay with the file in the lower layer. The reader then looks at the file once in each [`LEASE`].
+//! The *head* is a small file in which the writer changes a *version* before it acknowledges a commit.
+//! Usually the reader has a *trusted* map of that file, and compares the version there with the one that it
+//! has applied. In two cases it has no such map:
 //!
-//! A reader creates nothing. If the store has no head yet, the reader looks for one every 10 ms, and a new
-//! writer waits twice as long before its first commit.
+//! - The store has no head yet, and a reader creates nothing.
+//! - The reader has opened the store on overlayfs without a writer. overlayfs copies a file to its upper
+//!   layer when a writer opens it, and earlier maps keep the old file. So the map is *untrusted*.
 //!
-//! overlayfs copies a file to its upper layer when a writer opens it, and earlier maps keep the old file. So
-//! a reader that opens there without a writer also reads the head every 10 ms, and maps it again once it
-//! changes. Until then it keeps the flag `Scanning`, so the writer begins a new segment.
+//! The reader then works with *leases*. It looks at the file itself, and if no writer has come, it counts as
+//! up to date for one [`LEASE`] of 10 ms. That is safe because it has raised the flag `Polling`, which makes
+//! a new writer wait for two leases before its first commit.
+//!
+//! Once a writer has come, a reader without a head opens the store again. A reader with an untrusted map maps
+//! the head again. Until then it also keeps the flag `Scanning`, so that the writer begins a new segment, for
+//! which the reader gets a new map.
 //!
 //! Invariant: the flag `Polling` is raised until the reader has a map that it can trust. So no writer acknowledges
 //! a commit during a lease.
@@ -20,13 +26,14 @@ use crate::env::{Clock, SystemClock};
 use crate::log::head::{Flags, Head, LEASE, Word};
 use crate::open::replayer::Replayer;
 
-/// One generation's view of the head.
+/// The view of the head that one open of the store has.
 #[derive(Debug)]
 pub(super) struct HeadReader {
-    /// A map that shows all stores of all writers.
+    /// A map that shows every change by any writer.
     trusted: OnceLock<Head>,
     /// The head from the open, if its map may become stale.
     untrusted: Option<Head>,
+    /// The version of the head up to which the reader has applied the log.
     applied_version: AtomicU64,
     /// The monotonic time at which the lease ends.
     lease_end_ns: AtomicU64,
@@ -41,12 +48,12 @@ impl HeadReader {
         Self { trusted, untrusted, applied_version: version.into(), lease_end_ns: 0.into() }
     }
 
-    /// `None` while the reader depends on leases.
+    /// The trusted map; `None` while the reader depends on leases.
     pub(super) fn head(&self) -> Option<&Head> {
         self.trusted.get()
     }
 
-    /// A word of the head; 0 without one.
+    /// A word of the head, from an untrusted map if necessary; 0 without a head.
     pub(super) fn word(&self, word: Word) -> u64 {
         self.head().or(self.untrusted.as_ref()).map_or(0, |head| head.load(word))
     }
@@ -71,39 +78,49 @@ impl HeadReader {
 
     /// Makes [`Self::is_current`] false.
     pub(super) fn invalidate(&self) {
+        // The version of the head only grows, so it does not return to a lower number.
         self.applied_version.fetch_sub(1, Ordering::Release);
         self.lease_end_ns.store(0, Ordering::Release);
     }
 
-    /// Whether the reader depends on leases, and no writer has come since its open. It takes no lock.
+    /// Whether the reader depends on leases, and no writer has come since its open. `has_no_head` must test
+    /// whether the file is still missing. This takes no lock.
     pub(super) fn awaits_writer(&self, has_no_head: impl FnOnce() -> bool) -> bool {
         if self.head().is_some() {
             return false;
         }
         match &self.untrusted {
-            Some(head) => head.read(Word::Version).is_ok_and(|now| now == self.applied_version()),
+            // Unlike `load`, `read` bypasses a stale map.
+            Some(head) => head.read(Word::Version).is_ok_and(|version| version == self.applied_version()),
             None => has_no_head(),
         }
     }
 
-    /// Returns whether the reader has a new lease. If a writer has come, this replaces an untrusted map. A reader
-    /// that has neither a lease nor a map afterwards must open the store again, which reports any lasting error.
+    /// Renews the lease if the reader needs one and no writer has come. Returns whether it did.
+    ///
+    /// If a writer has come, this replaces an untrusted map. A reader that has neither a lease nor a trusted
+    /// map afterwards must open the store again, which reports any lasting error.
     pub(super) fn renew_lease(&self, flags: &Flags, clock: &SystemClock, replayer: &Replayer) -> bool {
         if self.head().is_some() {
             return false;
         }
+        // The lease counts from before the look at the file.
         let now_ns = clock.monotonic_ns();
-        if self.awaits_writer(|| matches!(flags.map_head(false), Ok(None))) {
+        let is_writable = false;
+        if self.awaits_writer(|| matches!(flags.map_head(is_writable), Ok(None))) {
             self.lease_end_ns.store(now_ns + u64::from(LEASE.subsec_nanos()), Ordering::Release);
             return true;
         }
         self.lease_end_ns.store(0, Ordering::Release);
+        // A new map that shows the writer's version belongs to the writer's file, so it can be trusted.
         if self.untrusted.is_some()
-            && let Ok(Some(head)) = flags.map_head(false)
+            && let Ok(Some(head)) = flags.map_head(is_writable)
             && head.load(Word::Version) != self.applied_version()
-            && replayer.end_leases().is_ok()
         {
-            self.trusted.get_or_init(|| head);
+            let lowered_flags = replayer.end_leases();
+            if lowered_flags.is_ok() {
+                self.trusted.get_or_init(|| head);
+            }
         }
         false
     }

@@ -1,10 +1,20 @@
-//! A writer of a shared store. It sends its commits to the leader, and takes over when there is none.
+//! [`Member`]: a process that writes to a shared store.
 //!
-//! The threads and futures of a process share one commit queue, and each group becomes one request.
+//! One member, the *leader*, holds the lock of the store and commits for all. The other members read through
+//! their followers, and send their commits to the leader's socket:
+//!
+//! 1. The threads and futures of a process share one commit queue. Each group in it becomes one request.
+//! 2. [`Member::call`] connects, sends the request, and waits for the answer.
+//! 3. If no leader answers, the member tries to take the lock. With it, the member becomes the leader, starts
+//!    a server, and sends the request to that server.
+//!
+//! The leader stores the result of each commit in a *receipt*, under the id of the request and the member's
+//! *slot*, a number that no other living member has. A leader that is paused while idle can be *deposed*:
+//! another member takes over, and the former leader goes on as an ordinary member.
 //!
 //! Invariant: a request whose connection breaks is repeated with the same id. Its receipts then keep the
-//! leader from executing a commit twice. A request to a paused leader is abandoned; it keeps its slot busy in the
-//! leader, so it cannot take place after a later request of this member.
+//! leader from executing a commit twice. A request to a paused leader is abandoned. It keeps its slot busy in
+//! the leader, so it cannot take place after a later request of this member.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -35,34 +45,44 @@ use crate::write::queue::{Leader, Queue};
 
 /// The pause between two attempts to find a leader.
 const PAUSE: Duration = Duration::from_millis(2);
-/// A leader holds the lock for a moment without its flag. After this many pauses, an open concludes that the
-/// holder is no leader.
+/// A leader holds the lock for a moment before it raises its flag. After this many pauses, an open concludes
+/// that the holder of the lock is not a leader.
 const OPEN_PAUSES_MAX: u32 = 250;
 /// A write fails after this many pauses without a leader that answers or is on its way.
 const WRITE_PAUSES_MAX: u32 = 2_500;
 
+/// A broken connection counts as this many pauses. So a request that breaks every connection is sent at most
+/// fifty times.
+const PAUSES_PER_BROKEN_CONNECTION: u32 = WRITE_PAUSES_MAX / 50;
+
 #[derive(Debug)]
 pub(crate) struct Member {
     pub(super) follower: Arc<Follower>,
+    /// The commits that wait to be sent.
     queue: Queue<Job, JobResult>,
+    /// Sends the commits of futures. Unset if the store has no background threads.
     task: OnceLock<Task>,
-    /// Only the group leader of the queue locks the session.
+    /// In a running store, only the thread that sends a request locks the session.
     session: Mutex<Session>,
-    /// Held during a takeover.
+    /// `Some` while this member leads. The mutex is held during a takeover.
     server: Mutex<Option<Server>>,
     /// Orders the transactions of this process, so that only the first on each key asks the leader.
     pub(super) own_turns: pentad_turns::Queue,
+    /// The turns and writes of this process that wait in the leader.
     pub(super) waits: Waits,
+    /// Takes over the locks that the previous leader has granted.
     pub(super) handover: Arc<Handover>,
     /// Whether this member has led the store, so that its close must sync.
     has_led: AtomicBool,
     is_closed: AtomicBool,
+    /// The process that opened the store, to recognize a forked child.
     process: Process,
 }
 
+/// The state of the connection that carries the commits.
 #[derive(Debug)]
 struct Session {
-    /// Names the receipts of this member.
+    /// Names the receipts of this member. Taken at the first request.
     slot: Option<u64>,
     connection: Option<Connection>,
     /// The id of the last request. It begins at a random number, so earlier holders of the slot had other ids.
@@ -80,6 +100,25 @@ pub(super) enum RequestKind {
     Claim,
 }
 
+impl RequestKind {
+    /// The caller's error for a request that was sent, and has no answer because of `error`.
+    fn unanswered(self, error: Error) -> Error {
+        match self {
+            Self::Write => Error::new(ErrorKind::Poisoned, format!("the outcome is unknown: {error}")),
+            Self::Claim => nothing_written(error),
+        }
+    }
+}
+
+/// Adds to a `Locked` error that nothing was written, so that the caller knows that it may try again.
+fn nothing_written(error: Error) -> Error {
+    match error.kind() {
+        ErrorKind::Locked => Error::new(ErrorKind::Locked, format!("{error}; nothing was written")),
+        _ => error,
+    }
+}
+
+/// Locks a mutex, even if a thread has panicked with it.
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -118,56 +157,75 @@ impl Member {
         Ok(member)
     }
 
-    /// Opens the first generation: as the leader if the store has none, and otherwise as a reader. A leader also gets
-    /// its server.
+    /// Opens the store for the first time: as the leader if the store has none, and otherwise as a reader. A
+    /// leader also gets its server.
     fn lead_or_follow(
         flags: &Flags,
         options: &Options,
         handover: &Arc<Handover>,
     ) -> Result<(Generation, Option<Server>)> {
         let dir = &flags.path;
-        let mut pauses = 0;
         let has_socket = || !matches!(flags.directory.inode(names::SOCKET), Ok(None));
         let follow = || {
-            // Fails here, and not at the first write, if this user may only read.
-            flags.map_head(true)?;
+            // If this user may only read, the writable map fails here, and not the first write.
+            let is_writable = true;
+            flags.map_head(is_writable)?;
             Generation::of_reader(PinnedStore::open(dir, options)?)
         };
+        let mut pauses = 0;
         loop {
+            // A deposed leader keeps its flag while it is paused, so the epoch in the head must match too.
             if flags.is_raised(Flag::Leader)?
                 && let Some(head) = flags.map_head(false)?
                 && flags.has_leader(head.load(Word::Epoch))?
             {
                 return Ok((follow()?, None));
             }
-            match WriterLock::take(&options.environment.disk, dir, true) {
+            let is_shared = true;
+            let refusal = match WriterLock::take(&options.environment.disk, dir, is_shared) {
                 Ok(lock) => {
-                    handover.begin(flags, options)?;
-                    let server = Server::start(flags, Arc::clone(handover))?;
-                    let opened = OpenStore::open_writer(dir, options, lock);
-                    if opened.is_err() {
-                        flags.directory.lower_all();
-                        // The error of the open matters more.
-                        drop(Server::remove_socket(flags, &options.environment.disk));
-                    }
-                    return Ok((Generation::of_writer(opened?), Some(server)));
+                    let (generation, server) = Self::open_as_leader(flags, options, handover, lock)?;
+                    return Ok((generation, Some(server)));
                 }
-                Err(error) if error.kind() != ErrorKind::Locked => return Err(error),
-                // A leader without a socket may be about to find that the directory takes none.
-                Err(_) if flags.is_raised(Flag::Leader)? && (has_socket() || pauses == OPEN_PAUSES_MAX) => {
-                    return Ok((follow()?, None));
-                }
-                Err(error) if pauses == OPEN_PAUSES_MAX || flags.is_raised(Flag::Exclusive)? => {
-                    return Err(error);
-                }
-                Err(_) => pauses += 1,
+                Err(error) if error.kind() == ErrorKind::Locked => error,
+                Err(error) => return Err(error),
+            };
+            let has_waited_enough = pauses == OPEN_PAUSES_MAX;
+            // A leader without a socket may be about to find that the file system supports none. It then
+            // becomes the only writer, so this member waits for the socket.
+            if flags.is_raised(Flag::Leader)? && (has_socket() || has_waited_enough) {
+                return Ok((follow()?, None));
             }
+            if has_waited_enough || flags.is_raised(Flag::Exclusive)? {
+                return Err(refusal);
+            }
+            pauses += 1;
             std::thread::sleep(PAUSE);
         }
     }
 
-    /// Begins to answer the other members. Only a leader with background tasks lets them depose it, and not
-    /// a tool that merely admits them.
+    /// Opens the store for writing. The server listens first, so that other members can connect and wait.
+    fn open_as_leader(
+        flags: &Flags,
+        options: &Options,
+        handover: &Arc<Handover>,
+        lock: WriterLock,
+    ) -> Result<(Generation, Server)> {
+        handover.begin(flags, options)?;
+        let server = Server::start(flags, Arc::clone(handover))?;
+        let opened = OpenStore::open_writer(&flags.path, options, lock);
+        if opened.is_err() {
+            flags.directory.lower_all();
+            // The error of the open matters more than a failed removal.
+            drop(Server::remove_socket(flags, &options.environment.disk));
+        }
+        Ok((Generation::of_writer(opened?), server))
+    }
+
+    /// Begins to answer the other members, and lets them depose this leader while it is idle.
+    ///
+    /// Two kinds of leaders cannot be deposed: one without background tasks, and a tool that shares the store
+    /// only because of `admit_shared`.
     fn serve(server: &Server, follower: &Arc<Follower>) {
         let generation = follower.generation();
         let OpenStore { state, committer, .. } = &generation.store;
@@ -179,7 +237,10 @@ impl Member {
             let committer = Arc::downgrade(committer);
             let follower = Arc::downgrade(follower);
             let hooks = Hooks {
-                has_jobs: Box::new(move || committer.upgrade().is_some_and(|it| it.queue.has_jobs())),
+                has_jobs: Box::new(move || {
+                    committer.upgrade().is_some_and(|committer| committer.queue.has_jobs())
+                }),
+                // The poll task of the follower then calls `resign_if_deposed`.
                 on_deposed: Box::new(move || {
                     if let Some(follower) = follower.upgrade()
                         && let Some(tasks) = follower.tasks.get()
@@ -198,16 +259,16 @@ impl Member {
 
     /// Makes a deposed leader an ordinary member.
     pub(super) fn resign_if_deposed(&self) -> Result<()> {
-        let mut running = lock(&self.server);
+        let mut running_server = lock(&self.server);
         let generation = self.follower.generation();
-        if let Some(server) = &*running
+        if let Some(server) = &*running_server
             && !generation.is_leader()
         {
             server.revoke_leases();
             if generation.is_writer() {
                 self.follower.reload(&generation)?;
             }
-            *running = None;
+            *running_server = None;
         }
         Ok(())
     }
@@ -216,19 +277,20 @@ impl Member {
     pub(super) fn take_over(&self) -> Result<()> {
         let Follower { dir, options, flags, .. } = &*self.follower;
         self.resign_if_deposed()?;
-        let mut running = lock(&self.server);
+        let mut running_server = lock(&self.server);
         self.check_writable()?;
-        if running.is_some() {
+        if running_server.is_some() {
             return Ok(());
         }
-        let lock = match WriterLock::take(&options.environment.disk, dir, true) {
+        let is_shared = true;
+        let lock = match WriterLock::take(&options.environment.disk, dir, is_shared) {
             Err(error) if error.kind() == ErrorKind::Locked => return Ok(()),
             lock => lock?,
         };
         self.handover.begin(flags, options)?;
         let server = Server::start(flags, Arc::clone(&self.handover))?;
         self.follower.promote(lock)?;
-        Self::serve(running.insert(server), &self.follower);
+        Self::serve(running_server.insert(server), &self.follower);
         self.has_led.store(true, Ordering::Release);
         Ok(())
     }
@@ -236,12 +298,15 @@ impl Member {
     /// Runs a command in the leader. It has its own connection, so that commits do not wait for it.
     pub(super) fn command(&self, command: &Command) -> Result<CompactReport> {
         self.check_writable()?;
+        // A command needs no slot, because a repeat of it is harmless. The outer result is that of the
+        // connection, and the inner one is the leader's.
         self.call(&mut None, None, RequestKind::Write, |connection, _| {
             request::send_command(connection, command)
         })?
     }
 
-    /// Sends one request. A job has no result if a turn holds it back.
+    /// Sends one request. A job has no result if the leader has not run it, because a transaction has its
+    /// *turn*, a short lease, on one of its keys.
     pub(super) fn send_jobs(&self, jobs: &[Job]) -> Result<Vec<Option<JobResult>>> {
         let Follower { options, flags, .. } = &*self.follower;
         let Session { slot, connection, request, needs_sync } = &mut *lock(&self.session);
@@ -256,10 +321,14 @@ impl Member {
         Ok(results)
     }
 
+    /// Sends one request. A job that a turn holds back fails with a conflict, and its batch is handed back to
+    /// its caller, who can wait for the turn and try again.
     fn forward(&self, jobs: &[Job]) -> Result<Vec<JobResult>> {
         let results = self.send_jobs(jobs)?;
         let give_back = |job: &Job| {
-            if let Some(returned) = job.batch().and_then(|batch| batch.admission.returned.as_ref()) {
+            if let Some(batch) = job.batch()
+                && let Some(returned) = &batch.admission.returned
+            {
                 *lock(returned) = job.batch().cloned();
             }
             Err(Error::new(ErrorKind::Conflict, "a transaction has its turn on a key; nothing was written"))
@@ -269,6 +338,9 @@ impl Member {
     }
 
     /// Repeats `send` until a leader answers. The second argument of `send` says whether it has run before.
+    ///
+    /// `connection` is used if it is open, and holds the connection of the answer afterwards. A new
+    /// connection names `slot` in its greeting.
     pub(super) fn call<T>(
         &self,
         connection: &mut Option<Connection>,
@@ -279,41 +351,36 @@ impl Member {
         let mut pauses = 0;
         // The error that broke the last connection, if the request was sent before.
         let mut broken = None;
-        let (error, was_sent) = loop {
+        loop {
             let connected = match connection {
                 Some(connected) => connected,
                 None => match (self.connect(slot, &mut pauses), &broken) {
                     (Ok(connected), _) => connection.insert(connected),
-                    (Err(error), None) => break (error, false),
+                    (Err(error), None) => return Err(nothing_written(error)),
                     (Err(error), Some(cause)) => {
                         let text = format!("the leader did not answer ({cause}), and {error}");
-                        break (Error::new(error.kind(), text), true);
+                        return Err(kind.unanswered(Error::new(error.kind(), text)));
                     }
                 },
             };
             match send(connected, broken.is_some()) {
                 Ok(answer) => return Ok(answer),
+                // The watchdog has given up on the leader, so the request is abandoned.
                 Err(e) if e.kind() == io::ErrorKind::TimedOut => {
                     *connection = None;
-                    break (Error::new(ErrorKind::Locked, e.to_string()), true);
+                    return Err(kind.unanswered(Error::new(ErrorKind::Locked, e.to_string())));
                 }
-                // A request that breaks every connection must not be sent thousands of times.
                 Err(e) => {
                     *connection = None;
                     broken = Some(e);
-                    pauses += WRITE_PAUSES_MAX / 50;
+                    pauses += PAUSES_PER_BROKEN_CONNECTION;
                 }
             }
-        };
-        Err(match error.kind() {
-            _ if was_sent && kind == RequestKind::Write => {
-                Error::new(ErrorKind::Poisoned, format!("the outcome is unknown: {error}"))
-            }
-            ErrorKind::Locked => Error::new(ErrorKind::Locked, format!("{error}; nothing was written")),
-            _ => error,
-        })
+        }
     }
 
+    /// Connects to the leader, and tries to take over whenever none answers. `pauses` counts the waits of the
+    /// whole request, which may need several connections.
     fn connect(&self, slot: Option<u64>, pauses: &mut u32) -> Result<Connection> {
         let Follower { dir, flags, options, .. } = &*self.follower;
         let path = dir.join(names::SOCKET);
@@ -322,7 +389,7 @@ impl Member {
             let inode =
                 flags.directory.inode(names::SOCKET).map_err(|e| Error::io("connect to", &path, &e))?;
             if inode.is_none() && *pauses >= OPEN_PAUSES_MAX {
-                // A cleaner has removed the socket, and only a new leader creates one.
+                // A cleaner of temporary files has removed the socket, and only a new leader creates one.
                 depose(&*options.environment.disk, flags, None)
                     .map_err(|e| Error::io("replace", &path, &e))?;
             }
@@ -335,10 +402,12 @@ impl Member {
             };
             // The leader accepts connections while it opens the store, and answers afterwards.
             match stream.map(|stream| Connection::greet(stream, inode, slot, &self.follower)) {
+                // The leader has answered. `greeted` is an error if the versions do not match.
                 Some(Ok(greeted)) => return greeted,
                 Some(Err(e)) if e.kind() == io::ErrorKind::TimedOut => {
                     return Err(Error::new(ErrorKind::Locked, e.to_string()));
                 }
+                // Nobody listens, or the connection broke.
                 Some(Err(_)) | None => self.take_over()?,
             }
             *pauses += 1;
@@ -356,7 +425,8 @@ impl Member {
         let mut results = Vec::new();
         self.lead(&[Job::Sync], &mut results);
         match results.pop() {
-            // `Locked` would invite the caller to repeat commits that the leader has, or may still apply.
+            // `Locked` would invite the caller to repeat commits that the leader has applied, or may still
+            // apply.
             Some(Err(error)) if error.kind() == ErrorKind::Locked => {
                 let cause = error.to_string().replace("; nothing was written", "");
                 let text = format!("the outcome is unknown for the last commits: {cause}");
@@ -367,15 +437,20 @@ impl Member {
         }
     }
 
+    /// Makes the commits of this member durable, and closes the store. A leader also ends its server.
     pub(super) fn close(&self) -> Result<()> {
         self.queue.close(self);
-        // A close makes the commits of its handle durable.
+
+        // 1. A leader syncs when it closes its store. Any other member that has written asks the leader to
+        // sync.
         let permit = self.follower.generation().permit();
         let has_written = self.has_led.load(Ordering::Acquire) || lock(&self.session).needs_sync;
-        let needs_sync = has_written && matches!(permit, Ok(None)) && !self.is_closed.load(Ordering::Acquire);
+        let has_other_leader = matches!(permit, Ok(None));
+        let needs_sync = has_written && has_other_leader && !self.is_closed.load(Ordering::Acquire);
         let synced = if needs_sync { self.sync_in_leader() } else { Ok(()) };
         let was_closed = self.is_closed.swap(true, Ordering::AcqRel);
 
+        // 2. End the connections. A leader compacts first, while it still serves the other members.
         if let Some(task) = self.task.get() {
             task.stop();
         }
@@ -389,13 +464,16 @@ impl Member {
         session.slot = None;
         session.needs_sync = false;
         drop(session);
-        // Until `server` is dropped, the other members wait in its backlog.
+
+        // 3. Close the store. Until `server` is dropped, the other members wait in the backlog of its socket.
         let closed = self.follower.close();
         drop(server);
+
+        // 4. Remove the socket if this was the last member. A poisoned store leaves it: the cause may be a
+        // writer on the other side of a shared folder, which now owns the socket.
         let Follower { flags, options, .. } = &*self.follower;
-        // The cause of a failure may be a writer on the other side of a shared folder, which now owns the socket.
-        let has_failed = || self.follower.generation().store.state.lifecycle.poisoned.get().is_some();
-        let removed = if was_closed || has_failed() {
+        let is_poisoned = || self.follower.generation().store.state.lifecycle.poisoned.get().is_some();
+        let removed = if was_closed || is_poisoned() {
             Ok(())
         } else {
             Server::remove_socket(flags, &options.environment.disk)
@@ -404,6 +482,8 @@ impl Member {
     }
 }
 
+// This `Leader` is the thread that runs a group of the commit queue, and not the leader of the store. It
+// sends the group in requests of at most `JOBS_MAX` jobs.
 impl Leader<Job, JobResult> for Member {
     fn lead(&self, jobs: &[Job], results: &mut Vec<JobResult>) {
         let forward = |jobs: &[Job]| self.forward(jobs).unwrap_or_else(|error| vec![Err(error); jobs.len()]);
@@ -415,6 +495,7 @@ impl Leader<Job, JobResult> for Member {
     }
 
     fn panicked(&self, message: &str) -> JobResult {
+        // The connection may be in the middle of a message.
         lock(&self.session).connection = None;
         Err(Error::new(ErrorKind::Poisoned, format!("a thread panicked while it sent a commit: {message}")))
     }

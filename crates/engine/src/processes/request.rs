@@ -1,6 +1,23 @@
-//! The messages between a member and its leader. `write/wire.rs` encodes the batches and results in them.
+//! The messages on the socket of a shared store. A *member* process sends them to the *leader*, the process
+//! that commits for all. `write/wire.rs` encodes the batches and results in them.
 //!
-//! A connection begins with a greeting. Then the member sends one request at a time, and waits for its answer.
+//! A connection begins with a greeting. Then the member sends one request at a time, and waits for its
+//! answer.
+//!
+//! | message | the member calls | the leader answers with | contents |
+//! | --- | --- | --- | --- |
+//! | greeting | `Connection::greet` | `answer_greeting` | the version, and the slot of the member |
+//! | jobs | `send_jobs` | `answer_jobs` | commits, syncs and prunes |
+//! | command | `send_command` | `answer_command` | other work, such as a compaction |
+//! | claim | `send_claim` | `answer_claim` | a wait in the leader's queue of turns |
+//! | renewal | `send_renewal` | `answer_claim` | after a claim: keeps the lock of an exclusive transaction |
+//!
+//! A *turn* is a short lease on some keys, with which a contended transaction can finish. Writes to those
+//! keys wait for it. A *slot* is a number that no other living member has. The leader stores the results of a
+//! member's jobs under that number, as *receipts*, so that it can answer a repeated request.
+//!
+//! Each end of a connection buffers its reads and writes. A field that a later version has added is on the
+//! wire only if the [`Protocol`] of the connection has it.
 //!
 //! Invariant: the leader executes a request only after it has received all of it.
 
@@ -66,17 +83,18 @@ impl Protocol {
         self.0 >= 3
     }
 
-    /// Whether claims can have leases.
+    /// Whether claims can have leases, which renewals extend.
     pub(super) fn has_leases(self) -> bool {
         self.0 >= 4
     }
 
-    /// Whether batches can merge hashes.
+    /// Whether a batch can say that a key and its hash name one entry.
     fn merges_hashes(self) -> bool {
         self.0 >= 5
     }
 
-    /// Whether the leader can return the jobs of a `commit_all` to the member.
+    /// Whether the leader can hand all jobs of a `commit_all` back to the member, instead of making them wait
+    /// for a long lock.
     pub(super) fn returns_all_jobs(self) -> bool {
         self.0 >= 5
     }
@@ -120,13 +138,15 @@ impl Command {
 /// The reason why a member waits in the queue of turns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
+    /// The member wants a turn, or the lock of an exclusive transaction.
     Turn,
+    /// The member wants to write keys on which another transaction has its turn.
     Write,
-    /// The member has this lock from the previous leader.
+    /// The member has this lock from the previous leader, and wants to keep it.
     Resume(Grant),
 }
 
-/// The id of a lock, and the epoch of the leader that has it.
+/// The id of a lock, and the epoch of the leader that has granted it. Each new leader has a higher epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Grant {
     pub(super) id: u64,
@@ -136,10 +156,11 @@ pub(super) struct Grant {
 /// A received request.
 #[derive(Debug)]
 pub(super) enum Request {
-    /// A job is an error if the leader could not stage one of its streams.
     Jobs {
         id: u128,
+        /// Whether the member has sent this request before, so that receipts of it may exist.
         is_repeated: bool,
+        /// A job is an error if the leader could not stage one of its streams.
         jobs: Vec<Result<Job>>,
     },
     Command(Command),
@@ -148,6 +169,7 @@ pub(super) enum Request {
 }
 
 impl Request {
+    /// Reads one request. `committer` stages the streams that its batches carry.
     pub(super) fn receive(connection: &mut Connection, committer: &Committer) -> io::Result<Self> {
         let Connection { input, protocol, .. } = connection;
         let command = match input.number()? {
@@ -185,20 +207,28 @@ impl Request {
 
     fn receive_claim(input: &mut BufReader<Socket>, protocol: Protocol) -> io::Result<Self> {
         let mut keys = KeySet::default();
-        for _ in 0..input.number()? {
-            let name = input.text()?;
-            for _ in 0..input.number()? {
-                keys.add(&name, Cut::span(&(take_bound(input)?, take_bound(input)?)));
+        let namespace_count = input.number()?;
+        for _ in 0..namespace_count {
+            let namespace = input.text()?;
+            let span_count = input.number()?;
+            for _ in 0..span_count {
+                let start = take_bound(input)?;
+                let end = take_bound(input)?;
+                keys.add(&namespace, Cut::span(&(start, end)));
             }
         }
+        // A turn has a length, and a write has none.
         let length = input.option(Decode::number)?.map(Duration::from_millis);
         let mut purpose = if length.is_some() { Purpose::Turn } else { Purpose::Write };
-        let mut claim = Claim::new(keys, length.unwrap_or_default(), false);
+        let is_lock = false;
+        let mut claim = Claim::new(keys, length.unwrap_or_default(), is_lock);
         if protocol.has_leases() {
+            // An impatient claim is refused instead of waiting for a long exclusive transaction.
             let is_impatient = input.flag()?;
             let lease = input.option(Decode::text)?.map(Lease::new);
             claim = claim.impatient(is_impatient).with_lease(lease);
-            if input.flag()? {
+            let resumes_lock = input.flag()?;
+            if resumes_lock {
                 purpose = Purpose::Resume(Grant { id: input.number()?, epoch: input.number()? });
             }
         }
@@ -206,22 +236,25 @@ impl Request {
     }
 }
 
-/// Receives a commit. The outer error ends the connection. The inner error fails only this job, whose streams the leader
-/// could not stage.
+/// Receives a commit. The outer error ends the connection. The inner error fails only this job, whose streams
+/// the leader could not stage.
 fn receive_commit(
     input: &mut BufReader<Socket>,
     protocol: Protocol,
     committer: &Committer,
 ) -> io::Result<Result<Job>> {
     let turn = if protocol.has_turns() { input.option(Decode::number)? } else { None };
+    // Whether the member wants the batch back if a turn holds it back, so that the other jobs need not wait.
     let may_return = if protocol.has_turns() { input.flag()? } else { false };
-    let request = if protocol.has_ids() { input.option(Decode::blob)? } else { None };
+    let client_request = if protocol.has_ids() { input.option(Decode::blob)? } else { None };
+    // Whether the member has already waited for the turns. Only an exclusive turn then holds the batch back.
     let has_waited = if protocol.has_leases() { input.flag()? } else { false };
     let merges_hashes = if protocol.merges_hashes() { input.flag()? } else { false };
     Ok(Batch::decode(input, committer)?.map(|mut batch| {
         batch.merges_hashes = merges_hashes;
-        batch.as_request(request.map(Into::into));
+        batch.as_request(client_request.map(Into::into));
         batch.in_turn(turn);
+        // In the leader, `returned` only marks a batch that may go back to the member.
         batch.admission.returned = (may_return || has_waited).then(Arc::default);
         batch.admission.has_waited = has_waited;
         Job::Commit(Box::new(batch))
@@ -238,10 +271,12 @@ pub(super) fn send_jobs(
     durability: Durability,
 ) -> io::Result<Vec<Option<JobResult>>> {
     let Connection { input, output, protocol } = connection;
+    // An older leader cannot apply a client's request only once, so such a commit is not sent.
     let is_refused = |job: &Job| !protocol.has_ids() && job.batch().and_then(Batch::request).is_some();
     output.number(request_tag::JOBS)?.array(&id.to_le_bytes())?.flag(is_repeated)?;
     output.list(jobs, |output, job| match job {
         Job::Commit(batch) if !is_refused(job) => {
+            // `receive_commit` reads these fields, and explains them.
             output.number(job_tag::COMMIT)?;
             if protocol.has_turns() {
                 let may_return = batch.admission.returned.is_some() && !batch.admission.has_waited;
@@ -263,13 +298,14 @@ pub(super) fn send_jobs(
         Job::Prune(before) => output.number(job_tag::PRUNE)?.number(before.0),
     })?;
     output.flush()?;
-    jobs.iter()
-        .map(|job| {
-            let has_result = if protocol.has_turns() { input.flag()? } else { true };
-            let result = if has_result { Some(input.result(Decode::outcome)?) } else { None };
-            Ok(if is_refused(job) { Some(Err(older_leader())) } else { result })
-        })
-        .collect()
+
+    let mut results = Vec::with_capacity(jobs.len());
+    for job in jobs {
+        let has_result = if protocol.has_turns() { input.flag()? } else { true };
+        let result = if has_result { Some(input.result(Decode::outcome)?) } else { None };
+        results.push(if is_refused(job) { Some(Err(older_leader())) } else { result });
+    }
+    Ok(results)
 }
 
 fn older_leader() -> Error {
@@ -278,7 +314,8 @@ fn older_leader() -> Error {
     Error::new(ErrorKind::Locked, text)
 }
 
-/// Waits in the leader's queue of turns, and returns the id of the turn.
+/// Waits in the leader's queue of turns, and returns the id of the turn. `None` if the leader refuses the
+/// claim, or its version does not support it.
 pub(super) fn send_claim(
     connection: &mut Connection,
     claim: &Claim,
@@ -298,11 +335,13 @@ pub(super) fn send_claim(
             put_bounds(output, [&start, &end].map(|bound| bound.as_ref().map(|key| &key[..])))
         })
     })?;
+    // The leader recognizes a write by its missing length.
     let length_ms = u64::try_from(claim.length().as_millis()).unwrap_or(u64::MAX);
     output.option((purpose != Purpose::Write).then_some(length_ms), Encode::number)?;
     if protocol.has_leases() {
         output.flag(claim.is_impatient())?;
         output.option(claim.lease().map(|lease| lease.holder().as_bytes()), Encode::blob)?;
+        // The flag says whether a grant follows.
         match purpose {
             Purpose::Resume(Grant { id, epoch }) => output.flag(true)?.number(id)?.number(epoch)?,
             Purpose::Turn | Purpose::Write => output.flag(false)?,
@@ -315,12 +354,14 @@ pub(super) fn send_claim(
     answer
 }
 
-/// Returns whether the lock of this connection still holds.
+/// Tells the leader whether the holder of this connection's lock has been active. Returns whether the lock
+/// still holds.
 pub(super) fn send_renewal(connection: &mut Connection, is_active: bool) -> io::Result<bool> {
     connection.output.flag(is_active)?.flush()?;
     connection.input.flag()
 }
 
+/// Sends a command and waits for its result. The outer error is that of the connection.
 pub(super) fn send_command(
     connection: &mut Connection,
     command: &Command,
@@ -349,6 +390,7 @@ pub(super) fn send_command(
     })
 }
 
+/// The fields of a report, in their order on the wire.
 fn fields_of(report: &mut CompactReport) -> [&mut u64; 7] {
     let CompactReport {
         segments_before,
@@ -374,10 +416,13 @@ pub(super) fn send_greeting(output: &mut impl Write, slot: Option<u64>) -> io::R
     output.number(VERSION)?.option(slot, Encode::number)?.flush()
 }
 
+/// One direction of a connection. At a member's end, the stream has a timeout, so that a watchdog can check
+/// the leader during a long wait.
 #[derive(Clone, Debug)]
 struct Socket {
     stream: Arc<Uninherited<Stream>>,
-    /// `None` at the leader's end, which waits without a limit. A member also has the inode of the socket.
+    /// What the watchdog needs: the member's store, and the inode of the socket file, which changes with the
+    /// leader. `None` at the leader's end, which waits without a limit.
     follower: Option<(Arc<Follower>, Option<u64>)>,
     /// Whether the request writes nothing, so that a signal may end the wait for its answer.
     awaits_turn: bool,
@@ -391,6 +436,7 @@ impl Socket {
         let Some((follower, inode)) = &self.follower else { return call(stream) };
         loop {
             match call(stream) {
+                // The timeout has passed, or a signal has come.
                 Err(e) if matches!(e.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {}
                 done => return done,
             }
@@ -430,6 +476,7 @@ pub(super) struct Connection {
 }
 
 impl Connection {
+    /// A member passes its store and the inode of the socket file as `follower`. The leader passes `None`.
     pub(super) fn new(
         stream: Arc<Uninherited<Stream>>,
         follower: Option<(Arc<Follower>, Option<u64>)>,
@@ -438,7 +485,8 @@ impl Connection {
         Self { input: BufReader::new(socket.clone()), output: BufWriter::new(socket), protocol: Protocol(1) }
     }
 
-    /// Names the member's slot, and waits until the leader is ready. The inner error is a refusal.
+    /// Sends the greeting, and waits until the leader is ready. The outer error is that of the connection.
+    /// The inner error says that this program does not know the leader's version.
     pub(super) fn greet(
         stream: Uninherited<Stream>,
         inode: Option<u64>,
@@ -458,7 +506,8 @@ impl Connection {
         })
     }
 
-    /// Returns the slot. The member decides whether the versions match.
+    /// Reads the greeting, and returns the member's slot. The leader offers the lower of the two versions,
+    /// and the member decides whether it can use that.
     pub(super) fn receive_greeting(&mut self) -> io::Result<Option<u64>> {
         let version = self.input.number()?;
         self.protocol = Protocol(version.clamp(1, VERSION));
@@ -474,6 +523,7 @@ impl Connection {
         self.output.number(self.protocol.0)?.flush()
     }
 
+    /// Sends the result of each job, or `None` for a job that a turn has held back.
     pub(super) fn answer_jobs(&mut self, results: &[Option<JobResult>]) -> io::Result<()> {
         for result in results {
             if self.protocol.has_turns() {
@@ -486,7 +536,8 @@ impl Connection {
         self.output.flush()
     }
 
-    /// Answers a claim, and then its renewals until the member ends the connection.
+    /// Answers a claim, and then its renewals. `ticket` is `None` if the claim is refused. This returns only
+    /// with an error, usually when the member ends the connection.
     pub(super) fn answer_claim(
         &mut self,
         ticket: Option<&Ticket>,
@@ -495,6 +546,7 @@ impl Connection {
         self.output.option(ticket.map(Ticket::id), Encode::number)?.flush()?;
         loop {
             let is_active = self.input.flag()?;
+            // Only a granted claim with a lease may be renewed.
             let (ticket, lease) = ticket.zip(lease).ok_or_else(malformed)?;
             if is_active {
                 lease.touch();

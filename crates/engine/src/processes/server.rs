@@ -1,5 +1,21 @@
-//! The leader's side of the socket: one thread for each connection, which joins the commit queue like any
+//! The socket server of the *leader*, the process that commits for all members of a shared store.
+//!
+//! One thread accepts connections, and each connection gets a thread that joins the commit queue like any
 //! other thread. So the commits of all processes share their syncs, and a stalled member delays nobody.
+//!
+//! A server goes through three states:
+//!
+//! 1. After [`Server::start`] it listens, and connections wait while the leader opens the store.
+//! 2. After [`Server::serve`] it answers requests.
+//! 3. After [`Server::drain`] connections wait again. The drop then closes the socket, and the members turn
+//!    to the next leader.
+//!
+//! Each member has a *slot*, a number that no other living member has. Its commits store their results under
+//! that number, as *receipts*. If the member repeats a request, the server answers from the receipts.
+//!
+//! A *turn* is a short lease on some keys, with which a contended transaction can finish. A write of those
+//! keys takes a *ticket* in the queue of turns, and waits. The turn of an exclusive transaction is called a
+//! *lock*.
 //!
 //! Invariant: at most one connection uses a slot at a time. So the late request of a dead member cannot
 //! replace the receipts of the next one, and a repeated request finds the receipts of the first attempt.
@@ -33,6 +49,12 @@ use crate::write::turns::written_keys;
 /// The pause after a failure to accept, such as a lack of descriptors.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
+/// A member with version 1 of the protocol gets a turn after every this many conflicts in a row.
+const CONFLICTS_PER_TURN: u32 = 3;
+/// From this many conflicts on, it gets no further turn. A transaction gives up after a hundred runs, and a
+/// condition that never holds must not delay others for ever.
+const CONFLICTS_MAX: u32 = 100;
+
 /// A listening socket. Connections wait until [`Server::serve`], and again after [`Server::drain`].
 #[derive(Debug)]
 pub(super) struct Server {
@@ -40,34 +62,41 @@ pub(super) struct Server {
     acceptor: Option<JoinHandle<()>>,
 }
 
+/// The part of a server that its threads share.
 #[derive(Debug)]
 struct Shared {
     listener: Listener,
+    /// Makes writes and turns wait until the holders of the previous leader's locks have them again.
     handover: Arc<Handover>,
     state: Mutex<State>,
+    /// Wakes the acceptor when the server begins to serve, or stops.
     changed: Condvar,
 }
 
 #[derive(Debug, Default)]
 struct State {
+    /// The open store; `None` before `serve` and after `drain`.
     generation: Option<Arc<Generation>>,
     is_stopped: bool,
+    /// The stream and the thread of each connection.
     connections: Vec<(Weak<Uninherited<Stream>>, JoinHandle<()>)>,
+    /// A connection holds the mutex of its slot for as long as it lasts.
     slots: HashMap<u64, Arc<Mutex<()>>>,
 }
 
 impl Server {
-    /// The caller must hold the lock of the store.
+    /// Begins to listen. The caller must hold the lock of the store.
     pub(super) fn start(flags: &Flags, handover: Arc<Handover>) -> Result<Self> {
-        let io = |e| Error::io("listen on", &flags.path.join(names::SOCKET), &e);
-        let listener = flags.directory.listen(names::SOCKET, names::IDENTITY).map_err(io)?;
+        let listen_error = |e| Error::io("listen on", &flags.path.join(names::SOCKET), &e);
+        let listener = flags.directory.listen(names::SOCKET, names::IDENTITY).map_err(listen_error)?;
         let shared =
             Arc::new(Shared { listener, handover, state: Mutex::default(), changed: Condvar::new() });
         let accepting = Arc::clone(&shared);
         let acceptor = Builder::new().name("pentad-accept".to_owned()).spawn(move || accepting.accept_all());
-        Ok(Self { shared, acceptor: Some(acceptor.map_err(io)?) })
+        Ok(Self { shared, acceptor: Some(acceptor.map_err(listen_error)?) })
     }
 
+    /// Begins to answer requests with this open store.
     pub(super) fn serve(&self, generation: Arc<Generation>) {
         self.shared.state().generation = Some(generation);
         self.shared.changed.notify_all();
@@ -84,7 +113,8 @@ impl Server {
     pub(super) fn drain(&mut self) {
         let is_serving = self.shared.state().generation.is_some();
         if is_serving {
-            // The next leader takes over only the locks of this one.
+            // The next leader takes over only the locks of this leader. So locks of the previous leader must
+            // first move here.
             self.shared.handover.finish();
         }
         let mut state = self.shared.state();
@@ -116,7 +146,9 @@ impl Server {
         if flags.is_raised(Flag::Member)? || matches!(flags.directory.inode(names::SOCKET), Ok(None)) {
             return Ok(());
         }
-        let _lock = match WriterLock::take(disk, &flags.path, true) {
+        // The lock keeps a new leader from creating its socket meanwhile.
+        let is_shared = true;
+        let _lock = match WriterLock::take(disk, &flags.path, is_shared) {
             Err(error) if error.kind() == ErrorKind::Locked => return Ok(()),
             lock => lock?,
         };
@@ -146,6 +178,7 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// The acceptor thread: starts a thread for each connection, until the server is dropped.
     fn accept_all(self: Arc<Self>) {
         while let Some(accepted) = self.listener.accept().transpose() {
             let mut state = self.state();
@@ -156,10 +189,10 @@ impl Shared {
             state.connections.retain(|(_, thread)| !thread.is_finished());
             let started = accepted.and_then(|stream| self.start_serving(stream, &generation, &mut state));
             drop(state);
-            let state = &generation.store.state;
+            let store_state = &generation.store.state;
             let has_failed = started.is_err();
-            let started = started.map_err(|e| Error::io("accept a writer of", &state.dir, &e));
-            state.background_errors.record("serving the other writers", started);
+            let started = started.map_err(|e| Error::io("accept a writer of", &store_state.dir, &e));
+            store_state.background_errors.record("serving the other writers", started);
             if has_failed {
                 std::thread::sleep(RETRY_PAUSE);
             }
@@ -186,34 +219,38 @@ impl Shared {
 
     /// Answers the requests of one connection until it ends.
     fn serve(&self, mut connection: Connection, store: &OpenStore) -> io::Result<()> {
-        // A deposed leader ends the connection, so the member turns to its successor.
-        let permit = || store.state.permit()?.ok_or(io::Error::from(io::ErrorKind::ConnectionAborted));
-        permit()?;
+        // A permit keeps other members from taking over. A leader that they have already deposed gets none,
+        // and ends the connection, so that the member turns to its successor.
+        let take_permit = || store.state.permit()?.ok_or(io::Error::from(io::ErrorKind::ConnectionAborted));
+        take_permit()?;
         let slot = connection.receive_greeting()?;
         let slot_lock = slot.map(|slot| Arc::clone(self.state().slots.entry(slot).or_default()));
-        let _alone = slot_lock.as_ref().map(|lock| lock.lock().unwrap_or_else(PoisonError::into_inner));
+        let _slot_guard = slot_lock.as_ref().map(|lock| lock.lock().unwrap_or_else(PoisonError::into_inner));
         connection.answer_greeting()?;
+
         let turns = &store.committer.turns;
-        let mut older = OlderMember::default();
+        let mut older_member = OlderMember::default();
         loop {
+            // The leader holds no permit while it waits for a member.
             connection.wait_for_request()?;
-            let permit = permit()?;
+            let permit = take_permit()?;
             match Request::receive(&mut connection, &store.committer)? {
                 Request::Command(command) => connection.answer_command(&command.run(store))?,
                 Request::Jobs { id, is_repeated, jobs } => {
                     let slot = slot.ok_or(io::ErrorKind::InvalidData)?;
                     self.handover.finish();
-                    let ticket = pass_turns(store, &jobs, older.turn.take(), &connection);
-                    let is_locked = ticket.as_ref().is_some_and(Ticket::is_turned_away);
-                    let keys = if connection.protocol.has_turns() {
+                    let ticket = pass_turns(store, &jobs, older_member.turn.take(), &connection);
+                    let is_turned_away = ticket.as_ref().is_some_and(Ticket::is_turned_away);
+                    // Only a member that cannot ask for turns needs its conflicts counted.
+                    let transaction_keys = if connection.protocol.has_turns() {
                         None
                     } else {
                         keys_of_transactions(store, &jobs)
                     };
-                    let results = run_once(store, slot, id, is_repeated, is_locked, jobs);
+                    let results = run_once(store, slot, id, is_repeated, is_turned_away, jobs);
                     drop(ticket);
-                    if let Some(keys) = keys {
-                        older.count_conflict(turns, keys, &results);
+                    if let Some(keys) = transaction_keys {
+                        older_member.count_conflict(turns, keys, &results);
                     }
                     drop(permit);
                     connection.answer_jobs(&results)?;
@@ -221,8 +258,10 @@ impl Shared {
                 Request::Claim(claim, purpose) => {
                     drop(permit);
                     let ticket = self.wait_in(turns, &claim, purpose);
+                    // The claim lasts until the connection ends.
                     let ended = connection.answer_claim(ticket.as_ref(), claim.lease());
-                    // If a drain has ended the connection, the ticket must last until no write can pass.
+                    // If `drain` has ended the connection, the ticket must last until no write can pass.
+                    // `drain` holds this mutex until then.
                     drop(self.state());
                     return ended;
                 }
@@ -233,14 +272,17 @@ impl Shared {
     /// Waits until the queue grants the claim; `None` if the queue refuses it.
     fn wait_in(&self, turns: &Queue, claim: &Claim, purpose: Purpose) -> Option<Ticket> {
         if let Purpose::Resume(grant) = purpose {
+            // A resumed lock must be granted at once, or another transaction has had the keys.
             let resume = || turns.turn_with_id(claim, grant.id).filter(Ticket::is_ready);
             return self.handover.resume(grant.epoch, resume).filter(Ticket::is_intact);
         }
         self.handover.finish();
+        let has_fence = false;
         let ticket = match purpose {
-            Purpose::Write => turns.write(None, false, || claim.keys().clone()),
+            Purpose::Write => turns.write(None, has_fence, || claim.keys().clone()),
             _ => turns.turn(claim)?,
         };
+        // A long lock turns an impatient ticket away, instead of making it wait.
         if claim.is_impatient() {
             ticket.make_impatient();
         }
@@ -250,20 +292,26 @@ impl Shared {
     }
 }
 
-/// A member with version 1 cannot ask for turns, so it gets one after every third conflict in a row.
+/// A member with version 1 of the protocol cannot ask for turns, so the server takes turns on its behalf.
 #[derive(Default)]
 struct OlderMember {
+    /// How many requests in a row have had no applied commit.
     conflicts: u32,
+    /// The turn for the member's next request.
     turn: Option<Ticket>,
 }
 
 impl OlderMember {
+    /// Counts the outcome of a request with transactions on `keys`, and waits for a turn if one is due.
     fn count_conflict(&mut self, turns: &Queue, keys: KeySet, results: &[Option<JobResult>]) {
-        let has_lost = results.iter().flatten().flatten().all(|outcome| !outcome.applied);
+        // Jobs that were held back or have failed have no outcome.
+        let mut outcomes = results.iter().flatten().flatten();
+        let has_lost = outcomes.all(|outcome| !outcome.applied);
         self.conflicts = if has_lost { self.conflicts.saturating_add(1) } else { 0 };
-        // A transaction gives up after a hundred runs. A condition that never holds must not delay others for ever.
-        if (1..100).contains(&self.conflicts) && self.conflicts.is_multiple_of(3) {
-            let turn = turns.turn(&Claim::new(keys, Duration::ZERO, false));
+        if (1..CONFLICTS_MAX).contains(&self.conflicts) && self.conflicts.is_multiple_of(CONFLICTS_PER_TURN) {
+            // A length of zero gives the shortest turn.
+            let is_lock = false;
+            let turn = turns.turn(&Claim::new(keys, Duration::ZERO, is_lock));
             if let Some(turn) = &turn {
                 turn.wait();
             }
@@ -272,19 +320,26 @@ impl OlderMember {
     }
 }
 
-/// The written keys of the batches that depend on versions; `None` if there is no such batch.
+/// The keys that the optimistic transactions among `jobs` write; `None` if there is no such transaction. A
+/// batch counts as one if it has a condition on a range, or requires that a key is unmodified.
 fn keys_of_transactions(store: &OpenStore, jobs: &[Result<Job>]) -> Option<KeySet> {
     let is_optimistic = |Batch { contents, .. }: &&Batch| {
         !contents.range_conditions.is_empty()
-            || contents.conditions.iter().any(|one| matches!(one.expect, Expect::Unmodified(_)))
+            || contents.conditions.iter().any(|condition| matches!(condition.expect, Expect::Unmodified(_)))
     };
     let mut batches = jobs.iter().flatten().filter_map(Job::batch).filter(is_optimistic).peekable();
     batches.peek()?;
     Some(written_keys(&store.state, batches))
 }
 
-/// Lets the jobs that cannot be returned one by one pass the turns. A member with version 1 has not waited for them
-/// yet. One with version 5 takes them all back from a long lock, whose holder may need this connection.
+/// Takes one ticket for all batches that cannot be returned to the member one by one, and waits for it.
+/// `None` if there is no such batch. The wait depends on the member's version:
+///
+/// - A member with version 1 has not waited for the turns yet, so the ticket waits for all of them. `turn` is
+///   the one that the server has taken for this member.
+/// - A later member has waited already, so the ticket goes ahead of the turns, and waits only for locks.
+/// - From version 5 on, a long lock turns the ticket away, and the member takes all these batches back. The
+///   holder of the lock may need this connection for its own commit.
 fn pass_turns(
     store: &OpenStore,
     jobs: &[Result<Job>],
@@ -295,7 +350,8 @@ fn pass_turns(
     let mut batches = batches.filter(|batch| batch.admission.returned.is_none()).peekable();
     batches.peek()?;
     let keys = || written_keys(&store.state, batches);
-    let ticket = store.committer.turns.write(turn.as_ref().map(Ticket::id), false, keys);
+    let has_fence = false;
+    let ticket = store.committer.turns.write(turn.as_ref().map(Ticket::id), has_fence, keys);
     if connection.protocol.has_turns() {
         ticket.overtake();
     }
@@ -306,19 +362,20 @@ fn pass_turns(
     Some(ticket)
 }
 
-/// Runs the jobs that have no receipt yet. Returns the results of all, or `None` for a job that a turn holds back.
+/// Runs the jobs of a request that have no receipt yet. Returns the result of each job, or `None` for a job
+/// that a turn holds back. `is_turned_away` says that a long lock has refused the ticket from [`pass_turns`].
 fn run_once(
     store: &OpenStore,
     slot: u64,
     request: u128,
     is_repeated: bool,
-    is_locked: bool,
+    is_turned_away: bool,
     jobs: Vec<Result<Job>>,
 ) -> Vec<Option<JobResult>> {
     let count = jobs.len();
     let mut answers = vec![None; count];
     // The jobs that must run now, and their positions in the request.
-    let mut new = Vec::with_capacity(count);
+    let mut runnable = Vec::with_capacity(count);
     let mut positions = Vec::new();
     for (position, job) in jobs.into_iter().enumerate() {
         let receipt =
@@ -335,30 +392,40 @@ fn run_once(
             }
         };
         if let Job::Commit(batch) = &mut job {
+            // A batch with the request id of a client keeps that id as its receipt.
             batch.receipt.get_or_insert_with(|| Box::new(receipt));
-            let is_held_back = match batch.admission.returned {
-                Some(_) => store.committer.ticket(&mut job).is_some_and(|ticket| !ticket.is_ready()),
-                None => is_locked,
+            // A batch that can be returned takes its own ticket, and does not wait for it.
+            let can_be_returned = batch.admission.returned.is_some();
+            let is_held_back = if can_be_returned {
+                store.committer.ticket(&mut job).is_some_and(|ticket| !ticket.is_ready())
+            } else {
+                is_turned_away
             };
             if is_held_back {
                 continue;
             }
         }
-        new.push(job);
+        runnable.push(job);
         positions.push(position);
     }
-    let results = match new.len() {
-        0 | 1 => new.drain(..).map(|job| store.committer.run(job)).collect(),
-        count => store.committer.run_all(new).unwrap_or_else(|error| vec![Err(error); count]),
-    };
-    let name_leader = |error: Error| match error.kind() {
-        ErrorKind::Poisoned => {
-            Error::new(error.kind(), format!("in the leader, process {}: {error}", std::process::id()))
-        }
-        _ => error,
+
+    let results = match runnable.len() {
+        0 | 1 => runnable.drain(..).map(|job| store.committer.run(job)).collect(),
+        job_count => store.committer.run_all(runnable).unwrap_or_else(|error| vec![Err(error); job_count]),
     };
     for (position, result) in positions.into_iter().zip(results) {
         answers[position] = Some(result.map_err(name_leader));
     }
     answers
+}
+
+/// Adds this process to the error of a poisoned store, because the member's user must know which process to
+/// restart.
+fn name_leader(error: Error) -> Error {
+    match error.kind() {
+        ErrorKind::Poisoned => {
+            Error::new(error.kind(), format!("in the leader, process {}: {error}", std::process::id()))
+        }
+        _ => error,
+    }
 }
