@@ -1,4 +1,13 @@
-//! The options of a store, their defaults, and the wait for a locked store.
+//! [`Options`]: the settings with which a store is opened, and their defaults.
+//!
+//! Each field has a builder method, whose documentation explains it. The store *records* a few settings in
+//! its log: the retention, the limit on the history, the size bound and the compression. Their fields are
+//! `Option`s, and `None` keeps the recorded value.
+//!
+//! The *batch log* is the end of the log whose commits programs and watches can still read by sequence. The
+//! *history* is the older versions of keys that the store keeps for reads at past sequences.
+//!
+//! This file also delivers warnings, and repeats an open while the store is locked.
 //!
 //! Invariant: the defaults work. An open checks the options before it touches the disk.
 
@@ -14,11 +23,15 @@ use crate::env::Environment;
 use crate::error::{Error, ErrorKind, Result};
 use crate::format::limits::{Alignment, BATCH_OPERATIONS_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
-/// The first pause in the wait for a lock. Each further pause doubles, up to the greatest.
+/// The first pause in the wait for a lock. Each further pause doubles, up to [`LOCK_PAUSE_MAX`].
 const LOCK_PAUSE_MIN: Duration = Duration::from_millis(1);
 
-/// The greatest pause, which is about as long as a store is open for a single commit.
+/// The longest pause. A program that opens a store for a single commit holds the lock for about this time.
 const LOCK_PAUSE_MAX: Duration = Duration::from_millis(16);
+
+/// The range of [`Options::segment_bytes()`].
+const SEGMENT_BYTES_MIN: u64 = 4 << 10;
+const SEGMENT_BYTES_MAX: u64 = 1 << 30;
 
 /// How safe a commit is before it is acknowledged and visible.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -106,9 +119,12 @@ pub struct Options {
     pub(crate) history_bytes: Option<u64>,
     pub(crate) whole_history: bool,
     pub(crate) size_bound: Option<SizeBound>,
-    /// A repair passes this on to the new store.
+    /// How a size bound of version 0.1.1 was raised. A repair uses this to pass the conversion on to the new
+    /// store.
     pub(crate) bound_conversion: Option<BoundConversion>,
+    /// Whether `size_bound` is meant as it stands, even if it equals a bound that was converted.
     pub(crate) is_bound_literal: bool,
+    /// Whether commits enforce the size bound. A replica only records it.
     pub(crate) checks_size: bool,
     pub(crate) count_overhead: bool,
     pub(crate) snapshots_max: u64,
@@ -137,19 +153,25 @@ pub struct Options {
     pub(crate) environment: Environment,
 }
 
-/// The greatest values of [`Options::short_stream_bytes`] and [`Options::copied_stream_bytes`].
+/// The greatest value of [`Options::short_stream_bytes`].
 pub(crate) const SHORT_STREAM_BYTES_MAX: u64 = 1 << 20;
+/// The greatest value of [`Options::copied_stream_bytes`].
 pub(crate) const COPIED_STREAM_BYTES_MAX: u64 = 32 << 20;
 
-/// The kinds of warnings that the engine gives.
+/// The kinds of warnings that the engine gives. There can be at most eight, because each has a bit in a byte.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Warning {
+    /// A writer has opened a store in a folder where locks may not work, such as one shared with a container.
     SharedFolder,
+    /// The store has a smaller alignment than the options ask for.
     Alignment,
+    /// The open has raised a size bound of version 0.1.1.
     ConvertedBound,
     /// A backup has held back a compaction.
     HeldLog,
+    /// The drop of a store could not close it.
     FailedClose,
+    /// A scrub has found damage.
     Damage,
 }
 
@@ -313,8 +335,9 @@ impl Options {
         self
     }
 
-    /// For a long run of a tool: like [`Options::join_shared`], but shares any store that can be shared. Later tools
-    /// do not count this run as a writer with `shared`.
+    /// For a long run of a tool: like [`Options::join_shared`], but shares any store that can be shared, so
+    /// that other writers can join meanwhile. If the store was not shared before, later tools do not count it
+    /// as shared because of this run.
     #[doc(hidden)]
     pub fn admit_shared(mut self) -> Self {
         self.join_shared = true;
@@ -336,14 +359,16 @@ impl Options {
 
     /// Reports a warning; see [`Options::on_warning`].
     pub(crate) fn warn(&self, kind: Warning, text: &str) {
-        static PRINTED_KINDS: AtomicU8 = AtomicU8::new(0);
+        /// One bit for each kind of warning that this process has reported.
+        static REPORTED_KINDS: AtomicU8 = AtomicU8::new(0);
         if let Some(warn) = self.on_warning {
             return warn(text);
         }
-        let repeats = matches!(kind, Warning::HeldLog | Warning::FailedClose | Warning::Damage);
+        // The other kinds come from an open, and would be the same at every open.
+        let is_always_reported = matches!(kind, Warning::HeldLog | Warning::FailedClose | Warning::Damage);
         let bit = 1 << kind as u8;
-        let printed = PRINTED_KINDS.fetch_or(bit, Ordering::AcqRel);
-        if repeats || printed & bit == 0 {
+        let was_reported = REPORTED_KINDS.fetch_or(bit, Ordering::AcqRel) & bit != 0;
+        if is_always_reported || !was_reported {
             pentad_turns::warnings::warn("pentad_engine", text);
         }
     }
@@ -382,14 +407,15 @@ impl Options {
 
     /// Writes a checkpoint of the indexes in the background after this many bytes of log, or after as many
     /// bytes as the last checkpoint has if that is more. An open then reads about that much of the log, plus
-    /// the writes during one compaction and one checkpoint. Default 64 MiB; 0 writes a checkpoint whenever something was written, and [`u64::MAX`] never
-    /// writes one.
+    /// the writes during one compaction and one checkpoint. Default 64 MiB; 0 writes a checkpoint whenever
+    /// something was written, and [`u64::MAX`] never writes one.
     ///
-    /// The inputs of a compaction stay on the disk until the next checkpoint. That one is due when they take
-    /// twice as many bytes, when the writes pause, and after a requested compaction. A close writes one if the
-    /// log has grown by 1/256 of this size, and so does a store that stays idle.
-    /// A checkpoint takes about 25 bytes of disk per key, and twice that
-    /// while the next one is written.
+    /// The inputs of a compaction stay on the disk until the next checkpoint. So a checkpoint is also due
+    /// when those inputs take twice this size, when the writes pause, and after a requested compaction. A
+    /// close writes a checkpoint if the log has grown by 1/256 of this size, and so does a store that stays
+    /// idle.
+    ///
+    /// A checkpoint takes about 25 bytes of disk per key, and twice that while the next one is written.
     pub fn checkpoint_bytes(mut self, bytes: u64) -> Self {
         self.checkpoint_bytes = bytes;
         self
@@ -428,10 +454,12 @@ impl Options {
     }
 
     /// Verifies the checksums of the whole store in the background, again and again, and reads at most this
-    /// many bytes per second. A pass begins at most once an hour. A pass that finds damage
-    /// [warns](Options::on_warning), and [`Stats::scrub`](crate::Stats::scrub) has the findings. The scrub repairs nothing and makes no read fail. It reads
-    /// with `pread`, so pages in the page cache are verified there and not on the disk. Default 0: no scrub.
-    /// A store that is open for reading only is not scrubbed.
+    /// many bytes per second. A pass begins at most once an hour. Default 0: no scrub.
+    ///
+    /// A pass that finds damage [warns](Options::on_warning), and [`Stats::scrub`](crate::Stats::scrub) has
+    /// the findings. The scrub repairs nothing and makes no read fail. It reads with `pread`, so pages in the
+    /// page cache are verified there and not on the disk. A store that is open for reading only is not
+    /// scrubbed.
     pub fn scrub(mut self, bytes_per_second: u64) -> Self {
         self.scrub_bytes_per_second = bytes_per_second;
         self
@@ -476,19 +504,21 @@ impl Options {
         self
     }
 
-    /// For tests: lowers the length above which a stream keeps its file. With 0, the store has the files of version 0.1.2.
+    /// For tests: lowers the length above which a stream keeps its own file. With 0, the store has the files
+    /// of version 0.1.2.
     #[doc(hidden)]
     pub fn stream_files_above(mut self, bytes: u64) -> Self {
         self.stream_files_above = bytes.min(COPIED_STREAM_BYTES_MAX);
         self
     }
 
-    /// A commit copies a stream of up to this length into the log.
+    /// A commit copies a stream of up to this length into the log. A longer stream keeps its own file.
     pub(crate) fn copied_stream_bytes(&self) -> u64 {
         self.stream_files_above.min(self.segment_bytes / 2)
     }
 
-    /// A stream of up to this length stays in memory until its commit. If it has a file, compaction packs it.
+    /// A stream of up to this length stays in memory until its commit. If an existing stream of this length
+    /// has its own file, compaction packs it into a segment.
     pub(crate) fn short_stream_bytes(&self) -> u64 {
         SHORT_STREAM_BYTES_MAX.min(self.copied_stream_bytes() / 2)
     }
@@ -499,8 +529,9 @@ impl Options {
         self
     }
 
+    /// Fails if an option is out of its range.
     pub(crate) fn check(&self) -> Result<()> {
-        if !(4 << 10..=1 << 30).contains(&self.segment_bytes) {
+        if !(SEGMENT_BYTES_MIN..=SEGMENT_BYTES_MAX).contains(&self.segment_bytes) {
             return Err(Error::new(
                 ErrorKind::InvalidInput,
                 format!("segment_bytes is {}; it must be between 4 KiB and 1 GiB", self.segment_bytes),
@@ -509,26 +540,27 @@ impl Options {
         self.size_bound.map_or(Ok(()), SizeBound::check)
     }
 
-    /// Repeats `attempt` while it fails because of a lock, for as long as these options permit.
+    /// Repeats `attempt` while it fails with [`ErrorKind::Locked`], until `lock_timeout` has passed.
     pub(crate) fn while_locked<T>(&self, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
         let clock = &*self.environment.clock;
-        let begun = clock.monotonic_ns();
+        let begun_ns = clock.monotonic_ns();
         let mut pause = LOCK_PAUSE_MIN;
         loop {
             let refused = match attempt() {
                 Err(error) if error.kind() == ErrorKind::Locked => error,
                 result => return result,
             };
-            let waited = Duration::from_nanos(clock.monotonic_ns().saturating_sub(begun));
-            let left = self.lock_timeout.saturating_sub(waited);
-            if left.is_zero() {
+            let waited = Duration::from_nanos(clock.monotonic_ns().saturating_sub(begun_ns));
+            let time_left = self.lock_timeout.saturating_sub(waited);
+            if time_left.is_zero() {
                 return Err(self.with_wait_time(refused));
             }
-            clock.sleep(pause.min(left));
+            clock.sleep(pause.min(time_left));
             pause = (pause * 2).min(LOCK_PAUSE_MAX);
         }
     }
 
+    /// Adds the length of the wait to the last refusal, if there was a wait.
     fn with_wait_time(&self, refused: Error) -> Error {
         if self.lock_timeout.is_zero() {
             return refused;

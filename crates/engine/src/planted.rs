@@ -1,11 +1,16 @@
 //! Planted bugs: deliberate defects that prove that the crash tests would notice real ones.
 //!
+//! 1. [`Bug`] and `NewerBug` list the defects.
+//! 2. At the place of a defect, the engine asks `planted(bug)`, or uses `inject!`, and then does the wrong
+//!    thing.
+//! 3. A test runs its scenarios within [`with`], which plants one bug. One test plants each of [`names`] in
+//!    turn, and demands that the scenarios catch it.
+//!
 //! Invariant: without the feature `sim`, `planted` is the constant `false`, so only test builds can contain a
-//! bug. With the feature, a bug exists only within [`with`], on the calling thread. One test plants each of
-//! [`names`] and demands that it is caught. Each use of `planted` or `inject!` marks the place of a bug in
-//! the code.
+//! bug. With the feature, a bug exists only within [`with`], on the calling thread.
 
-/// Declares the enum and its list together, so that no bug can be missing from the tests.
+/// Declares an enum of bugs together with its list `ALL`, so that no bug can be missing from the tests. Each
+/// variant also converts into its name, by which the bugs of both enums are planted.
 macro_rules! bugs {
     ($(#[$attribute:meta])+ $visibility:vis enum $name:ident: $($(#[doc = $what:literal])+ $bug:ident,)+) => {
         $(#[$attribute])+
@@ -170,10 +175,11 @@ mod active {
     use super::{Bug, NewerBug};
 
     thread_local! {
+        /// The name of the bug that is planted on this thread.
         static PLANTED: Cell<Option<&'static str>> = const { Cell::new(None) };
     }
 
-    /// Removes the bug when the work has finished or panicked.
+    /// Plants the earlier bug again, or none, when the work has finished or panicked.
     struct Planted {
         before: Option<&'static str>,
     }
@@ -194,7 +200,7 @@ mod active {
         Bug::ALL.iter().map(|&bug| bug.into()).chain(NewerBug::ALL.iter().map(|&bug| bug.into()))
     }
 
-    /// As [`with`], for a bug of [`names`].
+    /// Runs `f` with the bug of this name planted on this thread. [`names`] lists the names.
     ///
     /// # Panics
     ///
@@ -240,6 +246,7 @@ mod tests {
     #[test]
     fn a_bug_is_there_within_and_gone_after_even_a_panic() {
         assert!(!planted(Bug::ZerosValid));
+        // A nested `with` replaces the outer bug for its duration, and the panic must remove the outer bug.
         let result = std::panic::catch_unwind(|| {
             with(Bug::ZerosValid, || {
                 assert!(planted(Bug::ZerosValid) && !planted(Bug::LostMark));

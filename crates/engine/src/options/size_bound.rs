@@ -1,11 +1,18 @@
-//! [`SizeBound`]: the most bytes that the live entries of a store may take.
+//! [`SizeBound`]: the most bytes that the live entries of a store may take, and the options that set it.
+//!
+//! This file only defines the bound, its messages and its recorded form. The commit path enforces it, or the
+//! leader in a cluster. At the bound, a *refusing* store fails the write, and an *evicting* store deletes its
+//! oldest entries.
+//!
+//! Version 0.1.1 compared the bound with compressed bytes, and later versions count bytes without
+//! compression. [`BoundConversion`] raises an old bound, so that the same data still fits.
 
 use super::Options;
 use crate::error::{Error, ErrorKind, Result};
 
-/// A smaller bound is more likely a number in another unit.
+/// The smallest bound. A smaller number was probably meant in another unit than bytes.
 const BYTES_MIN: u64 = 64 << 10;
-/// A bound does not make segments or the intervals between checkpoints shorter than this.
+/// A small bound shortens the segments and the intervals between checkpoints, but not below this length.
 const SCALED_BYTES_MIN: u64 = 1 << 20;
 
 /// The most bytes that the live entries of a store may take, and what happens at that size.
@@ -123,13 +130,15 @@ impl SizeBound {
         self.evicts
     }
 
-    /// The bytes that an eviction frees beyond the need, and that commits may add between two measurements.
+    /// The granularity of the bound. An eviction frees this many bytes more than the commit needs, and
+    /// commits may add this many bytes between two measurements of the size.
     #[doc(hidden)]
     pub fn step_bytes(self) -> u64 {
         (self.bytes / 64).min(1 << 20)
     }
 
-    /// The most bytes of an evicting store that cannot be evicted. The rest always takes puts.
+    /// The most bytes of an evicting store that may be *protected* from eviction, as leases and table types
+    /// are. The last quarter of the bound always takes puts.
     #[doc(hidden)]
     pub fn protected_bytes_max(self) -> u64 {
         self.bytes / 4 * 3
@@ -160,6 +169,7 @@ impl SizeBound {
         )
     }
 
+    /// Fails if the bound is too small.
     pub(super) fn check(self) -> Result<()> {
         if self.bytes >= BYTES_MIN {
             return Ok(());
@@ -168,13 +178,14 @@ impl SizeBound {
         Err(Error::new(ErrorKind::InvalidInput, text))
     }
 
-    /// The form in the settings of a store.
+    /// The form in which the settings of a store record the bound: its bytes, and a policy of 0 to refuse or
+    /// 1 to evict.
     pub(crate) fn encode(self) -> [u64; 2] {
         [self.bytes, self.evicts.into()]
     }
 
-    /// Reads the form in the settings of a store. The unknown policy of a later version refuses, because that
-    /// loses nothing.
+    /// Reads the result of [`Self::encode`]. An unknown policy of a later version counts as refusing, because
+    /// that loses no data.
     pub(crate) fn decode([bytes, policy]: [u64; 2]) -> Self {
         Self { bytes, evicts: policy == 1 }
     }
@@ -188,7 +199,7 @@ pub(crate) struct BoundConversion {
 }
 
 impl BoundConversion {
-    /// Converts the former bound. Any other bound stays as it is.
+    /// Raises `bound` if it is the former bound. Any other bound stays as it is.
     pub(crate) fn apply(self, bound: SizeBound) -> SizeBound {
         if bound.bytes == self.former_bytes { SizeBound { bytes: self.bytes, ..bound } } else { bound }
     }
@@ -206,6 +217,7 @@ impl Options {
     pub fn size_bound(mut self, bound: SizeBound) -> Self {
         let defaults = Self::new();
         let scaled = (bound.bytes / 8).max(SCALED_BYTES_MIN);
+        // Only an option that still has its default is lowered.
         if self.segment_bytes == defaults.segment_bytes {
             self.segment_bytes = scaled.min(defaults.segment_bytes);
         }
@@ -216,7 +228,8 @@ impl Options {
         self
     }
 
-    /// For the verb `bound`: like [`Options::size_bound`], but the number never stands for a converted bound.
+    /// For the command `pentad bound`: like [`Options::size_bound`], but the number is taken as it stands,
+    /// even if it equals a bound of version 0.1.1 that was raised.
     #[doc(hidden)]
     pub fn literal_size_bound(mut self, bound: SizeBound) -> Self {
         self.is_bound_literal = true;
