@@ -1,6 +1,12 @@
-//! An entry that a commit will write. Evaluation passes items to the log and to the index.
+//! [`Item`]: an entry that a commit will write.
 //!
-//! Items borrow keys and values from the batch. They own only data that evaluation has created.
+//! The evaluation of a batch creates the items. The group leader then uses each item twice: [`Item::entry`]
+//! gives its form for the log, and [`Item::name`], [`Item::kind`] and [`Item::size`] describe it to the
+//! index.
+//!
+//! Items borrow keys and values from the batch, for the lifetime `'g` of the group of commits. They own only
+//! data that the evaluation has created or read. A *full key* is the number of a namespace, followed by a key
+//! in that namespace.
 
 use std::borrow::Cow;
 
@@ -19,46 +25,51 @@ use crate::record_log::share::SharedValue;
 #[derive(Clone, Debug)]
 pub(crate) struct Item<'g> {
     pub(crate) key: ItemKey<'g>,
+    /// The hash under which the index finds the entry. It also depends on the keyspace.
     pub(crate) hash: u64,
     pub(crate) value: ItemValue<'g>,
+    /// The store time at which the entry expires.
     pub(crate) deadline: Option<Timestamp>,
 }
 
 /// The key or hash of an item.
 #[derive(Clone, Debug)]
 pub(crate) enum ItemKey<'g> {
+    /// A key of the store's own keyspace.
     Key(&'g [u8]),
     /// A full key of a namespace.
     Named(&'g [u8]),
-    /// A key that was found in the store, or a full key that the batch lacks.
+    /// An owned key, as the index names it. The evaluation has found it in the store, or has built it as a
+    /// full key because the batch holds only the key without its namespace.
     Found(Space, Bytes),
-    /// A hash alone, as 8 big-endian bytes, which is its name in the index.
+    /// The hash of an entry without a key, as 8 big-endian bytes. The index uses these bytes as its key.
     Hash([u8; 8]),
-    /// A hash alone in a namespace: the number of the namespace, followed by the hash.
+    /// The hash of an entry without a key in a namespace: the number of the namespace, followed by the hash.
     NamedHash([u8; 12]),
-    /// The key of a system entry.
+    /// The borrowed key of a system entry.
     System(&'g [u8]),
-    /// The key of a system entry that the store writes for itself.
+    /// The owned key of a system entry that the evaluation has added.
     OwnSystem(Vec<u8>),
 }
 
 /// The value of an item.
 #[derive(Clone, Debug)]
 pub(crate) enum ItemValue<'g> {
+    /// The entry deletes its key.
     Tombstone,
+    /// A value that the batch holds.
     Borrowed(&'g [u8]),
+    /// A value that the evaluation has computed, or has read from the store.
     Owned(PayloadBytes),
-    /// The copy of a stream from its temporary file.
+    /// The value of a stream, which the commit copies from its temporary file into the log.
     Streamed(PayloadBytes),
-    /// Evaluated like a given value. The leader decides whether to copy it.
+    /// A value that a record log has written already. The evaluation treats it like a borrowed value. The
+    /// group leader decides whether to copy it or to link to it.
     Shared(&'g SharedValue),
-    /// The stored form of a value. Only a finished plan has it.
+    /// A value after its compression. Only a finished plan has such values.
     Compressed(PayloadBytes),
-    External {
-        segment: SegmentId,
-        length: u64,
-        checksum: u32,
-    },
+    /// A reference to a value that has a stream segment to itself.
+    External { segment: SegmentId, length: u64, checksum: u32 },
 }
 
 impl Item<'_> {
@@ -87,7 +98,7 @@ impl Item<'_> {
         FrameEntry { subject, value, deadline: self.deadline, moved: None, revision: None }
     }
 
-    /// The entry in the form for the log, with its key revision.
+    /// The entry in the form for the log, with the create revision and the version number of its key.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn entry_with(&self, revision: Option<KeyRevision>) -> FrameEntry<'_> {
         FrameEntry { revision, ..self.entry() }
@@ -116,7 +127,8 @@ impl Item<'_> {
         }
     }
 
-    /// The item's [size under a bound](crate::index::entry_size); 0 for a tombstone.
+    /// The bytes with which the item [counts towards a size bound](crate::index::entry_size); 0 for a
+    /// tombstone.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn size(&self) -> u64 {
         let length = match &self.value {
@@ -133,7 +145,7 @@ impl Item<'_> {
 }
 
 impl<'g> ItemKey<'g> {
-    /// The name of an entry that is stored under a hash alone.
+    /// The key of an entry that is stored under `hash` alone.
     #[inline]
     pub(crate) fn hash(keyspace: Keyspace, hash: u64) -> Self {
         if keyspace.is_own() {
@@ -144,7 +156,7 @@ impl<'g> ItemKey<'g> {
         Self::NamedHash(key_buffer)
     }
 
-    /// A key from the batch.
+    /// The key for a `key` that the batch names. In a namespace, this allocates the full key.
     pub(crate) fn given(keyspace: Keyspace, key: &'g [u8]) -> Self {
         match keyspace.full(key) {
             Cow::Borrowed(key) => Self::Key(key),

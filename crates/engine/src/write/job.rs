@@ -1,4 +1,7 @@
 //! The jobs of the commit queue, and the limits that a batch must meet before it is queued.
+//!
+//! A caller checks its batch with [`check_limits`], and queues it as a [`Job`]. One of the waiting callers
+//! becomes the *group leader*. It executes the waiting jobs as one group, and gives each a [`JobResult`].
 
 use super::batch::{Batch, Contents, Outcome, SystemValue};
 use super::receipt::REQUEST_ID_BYTES_MAX;
@@ -8,14 +11,22 @@ use crate::log::writer::WritePurpose;
 use crate::numbers::Sequence;
 use crate::options::Options;
 
+/// The estimated memory of a waiting commit, without its operations and conditions.
+const COMMIT_BYTES: u64 = 256;
+/// The estimated memory of an operation or a condition, without its key and value.
+const PART_BYTES: u64 = 64;
+/// The estimated memory of a waiting job that has no batch.
+const OTHER_JOB_BYTES: u64 = 64;
+
 /// A request to the group leader.
 #[derive(Debug)]
 pub(crate) enum Job {
     /// Commit a batch.
     Commit(Box<Batch>),
-    /// Make all earlier commits durable at level `Disk`.
+    /// Sync all earlier commits to the disk.
     Sync,
-    /// Move the retention watermark up to this sequence.
+    /// Drop the commits before this sequence from the batch log, which moves the retention watermark up to
+    /// it.
     Prune(Sequence),
 }
 
@@ -36,15 +47,15 @@ impl Job {
         }
     }
 
-    /// Bytes of memory that the waiting job holds.
+    /// An estimate of the memory that the waiting job holds. The queue limits the sum of these bytes.
     pub(crate) fn bytes(&self) -> u64 {
         match self {
             Self::Commit(batch) => {
                 let Contents { conditions, summary, .. } = &batch.contents;
                 let parts = (batch.contents.entries() + conditions.len()) as u64;
-                256 + 64 * parts + summary.bytes + summary.condition_bytes
+                COMMIT_BYTES + PART_BYTES * parts + summary.bytes + summary.condition_bytes
             }
-            Self::Sync | Self::Prune(_) => 64,
+            Self::Sync | Self::Prune(_) => OTHER_JOB_BYTES,
         }
     }
 }
@@ -53,7 +64,9 @@ impl Job {
 fn only_deletes(batch: &Batch) -> bool {
     let Contents { summary, system, .. } = &batch.contents;
     let deletes_system = || system.iter().any(|operation| matches!(operation.value, SystemValue::Delete));
-    summary.deletes == batch.len() && (summary.deletes > 0 || deletes_system())
+    // `len` leaves out the system entries, so this also holds for a batch that has nothing else.
+    let all_operations_delete = summary.deletes == batch.len();
+    all_operations_delete && (summary.deletes > 0 || deletes_system())
 }
 
 /// Refuses a batch that exceeds the limits, before it is queued.
@@ -85,7 +98,7 @@ pub(crate) fn check_limits(batch: &Batch, options: &Options) -> Result<()> {
     if summary.longest_value > options.value_bytes_max {
         return limit_error("the value's length in bytes", summary.longest_value, options.value_bytes_max);
     }
-    // A single value of the greatest length is allowed, whatever the length of its key.
+    // A batch of one operation is exempt, so that a value of the greatest length fits with any key.
     if operations > 1 && summary.bytes > BATCH_BYTES_MAX {
         return limit_error("the batch's length in bytes", summary.bytes, BATCH_BYTES_MAX);
     }
@@ -102,6 +115,8 @@ mod tests {
         let mut batch = Batch::new();
         batch.when("key", Expect::Absent);
         let small = Job::Commit(Box::new(batch.clone())).bytes();
+
+        // A second condition with a value of 100,000 bytes makes the job at least that much larger.
         batch.when("key", Expect::Value(vec![7; 100_000].into()));
         let large = Job::Commit(Box::new(batch)).bytes();
         assert!(large >= small + 100_000, "{small} and {large} bytes");

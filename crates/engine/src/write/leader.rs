@@ -1,4 +1,16 @@
-//! The group leader's steps: evaluate, reserve, write, sync, apply, publish.
+//! The work of the *group leader*: the thread that the commit queue has chosen to execute the waiting jobs.
+//!
+//! The queue calls [`Leader::lead`], which splits the jobs into *groups* that can share one write and one
+//! sync. `Committer::try_commit_group` then takes each group through these steps:
+//!
+//! 1. Evaluate: turn each job into a [`Step`], which has the entries to write and the result of the job.
+//! 2. Reserve space in the log. A full disk refuses the group here, before any byte of it is written.
+//! 3. Write the frames, and sync them if a job asks for that.
+//! 4. Apply the entries to the indexes, publish the commits, and report the results.
+//!
+//! The size bound or a full disk can stop a group. `Committer::commit_group` then evicts or waits, and
+//! retries. A *quick* commit is short and needs no sync. If the queue is idle, its caller runs it at once,
+//! through [`Leader::try_lead`].
 //!
 //! Invariants: a commit becomes visible only when it has the requested durability. Sequences are published in
 //! order and without a hole. If a write or sync fails, every job of the group fails and the store accepts no
@@ -21,6 +33,7 @@ use super::committer::size_bound::Shortfall;
 use super::evaluate::Evaluation;
 use super::executor::Executor as _;
 use super::job::{Job, JobResult};
+use super::linking::Linking;
 use super::planted;
 use super::queue::Leader;
 use super::step::Step;
@@ -33,9 +46,9 @@ use crate::log::writer::{LogWriter, WriteFailure, WritePurpose};
 use crate::options::Durability;
 use crate::state::size::space_wait::SpaceWait;
 
-/// A quick commit has at most this many bytes, in the queue and in the log. It takes about a millisecond.
+/// A quick commit has at most 1.25 MiB, in the queue and in the log. It takes about a millisecond.
 const QUICK_BYTES_MAX: u64 = 5 << 18;
-/// A short entry takes as long as this many further bytes of a value.
+/// Each entry counts as this many more bytes, because it takes as long to commit as they would.
 const QUICK_BYTES_PER_ENTRY: u64 = 384;
 /// A quick commit reads at most this many bytes of stored values, because they may come from the disk.
 const QUICK_READ_BYTES_MAX: u64 = 256 << 10;
@@ -43,12 +56,13 @@ const QUICK_READ_BYTES_MAX: u64 = 256 << 10;
 /// The ways to run a group.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Attempt {
-    /// If the group is not quick, it changes nothing and reports no result.
+    /// For a single job. If the job turns out not to be quick, it changes nothing and reports no result.
     Quick,
     /// The group ends before a job that may fit into the size bound later.
     Ordinary,
-    /// An eviction has not helped, so the size bound refuses a job that does not fit.
-    Last,
+    /// An eviction has not helped. The first job runs alone, and the size bound refuses it if it does not
+    /// fit.
+    AfterFailedEviction,
 }
 
 /// Why a group was not committed.
@@ -56,13 +70,13 @@ enum Obstacle {
     /// The first job needs an eviction.
     SizeBound(Box<Shortfall>),
     /// The disk has no space for this many of the first jobs.
-    FullDisk { jobs: usize, error: Error },
+    FullDisk { job_count: usize, error: Error },
 }
 
 /// The result of evaluating the jobs of a group.
 struct Evaluated {
     /// How many of the first jobs were evaluated. The next job, if any, waits for room under the size bound.
-    jobs: usize,
+    job_count: usize,
     needs_sync: bool,
 }
 
@@ -79,8 +93,8 @@ impl Leader<Job, JobResult> for Committer {
         // Only commits are quick.
         job.batch()?;
         let mut result = None;
-        self.try_commit_group(slice::from_ref(job), &mut [Step::empty()], Attempt::Quick, |only| {
-            result = Some(only)
+        self.try_commit_group(slice::from_ref(job), &mut [Step::empty()], Attempt::Quick, |job_result| {
+            result = Some(job_result)
         });
         result
     }
@@ -98,13 +112,15 @@ impl Leader<Job, JobResult> for Committer {
         let summary = &batch.contents.summary;
         let scans = summary.has_ranges || batch.reads.iter().any(|reads| !reads.ranges.is_empty());
         let adds_files = summary.has_stream_file || summary.has_shared;
-        // A declined job is evaluated again, and the caller's function must not run twice for that.
+        let cost_bytes = || job.bytes() + QUICK_BYTES_PER_ENTRY * batch.contents.entries() as u64;
         !self.waits_for_disk(job)
+            // Otherwise the commit would first have to verify the whole checkpoint.
             && self.state.checkpoint_verified.get().is_some()
             && !scans
             && !adds_files
+            // A job that turns out not to be quick is evaluated again, and a callback must not run twice.
             && !batch.calls_back()
-            && job.bytes() + QUICK_BYTES_PER_ENTRY * batch.contents.entries() as u64 <= QUICK_BYTES_MAX
+            && cost_bytes() <= QUICK_BYTES_MAX
     }
 
     fn group_finished(&self) {
@@ -132,18 +148,22 @@ impl Committer {
         if jobs.len() == 1 {
             return 1;
         }
-        let mut requests = BTreeSet::new();
+        let mut request_ids = BTreeSet::new();
         for (at, job) in jobs.iter().enumerate() {
             let Job::Commit(batch) = job else { continue };
-            // A repeat begins a new group, so that it finds the receipt of the first attempt.
-            if batch.request().is_some_and(|id| !requests.insert(id)) {
-                return at;
+            // A repeated request begins a new group, so that it finds the recorded result of its first
+            // attempt.
+            if let Some(id) = batch.request() {
+                let is_first_attempt = request_ids.insert(id);
+                if !is_first_attempt {
+                    return at;
+                }
             }
-            // The other jobs run before or after this one, and see the range before or after the delete.
+            // A large range delete is a group of its own, because only then may it write a range tombstone.
             if self.may_delete_large_range(batch, &jobs[..at]) {
                 return at.max(1);
             }
-            // The queue does not know how many bytes such a commit copies, so it ends its group.
+            // The queue does not know how many bytes of stream files a commit copies, so it ends its group.
             if batch.contents.summary.has_stream_file {
                 return at + 1;
             }
@@ -151,19 +171,21 @@ impl Committer {
         jobs.len()
     }
 
-    /// Evaluates and writes jobs as one group, or as several at the size bound. Appends their results in order.
+    /// Evaluates and writes jobs as one group, or as several at the size bound. Appends their results in
+    /// order.
     fn commit_group(&self, jobs: &[Job], results: &mut Vec<JobResult>) {
+        // An eviction commits its deletes through this closure, each batch as a group of its own.
         let commit_alone = |job: &Job| {
             let mut results = Vec::new();
             self.commit_group(slice::from_ref(job), &mut results);
             results.pop()
         };
-        let first = results.len();
+        let earlier_results = results.len();
         let mut attempt = Attempt::Ordinary;
         let mut space_wait = SpaceWait::default();
-        // Each job gets one result, so the jobs without a result remain.
-        while let rest @ [_, ..] = &jobs[results.len() - first..] {
-            let group = if attempt == Attempt::Last { &rest[..1] } else { rest };
+        // Each job gets one result, so the new results tell how many jobs are done.
+        while let remaining @ [_, ..] = &jobs[results.len() - earlier_results..] {
+            let group = if attempt == Attempt::AfterFailedEviction { &remaining[..1] } else { remaining };
             let mut steps: Vec<Step<'_>> = std::mem::take(&mut self.buffers().steps);
             steps.resize_with(group.len(), Step::empty);
             let obstacle = self.try_commit_group(group, &mut steps, attempt, |result| results.push(result));
@@ -171,15 +193,13 @@ impl Committer {
             attempt = match obstacle.map(|obstacle| *obstacle) {
                 None => Attempt::Ordinary,
                 Some(Obstacle::SizeBound(shortfall)) => {
-                    if self.evict(&shortfall, commit_alone) {
-                        Attempt::Ordinary
-                    } else {
-                        Attempt::Last
-                    }
+                    let has_evicted = self.evict(&shortfall, commit_alone);
+                    if has_evicted { Attempt::Ordinary } else { Attempt::AfterFailedEviction }
                 }
-                Some(Obstacle::FullDisk { jobs, error }) => {
-                    if !self.wait_for_space(&group[..jobs], &mut space_wait) {
-                        self.refuse_or_use_reserve(&group[..jobs], &error, results);
+                Some(Obstacle::FullDisk { job_count, error }) => {
+                    let should_retry = self.wait_for_space(&group[..job_count], &mut space_wait);
+                    if !should_retry {
+                        self.refuse_or_use_reserve(&group[..job_count], &error, results);
                     }
                     Attempt::Ordinary
                 }
@@ -211,59 +231,62 @@ impl Committer {
             Ok(writer) => writer,
             Err(error) => {
                 std::hint::cold_path();
-
                 for _ in jobs {
                     report(Err(error.clone()));
                 }
                 return None;
             }
         };
+
         let mut buffers = self.buffers();
+        // Until the group is done, this guard keeps garbage collection from passing the time of the group.
         let _held_time = state.commit_time.hold(writer.state.time);
         let time = state.time.now();
         let batches = jobs.iter().filter_map(Job::batch);
         let mut evaluation = Evaluation::new(state, time, writer.state.last_sequence, batches);
+        // The evaluation borrows the spare vectors of earlier groups. The second swap takes the unused ones
+        // back.
         std::mem::swap(&mut evaluation.spare_items, &mut buffers.items);
         evaluation.context = self.context.as_ref();
-        evaluation.may_defer = attempt != Attempt::Last;
+        evaluation.may_defer = attempt != Attempt::AfterFailedEviction;
         if must_be_quick {
             evaluation.limit_reads(QUICK_READ_BYTES_MAX);
         }
-        let Evaluated { jobs: evaluated, needs_sync } =
-            self.evaluate_jobs(writer, &mut evaluation, jobs, steps);
+        let Evaluated { job_count, needs_sync } = self.evaluate_jobs(writer, &mut evaluation, jobs, steps);
         std::mem::swap(&mut evaluation.spare_items, &mut buffers.items);
-        if evaluated == 0 {
+        if job_count == 0 {
             std::hint::cold_path();
-
             return evaluation.shortfall.map(|shortfall| Box::new(Obstacle::SizeBound(shortfall)));
         }
-        let jobs = &jobs[..evaluated];
-        let steps = &mut steps[..evaluated];
+
+        let jobs = &jobs[..job_count];
+        let steps = &mut steps[..job_count];
         // The job with the weakest claim on the disk reserve decides for the whole group.
         let purpose = jobs.iter().map(Job::purpose).min().unwrap_or(WritePurpose::Maintenance);
         let group = Group::new(steps, evaluation.streams(), time, needs_sync, purpose);
         if must_be_quick && (evaluation.exceeds_read_limit() || !self.needs_only_a_write(writer, &group)) {
             std::hint::cold_path();
-
             buffers.keep_items(steps);
             return None;
         }
+
         let mut tail = state.published.tail();
         if let Err(failure) = self.write_group(writer, &group, &mut buffers) {
             std::hint::cold_path();
-
             drop(buffers);
             drop(guard);
             let error = self.note_failure(failure);
             if error.kind() == ErrorKind::DiskFull && !must_be_quick {
-                return Some(Box::new(Obstacle::FullDisk { jobs: evaluated, error }));
+                return Some(Box::new(Obstacle::FullDisk { job_count, error }));
             }
             for _ in jobs {
                 report(Err(error.clone()));
             }
             return None;
         }
-        // Every commit returns a greater tail than the one before, also within a group.
+
+        // Each result has the end of the log after its own commit. A step without a commit repeats the last
+        // end.
         let mut tails = buffers.encoded.commits.iter().map(|commit| commit.tail);
         for step in &mut *steps {
             if step.is_written() {
@@ -285,6 +308,7 @@ impl Committer {
         steps: &mut [Step<'g>],
     ) -> Evaluated {
         let mut last_sequence = writer.state.last_sequence;
+        // The retention watermark is the oldest retained commit. The log may still record a lower one.
         let mut retention_watermark = self.state.batches.oldest_or_next();
         let mut logged_watermark = writer.state.retention_watermark;
         let mut needs_sync = false;
@@ -313,9 +337,10 @@ impl Committer {
                 }
                 Job::Prune(before) => {
                     needs_sync = true;
-                    let wanted = (*before).min(last_sequence.next()).max(retention_watermark);
-                    let count = wanted.0 - retention_watermark.0;
-                    retention_watermark = wanted;
+                    // The watermark never passes the next sequence, and never moves back.
+                    let new_watermark = (*before).min(last_sequence.next()).max(retention_watermark);
+                    let count = new_watermark.0 - retention_watermark.0;
+                    retention_watermark = new_watermark;
                     let needs_frame = retention_watermark > logged_watermark;
                     logged_watermark = logged_watermark.max(retention_watermark);
                     *step = Step::Prune { retention_watermark, count, needs_frame };
@@ -323,10 +348,11 @@ impl Committer {
             }
             evaluated += 1;
         }
-        Evaluated { jobs: evaluated, needs_sync }
+        Evaluated { job_count: evaluated, needs_sync }
     }
 
-    /// Whether the steps of a quick job need only one short write: no pause, no new disk space and no new feature flag.
+    /// Whether the steps of a quick job need only one short write: no pause, no new disk space and no new
+    /// feature flag.
     #[cfg_attr(optimized, inline(always))]
     fn needs_only_a_write(&self, writer: &LogWriter, group: &Group<'_>) -> bool {
         group.bytes <= QUICK_BYTES_MAX
@@ -336,28 +362,36 @@ impl Committer {
             && self.missing_features(group).next().is_none()
     }
 
-    /// Waits for a compaction, if the store evicts. Returns whether the jobs that found the disk full should run again.
+    /// Waits for a compaction, if the store evicts. Returns whether the jobs that found the disk full should
+    /// run again.
     #[cold]
     fn wait_for_space(&self, jobs: &[Job], wait: &mut SpaceWait) -> bool {
-        // A compaction may commit system entries itself. A caller's function must not run twice.
+        // The callback of a batch must not run twice.
         let may_repeat = |job: &Job| job.batch().is_none_or(|batch| !batch.calls_back());
-        self.state.waits_for_space()
+        // A batch of system entries alone may come from a compaction, which must not wait for itself.
+        let writes_keys = |batch: &Batch| !batch.contents.operations.is_empty();
+        let may_wait = self.state.waits_for_space()
             && self.check_writable().is_ok()
-            && jobs.iter().filter_map(Job::batch).any(|batch| !batch.contents.operations.is_empty())
-            && jobs.iter().all(may_repeat)
-            && self.queue.pause(|| wait.wait(&self.state))
+            && jobs.iter().filter_map(Job::batch).any(writes_keys)
+            && jobs.iter().all(may_repeat);
+        if !may_wait {
+            return false;
+        }
+        // The pause lets the compaction use the log writer.
+        self.queue.pause(|| wait.wait(&self.state))
     }
 
-    /// Refuses the jobs that found the disk full, except those that may use more of the reserve than their group.
+    /// Refuses the jobs of a group that found the disk full. Jobs with a stronger claim on the disk reserve
+    /// than the group had, such as deletes between puts, are committed without the others.
     #[cold]
-    fn refuse_or_use_reserve(&self, jobs: &[Job], full: &Error, results: &mut Vec<JobResult>) {
+    fn refuse_or_use_reserve(&self, jobs: &[Job], disk_full: &Error, results: &mut Vec<JobResult>) {
         let group_purpose = jobs.iter().map(Job::purpose).min();
-        let is_eligible = |job: &Job| Some(job.purpose()) > group_purpose;
-        for neighbours in jobs.chunk_by(|job, next| is_eligible(job) == is_eligible(next)) {
-            if is_eligible(&neighbours[0]) {
+        let has_stronger_claim = |job: &Job| Some(job.purpose()) > group_purpose;
+        for neighbours in jobs.chunk_by(|job, next| has_stronger_claim(job) == has_stronger_claim(next)) {
+            if has_stronger_claim(&neighbours[0]) {
                 self.commit_group(neighbours, results);
             } else {
-                results.extend(neighbours.iter().map(|_| Err(full.clone())));
+                results.extend(neighbours.iter().map(|_| Err(disk_full.clone())));
             }
         }
     }
@@ -370,45 +404,21 @@ impl Committer {
         group: &Group<'_>,
         buffers: &mut GroupBuffers,
     ) -> Result<(), WriteFailure> {
-        let Group { steps, streams, time, needs_sync, purpose, bytes, entries, .. } = *group;
-        // The fence applies even to a group without a write, because that group gives answers and changes the head.
+        let Group { steps, time, needs_sync, bytes, entries, .. } = *group;
+        // The fence fails if another process has taken the store over. Even a group that writes no frame
+        // checks it, because that group gives answers and updates the head file, which other processes read.
         let fenced = writer.active.file.check_fence();
         likely_ok!(fenced.map_err(|e| WriteFailure::Fatal(Error::io("write to", &self.state.dir, &e))));
         let encoded = &mut buffers.encoded;
         encoded.clear();
         let mut changes = std::mem::take(&mut buffers.changes);
         if bytes > 0 {
-            let state = &*self.state;
-            likely_ok!(writer.check_group_fits(bytes, entries as u64));
-            writer.wait_for_disk();
-            for feature in self.missing_features(group) {
-                std::hint::cold_path();
-
-                state.log.feature_flags.enable_for(feature, purpose, &writer.context)?;
-            }
-            likely_ok!(self.enable_key_revisions(steps));
-            let linkable = steps.iter().filter_map(Step::plan).filter(|plan| plan.has_shared);
-            let mut linking = None;
-            if linkable.clone().next().is_some() {
-                linking =
-                    self.reserve_and_link(writer, linkable.flat_map(|plan| &plan.items), bytes, purpose)?;
-            } else {
-                likely_ok!(writer.reserve(bytes, purpose));
-            }
-            if !streams.is_empty() {
-                std::hint::cold_path();
-
-                self.add_streams_to_catalog(writer, streams)?;
-            }
-            if needs_sync {
-                // Once the frames are written, the group can no longer be refused.
-                writer.seal_full_segments()?;
-            }
+            let linking = likely_ok!(self.prepare_write(writer, group));
             let mut frames = writer.begin();
             frames.reserve(entries, bytes);
             self.encode((encoded, &mut changes), writer, &mut frames, steps, time, linking.as_ref());
             // A lookup of this group may have met a lost part of the index, and taken a key for absent.
-            likely_ok!(state.scratch.check().map_err(WriteFailure::Fatal));
+            likely_ok!(self.state.scratch.check().map_err(WriteFailure::Fatal));
             if planted::publishes_too_early() {
                 planted::publish_then_write(
                     self,
@@ -427,14 +437,49 @@ impl Committer {
         if needs_sync {
             writer.sync()?;
         }
-        // Other processes come first. No catalog may then depend on a commit that they cannot see.
+        // Other processes see the commits before this process does. So no catalog can depend on a commit that
+        // they cannot see.
         likely_ok!(writer.publish());
         self.make_visible(writer, steps, encoded, &changes, time);
         buffers.changes = emptied(changes);
         Ok(())
     }
 
-    /// The feature flags that must be enabled in the identity before a group is written.
+    /// Does the steps that can refuse a group before its frames are encoded: enables its features, reserves
+    /// its space, and lists its streams. Returns the linked segment, if values may refer to a record log.
+    #[cfg_attr(optimized, inline(always))]
+    fn prepare_write(
+        &self,
+        writer: &mut LogWriter,
+        group: &Group<'_>,
+    ) -> Result<Option<Linking>, WriteFailure> {
+        let Group { steps, streams, needs_sync, purpose, bytes, entries, .. } = *group;
+        likely_ok!(writer.check_group_fits(bytes, entries as u64));
+        writer.wait_for_disk();
+        for feature in self.missing_features(group) {
+            std::hint::cold_path();
+            self.state.log.feature_flags.enable_for(feature, purpose, &writer.context)?;
+        }
+        likely_ok!(self.enable_key_revisions(steps));
+        let linkable = steps.iter().filter_map(Step::plan).filter(|plan| plan.has_shared);
+        let linking = if linkable.clone().next().is_some() {
+            self.reserve_and_link(writer, linkable.flat_map(|plan| &plan.items), bytes, purpose)?
+        } else {
+            likely_ok!(writer.reserve(bytes, purpose));
+            None
+        };
+        if !streams.is_empty() {
+            std::hint::cold_path();
+            self.add_streams_to_catalog(writer, streams)?;
+        }
+        if needs_sync {
+            // This part of a sync can be refused on a full disk, so it must precede the frames.
+            writer.seal_full_segments()?;
+        }
+        Ok(linking)
+    }
+
+    /// The feature flags that a group needs, and that the store's identity file does not have yet.
     #[inline]
     fn missing_features(&self, group: &Group<'_>) -> impl Iterator<Item = Feature> {
         group
@@ -445,15 +490,15 @@ impl Committer {
             .filter(|feature| !self.state.log.feature_flags.is_enabled(*feature))
     }
 
-    /// Whether a commit may delete a range that is large enough for a range tombstone. `earlier_jobs` precede it in its
-    /// group. Costs a few searches of the index.
+    /// Whether a commit may delete a range that is large enough for a range tombstone. `earlier_jobs` precede
+    /// it in its group. Costs a few searches of the index.
     fn may_delete_large_range(&self, batch: &Batch, earlier_jobs: &[Job]) -> bool {
         if !batch.contents.summary.has_ranges {
             return false;
         }
-        let enough = self.state.log.reserve.range_tombstone_keys(self.state.options.range_tombstone_keys);
+        let threshold = self.state.log.reserve.range_tombstone_keys(self.state.options.range_tombstone_keys);
         let entries = |job: &Job| job.batch().map_or(0, |batch| batch.contents.entries());
-        let mut added: Option<usize> = None;
+        let mut earlier_entries: Option<usize> = None;
         let mut keyspace = batch.keyspace;
         for operation in &batch.contents.operations {
             match operation {
@@ -465,8 +510,9 @@ impl Committer {
                     let stored = self.state.index.count_about(keyspace.keys(), bounds);
                     let stored = usize::try_from(stored).unwrap_or(usize::MAX);
                     // Earlier jobs of the group may add keys to the range.
-                    let added = *added.get_or_insert_with(|| earlier_jobs.iter().map(entries).sum());
-                    if stored.saturating_add(added) >= enough {
+                    let added =
+                        *earlier_entries.get_or_insert_with(|| earlier_jobs.iter().map(entries).sum());
+                    if stored.saturating_add(added) >= threshold {
                         return true;
                     }
                 }
@@ -476,8 +522,8 @@ impl Committer {
         false
     }
 
-    /// Enables key revisions in the identity before the first one is written, which happens at the first
-    /// commit into a store of an older format.
+    /// Enables the feature flag for key revisions, which are the create revision and version in each entry. A
+    /// store of an older format gets the flag with its first commit.
     #[cfg_attr(optimized, inline(always))]
     fn enable_key_revisions(&self, steps: &[Step<'_>]) -> Result<(), WriteFailure> {
         let state = &*self.state;
@@ -505,37 +551,35 @@ impl Committer {
         streams: &[Arc<StreamFile>],
     ) -> Result<(), WriteFailure> {
         let state = &*self.state;
-        let mut new = Vec::new();
-        let mut seen = BTreeSet::new();
-        for stream in streams {
-            if !stream.is_listed() && seen.insert(stream.record.id) {
-                new.push(stream);
-            }
-        }
-        if new.is_empty() {
+        let mut seen_ids = BTreeSet::new();
+        let mut unlisted: Vec<_> = streams.iter().filter(|stream| !stream.is_listed()).collect();
+        // The group may put the same stream more than once.
+        unlisted.retain(|stream| seen_ids.insert(stream.record.id));
+        if unlisted.is_empty() {
             return Ok(());
         }
         // The catalog records the position of the log, which must not include frames that a power cut could
         // remove.
         writer.sync()?;
-        let listed = state.log.catalog.update(|catalog| {
+        let update = state.log.catalog.update(|catalog| {
             writer.record_state(catalog);
-            for stream in &new {
+            for stream in &unlisted {
                 catalog.add(stream.record.clone());
             }
         });
-        if !matches!(listed, Err(WriteFailure::Refused(_))) {
+        // Even after a fatal failure, one copy of the catalog may list the files, so they must stay.
+        let may_be_listed = !matches!(update, Err(WriteFailure::Refused(_)));
+        if may_be_listed {
             // Refer to the streams before the index does, so that compaction never considers them unused.
-            for stream in &new {
+            for stream in &unlisted {
                 writer.active.segment.refer(stream.record.id);
             }
-            // Also after a partial failure, because one copy of the catalog may list the file.
-            for stream in &new {
+            for stream in &unlisted {
                 stream.set_listed();
             }
         }
-        listed?;
-        let segments = new.iter().map(|stream| {
+        update?;
+        let segments = unlisted.iter().map(|stream| {
             let disk = Arc::clone(&state.environment.disk);
             Arc::new(Segment::stream(&state.dir, &stream.record, disk, stream.lease()))
         });

@@ -1,9 +1,20 @@
 //! Lets entries refer to values in the segments of a record log, so that the store does not write them again.
 //!
+//! A *record log*, such as the Raft log of a node, has often written a long value before the store commits
+//! it. The batch then holds a [`SharedValue`], which says where the value is. The group leader works in two
+//! steps:
+//!
+//! 1. [`Committer::reserve_and_link`] gives the file of that segment a second name in the store's directory,
+//!    a hard link, and lists it in the catalog. The store calls this file a *linked segment*.
+//! 2. [`Linking::entry`] encodes each value in the linked segment as a reference. Any other value is copied.
+//!
+//! A *nonce* is the random number in the header of a segment. Here it identifies the file under both names.
+//!
 //! Invariants:
 //! - The link is durable, and in both copies of the catalog, before a frame refers to it.
-//! - A log segment refers to one linked segment at most, and only the active one begins to refer to it. So
-//!   the two together are about as large as an ordinary segment, and compaction removes them together.
+//! - A log segment refers to one linked segment at most, and only the active log segment begins to refer to
+//!   one. So the two together are about as large as an ordinary segment, and compaction removes them
+//!   together.
 //! - Copying is always possible. Space is reserved as for a copy, and a refused link fails no commit.
 
 use std::path::Path;
@@ -34,16 +45,18 @@ const LINKING: &str = "linking long values, which are written twice instead";
 /// The linked segment to which the entries of a group may refer.
 #[derive(Debug)]
 pub(super) struct Linking {
-    /// The active segment, which gets the entries.
+    /// The active log segment, which gets the entries.
     log: Arc<Segment>,
+    /// The linked segment of `log`, which has the values.
     linked: Arc<Segment>,
 }
 
 impl Linking {
-    /// The entry of an item, which is about to be written.
+    /// The entry of an item that is about to be written. If the linked segment contains the value, the entry
+    /// refers to it, and both segments note how far the linked one is in use.
     pub(super) fn entry<'i>(&self, item: &'i Item<'_>, revision: Option<KeyRevision>) -> FrameEntry<'i> {
         let entry = item.entry_with(revision);
-        let Some(value) = offer_in(item).filter(|value| self.reaches(value)) else { return entry };
+        let Some(value) = shared_value_of(item).filter(|value| self.contains(value)) else { return entry };
         let place = LinkedPlace {
             segment: self.linked.id,
             start: value.start,
@@ -55,21 +68,23 @@ impl Linking {
         FrameEntry { value: FrameValue::Linked(place), ..entry }
     }
 
-    /// Whether readers find the value in the linked segment. The file may have outgrown the map of an open.
-    fn reaches(&self, value: &SharedValue) -> bool {
+    /// Whether readers find the value in the linked segment. The value must be in the same file, and within
+    /// the store's map of it. The file may have grown beyond the map that an open of the store has made.
+    fn contains(&self, value: &SharedValue) -> bool {
         let end = u64::from(value.start) + value.bytes.len() as u64;
         value.segment.nonce == self.linked.nonce
             && self.linked.kept_map().is_some_and(|map| end <= map.length())
     }
 }
 
-/// The value of an item, if it is part of a shared record.
-fn offer_in<'i>(item: &'i Item<'_>) -> Option<&'i SharedValue> {
+/// The value of an item, if a record log has written it already.
+fn shared_value_of<'i>(item: &'i Item<'_>) -> Option<&'i SharedValue> {
     if let ItemValue::Shared(value) = item.value { Some(value) } else { None }
 }
 
 impl Committer {
-    /// Reserves space for a group, and links the last segment of a record log that its `items` offer.
+    /// Reserves `bytes` of log for a group, and tries to link the segment that holds the last shared value of
+    /// its `items`. Returns `None` if the group must copy all its values.
     pub(super) fn reserve_and_link<'i>(
         &self,
         writer: &mut LogWriter,
@@ -80,58 +95,65 @@ impl Committer {
         let state = &*self.state;
         let can_link =
             state.log.identity.alignment == Alignment::Compact && state.compression == Compression::None;
-        let offer = match items.rev().find_map(offer_in) {
-            Some(offer) if can_link => offer,
+        let last_shared = match items.rev().find_map(shared_value_of) {
+            Some(value) if can_link => value,
             _ => {
                 writer.reserve(bytes, purpose)?;
                 return Ok(None);
             }
         };
-        // Each segment is linked once. A second link would count the values of the first as garbage.
-        let nonce = offer.segment.nonce;
-        let is_new = if writer.link_attempts.contains(&nonce) {
-            false
-        } else {
-            self.leave_linked(writer, bytes, purpose)?
-        };
+        // The store tries to link each segment only once. A second link would count the values of the first
+        // link as garbage.
+        let nonce = last_shared.segment.nonce;
+        let was_tried = writer.link_attempts.contains(&nonce);
+        let should_link = if was_tried { false } else { self.roll_if_linked(writer, bytes, purpose)? };
+        // The reservation may begin a new log segment, so the active segment is known only afterwards.
         writer.reserve(bytes, purpose)?;
         let log = Arc::clone(&writer.active.segment);
-        if is_new {
+        if should_link {
             writer.link_attempts.insert(nonce);
-            match self.link(writer, &offer.segment) {
-                Ok(linked) => {
-                    // The reference comes first, so that compaction never considers the segment unused.
-                    log.refer(linked.id);
-                    log.adopt(&linked);
-                    state.log.segments.change([linked], &[]);
-                    state.background_errors.record(LINKING, Ok(()));
-                }
-                Err(WriteFailure::Refused(error)) => {
-                    state.background_errors.record::<()>(LINKING, Err(error))
-                }
-                Err(fatal) => return Err(fatal),
-            }
+            self.try_link(writer, &log, &last_shared.segment)?;
         }
         Ok(log.linked().cloned().map(|linked| Linking { log, linked }))
     }
 
-    /// Begins a new log segment if the active one has a linked segment. Returns `false` if that was refused.
-    fn leave_linked(
+    /// Makes `source` the linked segment of the log segment `log`. A refusal is only recorded as a background
+    /// error, because the group can copy its values.
+    fn try_link(&self, writer: &LogWriter, log: &Segment, source: &Segment) -> Result<(), WriteFailure> {
+        let state = &*self.state;
+        match self.link(writer, source) {
+            Ok(linked) => {
+                // The reference comes first, so that compaction never considers the segment unused.
+                log.refer(linked.id);
+                log.adopt(&linked);
+                state.log.segments.change([linked], &[]);
+                state.background_errors.record(LINKING, Ok(()));
+            }
+            Err(WriteFailure::Refused(error)) => state.background_errors.record::<()>(LINKING, Err(error)),
+            Err(fatal) => return Err(fatal),
+        }
+        Ok(())
+    }
+
+    /// Begins a new log segment if the active one has a linked segment already. Returns whether the active
+    /// segment can take a link afterwards, which is `false` if the new segment was refused.
+    fn roll_if_linked(
         &self,
         writer: &mut LogWriter,
         bytes: u64,
         purpose: WritePurpose,
     ) -> Result<bool, WriteFailure> {
         let Some(linked) = writer.active.segment.linked().cloned() else { return Ok(true) };
-        // The bytes after the last value are garbage too. Without their number, compaction comes a little
-        // later.
+        // The bytes after the last linked value are garbage in this store, so the segment gets the length of
+        // its file. If that length is unreadable, compaction only comes a little later.
         let file = self.state.environment.disk.open(&linked.path, Access::Read);
         if let Ok(length) = file.and_then(|file| file.length()) {
             linked.set_end(linked.end().max(length));
         }
         match writer.roll(bytes, purpose) {
+            Ok(()) => Ok(true),
             Err(WriteFailure::Refused(_)) => Ok(false),
-            rolled => rolled.map(|()| true),
+            Err(fatal) => Err(fatal),
         }
     }
 
@@ -143,12 +165,13 @@ impl Committer {
         let record = SegmentRecord::linked(writer.context.take_segment_id(), source.nonce);
         let path = state.dir.join(names::segment(record.id, SegmentKind::Linked));
         disk.link(&source.path, &path).map_err(|e| WriteFailure::Refused(Error::io("link", &path, &e)))?;
-        let listed = self.list_link(&path, &record, source.nonce);
-        // After a partial failure, one copy of the catalog may list the file, so it must stay.
-        if matches!(listed, Err(WriteFailure::Refused(_))) {
+        let listing = self.list_link(&path, &record, source.nonce);
+        // Only a refusal leaves the catalog unchanged. After a fatal failure, one copy of the catalog may
+        // list the file, so the file must stay.
+        if matches!(listing, Err(WriteFailure::Refused(_))) {
             discard(disk, &path);
         }
-        listed.map(|()| Arc::new(Segment::mapped(&state.dir, &record, map)))
+        listing.map(|()| Arc::new(Segment::mapped(&state.dir, &record, map)))
     }
 
     /// Makes a new link durable, and adds it to the catalog.
@@ -164,13 +187,15 @@ impl Committer {
         state.log.catalog.update(|catalog| catalog.add(record.clone()))
     }
 
-    /// Refuses a file that has taken the name of the segment since it was shared.
+    /// Refuses the link at `path` unless it leads to the segment with this nonce. Another file may have taken
+    /// the name in the record log since the value was shared.
     fn check_nonce(&self, path: &Path, nonce: Nonce) -> Result<(), WriteFailure> {
         let mut bytes = [0; segment_header::BYTES];
         let file = self.state.environment.disk.open(path, Access::Read);
-        let read = file.and_then(|file| file.read_full_at(&mut bytes, 0));
-        let read = read.map_err(|e| WriteFailure::Refused(Error::io("read", path, &e)))?;
-        match SegmentHeader::decode(&bytes[..read]) {
+        let read_bytes = file
+            .and_then(|file| file.read_full_at(&mut bytes, 0))
+            .map_err(|e| WriteFailure::Refused(Error::io("read", path, &e)))?;
+        match SegmentHeader::decode(&bytes[..read_bytes]) {
             Some(header) if header.nonce == nonce => Ok(()),
             _ => Err(WriteFailure::Refused(Error::damaged(path, 0, "it is not the segment that was shared"))),
         }

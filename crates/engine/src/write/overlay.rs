@@ -1,4 +1,14 @@
-//! The changes of the earlier commits of a group, which the index does not have yet.
+//! [`Overlay`]: the changes that a group of commits has made so far, which the index does not have yet.
+//!
+//! The group leader evaluates all commits of a group before it writes any of them. So that an operation sees
+//! the earlier ones, the evaluation looks into the overlay before it asks the index. For each commit:
+//!
+//! 1. [`Overlay::record`] adds each change, and remembers the state that the change replaces.
+//! 2. [`Overlay::keep`] or [`Overlay::roll_back`] ends the commit.
+//!
+//! A *subject* is the key of an entry, or the hash of an entry that has no key. A key of a namespace is a
+//! *full key*, which begins with the number of the namespace. Three hash maps answer lookups by subject. Few
+//! groups look up by hash or by range, so the overlay builds the indexes for those lookups on demand.
 //!
 //! Invariant: the changes of a refused commit are undone, in reverse order.
 
@@ -16,7 +26,14 @@ use crate::numbers::{Sequence, Timestamp};
 #[derive(Clone, Debug)]
 pub(crate) enum Pending<'g> {
     Deleted,
-    Live { value: ItemValue<'g>, deadline: Option<Timestamp>, sequence: Sequence, position: usize },
+    Live {
+        value: ItemValue<'g>,
+        deadline: Option<Timestamp>,
+        /// The commit that puts the value.
+        sequence: Sequence,
+        /// The number of this change in the group. A later change has a greater number.
+        position: usize,
+    },
 }
 
 /// The changes of the group so far.
@@ -28,23 +45,27 @@ pub(crate) struct Overlay<'g> {
     named: HashMap<Cow<'g, [u8]>, Pending<'g>>,
     /// The changes to hash-only entries.
     hashes: HashMap<(Keyspace, u64), Pending<'g>>,
-    /// The subjects in the three maps, including undone ones, with the hashes that the index uses.
+    /// Each subject that was added to one of the three maps, with the hash that the index uses for it. A
+    /// rollback leaves its subjects in this list, and so also in `by_hash` and `in_order`.
     subjects: Vec<(u64, PendingKey<'g>)>,
-    /// The first `hashed` subjects by hash. Few groups need them, so each lookup adds the missing ones.
+    /// The index for lookups by hash. Each such lookup first adds the subjects that it lacks.
     by_hash: HashMap<u64, Vec<PendingKey<'g>>>,
-    hashed: usize,
-    /// The keys of the first `sorted` subjects. Few groups need them, so each range lookup adds the missing ones.
+    /// How many of the first `subjects` were added to `by_hash`.
+    subjects_hashed: usize,
+    /// The index for lookups by range. Each such lookup first adds the keys that it lacks.
     in_order: SortedKeys<'g>,
-    sorted: usize,
-    /// The live keys, from the first range delete on.
+    /// How many of the first `subjects` were looked at for `in_order`.
+    subjects_sorted: usize,
+    /// The keys that the group has put and not deleted. The first range delete builds this set, and every
+    /// later change updates it.
     puts: Option<SortedKeys<'g>>,
-    /// The number of recorded changes. It gives each one its position in the group.
-    changes: usize,
+    /// The number of recorded changes. It gives each change its position in the group.
+    change_count: usize,
     /// The subjects that the current commit has changed, each with its state before the change.
     undo: Vec<(PendingKey<'g>, Option<Pending<'g>>)>,
 }
 
-/// Keys in ascending order, as the index names them.
+/// Keys in ascending order: those of the store's own keyspace, and the full keys of all namespaces.
 #[derive(Debug, Default)]
 struct SortedKeys<'g> {
     own: BTreeSet<Cow<'g, [u8]>>,
@@ -57,15 +78,17 @@ impl<'g> SortedKeys<'g> {
     }
 }
 
-/// The key or hash of a pending entry.
+/// The subject of a change.
 #[derive(Clone, Debug)]
 pub(crate) enum PendingKey<'g> {
     /// A key as the index names it.
     Key(Space, Cow<'g, [u8]>),
+    /// The hash of an entry without a key.
     Hash(Keyspace, u64),
 }
 
 impl<'g> Overlay<'g> {
+    /// The state in which the group has left a subject; `None` if the group has not changed it.
     pub(crate) fn get(&self, subject: Subject<'_>) -> Option<&Pending<'g>> {
         match subject {
             Subject::Key(key) => self.keys.get(key),
@@ -76,17 +99,17 @@ impl<'g> Overlay<'g> {
         }
     }
 
-    /// The subjects with this hash in a keyspace that the group has written. `hash` is the hash that the
-    /// index uses.
+    /// The subjects of `keyspace` with this hash that the group has written. `hash` is the hash that the
+    /// index uses. The result may include repeats, and subjects whose change was undone.
     pub(crate) fn with_hash(
         &mut self,
         keyspace: Keyspace,
         hash: u64,
     ) -> impl Iterator<Item = &PendingKey<'g>> {
-        for (hash, subject) in &self.subjects[self.hashed..] {
-            self.by_hash.entry(*hash).or_default().push(subject.clone());
+        for (subject_hash, subject) in &self.subjects[self.subjects_hashed..] {
+            self.by_hash.entry(*subject_hash).or_default().push(subject.clone());
         }
-        self.hashed = self.subjects.len();
+        self.subjects_hashed = self.subjects.len();
         let subjects = self.by_hash.get(&hash).map_or(&[][..], Vec::as_slice);
         subjects.iter().filter(move |subject| match subject {
             PendingKey::Key(space, key) => space.keyspace(key) == keyspace,
@@ -94,18 +117,20 @@ impl<'g> Overlay<'g> {
         })
     }
 
-    /// The keys of a range that the group has written, ascending and as the index names them.
+    /// The keys of a range that the group has put or deleted, ascending and as the index names them.
     pub(crate) fn keys_between(&mut self, span: &KeySpan) -> impl Iterator<Item = &[u8]> {
-        for (_, subject) in &self.subjects[self.sorted..] {
+        for (_, subject) in &self.subjects[self.subjects_sorted..] {
             if let PendingKey::Key(space, key) = subject {
                 self.in_order.of(*space).insert(key.clone());
             }
         }
-        self.sorted = self.subjects.len();
-        let current = if span.space == Space::Named { &self.named } else { &self.keys };
+        self.subjects_sorted = self.subjects.len();
+        let changes = if span.space == Space::Named { &self.named } else { &self.keys };
         let in_order = &*self.in_order.of(span.space);
-        let keys = (!span.is_empty()).then(|| in_order.range::<[u8], _>(span.bounds()));
-        keys.into_iter().flatten().map(|key| &**key).filter(|key| current.contains_key(*key))
+        // `BTreeSet::range` panics if the bounds are reversed, so an empty span is not looked up.
+        let keys = if span.is_empty() { None } else { Some(in_order.range::<[u8], _>(span.bounds())) };
+        // `in_order` still has the keys of undone changes, which the maps have lost.
+        keys.into_iter().flatten().map(|key| &**key).filter(|key| changes.contains_key(*key))
     }
 
     /// The keys of a range that the group has put and not deleted, ascending.
@@ -114,11 +139,11 @@ impl<'g> Overlay<'g> {
             let live = changes.iter().filter(|(_, pending)| matches!(pending, Pending::Live { .. }));
             live.map(|(key, _)| key.clone()).collect()
         };
-        let puts = self
+        let all_puts = self
             .puts
             .get_or_insert_with(|| SortedKeys { own: live_keys(&self.keys), named: live_keys(&self.named) });
-        let puts = &*puts.of(span.space);
-        let keys = (!span.is_empty()).then(|| puts.range::<[u8], _>(span.bounds()));
+        let puts = &*all_puts.of(span.space);
+        let keys = if span.is_empty() { None } else { Some(puts.range::<[u8], _>(span.bounds())) };
         keys.into_iter().flatten().map(|key| &**key)
     }
 
@@ -130,14 +155,14 @@ impl<'g> Overlay<'g> {
 
     /// Records the effect of `item` in the commit `sequence`.
     pub(crate) fn record(&mut self, item: &Item<'g>, sequence: Sequence) {
-        self.changes += 1;
+        self.change_count += 1;
         let pending = match &item.value {
             ItemValue::Tombstone => Pending::Deleted,
             value => Pending::Live {
                 value: value.clone(),
                 deadline: item.deadline,
                 sequence,
-                position: self.changes,
+                position: self.change_count,
             },
         };
         let subject = match &item.key {
@@ -159,7 +184,8 @@ impl<'g> Overlay<'g> {
         self.undo.push((subject, before));
     }
 
-    /// Updates `puts` for the new state of a subject.
+    /// Updates `puts`, if it was built, for the new state of a subject. `pending` is `None` if a rollback
+    /// removes the subject from the overlay.
     #[inline]
     fn track_put(&mut self, subject: &PendingKey<'g>, pending: Option<&Pending<'g>>) {
         if let Some(puts) = &mut self.puts
@@ -192,12 +218,19 @@ impl<'g> Overlay<'g> {
     pub(crate) fn roll_back(&mut self) {
         while let Some((subject, before)) = self.undo.pop() {
             self.track_put(&subject, before.as_ref());
-            match (before, subject) {
-                (Some(pending), subject) => self.set(subject, pending),
-                (None, PendingKey::Key(Space::Named, full)) => self.named.remove(&full),
-                (None, PendingKey::Key(_, key)) => self.keys.remove(&key),
-                (None, PendingKey::Hash(keyspace, hash)) => self.hashes.remove(&(keyspace, hash)),
+            match before {
+                Some(pending) => self.set(subject, pending),
+                None => self.remove(subject),
             };
+        }
+    }
+
+    /// Forgets the change of a subject, and returns that change.
+    fn remove(&mut self, subject: PendingKey<'g>) -> Option<Pending<'g>> {
+        match subject {
+            PendingKey::Key(Space::Named, full) => self.named.remove(&full),
+            PendingKey::Key(_, key) => self.keys.remove(&key),
+            PendingKey::Hash(keyspace, hash) => self.hashes.remove(&(keyspace, hash)),
         }
     }
 }

@@ -1,4 +1,8 @@
-//! The planted bugs that reorder or split the steps of a commit. The crash tests must catch each of them.
+//! The planted bugs that reorder or split the steps of a commit.
+//!
+//! A *planted bug* is a deliberate fault that a crash test switches on, to prove that the test catches it.
+//! The write path calls the functions here at the places where their bugs act. They live in this file so that
+//! the correct path stays readable.
 //!
 //! Invariant: without the feature `sim` no bug is planted, and the compiler removes this code.
 
@@ -16,13 +20,17 @@ use crate::numbers::{Sequence, Timestamp};
 use crate::planted::{Bug, planted};
 use crate::state::store_state::StoreState;
 
-/// Whether [`publish_then_write`] must finish the group.
+/// Whether the group leader must finish its group with [`publish_then_write`], instead of in the correct
+/// order.
 #[inline]
 pub(super) fn publishes_too_early() -> bool {
     planted(Bug::PublishBeforeWrite) || planted(Bug::IndexBeforeLog)
 }
 
-/// Publishes the sequence of a group, or all of the group, before its frames are written.
+/// Finishes a group in the wrong order: makes it visible before its frames are written.
+///
+/// [`Bug::PublishBeforeWrite`] publishes only the sequence early, and updates the indexes after the write.
+/// [`Bug::IndexBeforeLog`] does both before the write.
 pub(super) fn publish_then_write(
     committer: &Committer,
     writer: &mut LogWriter,
@@ -49,16 +57,19 @@ pub(super) fn publish_then_write(
     Ok(())
 }
 
-/// All items of a commit. [`Bug::SystemEntriesApart`] leaves its system entries to [`split_frame`].
+/// The items in the first frame of a commit. Without a bug, these are all its items. With
+/// [`Bug::SystemEntriesApart`], the system entries at its end are left out.
 #[inline]
 pub(super) fn items_in_one_frame<'p, 'g>(plan: &'p Plan<'g>) -> &'p [Item<'g>] {
     if !planted(Bug::SystemEntriesApart) || plan.sequence.is_none() {
         return &plan.items;
     }
-    &plan.items[..plan.items.iter().take_while(|item| !item.key.is_system()).count()]
+    let user_item_count = plan.items.iter().take_while(|item| !item.key.is_system()).count();
+    &plan.items[..user_item_count]
 }
 
-/// Begins a second frame at the first item that [`items_in_one_frame`] left out.
+/// The encoder calls this before each item, whose index is `ordinal`. With [`Bug::SystemEntriesApart`], it
+/// begins a second frame at the first item that [`items_in_one_frame`] left out.
 #[inline]
 pub(super) fn split_frame(
     writer: &mut LogWriter,
@@ -73,10 +84,10 @@ pub(super) fn split_frame(
     }
 }
 
-/// With [`Bug::PrunePastReader`], the view that a prune takes for the oldest one in use.
+/// With [`Bug::PrunePastReader`], returns the present view if the group has a prune. Garbage collection takes
+/// that view for the oldest one in use, and so drops versions that snapshots still see. `None` otherwise.
 #[inline]
 pub(super) fn oldest_snapshot_past_readers(state: &StoreState, steps: &[Step<'_>]) -> Option<View> {
-    let is_planted =
-        planted(Bug::PrunePastReader) && steps.iter().any(|step| matches!(step, Step::Prune { .. }));
-    is_planted.then(|| state.view())
+    let is_prune = |step: &Step<'_>| matches!(step, Step::Prune { .. });
+    if planted(Bug::PrunePastReader) && steps.iter().any(is_prune) { Some(state.view()) } else { None }
 }

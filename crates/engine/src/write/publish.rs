@@ -1,8 +1,16 @@
-//! The last step of a group: the leader adds the written entries to the indexes and publishes them.
+//! The last step of a group of commits: the group leader makes the written entries visible.
+//!
+//! [`Committer::make_visible`] runs after the frames are written, and synced if a commit asked for that:
+//!
+//! 1. It records the frames in their segment, and the sequences in the *batch log*, the list of recent
+//!    commits that watches and programs can read.
+//! 2. It applies the range deletes and the entries to the indexes, and updates the namespaces.
+//! 3. It publishes the new sequence and the new end of the log. From then on, readers see the commits.
+//! 4. It applies prunes, retention and expiries, and collects the versions that no reader can reach any more.
+//!    With the default retention, this work is due only after a certain amount of log, so most short commits
+//!    skip it.
 //!
 //! Invariant: the indexes and the batch log know a commit before its sequence is published.
-//!
-//! Retention, expiries and garbage follow the bytes of the log, so most short commits skip them.
 
 use super::committer::Committer;
 use super::encode::{Encoded, WrittenCommit};
@@ -17,8 +25,8 @@ use crate::numbers::{LogOffset, Sequence, Timestamp};
 use crate::state::namespaces::registration;
 
 impl Committer {
-    /// Adds a written group to the indexes and publishes it. `began` is the store time at which the leader began to
-    /// evaluate the group.
+    /// Adds a written group to the indexes and publishes it. `changes` has one change of the index for each
+    /// entry. `group_time` is the store time at which the leader began to evaluate the group.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn make_visible(
         &self,
@@ -26,7 +34,7 @@ impl Committer {
         steps: &[Step<'_>],
         group: &Encoded,
         changes: &[Change<'_>],
-        began: Timestamp,
+        group_time: Timestamp,
     ) {
         let state = &*self.state;
         let segment = &writer.active.segment;
@@ -44,23 +52,28 @@ impl Committer {
             state.index.apply(changes, &mut |version| dead.note(version));
         }
         self.update_namespaces(steps);
-        writer.active.is_full |= !group.streams.is_empty() && writer.context.streams_fill(segment);
+        // A segment ends early if its streams are as long as a whole segment. A later commit in it would keep
+        // all these streams on the disk for its own retention.
+        if !group.streams.is_empty() && writer.context.streams_fill(segment) {
+            writer.active.is_full = true;
+        }
 
-        // A visible commit took place no later than now, even on a stopped clock.
-        let now = began.max(writer.state.time);
-        if now > began {
+        // A commit may bring a time of its own. Store time must reach that time before the commit is visible,
+        // even on a stopped clock.
+        let now = group_time.max(writer.state.time);
+        if now > group_time {
             state.time.raise(now);
         }
         let tail_before = state.published.tail();
         if let Some(last) = group.commits.last() {
-            // Users see a tail that only commits and system entries advance, not sync markers and retention
-            // watermarks.
+            // Users see the end of the last commit as the tail. So sync markers and the frames of prunes do
+            // not advance it.
             state.publish(writer.state.last_sequence, last.tail);
         }
 
-        let is_pruned = self.prune_batch_log(steps);
+        let has_prune = self.prune_batch_log(steps);
         state.counters.group(commit_count, writer.syncs);
-        if is_pruned || state.is_retention_due(tail_before, writer.tail()) {
+        if has_prune || state.is_retention_due(tail_before, writer.tail()) {
             self.collect_garbage(writer, steps, now, &mut dead);
         } else if state.wakeups.has_watches() {
             state.note_expiries_at(now);
@@ -68,8 +81,8 @@ impl Committer {
         self.count_dead_bytes(dead);
     }
 
-    /// Records the frames, streams and live bytes of a group in its segment, and its sequences in the batch log.
-    /// Returns the number of commits that have a sequence.
+    /// Records the frames, streams and live bytes of a group in its segment, and its sequences in the batch
+    /// log. Returns the number of commits that have a sequence.
     #[cfg_attr(optimized, inline(always))]
     fn record_frames(&self, segment: &Segment, group: &Encoded) -> u64 {
         for stream in &group.streams {
@@ -95,7 +108,7 @@ impl Committer {
             if let Some(plan) = step.plan()
                 && !plan.ranges.is_empty()
             {
-                self.note_ranges(plan, segment.log_offset(commit.offset));
+                self.apply_range_tombstones(plan, segment.log_offset(commit.offset));
             }
         }
     }
@@ -113,7 +126,9 @@ impl Committer {
                 plan.items[..]
                 && let Some((name, keyspace)) = registration(key, value)
             {
-                // This cannot wait, because the next group may have a commit of another process in this namespace.
+                // A batch without a sequence and with this single system entry creates a namespace. The
+                // leader registers it at once, because the next group may have a commit of another process in
+                // it.
                 namespaces.register(name, keyspace);
             }
         }
@@ -122,17 +137,18 @@ impl Committer {
     /// Applies the prune jobs of a group to the batch log. Returns whether the group has such a job.
     #[cfg_attr(optimized, inline(always))]
     fn prune_batch_log(&self, steps: &[Step<'_>]) -> bool {
-        let mut is_pruned = false;
+        let mut has_prune = false;
         for step in steps {
             if let Step::Prune { retention_watermark, .. } = step {
                 self.state.batches.prune(*retention_watermark);
-                is_pruned = true;
+                has_prune = true;
             }
         }
-        is_pruned
+        has_prune
     }
 
-    /// Applies the retention and the expiries, and adds the versions that no reader can reach any more to `dead`.
+    /// Applies the retention and the expiries, and adds the versions that no reader can reach any more to
+    /// `dead`.
     #[cfg_attr(optimized, inline(always))]
     fn collect_garbage(&self, writer: &LogWriter, steps: &[Step<'_>], now: Timestamp, dead: &mut DeadBytes) {
         let state = &*self.state;
@@ -145,12 +161,15 @@ impl Committer {
 
     /// Makes the index hide the keys that a commit deletes with range tombstones. The commit's frame starts
     /// at `offset`.
-    fn note_ranges(&self, plan: &Plan<'_>, offset: LogOffset) {
+    fn apply_range_tombstones(&self, plan: &Plan<'_>, offset: LogOffset) {
         for RangeDelete { key, losses, .. } in &plan.ranges {
-            // The losses omit expired keys. After a put of such a key, nothing could find its size any more.
+            // `losses` has the counts and sizes of the deleted live keys. It omits expired keys, so those
+            // must leave the counts first. After a later put of such a key, nothing could find its size any
+            // more.
             self.state.note_expiries_at(plan.time);
-            let (commit, _) = key.id;
-            let before = View { sequence: Sequence(commit.0 - 1), tail: offset, time: Timestamp::default() };
+            // The view just before the commit separates the hidden versions from later ones.
+            let previous_sequence = Sequence(key.sequence().0 - 1);
+            let before = View { sequence: previous_sequence, tail: offset, time: Timestamp::default() };
             let tombstone =
                 RangeTombstone { id: key.id, span: key.span.clone(), before, bytes: 0, is_swept: false };
             self.state.index.delete_range(tombstone, losses.take());
@@ -172,7 +191,8 @@ impl Committer {
     }
 }
 
-/// Dead bytes by segment. A list is enough, because a group affects few segments.
+/// The bytes of the versions that no reader can reach any more, by segment. A list is enough, because a group
+/// affects few segments.
 #[derive(Debug, Default)]
 struct DeadBytes {
     by_slot: Vec<SlotBytes>,
@@ -191,13 +211,19 @@ impl DeadBytes {
     /// Adds an entry that no reader can reach any more.
     fn note(&mut self, version: &Extent) {
         let slot = version.address.segment_slot();
-        if self.by_slot.get(self.last).is_none_or(|last| last.slot != slot) {
-            let position = self.by_slot.iter().position(|counted| counted.slot == slot);
-            self.last = position.unwrap_or(self.by_slot.len());
-            if position.is_none() {
-                self.by_slot.push(SlotBytes { slot, bytes: 0 });
-            }
+        let is_last_slot = self.by_slot.get(self.last).is_some_and(|last| last.slot == slot);
+        if !is_last_slot {
+            self.last = self.find_or_add(slot);
         }
         self.by_slot[self.last].bytes += version.bytes;
+    }
+
+    /// The index of `slot` in `by_slot`. A new slot begins with no bytes.
+    fn find_or_add(&mut self, slot: usize) -> usize {
+        if let Some(index) = self.by_slot.iter().position(|counted| counted.slot == slot) {
+            return index;
+        }
+        self.by_slot.push(SlotBytes { slot, bytes: 0 });
+        self.by_slot.len() - 1
     }
 }

@@ -1,20 +1,27 @@
 //! The commit queue: it holds waiting callers, chooses their leader, and wakes them.
 //!
-//! The group leader wakes callers outside the queue's lock. Wakeups under that lock would halve the durable
-//! puts of eight threads.
+//! 1. A caller adds its *job* and gets a [`Ticket`], in which its result will arrive. A thread calls
+//!    [`Queue::run`] and blocks. A future calls [`Queue::offer`], and then [`Queue::poll`]. If the queue is
+//!    full, the caller first waits for space.
+//! 2. If nobody leads, a waiting thread becomes the *leader*. It takes the first jobs as a *group*, and
+//!    executes them through the trait [`Leader`], without the lock of the queue. A background task, the
+//!    *commit task*, leads for futures. Without that task, a future leads in its poll.
+//! 3. The leader fills the tickets, steps down, notifies the next leader, and wakes the callers of its group.
 //!
-//! Invariants:
+//! [`Queue::try_run`] skips all this for a quick job in an idle queue. [`Queue::exclusive`] gives the
+//! leadership to maintenance, between two groups.
+//!
+//! Invariants, which `queue/tests.rs` checks with Loom:
 //! - There is at most one leader at a time.
 //! - Every admitted ticket gets exactly one result, even if the leader panics.
 //! - If the queue is not empty and nobody leads, a waiter has been notified to lead, so no wakeup is lost.
 //! - Nothing ever waits for one particular future, because a future may be dropped, or never be polled again,
 //!   at any moment.
 //!
-//! `queue/tests.rs` checks these with Loom.
-//!
 //! The mutex of the queue is held only for moments, never during a write or a sync, so threads of an
-//! asynchronous runtime may lock it. Wakers are called, and wakers and jobs are dropped, without a lock and
-//! not by a leader: foreign code in them may poll again at once, or drop the last handle of the store and so
+//! asynchronous runtime may lock it. The leader wakes callers outside that lock; wakeups under it would halve
+//! the durable puts of eight threads. Wakers are called, and wakers and jobs are dropped, without a lock and
+//! not by a leader. Foreign code in them may poll again at once, or drop the last handle of the store and so
 //! close it.
 
 mod commit_task;
@@ -47,7 +54,8 @@ pub(crate) trait Leader<J, R> {
     /// Executes a group. Adds one result per job to the empty `results`, in their order.
     fn lead(&self, jobs: &[J], results: &mut Vec<R>);
 
-    /// Executes one job, if that is quick and waits for no disk. Otherwise changes nothing and returns `None`.
+    /// Executes one job, if that is quick and waits for no disk. Otherwise changes nothing and returns
+    /// `None`.
     fn try_lead(&self, _job: &J) -> Option<R> {
         None
     }
@@ -79,6 +87,7 @@ pub(crate) struct Queue<J, R> {
     state: Mutex<State<J, R>>,
     /// Wakes callers that wait for space, and maintenance that waits for the leadership.
     changed: CountedCondvar,
+    /// The queue is full when its jobs have this many bytes.
     bytes_max: u64,
 }
 
@@ -87,21 +96,23 @@ struct State<J, R> {
     waiting: VecDeque<(J, Caller<R>)>,
     /// Bytes of the jobs that are waiting or being executed.
     bytes: u64,
-    leading: bool,
+    /// Whether a thread leads a group, runs a quick job, or works in [`Queue::exclusive`].
+    is_led: bool,
     /// Whether the leader of a group is in [`Queue::pause`]. No other group may begin then.
     is_paused: bool,
     /// The recent number of blocking callers: those in the last group, and those that came while it was
     /// executed.
     expected_callers: usize,
     /// The number of waiting callers of [`Queue::exclusive`]. They go first.
-    exclusive: usize,
+    exclusive_waiters: usize,
     closed: bool,
-    /// Leads the groups of futures.
+    /// The background task that leads for futures, if the queue has one.
     commit_task: Option<CommitTask>,
     /// Wakers of futures that wait for space, by their ids. All are woken together, so a dropped future
     /// cannot keep the wakeup from another one.
     space_waiters: BTreeMap<u64, Waker>,
     next_waiter_id: u64,
+    /// Tickets and groups for reuse.
     spares: Spares<J, R>,
 }
 
@@ -123,7 +134,7 @@ pub(crate) enum Offered<J, R> {
 }
 
 /// Spins for a few microseconds.
-fn pause() {
+fn spin_briefly() {
     for () in std::iter::repeat_n((), SPINS_PER_ROUND) {
         spin();
     }
@@ -139,10 +150,10 @@ impl<J, R> Queue<J, R> {
         let state = State {
             waiting: VecDeque::new(),
             bytes: 0,
-            leading: false,
+            is_led: false,
             is_paused: false,
             expected_callers: 0,
-            exclusive: 0,
+            exclusive_waiters: 0,
             closed: false,
             commit_task: None,
             space_waiters: BTreeMap::new(),
@@ -157,18 +168,19 @@ impl<J, R> Queue<J, R> {
         lock(&self.state).has_jobs()
     }
 
-    /// Runs a quick job on the calling thread if the queue is idle, and returns any other job. Never waits, so
-    /// a future may call it.
+    /// Runs a quick job on the calling thread if the queue is idle. Otherwise gives the job back as the
+    /// error. Never waits, so a future may call it.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn try_run(&self, job: J, leader: &dyn Leader<J, R>) -> Result<R, J> {
         if !leader.is_quick(&job) {
             return Err(job);
         }
         let mut state = lock(&self.state);
-        if state.closed || !state.may_lead() || !state.waiting.is_empty() {
+        let is_idle = state.may_lead() && state.waiting.is_empty();
+        if state.closed || !is_idle {
             return Err(job);
         }
-        state.leading = true;
+        state.is_led = true;
         drop(state);
         let result = catch_unwind(AssertUnwindSafe(|| leader.try_lead(&job)))
             .unwrap_or_else(|panic| Some(leader.panicked(panic_message(&*panic))));
@@ -196,13 +208,14 @@ impl<J, R> Queue<J, R> {
         leader: &dyn Leader<J, R>,
     ) -> Result<Vec<R>, Closed> {
         let mut state = self.wait_for_space(leader);
-        let admitted = jobs.into_iter().map(|job| {
+        let mut tickets = Vec::with_capacity(jobs.len());
+        for job in jobs {
             let bytes = bytes_of(&job);
-            state.admit(job, bytes, CallerKind::Thread, leader).ok_or(Closed)
-        });
-        let tickets = admitted.collect::<Result<Vec<_>, Closed>>()?;
+            tickets.push(state.admit(job, bytes, CallerKind::Thread, leader).ok_or(Closed)?);
+        }
         let mut results = Vec::with_capacity(tickets.len());
-        // In the order of the queue: if a later job is notified to lead, the earlier ones have their results.
+        // The caller sleeps on one ticket at a time, in the order of the queue. So it misses no notification
+        // to lead: only the first waiting job gets one, and the jobs before it have their results.
         for ticket in &tickets {
             let result;
             (state, result) = self.wait_for_result(state, ticket, leader);
@@ -211,11 +224,12 @@ impl<J, R> Queue<J, R> {
         Ok(results)
     }
 
+    /// Locks the queue, and returns when it has space or is closed.
     fn wait_for_space(&self, leader: &dyn Leader<J, R>) -> MutexGuard<'_, State<J, R>> {
         let mut state = lock(&self.state);
         while !state.closed && !state.has_space(self.bytes_max) {
-            // The designated leader may be a future that nobody polls, so the caller that needs space leads
-            // itself.
+            // The waiting jobs may belong to futures that nobody polls. So this caller executes them if it
+            // can.
             state = self.lead_or_wait(&self.changed, state, leader);
         }
         state
@@ -228,22 +242,25 @@ impl<J, R> Queue<J, R> {
         ticket: &Arc<Ticket<R>>,
         leader: &dyn Leader<J, R>,
     ) -> (MutexGuard<'a, State<J, R>>, R) {
+        // Spinning pays only if the next group may be over soon, so the first waiting job must need no sync.
         let may_spin = state.callers().next().is_some_and(|first| !first.waits_for_disk);
         let mut spin_rounds = if may_spin { SPIN_ROUNDS_MAX } else { 0 };
-        let mut has_leader = false;
+        let mut was_busy = false;
         loop {
             if let Some(result) = lock(&ticket.slot).result.take() {
                 state.spares.keep_ticket(ticket);
                 return (state, result);
             }
-            // After a leader has stepped down, this caller pauses once more. If that leader comes back, both jobs share
-            // a group, and the state of the writer stays in the cache of one processor. Only the first waiter spins.
-            let had_leader = has_leader;
-            has_leader = !state.may_lead();
-            if spin_rounds > 0 && (has_leader || had_leader) && state.waiting.len() <= 1 {
+            // The caller spins while another thread leads, and for one more round afterwards. If that thread
+            // comes back with its next job, both jobs share a group, and the state of the writer stays in the
+            // cache of one processor. The caller does not spin if several jobs wait.
+            let is_busy = !state.may_lead();
+            let should_spin = spin_rounds > 0 && (is_busy || was_busy) && state.waiting.len() <= 1;
+            was_busy = is_busy;
+            if should_spin {
                 spin_rounds -= 1;
                 drop(state);
-                pause();
+                spin_briefly();
                 state = lock(&self.state);
             } else {
                 spin_rounds = 0;
@@ -265,21 +282,23 @@ impl<J, R> Queue<J, R> {
         let waker = context.waker().clone();
         let mut state = lock(&self.state);
         while !state.closed && !state.has_space(self.bytes_max) {
-            if state.commit_task.is_some() || !state.may_lead() {
-                let WaiterId(waiter) = waiter.unwrap_or_else(|| state.new_waiter_id());
-                let replaced = state.space_waiters.insert(waiter, waker);
+            if !state.future_may_lead() {
+                let WaiterId(id) = waiter.unwrap_or_else(|| state.new_waiter_id());
+                let replaced = state.space_waiters.insert(id, waker);
                 drop(state);
                 drop(replaced);
-                return Ok(Offered::Full(job, WaiterId(waiter)));
+                return Ok(Offered::Full(job, WaiterId(id)));
             }
+            // Nobody else is there to make space, so the future executes the waiting jobs itself.
             state = self.lead_group(state, leader);
         }
-        let woken = waiter.and_then(|WaiterId(waiter)| state.space_waiters.remove(&waiter));
+        let stale_waker = waiter.and_then(|WaiterId(id)| state.space_waiters.remove(&id));
         let admitted = state.admit(job, bytes, CallerKind::Future, leader).ok_or(Closed);
-        let task = if admitted.is_ok() && state.may_lead() { state.commit_task_to_wake() } else { None };
+        let task_waker =
+            if admitted.is_ok() && state.may_lead() { state.commit_task_to_wake() } else { None };
         drop(state);
-        wake_all(task);
-        drop(woken);
+        wake_all(task_waker);
+        drop(stale_waker);
         admitted.map(Offered::Queued)
     }
 
@@ -289,8 +308,8 @@ impl<J, R> Queue<J, R> {
         drop(waker);
     }
 
-    /// Polls for the result of a future's ticket. If there is no commit task, the poll leads. After the result,
-    /// the ticket may belong to another caller.
+    /// Polls for the result of a future's ticket. If there is no commit task, the poll leads. After the
+    /// result, the ticket may belong to another caller.
     pub(crate) fn poll(
         &self,
         ticket: &Arc<Ticket<R>>,
@@ -309,32 +328,33 @@ impl<J, R> Queue<J, R> {
             drop(slot);
             drop(replaced);
             let state = lock(&self.state);
-            if state.commit_task.is_some() || !state.may_lead() || state.waiting.is_empty() {
+            if !state.future_may_lead() || state.waiting.is_empty() {
                 return Poll::Pending;
             }
             drop(self.lead_group(state, leader));
         }
     }
 
-    /// Runs `work` while nobody leads. It goes before waiting jobs.
+    /// Waits until nobody leads, and runs `work` as the leader. The work goes before the waiting jobs.
     pub(crate) fn exclusive<T>(&self, work: impl FnOnce() -> T) -> T {
         let mut state = lock(&self.state);
-        state.exclusive += 1;
-        while state.leading {
+        state.exclusive_waiters += 1;
+        while state.is_led {
             state = self.changed.wait(state);
         }
-        state.exclusive -= 1;
-        state.leading = true;
+        state.exclusive_waiters -= 1;
+        state.is_led = true;
         drop(state);
         let _step_down = StepDownGuard { queue: self };
         work()
     }
 
-    /// For the leader of a group: lets the callers of [`Queue::exclusive`] work while `wait` runs. All jobs keep their
-    /// order, and the caller leads again afterwards.
+    /// Suspends the current group while `wait` runs, so that the callers of [`Queue::exclusive`] can work.
+    /// Only the leader of a group may call this. No other group begins meanwhile, and the caller leads again
+    /// afterwards.
     pub(crate) fn pause<T>(&self, wait: impl FnOnce() -> T) -> T {
         let mut state = lock(&self.state);
-        state.leading = false;
+        state.is_led = false;
         state.is_paused = true;
         self.changed.notify_all();
         drop(state);
@@ -372,12 +392,14 @@ impl<J, R> Queue<J, R> {
         mut state: MutexGuard<'a, State<J, R>>,
         leader: &dyn Leader<J, R>,
     ) -> MutexGuard<'a, State<J, R>> {
-        state.leading = true;
+        state.is_led = true;
         let mut state = self.wait_for_callers(state);
         let mut group = state.spares.group();
         group.fill(&mut state.waiting);
         drop(state);
+
         group.execute(leader);
+
         let mut state = lock(&self.state);
         state.bytes -= group.callers.iter().map(|caller| caller.bytes).sum::<u64>();
         state.expected_callers =
@@ -385,8 +407,8 @@ impl<J, R> Queue<J, R> {
         group.wakers.extend(state.take_space_waiters());
         // The next leader is notified first, because the disk is idle until it begins.
         self.step_down(state, &mut group.wakers);
-        // Waiting callers check for their results under the lock and release it to wait, so this notification
-        // reaches them. The lock is not held here, because they would wake up only to wait for it.
+        // A caller checks for its result under the lock, and holds the lock until it sleeps. So this
+        // notification cannot be lost. It is sent without the lock, which the woken callers need at once.
         for caller in &group.callers {
             if caller.is_blocking() {
                 caller.ticket.turn.notify_one();
@@ -399,22 +421,24 @@ impl<J, R> Queue<J, R> {
         state
     }
 
-    /// Waits a moment for the callers that have just got results, so that their next jobs share this sync.
-    /// The wait is shorter than a sync, and a sync without them would be followed by another one. Ends when
-    /// nobody comes any more, and after a limited time.
+    /// Lets a new leader wait a moment for the callers of the last group, so that their next jobs share its
+    /// sync. The wait is shorter than the second sync that they would need otherwise.
+    ///
+    /// The wait ends when all expected callers have come, when no job has come for a while, or when
+    /// maintenance waits. A group without a sync does not wait.
     fn wait_for_callers<'a>(&'a self, mut state: MutexGuard<'a, State<J, R>>) -> MutexGuard<'a, State<J, R>> {
         let expected_callers = state.expected_callers;
         let mut idle_yields = 0;
         while state.waiting.len() < expected_callers
             && idle_yields < IDLE_YIELDS_MAX
-            && state.exclusive == 0
+            && state.exclusive_waiters == 0
             && state.callers().any(|caller| caller.waits_for_disk)
         {
-            let before = state.waiting.len();
+            let jobs_before = state.waiting.len();
             drop(state);
             yield_now();
             state = lock(&self.state);
-            idle_yields = if state.waiting.len() > before { 0 } else { idle_yields + 1 };
+            idle_yields = if state.waiting.len() > jobs_before { 0 } else { idle_yields + 1 };
         }
         state
     }
@@ -422,7 +446,7 @@ impl<J, R> Queue<J, R> {
     /// Gives up the leadership, notifies the next leader, and calls the wakers.
     #[cfg_attr(optimized, inline(always))]
     fn step_down(&self, mut state: MutexGuard<'_, State<J, R>>, wakers: &mut Vec<Waker>) {
-        state.leading = false;
+        state.is_led = false;
         self.notify_next_leader(&mut state, wakers);
         drop(state);
         if !wakers.is_empty() {
@@ -430,9 +454,10 @@ impl<J, R> Queue<J, R> {
         }
     }
 
-    /// Notifies the next leader, unless the queue has a leader.
+    /// Notifies the next leader, unless the queue has a leader. Threads are notified at once. Wakers are only
+    /// added to `wakers`, because the caller must call them without the lock.
     fn notify_next_leader(&self, state: &mut State<J, R>, wakers: &mut Vec<Waker>) {
-        if state.leading {
+        if state.is_led {
             return;
         }
         // Maintenance, and callers that close the queue or wait for space, wait on this condition variable
@@ -445,6 +470,7 @@ impl<J, R> Queue<J, R> {
         if next.is_blocking() {
             next.ticket.turn.notify_one();
         } else if state.commit_task.is_some() {
+            // The commit task is woken first, because the disk is idle until it begins.
             wakers.splice(..0, state.commit_task_to_wake());
         } else {
             // The first future may have been dropped or may never be polled again, so all are woken, and the
@@ -458,18 +484,24 @@ impl<J, R> Queue<J, R> {
 }
 
 impl<J, R> State<J, R> {
-    /// Whether the queue has any space left. It then admits a job of any length. So short jobs cannot overtake a long
-    /// one for ever, and a job that exceeds the limit is admitted eventually.
+    /// Whether the queue has any space left. It then admits a job of any length. So short jobs cannot
+    /// overtake a long one for ever, and a job that exceeds the limit is admitted eventually.
     fn has_space(&self, bytes_max: u64) -> bool {
         self.bytes == 0 || self.bytes < bytes_max
     }
 
+    /// Whether a new group may begin now.
     fn may_lead(&self) -> bool {
-        !self.leading && self.exclusive == 0 && !self.is_paused
+        !self.is_led && self.exclusive_waiters == 0 && !self.is_paused
+    }
+
+    /// Whether a future may lead in its poll. It leaves that to the commit task, if there is one.
+    fn future_may_lead(&self) -> bool {
+        self.commit_task.is_none() && self.may_lead()
     }
 
     fn has_jobs(&self) -> bool {
-        self.leading || self.is_paused || !self.waiting.is_empty()
+        self.is_led || self.is_paused || !self.waiting.is_empty()
     }
 
     /// Queues a job, and returns the ticket for its result; `None` if the queue is closed.
@@ -524,10 +556,10 @@ struct ResumeGuard<'a, J, R> {
 impl<J, R> Drop for ResumeGuard<'_, J, R> {
     fn drop(&mut self) {
         let mut state = lock(&self.queue.state);
-        while state.leading {
+        while state.is_led {
             state = self.queue.changed.wait(state);
         }
-        state.leading = true;
+        state.is_led = true;
         state.is_paused = false;
     }
 }

@@ -1,10 +1,14 @@
-//! Tracks the range tombstones in the log, and where the entries that they hide may remain.
+//! Tracks the range tombstones in the log, so that each can be removed when it hides nothing any more.
 //!
-//! Commits add to the list. `maintenance/sweep.rs` removes from it.
+//! A *range tombstone* is one system entry that deletes a whole range of keys. The older entries in that
+//! range are *covered*: they are hidden, but still exist. The tombstone must stay in the log while a covered
+//! entry is on the disk, or recovery would bring that entry back.
 //!
-//! For a range tombstone, the group leader scans the range once, for the exact count. It writes the deleted
-//! keys into the same frame, a few bytes each, for the batch log and watches. Such a commit is a group of its
-//! own.
+//! 1. A commit writes the tombstone, and adds it to [`LiveRangeTombstones`]. An open fills that list from the
+//!    index, with [`read_range_tombstones`].
+//! 2. The sweep (`maintenance/sweep.rs`) moves the tombstone through the states of [`CoveredEntries`].
+//! 3. When compaction has removed all segments that may hold a covered entry, the sweep deletes the
+//!    tombstone.
 
 use std::sync::PoisonError;
 
@@ -23,14 +27,15 @@ pub(crate) struct LiveRangeTombstone {
     pub(crate) covered: CoveredEntries,
 }
 
-/// Where hidden entries may remain.
+/// Where the entries that a range tombstone covers may remain. The states follow each other in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CoveredEntries {
-    /// In the index.
+    /// The index still has them, because the sweep has not removed them yet.
     InIndex,
-    /// In the garbage queue, until every view in use includes this commit.
+    /// The sweep has removed them from the index. The queue of replaced versions may still have some, until
+    /// every view in use includes this commit.
     InGarbageQueue(Sequence),
-    /// Only in segments before this one.
+    /// Only segments with a lower id than this one may still have them.
     BeforeSegment(SegmentId),
 }
 
@@ -43,6 +48,7 @@ impl LiveRangeTombstones {
         Self(Mutex::new(tombstones))
     }
 
+    /// Locks the list.
     pub(crate) fn list(&self) -> MutexGuard<'_, Vec<LiveRangeTombstone>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -57,16 +63,16 @@ impl LiveRangeTombstones {
     }
 }
 
-/// The range tombstones in the system entries of an index, oldest first. Also returns whether one may be
-/// missing because an entry is unreadable.
+/// Reads the range tombstones from the system entries of an index, oldest first. The second result is `true`
+/// if a tombstone may be missing, because an entry is unreadable or its key is invalid.
 pub(crate) fn read_range_tombstones<E: Entries>(index: &Index<E>) -> (Vec<RangeKey>, bool) {
     let (lower, upper) = prefix_bounds(RANGES);
     let bounds = (lower.as_ref().map(Vec::as_slice), upper.as_ref().map(Vec::as_slice));
     let mut ranges = Vec::new();
-    let mut is_lost = false;
+    let mut may_be_incomplete = false;
     index.each_system(bounds, |entry| match entry.ok().and_then(RangeKey::decode) {
         Some(range) => ranges.push(range),
-        None => is_lost = true,
+        None => may_be_incomplete = true,
     });
-    (ranges, is_lost)
+    (ranges, may_be_incomplete)
 }

@@ -1,4 +1,15 @@
-//! Remembers the settings that decide what a store keeps, in system entries.
+//! Remembers the settings of a store in its log, so that a later open need not state them again.
+//!
+//! Most of these settings decide what the store keeps, such as the retention and the size bound. Each has one
+//! system entry, whose value is two little-endian `u64` *words*.
+//!
+//! 1. At the open, [`StoreState::load_settings`] reads the entries. A setting that the options state wins
+//!    over the remembered one.
+//! 2. [`Committer::record_settings`] commits the settings that differ from the log. The open calls it, and
+//!    maintenance calls it again later.
+//!
+//! A *conversion* raises a size bound of version 0.1.1, which counted compressed bytes. [`bound_conversion`]
+//! computes it.
 //!
 //! Invariant: an open without a setting of its own drops nothing that the remembered setting keeps. If the
 //! entry of a setting is unreadable, the store keeps everything.
@@ -26,11 +37,17 @@ pub(crate) const RECORDING: &str = "recording the settings";
 /// The settings in the log of a store.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Settings {
+    /// The kind of the retention and its limit; see [`encode_retention`].
     retention: Recorded,
+    /// The limit on the history, and an unused word.
     history_bytes: Recorded,
+    /// How far store time is ahead of the wall clock, and since when.
     clock_offset: Recorded,
+    /// The bound in bytes, and whether the store evicts.
     size_bound: Recorded,
+    /// The codec, where 0 is none, and an unused word.
     compression: Recorded,
+    /// The former and the raised bound in bytes. Two zeros mean that the bound needs no conversion.
     bound_conversion: Recorded,
     /// The conversion that this open applies. The log may not have it yet.
     applied_conversion: Option<BoundConversion>,
@@ -54,9 +71,11 @@ struct Update {
 }
 
 impl Settings {
+    /// The names in the keys of the entries, in the order of the fields.
     const NAMES: [&str; 6] =
         ["retention", "history-bytes", "clock-offset", "size-bound", "compression", "bound-conversion"];
 
+    /// Each setting with the key of its system entry.
     fn entries(&mut self) -> impl Iterator<Item = (Vec<u8>, &mut Recorded)> {
         let keys = Self::NAMES.map(|name| [SETTINGS, name.as_bytes()].concat());
         keys.into_iter().zip([
@@ -95,7 +114,7 @@ impl Settings {
         Some(if codec == 0 { Compression::None } else { Compression::Lz4 })
     }
 
-    /// The options with every remembered setting that they leave open.
+    /// Returns `options`, with the remembered value for each setting that they do not state.
     pub(crate) fn complete(&self, options: &Options) -> Options {
         Options {
             retention: options.retention.or(self.retention()),
@@ -108,17 +127,19 @@ impl Settings {
     }
 }
 
+/// The inverse of [`encode_retention`].
 pub(crate) fn decode_retention(words: [u64; 2]) -> Retention {
     match words {
         [0, _] => Retention::Automatic,
         [2, count] => Retention::Commits(count),
         [3, ns] => Retention::Age(Duration::from_nanos(ns)),
         [4, bytes] => Retention::Bytes(bytes),
-        // 1, and the kinds of later versions.
+        // Kind 1 is `All`. An unknown kind of a later version also keeps everything.
         _ => Retention::All,
     }
 }
 
+/// A retention as two words: the number of its kind, and its limit.
 pub(crate) fn encode_retention(retention: Retention) -> [u64; 2] {
     match retention {
         Retention::Automatic => [0, 0],
@@ -130,15 +151,45 @@ pub(crate) fn encode_retention(retention: Retention) -> [u64; 2] {
 }
 
 impl StoreState {
-    /// Reads the settings, and applies those that the options leave open.
+    /// Reads the settings, and applies those that the options do not state.
     pub(crate) fn load_settings(&mut self) -> Settings {
+        let mut settings = self.read_settings_at_open();
+        let options = settings.complete(&self.options);
+
+        // If the entry of a limit is unreadable, the store keeps everything.
+        let fallback_retention = match settings.retention {
+            Recorded::Unreadable => Retention::All,
+            _ => self.options.default_retention,
+        };
+        self.retention = options.retention.unwrap_or(fallback_retention).into();
+        let fallback_history =
+            if settings.history_bytes == Recorded::Unreadable { Some(u64::MAX) } else { None };
+        self.history_bytes = options.history_bytes.or(fallback_history);
+
+        self.compression = options.compression.unwrap_or_default();
+        self.resume_clock_offset(match settings.clock_offset {
+            Recorded::Value([ns, since_ns]) => ClockOffset { ns, since_ns },
+            Recorded::Absent | Recorded::Unreadable => ClockOffset::default(),
+        });
+
+        // A conversion measures the live entries, so it comes after the clock offset, which sets store time.
+        settings.applied_conversion =
+            options.size_bound.and_then(|bound| self.bound_conversion(&settings, bound));
+        let size_bound = options.size_bound.map(|bound| settings.converted(bound));
+        self.size = Size::new(size_bound, self.options.checks_size);
+        settings
+    }
+
+    /// Reads all entries. An unreadable one does not fail the open, but is recorded as a background error.
+    fn read_settings_at_open(&self) -> Settings {
         let mut settings = Settings::default();
-        // The ordered index answers for absent keys without loading pages of the hash index.
-        let keys = self.system_keys(SETTINGS);
+        // Listing the keys uses the ordered index. So an absent setting loads no page of the hash index.
+        let stored_keys = self.system_keys(SETTINGS);
         for (key, recorded) in settings.entries() {
-            let found = if keys.known.iter().any(|known| *known == key) {
+            let found = if stored_keys.known.iter().any(|stored_key| *stored_key == key) {
                 self.read_setting(&key)
-            } else if let Some(error) = &keys.lost {
+            } else if let Some(error) = &stored_keys.lost {
+                // An entry with an unreadable key may be this setting.
                 Err(error.clone())
             } else {
                 Ok(Recorded::Absent)
@@ -148,24 +199,6 @@ impl StoreState {
                 Recorded::Unreadable
             });
         }
-        let options = settings.complete(&self.options);
-        let fallback_retention = match settings.retention {
-            Recorded::Unreadable => Retention::All,
-            _ => self.options.default_retention,
-        };
-        self.retention = options.retention.unwrap_or(fallback_retention).into();
-        let fallback_history = (settings.history_bytes == Recorded::Unreadable).then_some(u64::MAX);
-        self.history_bytes = options.history_bytes.or(fallback_history);
-        self.compression = options.compression.unwrap_or_default();
-        self.resume_clock_offset(match settings.clock_offset {
-            Recorded::Value([ns, since_ns]) => ClockOffset { ns, since_ns },
-            Recorded::Absent | Recorded::Unreadable => ClockOffset::default(),
-        });
-        // A conversion measures the live entries, so it needs the time.
-        settings.applied_conversion =
-            options.size_bound.and_then(|bound| self.bound_conversion(&settings, bound));
-        self.size =
-            Size::new(options.size_bound.map(|bound| settings.converted(bound)), self.options.checks_size);
         settings
     }
 
@@ -180,6 +213,7 @@ impl StoreState {
 
     fn read_setting(&self, key: &[u8]) -> Result<Recorded> {
         let Some(value) = self.verified_system_value(key)? else { return Ok(Recorded::Absent) };
+        // The value must be exactly two words, with no bytes left over.
         match value.as_chunks() {
             ([first, second], []) => {
                 Ok(Recorded::Value([first, second].map(|word| u64::from_le_bytes(*word))))
@@ -214,9 +248,10 @@ impl Committer {
         }
         let mut settings = self.settings.lock().unwrap_or_else(PoisonError::into_inner);
         let updates = self.setting_updates(&settings);
-        let mut next = *settings;
+        // The settings in memory change only after the commit has succeeded.
+        let mut updated = *settings;
         let mut batch = Batch::new();
-        for ((key, recorded), Update { wanted, implied }) in next.entries().zip(updates) {
+        for ((key, recorded), Update { wanted, implied }) in updated.entries().zip(updates) {
             let Some(words) = wanted else { continue };
             let is_implied = *recorded == Recorded::Absent && wanted == implied;
             if !is_implied && *recorded != Recorded::Value(words) {
@@ -229,52 +264,70 @@ impl Committer {
         }
         batch.durability(Durability::Disk);
         self.run(Job::Commit(Box::new(batch)))?;
-        if let Some(BoundConversion { former_bytes, bytes }) = settings.applied_conversion
-            && bytes > former_bytes
-            && settings.bound_conversion != next.bound_conversion
-        {
+
+        let has_recorded_conversion = settings.bound_conversion != updated.bound_conversion;
+        if has_recorded_conversion && let Some(conversion) = settings.applied_conversion {
+            self.warn_if_raised(conversion);
+        }
+        *settings = updated;
+        Ok(())
+    }
+
+    /// Tells the program that a conversion has raised its size bound.
+    fn warn_if_raised(&self, conversion: BoundConversion) {
+        let BoundConversion { former_bytes, bytes } = conversion;
+        if bytes > former_bytes {
             let text = format!(
                 "the size bound of {} is now {bytes} bytes instead of {former_bytes}, because the size no longer \
                  depends on compression; state the new number from now on",
-                state.dir.display()
+                self.state.dir.display()
             );
-            state.options.warn(Warning::ConvertedBound, &text);
+            self.state.options.warn(Warning::ConvertedBound, &text);
         }
-        *settings = next;
-        Ok(())
     }
 
     /// The update of each setting, in the order of [`Settings::NAMES`].
     fn setting_updates(&self, settings: &Settings) -> [Update; 6] {
         let state = &*self.state;
         let options = &state.options;
+
+        // A store with the default retention needs no entry.
+        let is_automatic = options.default_retention == Retention::Automatic;
+        let retention = Update {
+            wanted: options.retention.map(encode_retention),
+            implied: is_automatic.then_some(encode_retention(Retention::Automatic)),
+        };
+
+        let history_bytes = Update { wanted: options.history_bytes.map(|bytes| [bytes, 0]), implied: None };
+
+        // A store with a right clock needs no entry. If the clock does not drive store time, only a permanent
+        // offset is known.
         let offset = state.follow_wall_clock();
         let knows_offset = state.environment.clock.drives_store_time() || offset.is_permanent();
+        let clock_offset =
+            Update { wanted: knows_offset.then_some([offset.ns, offset.since_ns]), implied: Some([0, 0]) };
+
+        // After a conversion, the log gets the raised bound instead of the stated one.
         let conversion = settings.applied_conversion;
         let bound = if conversion.is_some() { state.size.bound } else { options.size_bound };
+        let size_bound =
+            Update { wanted: bound.map(SizeBound::encode), implied: Some(SizeBound::NONE.encode()) };
+
+        let compression = Update {
+            wanted: options.compression.map(|codec| [u64::from(codec != Compression::None), 0]),
+            implied: Some([0, 0]),
+        };
+
+        let recorded_bound = settings.size_bound().unwrap_or(SizeBound::NONE);
+        let is_new_bound = bound.is_some_and(|bound| bound != recorded_bound);
         let conversion_words = match conversion {
             Some(conversion) => Some([conversion.former_bytes, conversion.bytes]),
-            // This entry marks a bound that needs no conversion.
-            None if bound.is_some() && bound != Some(settings.size_bound().unwrap_or(SizeBound::NONE)) => {
-                Some([0, 0])
-            }
+            // The two zeros keep a later open from taking the new bound for a bound of version 0.1.1.
+            None if is_new_bound => Some([0, 0]),
             None => None,
         };
-        // A store with the default retention and a right clock needs no entry.
-        let is_automatic = options.default_retention == Retention::Automatic;
-        [
-            Update {
-                wanted: options.retention.map(encode_retention),
-                implied: is_automatic.then_some(encode_retention(Retention::Automatic)),
-            },
-            Update { wanted: options.history_bytes.map(|bytes| [bytes, 0]), implied: None },
-            Update { wanted: knows_offset.then_some([offset.ns, offset.since_ns]), implied: Some([0, 0]) },
-            Update { wanted: bound.map(SizeBound::encode), implied: Some(SizeBound::NONE.encode()) },
-            Update {
-                wanted: options.compression.map(|codec| [(codec != Compression::None).into(), 0]),
-                implied: Some([0, 0]),
-            },
-            Update { wanted: conversion_words, implied: None },
-        ]
+        let bound_conversion = Update { wanted: conversion_words, implied: None };
+
+        [retention, history_bytes, clock_offset, size_bound, compression, bound_conversion]
     }
 }

@@ -1,4 +1,7 @@
-//! An evaluated job: the frame that it needs, and the result that its caller gets.
+//! [`Step`]: an evaluated job, with the frame that it needs and the result that its caller gets.
+//!
+//! The group leader starts with one empty step for each job of its group, and fills the steps by evaluating
+//! the jobs. It then reserves log space for them, writes their frames, and takes a result from each.
 
 use super::batch::Outcome;
 use super::evaluate::Plan;
@@ -9,17 +12,26 @@ use crate::error::Error;
 use crate::format::frame;
 use crate::numbers::{LogOffset, Sequence};
 
+/// The payload of the frame of a prune: the retention watermark as a `u64`.
+const WATERMARK_BYTES: u64 = 8;
+
 /// An evaluated job.
 #[derive(Debug)]
 pub(super) enum Step<'g> {
+    /// A batch whose evaluation has failed. It writes nothing.
     Refused(Error),
+    /// An evaluated batch. It may still write nothing, for example if a condition does not hold.
     Commit(Plan<'g>),
+    /// A request to sync the log. It has no frame.
     Sync,
-    /// `needs_frame` is false if the log implies the retention watermark already: retention moves the
-    /// retention watermark without a frame.
+    /// A request to drop old commits from the batch log.
     Prune {
+        /// The oldest commit that stays.
         retention_watermark: Sequence,
+        /// How many commits are dropped.
         count: u64,
+        /// Whether a frame must record the watermark, because the log has a lower one. This can be true even
+        /// if `count` is 0, because the automatic retention drops commits without writing a frame.
         needs_frame: bool,
     },
 }
@@ -35,10 +47,12 @@ impl<'g> Step<'g> {
     pub(super) fn bytes_max(&self) -> u64 {
         match self {
             Self::Commit(plan) if plan.is_written() => {
+                // A commit has one frame, unless a crash test has planted the bug that splits it.
+                // `frame::LENGTH` is the length of a frame's header.
                 let frames = if planted::items_in_one_frame(plan).len() < plan.items.len() { 2 } else { 1 };
                 frames * frame::LENGTH + plan.bytes_max
             }
-            Self::Prune { needs_frame: true, .. } => frame::LENGTH + 8,
+            Self::Prune { needs_frame: true, .. } => frame::LENGTH + WATERMARK_BYTES,
             _ => 0,
         }
     }
@@ -60,10 +74,11 @@ impl<'g> Step<'g> {
         }
     }
 
-    /// The result for the caller. Call it once.
+    /// The result for the caller, with `tail` as the end of the log. Call this only once, because it moves
+    /// the result out of the step.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn take_result(&mut self, tail: LogOffset) -> JobResult {
-        let done = Outcome {
+        let empty_outcome = Outcome {
             applied: true,
             sequence: None,
             tail,
@@ -82,8 +97,8 @@ impl<'g> Step<'g> {
                 let previous = std::mem::take(&mut plan.previous);
                 Ok(Outcome { applied, sequence, tail, deleted, counter, renewed, previous })
             }
-            Self::Sync => Ok(done),
-            Self::Prune { count, .. } => Ok(Outcome { deleted: *count, ..done }),
+            Self::Sync => Ok(empty_outcome),
+            Self::Prune { count, .. } => Ok(Outcome { deleted: *count, ..empty_outcome }),
         }
     }
 }

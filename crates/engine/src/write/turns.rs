@@ -1,7 +1,19 @@
 //! Lets batches pass the turns of transactions before they enter the commit queue.
 //!
-//! Invariant: the job owns its ticket. So the ticket ends when the commit is visible, even if nobody polls its
-//! future.
+//! A *turn* is a short lease on keys, with which a transaction finishes under contention. An *exclusive* turn
+//! locks whole namespaces. The crate `pentad-turns` grants the turns, and holds back other writes to their
+//! keys:
+//!
+//! 1. [`Committer::ticket`] queues the batch there, with the keys that it [may write](written_keys).
+//! 2. The caller waits until the ticket is ready, in [`wait_for_turns`] or by polling it.
+//! 3. The job enters the commit queue.
+//!
+//! A *fence* is a condition that never holds. A transaction under a lock commits with a fence in place of its
+//! conditions on keys that may expire. If no other write has changed a key of the lock, the ticket *lifts*
+//! the fence, and the commit needs no such conditions. Otherwise the fence makes the commit a conflict.
+//!
+//! Invariant: the job owns its ticket. So the ticket ends when the commit is visible, even if nobody polls
+//! its future.
 
 use std::sync::Arc;
 
@@ -16,21 +28,25 @@ use crate::numbers::Sequence;
 use crate::options::Options;
 use crate::state::store_state::StoreState;
 
-/// The state of a batch in the queue of turns. A clone has only the turn and the impatience.
+/// The state of a batch in the queue of turns. A clone keeps only `turn` and `is_impatient`.
 #[derive(Debug, Default)]
 pub(crate) struct Admission {
-    /// The turn of the caller.
+    /// The id of the turn that the caller holds. The batch does not wait for this turn.
     pub(crate) turn: Option<u64>,
-    /// Whether the caller's turn is a lock on all reads. While the lock is intact, no rival can take an expiring row.
+    /// Whether the caller's turn is a lock on everything that the transaction read. While the lock is intact,
+    /// no other transaction can take a row that is about to expire.
     pub(crate) are_reads_locked: bool,
     /// Whether the caller's turn is a lock on all keys of the namespaces that the transaction uses.
     pub(crate) is_exclusive: bool,
     /// Whether a long exclusive transaction fails the batch, instead of holding it back.
     pub(crate) is_impatient: bool,
-    /// Whether a member has waited for the turns already. Only an exclusive one then holds the batch back.
+    /// Whether the batch comes from a *member*, another process of a shared store, that has waited for the
+    /// turns already. Only an exclusive turn then holds the batch back.
     pub(crate) has_waited: bool,
+    /// The place of the batch in the queue of turns, from the first call of [`Committer::ticket`] on.
     ticket: Option<Ticket>,
-    /// Receives the batch of a member if a turn holds it back. Without it, the batch goes ahead of the turn.
+    /// For the batch of a member: if a turn holds the batch back, the member finds it here again. If this is
+    /// `None`, the batch goes ahead of the turn.
     pub(crate) returned: Option<Arc<Mutex<Option<Batch>>>>,
 }
 
@@ -62,26 +78,14 @@ impl Batch {
 }
 
 impl Committer {
-    /// The ticket of a job, which the first call takes. Only commits have one.
+    /// The ticket of a job in the queue of turns. The first call queues the job. Only commits have a ticket.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn ticket<'j>(&self, job: &'j mut Job) -> Option<&'j Ticket> {
         let Job::Commit(batch) = job else { return None };
         if batch.admission.ticket.is_none() {
-            let is_fence = |condition: &Condition| condition.expect == Expect::Unmodified(Sequence(FENCE));
-            let turn = batch.admission.turn;
-            let has_fence = turn.is_some()
-                && (batch.admission.are_reads_locked || batch.contents.conditions.iter().any(is_fence));
-            // Without a switch of the keyspace, the commit of an exclusive transaction stays within its lock.
-            let is_within_lock =
-                batch.admission.is_exclusive && batch.contents.summary.keyspace_switches == 0;
-            let alone = match turn {
-                Some(turn) if is_within_lock => self.turns.commit_alone(turn, has_fence),
-                _ => None,
-            };
-            let ticket = alone.unwrap_or_else(|| {
-                self.turns.write(turn, has_fence, || written_keys(&self.state, [&**batch]))
-            });
+            let ticket = self.queue_for_turns(batch);
             if ticket.lifts_fence() {
+                // The lock was intact, so the commit needs neither the fence nor the check for expired keys.
                 batch.deletes_live_since = None;
                 batch.contents.conditions.retain(|condition| !is_fence(condition));
             }
@@ -95,6 +99,29 @@ impl Committer {
         }
         batch.admission.ticket.as_ref()
     }
+
+    /// Adds a batch to the queue of turns.
+    #[cfg_attr(optimized, inline(always))]
+    fn queue_for_turns(&self, batch: &Batch) -> Ticket {
+        let turn = batch.admission.turn;
+        let has_fence = turn.is_some()
+            && (batch.admission.are_reads_locked || batch.contents.conditions.iter().any(is_fence));
+        // Without a switch of the keyspace, the commit of an exclusive transaction stays within its lock. It
+        // can then take a faster way, if its turn is alone in the queue.
+        let is_within_lock = batch.admission.is_exclusive && batch.contents.summary.keyspace_switches == 0;
+        let fast_ticket = match turn {
+            Some(turn) if is_within_lock => self.turns.commit_alone(turn, has_fence),
+            _ => None,
+        };
+        fast_ticket
+            .unwrap_or_else(|| self.turns.write(turn, has_fence, || written_keys(&self.state, [batch])))
+    }
+}
+
+/// Whether a condition is a fence. It names the sequence [`FENCE`], which no commit has.
+#[cfg_attr(optimized, inline(always))]
+fn is_fence(condition: &Condition) -> bool {
+    condition.expect == Expect::Unmodified(Sequence(FENCE))
 }
 
 /// Blocks until a write may pass, or a signal ends the wait.
@@ -106,6 +133,7 @@ pub(crate) fn wait_for_turns(ticket: &Ticket, options: &Options) -> Result<()> {
     Err(Error::new(ErrorKind::Locked, "a signal ended the wait for a transaction; nothing was written"))
 }
 
+/// The error of an impatient batch that a long exclusive transaction has refused.
 pub(crate) fn turned_away() -> Error {
     Error::new(ErrorKind::Locked, TURNED_AWAY)
 }
@@ -113,44 +141,54 @@ pub(crate) fn turned_away() -> Error {
 /// The keys that `batches` may change.
 pub(crate) fn written_keys<'b>(state: &StoreState, batches: impl IntoIterator<Item = &'b Batch>) -> KeySet {
     let mut keys = KeySet::default();
-    for Batch { contents, keyspace, admission, merges_hashes, .. } in batches {
-        let mut name = state.namespaces.name_of(*keyspace).unwrap_or_default();
-        if admission.is_exclusive {
+    for batch in batches {
+        if batch.admission.is_exclusive {
             // The turn has the whole namespaces anyway, and a list of the keys would slow a load down.
-            keys.add_namespace(&name);
-            for operation in &contents.operations {
-                if let Operation::Enter(place) = operation {
-                    keys.add_namespace(&state.namespaces.name_of(place.keyspace).unwrap_or_default());
-                }
-            }
-            continue;
-        }
-        let bytes = |span| contents.bytes(span);
-        for operation in &contents.operations {
-            match *operation {
-                Operation::Put { key, .. }
-                | Operation::Delete { key }
-                | Operation::DeleteAny { key }
-                | Operation::Increment { key, .. }
-                | Operation::SetExpiry { key, .. } => keys.add_key(&name, bytes(key)),
-                Operation::Rename { from, to } => {
-                    keys.add_key(&name, bytes(from));
-                    keys.add_key(&name, bytes(to));
-                }
-                Operation::DeleteRange { lower, upper } => {
-                    keys.add(&name, Cut::span::<&[u8]>(&(lower.map(bytes), upper.map(bytes))));
-                }
-                Operation::DeleteHash { .. } => keys.add_namespace(&name),
-                Operation::DropNamespace { name } => {
-                    keys.add_namespace(&String::from_utf8_lossy(bytes(name)))
-                }
-                Operation::Enter(place) => {
-                    name = state.namespaces.name_of(place.keyspace).unwrap_or_default()
-                }
-                Operation::PutHash { .. } if *merges_hashes => keys.add_namespace(&name),
-                Operation::PutHash { .. } => {}
-            }
+            add_namespaces(&mut keys, state, batch);
+        } else {
+            add_keys(&mut keys, state, batch);
         }
     }
     keys
+}
+
+/// Adds every namespace that a batch enters, as a whole. The store's own keyspace has the empty name.
+fn add_namespaces(keys: &mut KeySet, state: &StoreState, batch: &Batch) {
+    keys.add_namespace(&state.namespaces.name_of(batch.keyspace).unwrap_or_default());
+    for operation in &batch.contents.operations {
+        if let Operation::Enter(place) = operation {
+            keys.add_namespace(&state.namespaces.name_of(place.keyspace).unwrap_or_default());
+        }
+    }
+}
+
+/// Adds the keys and ranges that the operations of a batch may change.
+fn add_keys(keys: &mut KeySet, state: &StoreState, batch: &Batch) {
+    let mut namespace = state.namespaces.name_of(batch.keyspace).unwrap_or_default();
+    let bytes = |span| batch.contents.bytes(span);
+    for operation in &batch.contents.operations {
+        match *operation {
+            Operation::Put { key, .. }
+            | Operation::Delete { key }
+            | Operation::DeleteAny { key }
+            | Operation::Increment { key, .. }
+            | Operation::SetExpiry { key, .. } => keys.add_key(&namespace, bytes(key)),
+            Operation::Rename { from, to } => {
+                keys.add_key(&namespace, bytes(from));
+                keys.add_key(&namespace, bytes(to));
+            }
+            Operation::DeleteRange { lower, upper } => {
+                keys.add(&namespace, Cut::span::<&[u8]>(&(lower.map(bytes), upper.map(bytes))));
+            }
+            // A hash does not tell which keys have it, so these two operations may change any key.
+            Operation::DeleteHash { .. } => keys.add_namespace(&namespace),
+            Operation::PutHash { .. } if batch.merges_hashes => keys.add_namespace(&namespace),
+            // Any other put by hash changes no key.
+            Operation::PutHash { .. } => {}
+            Operation::DropNamespace { name } => keys.add_namespace(&String::from_utf8_lossy(bytes(name))),
+            Operation::Enter(place) => {
+                namespace = state.namespaces.name_of(place.keyspace).unwrap_or_default();
+            }
+        }
+    }
 }

@@ -1,6 +1,17 @@
-//! Encodes the results of commits, for the socket of a shared store and for receipts.
+//! The wire format for the results of commits. The socket of a shared store uses it, and so do *receipts*,
+//! the system entries that record a result.
 //!
-//! A number is a LEB128 varint. Bytes and lists follow their length. An option or a result follows a flag.
+//! Every writer has the methods of [`Encode`], and every reader has those of [`Decode`]. The format has no
+//! tags, so the reader must call the same methods in the same order.
+//!
+//! | value | encoding |
+//! | --- | --- |
+//! | array | its bytes, whose number both sides know |
+//! | number | a LEB128 varint: 7 bits in each byte, the lowest first |
+//! | flag | the number 0 or 1 |
+//! | blob, text, list | the length as a number, then the bytes or the elements |
+//! | option | a flag, then the value if the flag is set |
+//! | result | a set flag and the value; or a clear flag, the number of the error's kind, and its text |
 //!
 //! Invariant: a decoder allocates in proportion to the bytes that have arrived, whatever a length claims.
 
@@ -10,7 +21,7 @@ use super::batch::Outcome;
 use crate::error::{Error, ErrorKind, Result};
 use crate::numbers::{LogOffset, Sequence};
 
-/// The kinds of errors, by their numbers. Any other kind is sent as the first one.
+/// The kinds of errors. The index of a kind is its number on the wire, so the order must not change.
 const KINDS: [ErrorKind; 17] = [
     ErrorKind::Io,
     ErrorKind::InvalidInput,
@@ -31,8 +42,16 @@ const KINDS: [ErrorKind; 17] = [
     ErrorKind::ConditionFailed,
 ];
 
-/// Up to this length, a decoder allocates before the bytes arrive.
+/// The number that stands for any kind that is not in [`KINDS`].
+const FALLBACK_KIND: usize = 0;
+
+/// A decoder allocates at most this many bytes ahead of the bytes that have arrived.
 const TRUSTED_BYTES_MAX: usize = 1 << 20;
+
+/// The bits of a varint's byte that hold a part of the number.
+const VARINT_BITS: u8 = 0x7f;
+/// The bit of a varint's byte that says that another byte follows.
+const VARINT_CONTINUES: u8 = 0x80;
 
 pub(crate) fn malformed() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "the message is malformed")
@@ -45,13 +64,16 @@ pub(crate) trait Encode: Write + Sized {
     }
 
     fn number(&mut self, mut number: u64) -> io::Result<&mut Self> {
-        while number > 0x7f {
-            self.array(&[0x80 | number.to_le_bytes()[0]])?;
+        while number > u64::from(VARINT_BITS) {
+            let [low_byte, ..] = number.to_le_bytes();
+            self.array(&[VARINT_CONTINUES | low_byte])?;
             number >>= 7;
         }
-        self.array(&number.to_le_bytes()[..1])
+        let [last_byte, ..] = number.to_le_bytes();
+        self.array(&[last_byte])
     }
 
+    /// Writes the numbers one after another, without their count.
     fn numbers(&mut self, numbers: &[u64]) -> io::Result<&mut Self> {
         numbers.iter().copied().try_fold(self, Self::number)
     }
@@ -81,7 +103,8 @@ pub(crate) trait Encode: Write + Sized {
         items: &'i [T],
         encode: impl FnMut(&'o mut Self, &'i T) -> io::Result<&'o mut Self>,
     ) -> io::Result<&'o mut Self> {
-        items.iter().try_fold(self.number(items.len() as u64)?, encode)
+        let output = self.number(items.len() as u64)?;
+        items.iter().try_fold(output, encode)
     }
 
     fn result<'o, T>(
@@ -92,7 +115,7 @@ pub(crate) trait Encode: Write + Sized {
         match result {
             Ok(value) => encode(self.flag(true)?, value),
             Err(error) => {
-                let kind = KINDS.iter().position(|kind| *kind == error.kind()).unwrap_or(0);
+                let kind = KINDS.iter().position(|kind| *kind == error.kind()).unwrap_or(FALLBACK_KIND);
                 self.flag(false)?.number(kind as u64)?.blob(error.to_string().as_bytes())
             }
         }
@@ -121,8 +144,8 @@ pub(crate) trait Decode: Read + Sized {
         let mut number = 0;
         for shift in (0..64).step_by(7) {
             let [byte] = self.array()?;
-            number |= u64::from(byte & 0x7f) << shift;
-            if byte < 0x80 {
+            number |= u64::from(byte & VARINT_BITS) << shift;
+            if byte & VARINT_CONTINUES == 0 {
                 return Ok(number);
             }
         }
@@ -136,6 +159,7 @@ pub(crate) trait Decode: Read + Sized {
     fn blob(&mut self) -> io::Result<Vec<u8>> {
         let length = usize::try_from(self.number()?).map_err(|_| malformed())?;
         let mut bytes = Vec::new();
+        // The length may be false, so the vector grows only as the bytes arrive.
         while bytes.len() < length {
             let start = bytes.len();
             bytes.resize(length.min(start + TRUSTED_BYTES_MAX), 0);
@@ -156,15 +180,19 @@ pub(crate) trait Decode: Read + Sized {
         (0..self.number()?).map(|_| decode(self)).collect()
     }
 
+    /// The outer error is a failure to read or decode. The inner result is the result that was sent.
     fn result<T>(&mut self, decode: impl FnOnce(&mut Self) -> io::Result<T>) -> io::Result<Result<T>> {
         if self.flag()? {
             return decode(self).map(Ok);
         }
-        let kind = usize::try_from(self.number()?).ok().and_then(|kind| KINDS.get(kind));
-        Ok(Err(Error::new(*kind.unwrap_or(&KINDS[0]), self.text()?)))
+        let kind_number = usize::try_from(self.number()?).unwrap_or(FALLBACK_KIND);
+        let kind = *KINDS.get(kind_number).unwrap_or(&KINDS[FALLBACK_KIND]);
+        let text = self.text()?;
+        Ok(Err(Error::new(kind, text)))
     }
 
     fn outcome(&mut self) -> io::Result<Outcome> {
+        // The fields are read in the order in which they stand here, which is the order on the wire.
         Ok(Outcome {
             applied: self.flag()?,
             sequence: self.option(Self::number)?.map(Sequence),
