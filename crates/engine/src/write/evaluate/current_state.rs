@@ -1,6 +1,18 @@
-//! Reads the current state for conditions, and for operations that depend on it.
+//! Reads the current state of a key, for the conditions of a batch and for operations that depend on a stored
+//! entry, such as a rename or an increment.
 //!
-//! Invariant: if compaction moves an entry during the read, the read finds its new address.
+//! The group leader evaluates several commits, a *group*, before it writes any of them. So the index lacks
+//! the earlier changes of the group, and a read has two steps:
+//!
+//! 1. [`Evaluation::find`] looks into the *overlay*, which holds those changes, and then into the index. It
+//!    returns a [`LiveEntry`], which says where the entry is.
+//! 2. The other methods read the value or the sequence of that entry, from the overlay or from the log.
+//!
+//! A `key` parameter is the key as the user gave it, in the keyspace of the current operation. A *subject*
+//! names an entry in the whole store: by its key or by a hash alone, together with its namespace.
+//!
+//! Invariant: if compaction moves an entry between the two steps, the read finds the entry at its new
+//! address.
 
 use bytes::Bytes;
 
@@ -23,32 +35,35 @@ use crate::write::overlay::Pending;
 /// How many operations have their entries prefetched together, so that their cache misses overlap.
 pub(super) const PREFETCH_OPERATIONS: usize = 32;
 
-/// A live entry.
+/// An entry that is neither deleted nor expired at the time of the current commit.
 #[derive(Debug)]
 pub(super) struct LiveEntry<'g> {
     pub(super) at: EntryLocation<'g>,
     pub(super) deadline: Option<Timestamp>,
-    /// `None` if the entry is older than the group.
+    /// The number of the change that wrote the entry, counted over the whole group. `None` if the entry is
+    /// older than the group.
     pub(super) position_in_group: Option<usize>,
 }
 
 /// Where a live entry is: in the published index, or in an earlier operation of the group.
 #[derive(Debug)]
 pub(super) enum EntryLocation<'g> {
+    /// The version in the index. The space says whether the entry has a key or only a hash.
     Index(Version, Space),
+    /// The value in the overlay, and the sequence of the commit that puts it.
     Group(ItemValue<'g>, Sequence),
 }
 
 /// The error for a condition of [`Batch::ensure`](crate::Batch::ensure) that does not hold.
 pub(super) fn condition_error(key: &[u8], expect: &Expect) -> Error {
     let key = escape_key(key);
-    let found = match expect {
+    let mismatch = match expect {
         Expect::Absent => format!("{key} is there"),
         Expect::Present => format!("{key} is not there"),
         Expect::Value(_) => format!("{key} has another value"),
         Expect::Unmodified(sequence) => format!("commit {sequence} is not the last that wrote {key}"),
     };
-    let text = format!("{found}, contrary to a condition of the batch; nothing was written");
+    let text = format!("{mismatch}, contrary to a condition of the batch; nothing was written");
     Error::new(ErrorKind::ConditionFailed, text)
 }
 
@@ -56,13 +71,12 @@ impl<'g> Evaluation<'g> {
     /// Whether `key` is in the expected state.
     pub(super) fn condition_holds(&self, key: &[u8], expect: &Expect) -> Result<bool> {
         let found = self.find_merged(key);
-        // An unreadable entry may be a tombstone or belong to another key, so it gives the error of its read.
+        // An unreadable entry may be a tombstone or belong to another key, so it cannot decide the condition.
+        // Reading the entry returns the error that describes the damage.
         if let Some(LiveEntry { at: EntryLocation::Index(version, space), .. }) = &found
             && !version.is_readable()
         {
-            self.read_with_retry(version, *space, key, |version, subject| {
-                self.state.payload_at(version, subject)
-            })?;
+            self.stored_payload(key, version, *space)?;
         }
         Ok(match (expect, found) {
             (Expect::Absent, found) => found.is_none(),
@@ -74,9 +88,9 @@ impl<'g> Evaluation<'g> {
     }
 
     /// Prefetches the entries that the next operations look up, so that their cache misses overlap.
-    pub(super) fn prefetch_looked_up(&self, contents: &Contents, next: &[Operation]) {
+    pub(super) fn prefetch_looked_up(&self, contents: &Contents, next_operations: &[Operation]) {
         let index = &self.state.index;
-        let lookups = next.iter().take(PREFETCH_OPERATIONS).filter_map(|operation| match operation {
+        let begin_lookup = |operation: &Operation| match operation {
             Operation::Delete { key } | Operation::DeleteAny { key } => {
                 Some(index.begin(self.keyspace.hash(contents.bytes(*key))))
             }
@@ -84,10 +98,11 @@ impl<'g> Evaluation<'g> {
                 Some(index.begin(self.keyspace.mixed(*hash)))
             }
             _ => None,
-        });
+        };
         let mut reader = index.reader();
         // All lookups begin before the first one continues.
-        let mut lookups = Vec::from_iter(lookups);
+        let mut lookups: Vec<_> =
+            next_operations.iter().take(PREFETCH_OPERATIONS).filter_map(begin_lookup).collect();
         for lookup in &mut lookups {
             index.prefetch_entry(lookup, &mut reader);
         }
@@ -95,8 +110,8 @@ impl<'g> Evaluation<'g> {
 
     /// The live entry of a key in the current keyspace.
     pub(super) fn find_key(&self, key: &[u8]) -> Option<LiveEntry<'g>> {
-        let full = self.keyspace.full(key);
-        self.find(self.keyspace.keys().subject(&full), self.keyspace.hash(key))
+        let full_key = self.keyspace.full(key);
+        self.find(self.keyspace.keys().subject(&full_key), self.keyspace.hash(key))
     }
 
     /// The live entry of a subject. `hash` is the hash that the index uses.
@@ -114,6 +129,7 @@ impl<'g> Evaluation<'g> {
         }
         let mut key_buffer = KeyBuffer::default();
         let (space, key) = IndexKey::encode(subject, &mut key_buffer);
+        // The overlay does not list the keys that the current commit has deleted with a range tombstone.
         if self.ranges.as_ref().is_some_and(|ranges| ranges.by_tombstone.holds(space, key)) {
             return None;
         }
@@ -125,8 +141,8 @@ impl<'g> Evaluation<'g> {
         })
     }
 
-    /// Calls `read` with a version, and again with its new address if compaction has moved it since the
-    /// lookup.
+    /// Calls `read` with the version of `key` that a lookup found in `space`. If compaction has moved the
+    /// entry since the lookup, calls `read` again with the new address.
     fn read_with_retry<T>(
         &self,
         version: &Version,
@@ -134,26 +150,35 @@ impl<'g> Evaluation<'g> {
         key: &[u8],
         read: impl Fn(&Version, &OwnedSubject) -> Result<T>,
     ) -> Result<T> {
-        let name: &[u8] = if space == self.keyspace.keys() {
+        // In a batch that merges hashes, the lookup of a key can find the hash-only entry under its hash.
+        let index_key: &[u8] = if space == self.keyspace.keys() {
             &self.keyspace.full(key)
         } else {
             &self.keyspace.hash_key(key_hash(key))
         };
-        let subject = space.owned_subject(name);
+        let subject = space.owned_subject(index_key);
         let mut version = *version;
         loop {
             let result = read(&version, &subject);
+            // A move explains a failure only if the segment of the entry is gone.
             if result.is_ok() || self.state.segment_of(&version).is_some() {
                 return result;
             }
-            match self.state.index.find(space, name, self.keyspace.hash(key), self.view) {
+            match self.state.index.find(space, index_key, self.keyspace.hash(key), self.view) {
                 Some(moved) if moved.address != version.address => version = moved,
                 _ => return result,
             }
         }
     }
 
-    /// Counts the bytes of a stored value before they are read; see [`Evaluation::limit_reads`].
+    /// The place and the length of a stored value. [`PayloadRef::value`] then reads its bytes.
+    #[inline]
+    fn stored_payload(&self, key: &[u8], version: &Version, space: Space) -> Result<PayloadRef> {
+        self.read_with_retry(version, space, key, |version, subject| self.state.payload_at(version, subject))
+    }
+
+    /// Counts the bytes of a stored value before they are read. Fails if the group then exceeds the limit of
+    /// [`Evaluation::limit_reads`].
     fn count_read(&self, bytes: u64) -> Result<()> {
         self.read_bytes.set(self.read_bytes.get().saturating_add(bytes));
         if self.exceeds_read_limit() {
@@ -163,7 +188,7 @@ impl<'g> Evaluation<'g> {
         Ok(())
     }
 
-    /// The value of an entry, ready to be written under another key.
+    /// The value of an entry, ready to be written again under another key or with another deadline.
     pub(super) fn value_to_move(&self, key: &[u8], at: &EntryLocation<'g>) -> Result<ItemValue<'g>> {
         match at {
             EntryLocation::Group(value, _) => Ok(value.clone()),
@@ -184,6 +209,7 @@ impl<'g> Evaluation<'g> {
                 self.read_with_retry(version, *space, key, |version, _| {
                     let segment = self.state.segment_of(version);
                     let sequence = self.state.sequence_of(version);
+                    // Sequence 0 means that the frame of the entry is unreadable.
                     if sequence.0 > 0 {
                         return Ok(sequence);
                     }
@@ -209,10 +235,8 @@ impl<'g> Evaluation<'g> {
             EntryLocation::Group(ItemValue::Tombstone, _) => Ok(false),
             EntryLocation::Group(..) => self.with_bytes(key, found, |bytes| *bytes == *expected),
             EntryLocation::Index(version, space) => {
+                let payload = self.stored_payload(key, version, *space)?;
                 // If the lengths differ, the value need not be read.
-                let payload = self.read_with_retry(version, *space, key, |version, subject| {
-                    self.state.payload_at(version, subject)
-                })?;
                 if payload.length() != expected.len() as u64 {
                     return Ok(false);
                 }
@@ -221,13 +245,11 @@ impl<'g> Evaluation<'g> {
         }
     }
 
-    /// The value of a key, if it exists.
+    /// The value that a put or a delete of `key` is about to replace; `None` if the key is absent.
     pub(super) fn previous(&self, key: &[u8]) -> Result<Option<Bytes>> {
         let Some(found) = self.find_key(key) else { return Ok(None) };
         if let EntryLocation::Index(version, space) = &found.at {
-            let payload = self.read_with_retry(version, *space, key, |version, subject| {
-                self.state.payload_at(version, subject)
-            })?;
+            let payload = self.stored_payload(key, version, *space)?;
             self.count_read(payload.length())?;
             return Ok(Some(payload.value()?.into()));
         }
@@ -251,29 +273,32 @@ impl<'g> Evaluation<'g> {
                 unreachable!("the overlay has the original values")
             }
             EntryLocation::Group(ItemValue::External { segment, length, checksum }, _) => {
-                read(&self.external(*segment, *length, *checksum, key)?)
+                read(&self.read_external(*segment, *length, *checksum, key)?)
             }
             EntryLocation::Index(version, space) => {
-                let payload = self.read_with_retry(version, *space, key, |version, subject| {
-                    self.state.payload_at(version, subject)
-                })?;
+                let payload = self.stored_payload(key, version, *space)?;
                 self.count_read(payload.length())?;
-                // The result may be written under a new checksum.
-                read(&PayloadRef { policy: VerifyReads::Always, ..payload }.value()?)
+                // The value is verified whatever the options say. The caller may write its result under a new
+                // checksum, which would hide any damage.
+                let always_verified = PayloadRef { policy: VerifyReads::Always, ..payload };
+                read(&always_verified.value()?)
             }
         })
     }
 
-    /// The value of a stream that the group has moved.
-    fn external(&self, segment: SegmentId, length: u64, checksum: u32, key: &[u8]) -> Result<Value> {
+    /// Reads an *external* value that the group has put under `key`: a value with a file of its own.
+    ///
+    /// A value that the group has only moved is readable. A new stream that the group puts is refused.
+    fn read_external(&self, segment: SegmentId, length: u64, checksum: u32, key: &[u8]) -> Result<Value> {
         self.count_read(length)?;
+        // The group adds the files in `self.streams`, so the segment table may not have them yet.
         if let Some(file) = self.streams.iter().find(|file| file.record.id == segment) {
             return if file.is_moved_value { file.value() } else { Err(own_stream_error()) };
         }
         let subject = self.keyspace.keys().owned_subject(&self.keyspace.full(key));
         let payload = self.state.external_payload(segment, length, checksum, None, &subject)?;
-        let is_gone =
+        let gone_error =
             || Error::damaged(&self.state.dir, 0, format!("the stream of {} is gone", escape_key(key)));
-        payload.ok_or_else(is_gone)?.value()
+        payload.ok_or_else(gone_error)?.value()
     }
 }

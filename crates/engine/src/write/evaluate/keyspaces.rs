@@ -1,4 +1,12 @@
-//! Selects the keyspace of the operations in a batch, and drops namespaces.
+//! Selects the keyspace of the operations in a batch, counts the keys that are added to it, and drops
+//! namespaces.
+//!
+//! A *keyspace* is the store's own set of keys, or a namespace. A batch begins in the keyspace of the handle
+//! that commits it, and may switch to others. The evaluation calls [`Evaluation::enter`] at the beginning, at
+//! each switch and for each condition.
+//!
+//! The store learns of a dropped namespace only when the whole group of commits is published. Until then, two
+//! lists record the drop: `Plan::dropped` for the current batch, and `Evaluation::dropped` for the group.
 //!
 //! Invariant: nothing is written to a namespace after the operation that drops it, neither in the same batch
 //! nor in the same group.
@@ -11,16 +19,18 @@ use crate::state::undo::log_bytes;
 use crate::write::batch::{Batch, StoreKeyspace};
 
 impl<'g> Evaluation<'g> {
-    /// Switches to the keyspace `place`, or to that of the committing handle if `place` is `None`. `dropped`
-    /// has the namespaces that the batch has dropped.
+    /// Switches to the keyspace `place`, or to the keyspace of the committing handle if `place` is `None`.
+    /// Fails if the keyspace belongs to another store, or is a namespace that was dropped.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn enter(
         &mut self,
         batch: &Batch,
         place: Option<StoreKeyspace>,
-        dropped: &[(Keyspace, Vec<u8>)],
+        dropped_by_batch: &[(Keyspace, Vec<u8>)],
     ) -> Result<()> {
-        if place.is_some_and(|place| place.incarnation != self.state.log.identity.incarnation) {
+        let is_of_another_store =
+            place.is_some_and(|place| place.incarnation != self.state.log.identity.incarnation);
+        if is_of_another_store {
             let text = format!(
                 "the batch is about a namespace of another store than {}; nothing was written",
                 self.state.dir.display()
@@ -28,10 +38,11 @@ impl<'g> Evaluation<'g> {
             return Err(Error::new(ErrorKind::InvalidInput, text));
         }
         self.keyspace = place.map_or(batch.keyspace, |place| place.keyspace);
-        self.check_not_dropped(dropped)?;
-        if self.keyspace.is_own()
-            || (self.state.namespaces.exists(self.keyspace) && !self.dropped.contains(&self.keyspace))
-        {
+        self.check_not_dropped(dropped_by_batch)?;
+        if self.keyspace.is_own() {
+            return Ok(());
+        }
+        if self.state.namespaces.exists(self.keyspace) && !self.dropped.contains(&self.keyspace) {
             return Ok(());
         }
         let text =
@@ -44,10 +55,12 @@ impl<'g> Evaluation<'g> {
         self.added.iter().find(|(counted, _)| *counted == keyspace).map_or(0, |(_, keys)| *keys)
     }
 
-    pub(super) fn count_added(&mut self, keyspace: Keyspace, keys: i64) {
+    /// Adds `delta` to the count of [`Self::added_to`]. The group keeps such counts only if one of its
+    /// commits limits the number of keys.
+    pub(super) fn count_added(&mut self, keyspace: Keyspace, delta: i64) {
         match self.added.iter_mut().find(|(counted, _)| *counted == keyspace) {
-            Some((_, added)) => *added += keys,
-            None if self.counts_keys => self.added.push((keyspace, keys)),
+            Some((_, added)) => *added += delta,
+            None if self.counts_keys => self.added.push((keyspace, delta)),
             None => {}
         }
     }
@@ -56,22 +69,26 @@ impl<'g> Evaluation<'g> {
     pub(super) fn drop_namespace(&mut self, plan: &mut Plan<'g>, name: &[u8]) -> Result<()> {
         let Ok(name) = std::str::from_utf8(name) else { return Ok(()) };
         let Some(keyspace) = self.state.namespaces.find(name)? else { return Ok(()) };
-        if !self.dropped.contains(&keyspace) {
-            self.dropped.push(keyspace);
-            plan.dropped.push((keyspace, name_entry(name)));
-            plan.deleted += 1;
-            let entries = self.state.len_at(keyspace, self.time);
-            let size = self.state.index.with_sizes(|sizes| sizes.of(keyspace));
-            // The name counts too, so that an empty namespace can come back.
-            plan.undo_bytes += log_bytes(entries + 1, size);
+        if self.dropped.contains(&keyspace) {
+            return Ok(());
         }
+        self.dropped.push(keyspace);
+        plan.dropped.push((keyspace, name_entry(name)));
+        plan.deleted += 1;
+
+        // The drop can be undone for a while, so the plan estimates the bytes of log for that. The entry with
+        // the name of the namespace counts too, so that the drop of an empty namespace can be undone.
+        let key_count = self.state.len_at(keyspace, self.time);
+        let size = self.state.index.with_sizes(|sizes| sizes.of(keyspace));
+        plan.undo_bytes += log_bytes(key_count + 1, size);
         Ok(())
     }
 
-    /// Refuses operations in a namespace that the same batch has dropped. They would be accepted, and nobody
-    /// would ever see them.
-    pub(super) fn check_not_dropped(&self, dropped: &[(Keyspace, Vec<u8>)]) -> Result<()> {
-        if !dropped.iter().any(|(keyspace, _)| *keyspace == self.keyspace) {
+    /// Fails if the batch itself has dropped the current keyspace. Otherwise the store would accept writes
+    /// that no reader could ever see.
+    pub(super) fn check_not_dropped(&self, dropped_by_batch: &[(Keyspace, Vec<u8>)]) -> Result<()> {
+        let is_dropped = dropped_by_batch.iter().any(|(keyspace, _)| *keyspace == self.keyspace);
+        if !is_dropped {
             return Ok(());
         }
         let name = self.state.namespaces.name_of(self.keyspace).unwrap_or_default();

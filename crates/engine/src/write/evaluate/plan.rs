@@ -1,4 +1,8 @@
-//! [`Plan`]: the entries that an evaluated batch writes, and its outcome.
+//! [`Plan`]: the entries that an evaluated batch writes, and the outcome that its caller gets.
+//!
+//! The evaluation starts with an empty plan and adds one *item* for each entry. It then compresses the
+//! values, and adds the system entries last. The group leader reserves `bytes_max` in the log, and writes the
+//! items as one frame.
 //!
 //! Invariant: a plan that passes [`check_entries`] is within the public limits of a commit.
 
@@ -19,15 +23,18 @@ use crate::write::job::JobResult;
 /// The result of evaluating a batch.
 #[derive(Debug, Default)]
 pub(crate) struct Plan<'g> {
+    /// Whether the conditions of the batch hold.
     pub(crate) applied: bool,
     /// The store time of the commit.
     pub(crate) time: Timestamp,
-    /// `None` if the commit changes no user key.
+    /// The sequence of the commit. `None` if it changes no user key, unless the batch asks for one anyway.
     pub(crate) sequence: Option<Sequence>,
+    /// The entries to write, in order.
     pub(crate) items: Vec<Item<'g>>,
     /// Whether it is known that no two items have the same key.
     pub(crate) has_distinct_keys: bool,
-    /// Bytes of the keys and values in the frame. A replica adds the short stream files that it puts or moves.
+    /// Bytes of the keys and values in the frame. A replica adds the short stream files that it puts or
+    /// moves, because another replica may have these values in its frame.
     pub(crate) bytes: u64,
     /// The part of `bytes` that is copied from streams. The limit of a batch leaves this part out.
     pub(crate) stream_bytes: u64,
@@ -35,23 +42,30 @@ pub(crate) struct Plan<'g> {
     pub(crate) bytes_max: u64,
     /// Whether a value is compressed.
     pub(crate) is_compressed: bool,
-    /// Whether a value may be part of a shared record.
+    /// Whether a record log may have written a value already, so that its entry can link to it.
     pub(crate) has_shared: bool,
+    /// How many live entries the batch deletes. A dropped namespace counts as one.
     pub(crate) deleted: u64,
+    /// The result of the last increment.
     pub(crate) counter: Option<i64>,
     /// The namespaces that the batch drops, with the keys of the system entries that registered them.
     pub(crate) dropped: Vec<(Keyspace, Vec<u8>)>,
+    /// How many live entries get another expiry.
     pub(crate) renewed: u64,
+    /// The values that the puts and deletes replace, if the batch asks for them.
     pub(crate) previous: Vec<Option<Bytes>>,
-    /// The ranges that are deleted with one entry each.
+    /// The ranges that are deleted with one range tombstone each, instead of key by key.
     pub(crate) ranges: Vec<RangeDelete>,
     /// The number of keys that `ranges` delete.
     pub(crate) range_keys: u64,
     /// The total length of the keys that `ranges` delete.
     pub(crate) range_bytes: u64,
-    /// The [bytes](crate::state::undo::log_bytes) of the batch's range deletes and dropped namespaces.
+    /// An [estimate](crate::state::undo::log_bytes) of the log that the batch's range deletes and dropped
+    /// namespaces take, together with their undo.
     pub(crate) undo_bytes: u64,
-    /// The error of a batch of which only the receipt is written, or the first result of a repeated one.
+    /// A result that the caller gets instead of the outcome above. Only a batch with a *receipt*, a system
+    /// entry that records its result, can have one. It is the error of a failed batch, or the recorded result
+    /// of a request that was committed before.
     pub(crate) answer: Option<Box<JobResult>>,
 }
 
@@ -70,25 +84,29 @@ impl<'g> Plan<'g> {
         self.bytes_max += entry.bytes_max(alignment);
     }
 
-    /// Lowers `bytes_max` of a large commit, whose unused space would otherwise not fit into a segment.
+    /// Lowers `bytes_max` of a commit with very many items, which might otherwise not fit into a segment.
+    ///
+    /// The estimate of each item has spare bytes for a reference to another segment. An item whose value is
+    /// in the frame does not need them.
     pub(super) fn tighten_bytes_max(&mut self) {
         if self.items.len() > BATCH_OPERATIONS_MAX && !self.has_shared {
-            let inline = self.items.iter().filter(|item| !matches!(item.value, ItemValue::External { .. }));
-            self.bytes_max -= inline.count() as u64 * FrameEntry::SPARE_BYTES_IF_INLINE;
+            let inline_items =
+                self.items.iter().filter(|item| !matches!(item.value, ItemValue::External { .. }));
+            let inline_count = inline_items.count() as u64;
+            self.bytes_max -= inline_count * FrameEntry::SPARE_BYTES_IF_INLINE;
         }
     }
 
-    /// Compresses the values. The limits count their original lengths, so all replicas refuse the same
-    /// commits.
+    /// Compresses the values. `bytes` keeps their original lengths, so all replicas refuse the same commits.
     pub(super) fn compress(&mut self, compression: Compression) {
         if compression == Compression::None {
             return;
         }
         for item in &mut self.items {
             if let FrameValue::Inline(value) = item.entry().value
-                && let Some(stored) = compression.apply(value)
+                && let Some(compressed) = compression.apply(value)
             {
-                item.value = ItemValue::Compressed(PayloadBytes::Owned(stored.into()));
+                item.value = ItemValue::Compressed(PayloadBytes::Owned(compressed.into()));
                 self.is_compressed = true;
             }
         }
@@ -100,14 +118,16 @@ impl<'g> Plan<'g> {
     }
 }
 
-/// Refuses a commit that has grown beyond the limits of a frame during evaluation. A rename writes two
-/// entries, one of them with a stored value of any length, and a delete by hash writes one entry per matching
-/// key.
+/// Refuses a commit that has grown beyond the limits of a frame during evaluation.
+///
+/// The check before the queue cannot foresee this growth. A rename writes two entries, one of them with a
+/// stored value of any length, and a delete by hash writes one entry per matching key.
 pub(super) fn check_entries(plan: &Plan<'_>, batch: &Batch, entries_max: usize) -> Result<()> {
     let limit_error = |what: &str, actual: u64, limit: u64| {
         let text = format!("{what} is {actual} or more, and the limit is {limit}; nothing was written");
         Err(Error::new(ErrorKind::InvalidInput, text))
     };
+    // A batch may ask that the keys under its range tombstones count as if each had an entry of its own.
     let range_keys = if batch.limits_ranges { plan.range_keys } else { 0 };
     let range_bytes = if batch.limits_ranges { plan.range_bytes } else { 0 };
     let entries = plan.items.len() as u64 + range_keys;
@@ -115,8 +135,8 @@ pub(super) fn check_entries(plan: &Plan<'_>, batch: &Batch, entries_max: usize) 
     if entries > limit {
         return limit_error("the number of entries that the batch writes", entries, limit);
     }
-    // A single value of the greatest length is allowed, whatever the length of its key.
     let bytes = plan.bytes.saturating_sub(plan.stream_bytes) + range_bytes;
+    // A batch of one operation is exempt, so that a value of the greatest length fits with any key.
     if batch.contents.entries() > 1 && bytes > BATCH_BYTES_MAX {
         return limit_error("the length in bytes of what the batch writes", bytes, BATCH_BYTES_MAX);
     }

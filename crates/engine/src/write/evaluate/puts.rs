@@ -1,6 +1,9 @@
-//! Plans a batch of blind puts. They depend on no stored entry, so there is nothing to evaluate.
+//! The fast path of the evaluation: plans a batch of *blind* puts, which depend on no stored entry.
 //!
-//! Invariant: the plan equals the one that the evaluation of each operation would give.
+//! If [`Evaluation::is_blind`] accepts a batch, [`Evaluation::plan_blind_puts`] turns each put directly into
+//! an item of the plan, without a lookup.
+//!
+//! Invariant: the plan equals the plan that the general evaluation of each operation would give.
 
 use super::plan::check_entries;
 use super::{Evaluation, Plan};
@@ -12,23 +15,29 @@ use crate::write::batch::{Batch, Content, Operation};
 use crate::write::item::{Item, ItemKey, ItemValue};
 
 impl<'g> Evaluation<'g> {
-    /// Whether the batch only puts values from its own memory, and nobody needs to know what they replace.
+    /// Whether the batch has only *plain* puts, whose values are in its own memory, and they need no lookup.
+    /// The puts must be all by key or all by hash.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn is_blind(&self, batch: &Batch) -> bool {
-        // In a batch that merges hashes, a key replaces the entry of its hash, and a hash the entry of its key.
+        // In a batch that merges hashes, a put by key replaces the hash-only entry under its hash, and a put
+        // by hash replaces the value of the key with that hash. Both need a lookup.
         let is_independent = if batch.contents.has_only_plain_puts() {
             !self.merges_hashes
         } else {
             let may_replace_key = self.merges_hashes && self.state.index.has_seen_key();
             batch.contents.has_only_plain_hash_puts() && !may_replace_key
         };
+        // An overlay must record each put for later operations, and the previous values need lookups too.
         is_independent && self.overlay.is_none() && !batch.previous
     }
 
+    /// Adds an item for each put of a batch that [`Self::is_blind`] has accepted.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn plan_blind_puts(&mut self, batch: &'g Batch, plan: &mut Plan<'g>) -> Result<()> {
         let contents = &batch.contents;
         let alignment = self.state.log.identity.alignment.bytes();
+        // In a namespace, an entry has a *full key*: the number of the namespace, then the key. The batch has
+        // prepared its full keys end to end, in the order of its puts.
         let mut full_keys = contents.full_keys();
         for operation in &contents.operations {
             let (key, value, expiry) = match operation {
@@ -66,12 +75,13 @@ impl<'g> Evaluation<'g> {
                 continue;
             }
             match full_keys.split_off(..Keyspace::BYTES + key.len()) {
-                Some(full) => plan.take_with(|| item_with(ItemKey::Named(full)), alignment),
-                // The batch comes from another process, or from the log of a cluster.
+                Some(full_key) => plan.take_with(|| item_with(ItemKey::Named(full_key)), alignment),
+                // A batch from another process, or from the log of a cluster, has no prepared full keys.
                 None => self.add(plan, self.item(key, ItemValue::Borrowed(value), deadline)),
             }
         }
-        // The check before the queue has not counted the numbers of the namespaces.
+        // The batch passed its limits before it was queued. But that check did not count the namespace
+        // numbers in the full keys, so the length can still be too great.
         if plan.bytes > BATCH_BYTES_MAX { check_entries(plan, batch, self.entries_max) } else { Ok(()) }
     }
 }

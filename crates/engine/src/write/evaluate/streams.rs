@@ -1,7 +1,16 @@
 //! Decides whether a commit copies a stream into its frame, or refers to the file of the stream.
 //!
-//! Invariant: on a replica, that choice never changes whether a commit applies, because replicas may choose
-//! differently. Beside replicas of version 0.1.2 there is no choice; see [`CountingRules`].
+//! A *stream* is a value that was written before its commit. A *short* stream usually waits in memory, and
+//! any other stream in a temporary file. If the commit refers to that file, the file becomes a segment of the
+//! store. The evaluation calls [`Evaluation::stream_value`] for the put of a stream. It calls
+//! [`Evaluation::moved_value`] for a stored value that a rename or a new deadline writes again.
+//!
+//! Both methods also keep two counts of the plan. The limit on the length of a batch applies to `plan.bytes`
+//! minus `plan.stream_bytes`.
+//!
+//! Invariant: on a replica, the choice between a copy and a file never changes whether a commit applies,
+//! because replicas may choose differently. Beside replicas of version 0.1.2 there is no choice: a file is
+//! always kept, and a moved value never gets a new file.
 
 use std::sync::Arc;
 
@@ -17,11 +26,11 @@ use crate::write::batch::CountingRules;
 use crate::write::item::ItemValue;
 use crate::write::stream::{FileWriter, Staged, StagedStream, StreamFile};
 
-/// A commit copies this much of the long values that it moves. The others get files.
+/// A commit copies at most this many bytes of the long values that it moves. Each further value gets a file.
 const MOVED_BYTES_MAX: u64 = 256 << 20;
 
 impl<'g> Evaluation<'g> {
-    /// The value for the put of a stream.
+    /// The value for the put of a stream: its bytes, or a reference to its file.
     pub(super) fn stream_value(
         &mut self,
         plan: &mut Plan<'g>,
@@ -36,32 +45,48 @@ impl<'g> Evaluation<'g> {
             Staged::Short(short) => return Ok(ItemValue::Borrowed(&short.bytes)),
             Staged::File(file) => file,
         };
-        if file.length() <= SHORT_STREAM_BYTES_MAX && self.counting_rules != CountingRules::Standalone {
-            // Another replica may hold this stream in memory, where it counts.
+        let is_short = file.length() <= SHORT_STREAM_BYTES_MAX;
+        if is_short && self.is_replica() {
+            // Another replica may hold this stream in memory, where it counts towards the limit of the batch.
             plan.bytes += file.length();
         }
+
+        // A commit copies at most twice the length of the longest stream that may be copied.
         let copied_bytes = plan.stream_bytes + file.length();
-        let fits = copied_bytes <= 2 * self.state.options.copied_stream_bytes()
+        let copy_fits = copied_bytes <= 2 * self.state.options.copied_stream_bytes()
             && self.state.log.reserve.affords_copy(copied_bytes);
-        if file.is_durable() || !fits || self.counting_rules == CountingRules::BesideOlderReplicas {
+        // A durable file was synced in order to become a segment.
+        let must_keep_file = file.is_durable() || self.counting_rules == CountingRules::BesideOlderReplicas;
+        if must_keep_file || !copy_fits {
             return self.refer_to(Arc::clone(file));
         }
         plan.stream_bytes = copied_bytes;
         let value = file.value()?;
-        Ok(ItemValue::Streamed(if file.length() <= SHORT_STREAM_BYTES_MAX {
+        let bytes = if is_short {
             // A commit may have more short values than a process can have maps.
             PayloadBytes::Owned(Bytes::copy_from_slice(&value))
         } else {
             PayloadBytes::Mapped(value)
-        }))
+        };
+        Ok(ItemValue::Streamed(bytes))
     }
 
-    /// The value for a rename or a new deadline. A commit can move any number of long streams. The log does not
-    /// record which of its values were streams, so this applies to all values of such a length.
+    /// Whether other replicas evaluate the batch too, and must come to the same decision about its limits.
+    fn is_replica(&self) -> bool {
+        self.counting_rules != CountingRules::Standalone
+    }
+
+    /// Prepares a value that a rename or a new deadline writes again.
+    ///
+    /// A commit can move any number of long streams, so they must not count towards the limit of the batch.
+    /// The log does not record which of its values were streams. So the exemption covers every value that has
+    /// the length of a long, copied stream.
     pub(super) fn moved_value(&mut self, plan: &mut Plan<'g>, value: ItemValue<'g>) -> Result<ItemValue<'g>> {
-        if let ItemValue::External { length: length @ ..=SHORT_STREAM_BYTES_MAX, .. } = value
-            && self.counting_rules != CountingRules::Standalone
+        if let ItemValue::External { length, .. } = value
+            && length <= SHORT_STREAM_BYTES_MAX
+            && self.is_replica()
         {
+            // Another replica may hold this value in its log, where it counts towards the limit of the batch.
             plan.bytes += length;
         }
         if self.counting_rules == CountingRules::BesideOlderReplicas {
@@ -74,25 +99,33 @@ impl<'g> Evaluation<'g> {
             ItemValue::Tombstone | ItemValue::Compressed(_) | ItemValue::External { .. } => return Ok(value),
         };
         let length = bytes.len() as u64;
-        if length <= SHORT_STREAM_BYTES_MAX || length > COPIED_STREAM_BYTES_MAX {
+        let may_be_copied_stream = length > SHORT_STREAM_BYTES_MAX && length <= COPIED_STREAM_BYTES_MAX;
+        if !may_be_copied_stream {
             return Ok(value);
         }
         if plan.stream_bytes + length <= MOVED_BYTES_MAX {
             plan.stream_bytes += length;
             return Ok(value);
         }
-        let context = self.context.ok_or_else(|| self.state.lifecycle.closed_error())?;
-        // The file needs no permit, because the commit has one. It must not wait for space either, because a
-        // compaction needs the log writer, which this thread holds.
-        let no_wait = StreamWait::default();
-        let mut file = FileWriter::create(self.state, &context.next_segment, Permit::default(), no_wait)?;
-        file.append(bytes)?;
-        let mut file = file.finish()?;
+        let mut file = self.write_to_file(bytes)?;
+        // Later operations may read a moved value, but not a stream that the group itself has put.
         file.is_moved_value = !matches!(value, ItemValue::Streamed(_));
         self.refer_to(Arc::new(file))
     }
 
-    /// Makes the file a segment of the store, if the commit is written.
+    /// Writes a value into a new stream file.
+    fn write_to_file(&self, bytes: &[u8]) -> Result<StreamFile> {
+        let context = self.context.ok_or_else(|| self.state.lifecycle.closed_error())?;
+        // The file needs no permit to change the store, because the commit has one. The write must not wait
+        // for space either, because a compaction needs the log writer, which this thread holds.
+        let no_wait = StreamWait::default();
+        let mut writer = FileWriter::create(self.state, &context.next_segment, Permit::default(), no_wait)?;
+        writer.append(bytes)?;
+        writer.finish()
+    }
+
+    /// Syncs the file, and returns a value that refers to it. The group leader makes the file a segment of
+    /// the store if it writes the commit.
     fn refer_to(&mut self, file: Arc<StreamFile>) -> Result<ItemValue<'g>> {
         file.make_durable()?;
         let value = ItemValue::External {
@@ -105,8 +138,8 @@ impl<'g> Evaluation<'g> {
     }
 }
 
-/// The error for a batch that reads a stream that it puts itself. Replicas of version 0.1.2 refuse such a batch, so all
-/// others must too.
+/// The error for a batch that reads a stream that it puts itself. Replicas of version 0.1.2 refuse such a
+/// batch, so all others must too.
 pub(super) fn own_stream_error() -> Error {
     Error::new(ErrorKind::InvalidInput, "a batch cannot look at the value of a stream that it puts itself")
 }
