@@ -1,7 +1,12 @@
-//! The commit task: it leads the groups of futures, and spins briefly after a sync before it sleeps.
+//! The commit task: a background task that leads the groups of futures, so that a poll never waits for a
+//! sync.
 //!
-//! A task that awaits one durable commit after another would pay for two wakeups in each: its own, and that of
-//! the commit task. On a fast disk they take as long as the sync. A short spin saves the second one.
+//! 1. [`Queue::start_task`] creates the task and attaches it to its queue.
+//! 2. When the job of a future needs a leader, the queue wakes the task, which calls [`Queue::serve`].
+//! 3. After a sync for a future, the task *lingers*: it spins briefly for the next job before it sleeps.
+//!
+//! A caller that awaits one durable commit after another would pay for two wakeups in each: its own, and that
+//! of the commit task. On a fast disk they take as long as the sync. Lingering saves the second wakeup.
 //!
 //! Invariant: a store whose commits come far apart spins after only one group in [`SKIPS_MAX`] + 1.
 
@@ -9,13 +14,14 @@ use std::io;
 use std::sync::Arc;
 use std::task::Waker;
 
-use super::{Leader, Queue, State, lock, pause};
+use super::{Leader, Queue, State, lock, spin_briefly};
 use crate::env::{Lane, Task};
 use crate::state::wakeups::wake_all;
 
-/// After a sync for a future, the commit task checks the queue this often before it sleeps. That is longer
-/// than the wakeup of the future's task.
+/// A lingering task checks the queue this often before it sleeps. That takes longer than the wakeup of the
+/// caller.
 const LINGER_ROUNDS_MAX: usize = if cfg!(loom) { 1 } else { 64 };
+/// The most groups in a row after which the task does not linger, because its earlier spins were in vain.
 const SKIPS_MAX: u32 = 64;
 
 /// The queue's link to its commit task.
@@ -27,7 +33,8 @@ pub(super) struct CommitTask {
 }
 
 impl<J, R> State<J, R> {
-    /// The waker of the commit task, if the task sleeps. The caller must call it.
+    /// The waker of the commit task, if the task sleeps. The task counts as awake from here on, so the caller
+    /// must call the waker.
     pub(super) fn commit_task_to_wake(&mut self) -> Option<Waker> {
         let task = self.commit_task.as_mut()?;
         if task.is_awake {
@@ -39,8 +46,8 @@ impl<J, R> State<J, R> {
 }
 
 impl<J: 'static, R: 'static> Queue<J, R> {
-    /// Starts the commit task of the queue that `leader` owns. The task holds `leader` until [`Task::stop`].
-    /// After that call, and after an error, futures lead themselves.
+    /// Starts the commit task of the queue that `queue_of` finds in `leader`. The task holds `leader` until
+    /// [`Task::stop`]. After that call, and if the start fails, futures lead in their polls.
     pub(crate) fn start_task<L>(leader: &Arc<L>, queue_of: fn(&L) -> &Self) -> io::Result<Task>
     where
         L: Leader<J, R> + Send + Sync + 'static,
@@ -48,6 +55,7 @@ impl<J: 'static, R: 'static> Queue<J, R> {
         let mut server = Server { leader: Arc::clone(leader), queue_of, linger: Linger::default() };
         let task = Task::new(Lane::Urgent, move || {
             server.serve();
+            // The task sets no timer. It runs again only when the queue wakes it.
             None
         });
         task.reserve_threads()?;
@@ -83,7 +91,7 @@ impl<J, R> Queue<J, R> {
     /// Spins until a job waits, for a limited time. Returns whether one came.
     fn spin_for_job(&self) -> bool {
         for _ in 0..LINGER_ROUNDS_MAX {
-            pause();
+            spin_briefly();
             if !lock(&self.state).waiting.is_empty() {
                 return true;
             }
@@ -96,6 +104,8 @@ impl<J, R> Queue<J, R> {
         self.set_commit_task(None);
     }
 
+    /// Attaches or detaches the task. Futures may have to lead after the change, so it wakes those that wait
+    /// for space, and notifies the next leader.
     fn set_commit_task(&self, task: Option<CommitTask>) {
         let mut state = lock(&self.state);
         let replaced = std::mem::replace(&mut state.commit_task, task);
@@ -107,7 +117,8 @@ impl<J, R> Queue<J, R> {
     }
 }
 
-/// The state of a commit task. Its drop detaches the task, so no future waits for a task that has ended.
+/// The state of a commit task. Dropping it detaches the task from the queue, so no future waits for a task
+/// that has ended.
 struct Server<L, J, R> {
     leader: Arc<L>,
     queue_of: fn(&L) -> &Queue<J, R>,
@@ -116,7 +127,8 @@ struct Server<L, J, R> {
 
 impl<L: Leader<J, R>, J, R> Server<L, J, R> {
     fn serve(&mut self) {
-        (self.queue_of)(&self.leader).serve(&*self.leader, &mut self.linger);
+        let queue = (self.queue_of)(&self.leader);
+        queue.serve(&*self.leader, &mut self.linger);
     }
 }
 
@@ -126,7 +138,8 @@ impl<L, J, R> Drop for Server<L, J, R> {
     }
 }
 
-/// Exponential backoff after spins in which no job came.
+/// Decides after which groups the task spins. After each spin in which no job came, it skips twice as many
+/// groups: 1, 2, 4 and so on, up to [`SKIPS_MAX`]. A successful spin ends the skipping.
 #[derive(Debug, Default)]
 pub(super) struct Linger {
     /// The number of groups to skip after the last failed spin.
@@ -142,7 +155,8 @@ impl Linger {
             self.skips_left -= 1;
             return;
         }
-        self.skips = if spin() { 0 } else { (2 * self.skips).clamp(1, SKIPS_MAX) };
+        let has_job_come = spin();
+        self.skips = if has_job_come { 0 } else { (2 * self.skips).clamp(1, SKIPS_MAX) };
         self.skips_left = self.skips;
     }
 }
@@ -164,7 +178,10 @@ mod tests {
             }
             spins
         };
-        assert!(spins_in(1_000, false) < 25);
-        assert!(spins_in(1_000, true) >= 1_000 - 64);
+        let job_comes = true;
+        // The gaps double up to 64 groups. That makes six spins, and then one in 65 groups.
+        assert!(spins_in(1_000, !job_comes) < 25);
+        // The last gap has at most 64 groups left. After it, the task spins after every group.
+        assert!(spins_in(1_000, job_comes) >= 1_000 - 64);
     }
 }
