@@ -1,4 +1,11 @@
-//! Loom models of the queue.
+//! Loom models of the commit queue. Loom runs each model in every interleaving of its threads.
+//!
+//! A job is a number, and its result is twice that number. A model fails if a caller gets a wrong result, if
+//! two threads lead at once, or if a wakeup is lost, which Loom reports as a deadlock.
+//!
+//! The caller that has the leadership executes the waiting jobs of all callers. A thread blocks in
+//! `Queue::run`. The function [`submit`] plays a future instead. Most models give every job one byte, so a
+//! queue of [`TINY`] bytes is full with a single job.
 
 use std::sync::Arc as PlainArc;
 use std::task::{Context, Poll, Wake, Waker};
@@ -10,12 +17,24 @@ use loom::thread;
 use crate::write::queue::commit_task::Linger;
 use crate::write::queue::{Closed, Leader, Offered, Queue};
 
+/// The result of a job is `None` if its leader has panicked.
 type Jobs = Queue<u64, Option<u64>>;
 
 /// A job that seems quick, but must go through the queue.
 const DECLINED: u64 = 55;
+/// A job that makes the leader of its group panic.
+const PANICKING: u64 = 13;
+/// The jobs above this number need a sync.
+const UNSYNCED_MAX: u64 = 100;
 
-/// Doubles each job and counts them. Fails if there are two leaders at once. Panics at job 13.
+/// The bytes of a queue that has space for all short jobs of a model.
+const ROOMY: u64 = 100;
+/// The bytes of a queue that any job fills.
+const TINY: u64 = 1;
+/// The bytes of a short job.
+const ONE_BYTE: u64 = 1;
+
+/// A leader that doubles each job and counts the jobs. Fails if there are two leaders at once.
 #[derive(Default)]
 struct Doubler {
     leading: AtomicBool,
@@ -38,7 +57,7 @@ impl Leader<u64, Option<u64>> for Doubler {
         assert!(!jobs.is_empty(), "a group has a job");
         self.done.fetch_add(jobs.len(), Ordering::Relaxed);
         self.leave();
-        if jobs.contains(&13) {
+        if jobs.contains(&PANICKING) {
             // Not `panic!`, because Loom's hook would report its message as a failed model.
             std::panic::resume_unwind(Box::new("job 13"));
         }
@@ -50,6 +69,7 @@ impl Leader<u64, Option<u64>> for Doubler {
         if *job != DECLINED {
             self.lead(&[*job], &mut results);
         }
+        // For the declined job, this is `None`.
         results.pop()
     }
 
@@ -58,7 +78,7 @@ impl Leader<u64, Option<u64>> for Doubler {
     }
 
     fn waits_for_disk(&self, job: &u64) -> bool {
-        *job > 100
+        *job > UNSYNCED_MAX
     }
 
     fn panicked(&self, message: &str) -> Option<u64> {
@@ -94,7 +114,8 @@ impl TestWaker {
     }
 }
 
-/// A submitted job, completed by wakeups alone.
+/// Plays a future that commits a job. It offers and polls again only after a wakeup, so a lost wakeup blocks
+/// it.
 fn submit(queue: &Jobs, leader: &Doubler, job: u64, bytes: u64) -> Result<Option<u64>, Closed> {
     let task = TestWaker::new();
     let waker = Waker::from(PlainArc::clone(&task));
@@ -103,7 +124,7 @@ fn submit(queue: &Jobs, leader: &Doubler, job: u64, bytes: u64) -> Result<Option
     let ticket = loop {
         match queue.offer(job, bytes, waiter.take(), &mut context, leader)? {
             Offered::Queued(ticket) => break ticket,
-            Offered::Full(_, kept) => waiter = Some(kept),
+            Offered::Full(_, waiter_id) => waiter = Some(waiter_id),
         }
         task.wait();
     };
@@ -126,10 +147,12 @@ fn submit_and_drop(queue: &Jobs, leader: &Doubler, job: u64, bytes: u64) {
     }
 }
 
-fn shared(bytes_max: u64) -> (Arc<Jobs>, Arc<Doubler>) {
+/// A queue for `bytes_max` bytes and its leader, for the threads of a model to share.
+fn queue_and_leader(bytes_max: u64) -> (Arc<Jobs>, Arc<Doubler>) {
     (Arc::new(Jobs::new(bytes_max)), Arc::new(Doubler::default()))
 }
 
+/// Runs `work` on another thread of the model.
 fn spawn(
     queue: &Arc<Jobs>,
     leader: &Arc<Doubler>,
@@ -140,12 +163,22 @@ fn spawn(
     thread::spawn(move || work(&queue, &leader))
 }
 
+/// Runs maintenance on another thread. It counts as a leader, so it fails if a group runs at the same time.
+fn spawn_maintenance(queue: &Arc<Jobs>, leader: &Arc<Doubler>) -> thread::JoinHandle<()> {
+    spawn(queue, leader, |queue, leader| {
+        queue.exclusive(|| {
+            leader.enter();
+            leader.leave();
+        });
+    })
+}
+
 /// A model of the commit task, which runs only after a wakeup. Returns a function that stops it.
 fn start_task(queue: &Arc<Jobs>, leader: &Arc<Doubler>) -> impl FnOnce() + use<> {
     let task = TestWaker::new();
     let is_stopped = Arc::new(AtomicBool::new(false));
     let waker = Waker::from(PlainArc::clone(&task));
-    let stop = Arc::clone(&is_stopped);
+    let stop_flag = Arc::clone(&is_stopped);
     queue.attach(waker.clone());
     let worker = spawn(queue, leader, move |queue, leader| {
         task.wait();
@@ -155,154 +188,166 @@ fn start_task(queue: &Arc<Jobs>, leader: &Arc<Doubler>) -> impl FnOnce() + use<>
         }
     });
     move || {
-        stop.store(true, Ordering::Relaxed);
+        stop_flag.store(true, Ordering::Relaxed);
         waker.wake();
         worker.join().unwrap();
     }
 }
 
+/// Three threads commit at once, and each job is executed exactly once.
 #[test]
 fn loom_callers_get_their_own_results_under_one_leader() {
     loom::model(|| {
-        let (queue, leader) = shared(100);
-        let second = spawn(&queue, &leader, |queue, leader| assert_eq!(queue.run(2, 1, leader), Ok(Some(4))));
-        let third = spawn(&queue, &leader, |queue, leader| assert_eq!(queue.run(3, 1, leader), Ok(Some(6))));
-        assert_eq!(queue.run(1, 1, &*leader), Ok(Some(2)));
+        let (queue, leader) = queue_and_leader(ROOMY);
+        let second =
+            spawn(&queue, &leader, |queue, leader| assert_eq!(queue.run(2, ONE_BYTE, leader), Ok(Some(4))));
+        let third =
+            spawn(&queue, &leader, |queue, leader| assert_eq!(queue.run(3, ONE_BYTE, leader), Ok(Some(6))));
+        assert_eq!(queue.run(1, ONE_BYTE, &*leader), Ok(Some(2)));
         second.join().unwrap();
         third.join().unwrap();
         assert_eq!(leader.done.load(Ordering::Relaxed), 3);
     });
 }
 
-/// While a caller waits for its first job, another one may execute the rest.
+/// While a caller waits for its first job, another caller may execute its second job.
 #[test]
 fn loom_a_caller_of_many_jobs_gets_all_results_under_any_leader() {
     loom::model(|| {
-        let (queue, leader) = shared(100);
-        let other = spawn(&queue, &leader, |queue, leader| assert_eq!(queue.run(3, 1, leader), Ok(Some(6))));
+        let (queue, leader) = queue_and_leader(ROOMY);
+        let other =
+            spawn(&queue, &leader, |queue, leader| assert_eq!(queue.run(3, ONE_BYTE, leader), Ok(Some(6))));
         // Each job is longer than half a group, so the two need two groups.
-        let half = crate::write::queue::group::GROUP_BYTES_MAX / 2 + 1;
-        assert_eq!(queue.run_all(vec![1, 2], |_| half, &*leader), Ok(vec![Some(2), Some(4)]));
+        let job_bytes = crate::write::queue::group::GROUP_BYTES_MAX / 2 + 1;
+        assert_eq!(queue.run_all(vec![1, 2], |_| job_bytes, &*leader), Ok(vec![Some(2), Some(4)]));
         other.join().unwrap();
         assert_eq!(leader.done.load(Ordering::Relaxed), 3);
     });
 }
 
-/// The leader of the second group remembers the caller of the first one and gives it a chance to come back.
+/// All three jobs need a sync. So the leader of a later group waits a moment for the callers of the earlier
+/// one. The second thread never comes back, and the leader must go on without it.
 #[test]
 fn loom_a_leader_stops_waiting_for_callers_that_do_not_come() {
     loom::model(|| {
-        let (queue, leader) = shared(1000);
+        let (queue, leader) = queue_and_leader(ROOMY);
         let second = spawn(&queue, &leader, |queue, leader| {
-            assert_eq!(queue.run(102, 1, leader), Ok(Some(204)));
+            assert_eq!(queue.run(102, ONE_BYTE, leader), Ok(Some(204)));
         });
-        assert_eq!(queue.run(101, 1, &*leader), Ok(Some(202)));
-        assert_eq!(queue.run(103, 1, &*leader), Ok(Some(206)));
+        assert_eq!(queue.run(101, ONE_BYTE, &*leader), Ok(Some(202)));
+        assert_eq!(queue.run(103, ONE_BYTE, &*leader), Ok(Some(206)));
         second.join().unwrap();
         assert_eq!(leader.done.load(Ordering::Relaxed), 3);
     });
 }
 
+/// Each job fills the queue, so threads and a future wait for space. A job of 5 bytes exceeds the whole
+/// queue.
 #[test]
 fn loom_callers_that_wait_for_space_are_admitted() {
     loom::model(|| {
-        let (queue, leader) = shared(1);
+        let (queue, leader) = queue_and_leader(TINY);
         let second = spawn(&queue, &leader, |queue, leader| assert_eq!(queue.run(2, 5, leader), Ok(Some(4))));
-        let third =
-            spawn(&queue, &leader, |queue, leader| assert_eq!(submit(queue, leader, 3, 1), Ok(Some(6))));
-        assert_eq!(queue.run(1, 1, &*leader), Ok(Some(2)));
+        let third = spawn(&queue, &leader, |queue, leader| {
+            assert_eq!(submit(queue, leader, 3, ONE_BYTE), Ok(Some(6)))
+        });
+        assert_eq!(queue.run(1, ONE_BYTE, &*leader), Ok(Some(2)));
         second.join().unwrap();
         third.join().unwrap();
     });
 }
 
+/// Without a commit task, two futures and a thread must pass the leadership among themselves.
 #[test]
 fn loom_futures_without_a_thread_lead_each_other() {
     loom::model(|| {
-        let (queue, leader) = shared(100);
-        let second =
-            spawn(&queue, &leader, |queue, leader| assert_eq!(submit(queue, leader, 2, 1), Ok(Some(4))));
-        let third = spawn(&queue, &leader, |queue, leader| assert_eq!(queue.run(3, 1, leader), Ok(Some(6))));
-        assert_eq!(submit(&queue, &leader, 1, 1), Ok(Some(2)));
+        let (queue, leader) = queue_and_leader(ROOMY);
+        let second = spawn(&queue, &leader, |queue, leader| {
+            assert_eq!(submit(queue, leader, 2, ONE_BYTE), Ok(Some(4)))
+        });
+        let third =
+            spawn(&queue, &leader, |queue, leader| assert_eq!(queue.run(3, ONE_BYTE, leader), Ok(Some(6))));
+        assert_eq!(submit(&queue, &leader, 1, ONE_BYTE), Ok(Some(2)));
         second.join().unwrap();
         third.join().unwrap();
     });
 }
 
+/// The commit task and a blocking thread compete for the leadership, and the future gets its result from
+/// either.
 #[test]
 fn loom_the_commit_task_serves_futures_and_callers_until_it_is_stopped() {
     loom::model(|| {
-        let (queue, leader) = shared(100);
+        let (queue, leader) = queue_and_leader(ROOMY);
         let stop_task = start_task(&queue, &leader);
-        let second = spawn(&queue, &leader, |queue, leader| assert_eq!(queue.run(2, 1, leader), Ok(Some(4))));
-        assert_eq!(submit(&queue, &leader, 1, 1), Ok(Some(2)));
+        let second =
+            spawn(&queue, &leader, |queue, leader| assert_eq!(queue.run(2, ONE_BYTE, leader), Ok(Some(4))));
+        assert_eq!(submit(&queue, &leader, 1, ONE_BYTE), Ok(Some(2)));
         second.join().unwrap();
         queue.stop();
         stop_task();
     });
 }
 
+/// The commit task stops at any moment. If it has not executed the job, the future must be woken to lead.
 #[test]
 fn loom_a_task_that_stops_leaves_no_future_behind() {
     loom::model(|| {
-        let (queue, leader) = shared(1);
+        let (queue, leader) = queue_and_leader(TINY);
         let stop_task = start_task(&queue, &leader);
         let stopping = spawn(&queue, &leader, |queue, _| {
             stop_task();
             queue.stop();
         });
-        assert_eq!(submit(&queue, &leader, 1, 1), Ok(Some(2)));
+        assert_eq!(submit(&queue, &leader, 1, ONE_BYTE), Ok(Some(2)));
         stopping.join().unwrap();
     });
 }
 
+/// A dropped future may be first in the queue when maintenance steps down. The future behind it must still
+/// finish.
 #[test]
 fn loom_a_dropped_future_loses_no_wakeup() {
     loom::model(|| {
-        let (queue, leader) = shared(100);
-        let dropped = spawn(&queue, &leader, |queue, leader| submit_and_drop(queue, leader, 1, 1));
-        let maintenance = spawn(&queue, &leader, |queue, leader| {
-            queue.exclusive(|| {
-                leader.enter();
-                leader.leave();
-            });
-        });
-        assert_eq!(submit(&queue, &leader, 2, 1), Ok(Some(4)));
+        let (queue, leader) = queue_and_leader(ROOMY);
+        let dropped = spawn(&queue, &leader, |queue, leader| submit_and_drop(queue, leader, 1, ONE_BYTE));
+        let maintenance = spawn_maintenance(&queue, &leader);
+        assert_eq!(submit(&queue, &leader, 2, ONE_BYTE), Ok(Some(4)));
         dropped.join().unwrap();
         maintenance.join().unwrap();
     });
 }
 
+/// A future gives up its wait for space, or leaves its job in the full queue. The other callers must still
+/// finish.
 #[test]
 fn loom_a_future_dropped_while_it_waits_for_space_loses_no_wakeup() {
     loom::model(|| {
-        let (queue, leader) = shared(1);
-        let dropped = spawn(&queue, &leader, |queue, leader| submit_and_drop(queue, leader, 1, 1));
-        let third = spawn(&queue, &leader, |queue, leader| assert_eq!(queue.run(3, 1, leader), Ok(Some(6))));
-        assert_eq!(submit(&queue, &leader, 2, 1), Ok(Some(4)));
+        let (queue, leader) = queue_and_leader(TINY);
+        let dropped = spawn(&queue, &leader, |queue, leader| submit_and_drop(queue, leader, 1, ONE_BYTE));
+        let third =
+            spawn(&queue, &leader, |queue, leader| assert_eq!(queue.run(3, ONE_BYTE, leader), Ok(Some(6))));
+        assert_eq!(submit(&queue, &leader, 2, ONE_BYTE), Ok(Some(4)));
         dropped.join().unwrap();
         third.join().unwrap();
     });
 }
 
+/// No group runs during maintenance, and the callers that came meanwhile finish afterwards.
 #[test]
 fn loom_maintenance_runs_alone_and_passes_the_leadership_on() {
     loom::model(|| {
-        let (queue, leader) = shared(100);
-        let maintenance = spawn(&queue, &leader, |queue, leader| {
-            queue.exclusive(|| {
-                leader.enter();
-                leader.leave();
-            });
-        });
-        let second = spawn(&queue, &leader, |queue, leader| assert_eq!(queue.run(2, 1, leader), Ok(Some(4))));
-        assert_eq!(queue.run(1, 1, &*leader), Ok(Some(2)));
+        let (queue, leader) = queue_and_leader(ROOMY);
+        let maintenance = spawn_maintenance(&queue, &leader);
+        let second =
+            spawn(&queue, &leader, |queue, leader| assert_eq!(queue.run(2, ONE_BYTE, leader), Ok(Some(4))));
+        assert_eq!(queue.run(1, ONE_BYTE, &*leader), Ok(Some(2)));
         maintenance.join().unwrap();
         second.join().unwrap();
     });
 }
 
-/// Pauses in the middle of job 1.
+/// A leader that pauses in the group of job 1, and checks that no job is executed during the pause.
 struct Pausing<'a> {
     queue: &'a Jobs,
     inner: &'a Doubler,
@@ -323,40 +368,37 @@ impl Leader<u64, Option<u64>> for Pausing<'_> {
     }
 }
 
+/// Maintenance may run during the pause of a group, but job 2 may not.
 #[test]
 fn loom_a_paused_leader_admits_maintenance_and_no_job() {
     loom::model(|| {
-        let (queue, leader) = shared(100);
-        let maintenance = spawn(&queue, &leader, |queue, leader| {
-            queue.exclusive(|| {
-                leader.enter();
-                leader.leave();
-            });
-        });
+        let (queue, leader) = queue_and_leader(ROOMY);
+        let maintenance = spawn_maintenance(&queue, &leader);
         let second = spawn(&queue, &leader, |queue, inner| {
-            assert_eq!(queue.run(2, 1, &Pausing { queue, inner }), Ok(Some(4)));
+            assert_eq!(queue.run(2, ONE_BYTE, &Pausing { queue, inner }), Ok(Some(4)));
         });
-        assert_eq!(queue.run(1, 1, &Pausing { queue: &queue, inner: &leader }), Ok(Some(2)));
+        assert_eq!(queue.run(1, ONE_BYTE, &Pausing { queue: &queue, inner: &leader }), Ok(Some(2)));
         maintenance.join().unwrap();
         second.join().unwrap();
     });
 }
 
+/// A job that races with the close is either executed before the close returns, or refused.
 #[test]
 fn loom_a_close_waits_for_admitted_jobs_and_admits_no_more() {
     loom::model(|| {
-        let (queue, leader) = shared(1);
-        let caller = spawn(&queue, &leader, |queue, leader| match queue.run(2, 1, leader) {
+        let (queue, leader) = queue_and_leader(TINY);
+        let caller = spawn(&queue, &leader, |queue, leader| match queue.run(2, ONE_BYTE, leader) {
             Ok(result) => assert_eq!(result, Some(4)),
-            Err(Closed) => assert_eq!(queue.run(2, 1, leader), Err(Closed)),
+            Err(Closed) => assert_eq!(queue.run(2, ONE_BYTE, leader), Err(Closed)),
         });
-        let future = spawn(&queue, &leader, |queue, leader| match submit(queue, leader, 1, 1) {
+        let future = spawn(&queue, &leader, |queue, leader| match submit(queue, leader, 1, ONE_BYTE) {
             Ok(result) => assert_eq!(result, Some(2)),
             Err(Closed) => {}
         });
         queue.close(&*leader);
         let done = leader.done.load(Ordering::Relaxed);
-        assert_eq!(queue.run(3, 1, &*leader), Err(Closed));
+        assert_eq!(queue.run(3, ONE_BYTE, &*leader), Err(Closed));
         caller.join().unwrap();
         future.join().unwrap();
         assert_eq!(leader.done.load(Ordering::Relaxed), done, "nothing was led after the close");
@@ -366,14 +408,14 @@ fn loom_a_close_waits_for_admitted_jobs_and_admits_no_more() {
 /// The quick job succeeds, is declined, or panics. A caller that came meanwhile must be woken in each case.
 #[test]
 fn loom_a_quick_job_hands_the_leadership_on_and_a_close_waits_for_it() {
-    for job in [1, DECLINED, 13] {
+    for job in [1, DECLINED, PANICKING] {
         loom::model(move || {
-            let (queue, leader) = shared(100);
+            let (queue, leader) = queue_and_leader(ROOMY);
             let quick = spawn(&queue, &leader, move |queue, leader| match queue.try_run(job, leader) {
                 Ok(result) => assert_eq!(result, (job == 1).then_some(2)),
-                Err(back) => assert_eq!(back, job),
+                Err(returned_job) => assert_eq!(returned_job, job),
             });
-            assert_eq!(queue.run(102, 1, &*leader), Ok(Some(204)));
+            assert_eq!(queue.run(102, ONE_BYTE, &*leader), Ok(Some(204)));
             queue.close(&*leader);
             let done = leader.done.load(Ordering::Relaxed);
             quick.join().unwrap();
@@ -382,14 +424,19 @@ fn loom_a_quick_job_hands_the_leadership_on_and_a_close_waits_for_it() {
     }
 }
 
+/// Every job in the group of a panic gets the result of the panic, and the callers of later groups still
+/// finish.
 #[test]
 fn loom_f25_a_leader_that_panics_leaves_nobody_waiting() {
     loom::model(|| {
-        let (queue, leader) = shared(1);
-        let second = spawn(&queue, &leader, |queue, leader| assert_eq!(queue.run(13, 1, leader), Ok(None)));
-        let third =
-            spawn(&queue, &leader, |queue, leader| assert_eq!(submit(queue, leader, 13, 1), Ok(None)));
-        let result = queue.run(1, 1, &*leader).unwrap();
+        let (queue, leader) = queue_and_leader(TINY);
+        let second = spawn(&queue, &leader, |queue, leader| {
+            assert_eq!(queue.run(PANICKING, ONE_BYTE, leader), Ok(None))
+        });
+        let third = spawn(&queue, &leader, |queue, leader| {
+            assert_eq!(submit(queue, leader, PANICKING, ONE_BYTE), Ok(None))
+        });
+        let result = queue.run(1, ONE_BYTE, &*leader).unwrap();
         assert!(matches!(result, None | Some(2)), "led alone or in the group of 13");
         second.join().unwrap();
         third.join().unwrap();
