@@ -1,9 +1,24 @@
-//! The file of a stream, in the format of a stream segment.
+//! The file of a *stream*: a long value that is written before its commit.
+//!
+//! A [`FileWriter`] writes the file, in the format of a stream segment:
+//!
+//! ```text
+//! segment header | value | padding to 8 bytes | one CRC-32 for each 64 KiB chunk of the value
+//! ```
+//!
+//! [`FileWriter::finish`] returns a [`StreamFile`]. A commit then either copies the value into the log, or
+//! *lists* the file in the catalog, which makes it a segment of the store. Only a file that is listed needs a
+//! sync.
+//!
+//! A process without the lock of a shared store cannot add segments. It writes a *spool* instead: a file
+//! without a name and without a header, whose bytes it sends with its commit.
 //!
 //! Invariants:
 //! - The file and its name are durable before the catalog lists it.
-//! - A drop removes a file that the catalog does not list. A crash leaves an orphan that the next open removes.
-//! - The bytes of an unsynced file are verified before their use, because the system may have failed to write them.
+//! - A drop removes a file that the catalog does not list. A crash leaves an orphan that the next open
+//!   removes.
+//! - The bytes of an unsynced file are verified before their use, because the system may have failed to write
+//!   them.
 
 use std::io;
 use std::path::PathBuf;
@@ -28,7 +43,7 @@ use crate::state::size::space_wait::StreamWait;
 use crate::state::store_state::StoreState;
 use crate::value::Value;
 
-/// A stream of an evicting store measures the disk this often.
+/// In a store that evicts, a stream checks the free disk space at intervals of this many bytes.
 const SPACE_CHECK_BYTES: u64 = 256 << 10;
 
 /// Writes the file of a stream. After an error, the writer must be dropped.
@@ -41,15 +56,17 @@ pub(crate) struct FileWriter {
     owner: Option<Owner>,
     /// The length of the value so far.
     written: u64,
-    /// The checksum of the last chunk of the value, which `table` does not have yet.
-    chunk: crc32fast::Hasher,
-    /// The length of the last chunk so far.
+    /// The checksum of the unfinished last chunk, which `checksum_table` does not have yet.
+    chunk_hasher: crc32fast::Hasher,
+    /// The length of the unfinished chunk.
     chunk_bytes: usize,
+    /// Buffers the value on its way into the file.
     output: AlignedWriter,
-    /// The checksums of the finished chunks.
-    table: Vec<u8>,
+    /// The checksums of the finished chunks, as they follow the value in the file.
+    checksum_table: Vec<u8>,
     /// The checksum of all finished chunks together.
-    whole: crc32fast::Hasher,
+    value_hasher: crc32fast::Hasher,
+    /// In a store that evicts, lets a write wait for a compaction if the disk is full.
     space_wait: StreamWait,
 }
 
@@ -58,20 +75,22 @@ pub(crate) struct FileWriter {
 struct Owner {
     catalog: Arc<CatalogFile>,
     reserve: Arc<Reserve>,
+    /// The length of the longest stream that a commit copies into the log.
     copied_bytes_max: u64,
-    /// The next leader would take the file for an orphan.
+    /// Keeps this process the leader of a shared store. A new leader would take the file for an orphan.
     _permit: Permit,
 }
 
 impl Owner {
-    /// Whether a commit should copy a stream of this length into the log. A small disk has shorter segments, and a
-    /// nearly full one has no space for a second copy.
+    /// Whether a commit should copy a stream of this length into the log. Even a stream below the limit keeps
+    /// its file on a small disk, which has shorter segments, or on a nearly full disk, which has no space for
+    /// the copy.
     fn prefers_copy(&self, length: u64) -> bool {
         length <= self.copied_bytes_max && self.reserve.affords_copy(length)
     }
 }
 
-/// Dropping this removes the file, unless the catalog lists it.
+/// The name of a stream's file. Dropping this removes the file, unless the catalog lists it.
 #[derive(Debug)]
 struct TemporaryName {
     disk: Arc<dyn Disk>,
@@ -81,7 +100,7 @@ struct TemporaryName {
 }
 
 impl TemporaryName {
-    /// Makes the file with this name durable.
+    /// Syncs the file, and then its directory, so that the name is durable too.
     fn sync(&self, file: &dyn File) -> Result<()> {
         if !planted(Bug::StreamNotSynced) {
             file.sync_whole().map_err(|e| Error::io("sync", &self.path, &e))?;
@@ -103,7 +122,8 @@ impl Drop for TemporaryName {
 }
 
 impl FileWriter {
-    /// Creates a file that can become a segment of the store.
+    /// Creates a file that can become a segment of the store. It takes its id from the counter
+    /// `next_segment`.
     pub(crate) fn create(
         state: &StoreState,
         next_segment: &AtomicU64,
@@ -131,14 +151,15 @@ impl FileWriter {
             _permit: permit,
         });
         writer.space_wait = space_wait;
-        writer.write(|file, _| file.write_all_at(&header.encode(), 0))?;
+        writer.write_with_retry(|file, _| file.write_all_at(&header.encode(), 0))?;
         Ok(writer)
     }
 
-    /// A *spool*: an unnamed file for a process without the lock. The leader copies it at the commit.
+    /// Creates a spool. Its name is removed at once, so the file ends with its descriptor.
     pub(super) fn spool(state: &StoreState) -> Result<Self> {
         let nonce = new_nonce(&state.environment, &state.dir)?;
         let path = state.dir.join(format!("{}{:032x}", names::SPOOL, u128::from_le_bytes(nonce)));
+        // A spool never becomes a segment, so its id is not used.
         let writer = Self::new(state, path, SegmentId(0), nonce)?;
         discard(&writer.name.disk, &writer.name.path);
         Ok(writer)
@@ -153,17 +174,18 @@ impl FileWriter {
             nonce,
             owner: None,
             written: 0,
-            chunk: checksum::new_hasher(),
+            chunk_hasher: checksum::new_hasher(),
             chunk_bytes: 0,
             output: AlignedWriter::buffered(segment_header::LENGTH),
-            table: Vec::new(),
-            whole: crc32fast::Hasher::new(),
+            checksum_table: Vec::new(),
+            value_hasher: crc32fast::Hasher::new(),
             space_wait: StreamWait::default(),
         })
     }
 
-    /// Runs a repeatable `write`. An evicting store runs it again after a compaction, if the disk was full.
-    fn write(
+    /// Runs `write`, which must be safe to repeat. If the disk is full, a store that evicts waits for a
+    /// compaction and runs `write` again.
+    fn write_with_retry(
         &mut self,
         mut write: impl FnMut(&dyn File, &mut AlignedWriter) -> io::Result<()>,
     ) -> Result<()> {
@@ -171,54 +193,60 @@ impl FileWriter {
         self.space_wait.repeat(|| write(&*self.file, &mut self.output).map_err(failed))
     }
 
+    /// Appends to the value, in pieces that do not cross the end of a chunk.
     pub(crate) fn append(&mut self, mut bytes: &[u8]) -> Result<()> {
         while !bytes.is_empty() {
-            let (taken, rest) = bytes.split_at(bytes.len().min(CHUNK_SIZE - self.chunk_bytes));
+            let room_in_chunk = CHUNK_SIZE - self.chunk_bytes;
+            let (piece, later_bytes) = bytes.split_at(bytes.len().min(room_in_chunk));
             if self.written.is_multiple_of(SPACE_CHECK_BYTES) {
                 self.space_wait.until_fits(SPACE_CHECK_BYTES + self.output.buffered_bytes());
             }
             let start = self.output.end();
-            self.write(|file, output| {
+            self.write_with_retry(|file, output| {
                 // A repeated write skips the bytes that the failed attempt has accepted.
                 let accepted = usize::try_from(output.end() - start).expect("a chunk is short");
-                output.append(file, &taken[accepted..])
+                output.append(file, &piece[accepted..])
             })?;
-            self.written += taken.len() as u64;
-            self.chunk.update(taken);
-            self.chunk_bytes += taken.len();
+            self.written += piece.len() as u64;
+            self.chunk_hasher.update(piece);
+            self.chunk_bytes += piece.len();
             if self.chunk_bytes == CHUNK_SIZE {
                 self.end_chunk();
             }
-            bytes = rest;
+            bytes = later_bytes;
         }
         Ok(())
     }
 
+    /// Adds the checksum of the current chunk to the table and to the checksum of the value.
     fn end_chunk(&mut self) {
-        let chunk = std::mem::replace(&mut self.chunk, checksum::new_hasher());
+        let chunk_hasher = std::mem::replace(&mut self.chunk_hasher, checksum::new_hasher());
         self.chunk_bytes = 0;
-        self.whole.combine(&chunk);
-        self.table.extend_from_slice(&chunk.finalize().to_le_bytes());
+        self.value_hasher.combine(&chunk_hasher);
+        self.checksum_table.extend_from_slice(&chunk_hasher.finalize().to_le_bytes());
     }
 
-    /// Writes the rest of the value, and the table of checksums.
+    /// Writes the buffered end of the value, the padding, and the table of checksums.
     fn write_end(&mut self) -> Result<()> {
         if self.chunk_bytes > 0 {
             self.end_chunk();
         }
-        self.write(|file, output| output.flush(file))?;
-        let end = segment_header::LENGTH + self.written;
-        let mut rest = vec![0; usize::try_from(align_up(end, UNIT) - end).expect("padding is short")];
-        rest.extend_from_slice(&self.table);
-        self.write(|file, _| file.write_all_at(&rest, end))
+        self.write_with_retry(|file, output| output.flush(file))?;
+        let value_end = segment_header::LENGTH + self.written;
+        let padding_bytes = usize::try_from(align_up(value_end, UNIT) - value_end).expect("padding is short");
+        let mut trailer = vec![0; padding_bytes];
+        trailer.extend_from_slice(&self.checksum_table);
+        self.write_with_retry(|file, _| file.write_all_at(&trailer, value_end))
     }
 
-    /// Completes the file. Syncs it unless a commit will copy it, so that other writers need not wait for that sync.
+    /// Completes the file. A file that is meant to be listed is synced here, so that other writers need not
+    /// wait for that sync during the commit.
     pub(crate) fn finish(mut self) -> Result<StreamFile> {
         self.write_end()?;
         let mut is_durable = false;
         if let Some(owner) = &self.owner {
-            // The stream may have taken blocks that the reserve needs.
+            // The stream may have taken blocks that the disk reserve needs. Admitting no further bytes checks
+            // that the reserve is still whole.
             self.space_wait.repeat(|| owner.reserve.admit(0, 0))?;
             if !owner.prefers_copy(self.written) {
                 self.name.sync(&*self.file)?;
@@ -232,7 +260,7 @@ impl FileWriter {
             base: LogOffset(0),
             first_frame: FrameNumber(0),
             sealed: Some(Sealed { length: stream_file_length(self.written), ..Sealed::default() }),
-            payload_checksum: self.whole.finalize(),
+            payload_checksum: self.value_hasher.finalize(),
             payload_length: self.written,
         };
         Ok(StreamFile {
@@ -247,16 +275,19 @@ impl FileWriter {
     }
 }
 
-/// The complete file of a stream. Only a spool keeps a descriptor.
+/// The complete file of a stream.
 #[derive(Debug)]
 pub(crate) struct StreamFile {
+    /// The record with which the catalog would list the file.
     pub(crate) record: SegmentRecord,
-    /// Whether a commit has made the file for a value that it moves.
+    /// Whether a commit has made the file for a value that it renames, or gives a new deadline.
     pub(crate) is_moved_value: bool,
+    /// The descriptor of a spool, which has no name to open. Any other file is opened for each use.
     spool: Option<Box<dyn File>>,
     name: TemporaryName,
     /// This field follows `name`, so that a drop removes the file before the permit ends.
     owner: Option<Owner>,
+    /// Whether the file and its name are synced.
     is_durable: AtomicBool,
     /// Keeps compaction from removing the segment while another commit may still put it.
     lease: Arc<()>,
@@ -268,8 +299,8 @@ impl StreamFile {
         self.record.payload_length
     }
 
-    /// Whether the file was written to the open store with this catalog. A later open of that store has removed
-    /// the file.
+    /// Whether the file was written to the open store with this catalog. After a close, the next open of that
+    /// store has removed the file.
     pub(super) fn belongs_to(&self, catalog: &Arc<CatalogFile>) -> bool {
         self.owner.as_ref().is_some_and(|owner| Arc::ptr_eq(&owner.catalog, catalog))
     }
@@ -282,7 +313,8 @@ impl StreamFile {
         self.is_durable.load(Ordering::Acquire)
     }
 
-    /// Syncs a file that was meant to be copied.
+    /// Syncs the file unless it is durable. A file that was meant to be copied needs this if the commit lists
+    /// it after all.
     pub(crate) fn make_durable(&self) -> Result<()> {
         if self.is_durable() {
             return Ok(());
@@ -290,7 +322,8 @@ impl StreamFile {
         let TemporaryName { disk, path, .. } = &self.name;
         let file = disk.open(path, Access::Write).map_err(|e| Error::io("open", path, &e))?;
         self.name.sync(&*file)?;
-        // A new descriptor may not learn of an earlier failure to write the file.
+        // The sync of a new descriptor may not report an earlier failure to write the file. So the value is
+        // verified against its checksum.
         self.read_back(|_| Ok(())).map_err(|e| Error::io("read", path, &e))?;
         self.is_durable.store(true, Ordering::Release);
         Ok(())
@@ -298,17 +331,18 @@ impl StreamFile {
 
     /// The verified value, in a map of the file.
     pub(crate) fn value(&self) -> Result<Value> {
-        let map = || {
-            let file = self.name.disk.open(&self.name.path, Access::Read)?;
-            let end = segment_header::LENGTH + self.length();
-            if file.length()? < end {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-            let value = Value::new(&file.map_for_store(end)?, segment_header::LENGTH, self.length());
-            self.check_sum(checksum::plain(&value))?;
-            Ok(value)
-        };
-        map().map_err(|e: io::Error| Error::io("read", &self.name.path, &e))
+        self.map_and_verify().map_err(|e| Error::io("read", &self.name.path, &e))
+    }
+
+    fn map_and_verify(&self) -> io::Result<Value> {
+        let file = self.name.disk.open(&self.name.path, Access::Read)?;
+        let value_end = segment_header::LENGTH + self.length();
+        if file.length()? < value_end {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        let value = Value::new(&file.map_for_store(value_end)?, segment_header::LENGTH, self.length());
+        self.verify_checksum(checksum::plain(&value))?;
+        Ok(value)
     }
 
     /// Passes the value to `visit` in pieces. Fails at the end if they have the wrong checksum.
@@ -318,17 +352,18 @@ impl StreamFile {
             None => &self.name.disk.open(&self.name.path, Access::Read)?,
         };
         let mut buffer = vec![0; CHUNK_SIZE];
-        let mut whole = crc32fast::Hasher::new();
-        for at in (0..self.length()).step_by(CHUNK_SIZE) {
-            let piece = &mut buffer[..usize::try_from(CHUNK_BYTES.min(self.length() - at)).expect("a chunk")];
-            file.read_full_at(piece, segment_header::LENGTH + at)?;
-            whole.update(piece);
+        let mut hasher = crc32fast::Hasher::new();
+        for offset in (0..self.length()).step_by(CHUNK_SIZE) {
+            let piece_bytes = usize::try_from(CHUNK_BYTES.min(self.length() - offset)).expect("a chunk");
+            let piece = &mut buffer[..piece_bytes];
+            file.read_full_at(piece, segment_header::LENGTH + offset)?;
+            hasher.update(piece);
             visit(piece)?;
         }
-        self.check_sum(whole.finalize())
+        self.verify_checksum(hasher.finalize())
     }
 
-    fn check_sum(&self, found: u32) -> io::Result<()> {
+    fn verify_checksum(&self, found: u32) -> io::Result<()> {
         if found == self.record.payload_checksum {
             Ok(())
         } else {
