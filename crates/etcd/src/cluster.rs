@@ -1,4 +1,9 @@
-//! The Cluster, Maintenance and Auth services: members, node status and authentication.
+//! etcd's Cluster, Maintenance and Auth services: the list of members, the status of a node, and
+//! authentication.
+//!
+//! `Session`, the state of one connection, implements each service. Most calls begin with `self.caller`,
+//! which checks the token of the request and returns the authenticated client. `self.member` is this node,
+//! which can ask the other members of the cluster.
 
 use futures_util::future::join_all;
 use pentad_protocol::Caller as _;
@@ -15,7 +20,8 @@ use crate::wire::{
     cluster_server::Cluster, maintenance_server::Maintenance,
 };
 
-/// The etcd version that this server emulates. From this one on, Kubernetes relies on progress requests.
+/// The etcd version that this server emulates. From this version on, Kubernetes relies on the progress
+/// requests of watches.
 pub(crate) const ETCD_VERSION: &str = "3.5.13";
 /// etcd's `AlarmType::NOSPACE`.
 const NO_SPACE: i32 = 1;
@@ -28,7 +34,8 @@ impl Cluster for Session {
     ) -> Result<Response<MemberListResponse>, Status> {
         let caller = self.caller(&request).await?;
         let members = caller.members().await.map_err(errors::of)?.members;
-        let members = members.into_iter().map(|member| async move {
+        // Each member is asked for its client URL, all at the same time.
+        let descriptions = members.into_iter().map(|member| async move {
             Member {
                 id: member.id.into(),
                 name: format!("node-{}", member.id),
@@ -39,7 +46,7 @@ impl Cluster for Session {
         });
         Ok(Response::new(MemberListResponse {
             header: header_now(&caller),
-            members: join_all(members).await,
+            members: join_all(descriptions).await,
         }))
     }
 }
@@ -66,11 +73,11 @@ impl Maintenance for Session {
         if request.get_ref().action() == AlarmAction::Get {
             let members = caller.members().await.map_err(errors::of)?.members;
             let ids = members.iter().filter(|member| member.reachable).map(|member| member.id);
-            let asked = ids.map(|id| async move {
+            let checks = ids.map(|id| async move {
                 let is_full = self.member.is_full(id).await;
                 is_full.then_some(AlarmMember { member_id: id.into(), alarm: NO_SPACE })
             });
-            alarms.extend(join_all(asked).await.into_iter().flatten());
+            alarms.extend(join_all(checks).await.into_iter().flatten());
         }
         Ok(Response::new(AlarmResponse { header: header_now(&caller), alarms }))
     }
@@ -78,27 +85,32 @@ impl Maintenance for Session {
     async fn status(&self, request: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
         let caller = self.caller(&request).await?;
         let status = caller.complete_status();
+        // The call counts towards the rate of the token, which must be valid for the store's own keyspace.
+        // That keyspace has the empty name.
         caller.may_call().map_err(errors::of)?;
         caller.may_use("").map_err(errors::of)?;
         let stats = caller.report().map_err(errors::of)?;
+        // A token that is limited to some keys must not learn the size of the whole store.
         let shows_sizes = caller.covers_all_keys();
-        let bytes = |bytes: u64| if shows_sizes { i64::try_from(bytes).unwrap_or(i64::MAX) } else { 0 };
-        let errors = (!status.puts_refused.is_empty()).then(|| status.puts_refused.clone());
+        let shown_size = |bytes: u64| if shows_sizes { i64::try_from(bytes).unwrap_or(i64::MAX) } else { 0 };
+        // `puts_refused` is the reason why this node, as the leader, refuses puts. It is empty otherwise.
+        let problems =
+            if status.puts_refused.is_empty() { Vec::new() } else { vec![status.puts_refused.clone()] };
         Ok(Response::new(StatusResponse {
             header: header_now(&caller),
             version: ETCD_VERSION.to_owned(),
-            db_size: bytes(stats.disk_bytes),
-            db_size_in_use: bytes(stats.live_bytes),
+            db_size: shown_size(stats.disk_bytes),
+            db_size_in_use: shown_size(stats.live_bytes),
             leader: status.leader_id.unwrap_or(0).into(),
             raft_index: status.committed_index.unwrap_or(0),
             raft_term: status.term,
             raft_applied_index: status.applied_index.unwrap_or(0),
-            errors: errors.into_iter().collect(),
+            errors: problems,
             is_learner: status.role() == Role::Learner,
         }))
     }
 
-    /// Compaction runs automatically.
+    /// Succeeds without doing anything, because compaction runs automatically.
     async fn defragment(
         &self,
         request: Request<DefragmentRequest>,
@@ -110,7 +122,7 @@ impl Maintenance for Session {
 
 #[tonic::async_trait]
 impl Auth for Session {
-    /// The password is the token; the user name is ignored.
+    /// Accepts a token of Pentad as the password, and returns it as the etcd token. The user name is ignored.
     async fn authenticate(
         &self,
         request: Request<AuthenticateRequest>,
@@ -121,6 +133,7 @@ impl Auth for Session {
         let token = request.into_inner().password;
         match self.gateway.admit(Some(&token)).await {
             Ok(caller) => Ok(Response::new(AuthenticateResponse { header: header_now(&caller), token })),
+            // The node could not check the token. Clients give up after a refusal, but not after an outage.
             Err(failure) if is_undecided(failure.kind()) => Err(errors::no_leader()),
             Err(_) => Err(Status::invalid_argument(
                 "etcdserver: authentication failed, invalid user ID or password",
