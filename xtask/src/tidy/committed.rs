@@ -13,8 +13,8 @@ use crate::tidy::tree::git_paths;
 
 /// The greatest size of a single file. Golden images have small segments.
 const FILE_BYTES_MAX: u64 = 512 * 1024;
-/// The greatest total size of a crate's files.
-const CRATE_BYTES_MAX: u64 = 6 * 1024 * 1024;
+/// The greatest total size of a crate's files besides its Rust source, which has a limit of lines instead.
+const CRATE_BYTES_MAX: u64 = 2 * 1024 * 1024;
 /// The most files in a crate besides its Rust source. This catches leftovers of tests and tools.
 const CRATE_FILES_MAX: u64 = 200;
 
@@ -58,15 +58,19 @@ fn too_big(files: &[(String, u64)]) -> Vec<Finding> {
             let problem = format!("{bytes} bytes, {FILE_BYTES_MAX} at most");
             found.push(Finding::new("committed", path, 1, problem, "let a test or a task make it instead"));
         }
+        if path.ends_with(".rs") {
+            continue;
+        }
         if let Some(end) = path.strip_prefix("crates/").and_then(|inside| inside.find('/')) {
             let (count, sum) = crates.entry(&path[.."crates/".len() + end]).or_default();
-            (*count, *sum) = (*count + u64::from(!path.ends_with(".rs")), *sum + bytes);
+            *count += 1;
+            *sum += bytes;
         }
     }
     for (path, (count, sum)) in crates {
         if count > CRATE_FILES_MAX || sum > CRATE_BYTES_MAX {
             let problem = format!(
-                "{count} files besides Rust source, {sum} bytes; {CRATE_FILES_MAX} files, {CRATE_BYTES_MAX} bytes at most"
+                "{count} files and {sum} bytes besides Rust source; {CRATE_FILES_MAX} files, {CRATE_BYTES_MAX} bytes at most"
             );
             found.push(Finding::new(
                 "committed",
