@@ -1,4 +1,10 @@
-//! Finds the versions of one key, for reads of older views.
+//! Finds the versions of one key in the ordered index.
+//!
+//! The hash index has only the newest version of a key, so a read at an older view looks here. The versions
+//! lie in several *sources*: source 0 is the write buffer, and the sorted runs follow, newest first.
+//!
+//! A run stores only the beginning of a *long* key, and reads the rest from the log. That read fails if the
+//! entry is damaged or its segment was removed. Such an *unreadable* record may belong to the wanted key.
 //!
 //! Invariant: the versions come newest first. They include damaged long keys that may be this key.
 
@@ -9,8 +15,11 @@ use super::run::{Keys, Run, Source, is_long, partition};
 use crate::format::address::Address;
 
 impl RunList {
-    /// The newest version of a key that is not too new, or else its oldest one, by binary search. `None` if it has no
-    /// version, or if the search meets an unreadable entry. `is_too_new` returns `None` for such an entry.
+    /// Finds the newest version of a key that is not too new, with a binary search in each source. If all
+    /// versions are too new, returns the oldest version.
+    ///
+    /// Returns `None` if the key has no version, or if the search meets an unreadable entry. `is_too_new`
+    /// must return `None` for such an entry.
     pub(crate) fn search_version(
         &self,
         key: &[u8],
@@ -30,15 +39,17 @@ impl RunList {
                 continue;
             }
             let address = |record| sources.get(source).pointer(record).address();
-            let record = partition(versions.clone(), |record| {
+            let first_old_enough = partition(versions.clone(), |record| {
                 let answer = is_too_new(address(record));
                 is_readable &= answer.is_some();
                 answer == Some(true)
             });
-            found = Some(address(record.min(versions.end - 1)));
-            if record < versions.end {
+            if first_old_enough < versions.end {
+                found = Some(address(first_old_enough));
                 break;
             }
+            // All versions in this source are too new. Keep the oldest, in case no later source has the key.
+            found = Some(address(versions.end - 1));
         }
         if is_readable { found } else { None }
     }
@@ -50,13 +61,14 @@ impl RunList {
             Ok(versions) => return Some(versions),
             Err(unreadable) => unreadable,
         };
-        // In a current run, keys without entries are dead.
-        let are_dead =
-            run.damaged_among(unreadable.clone(), keys).is_empty() && self.is_current(Source::Run(run));
-        (are_dead || unreadable.is_empty()).then_some(0..0)
+        // The search found no readable record of the key. An unreadable record that is not damaged has lost
+        // its segment. If the run is still in the list, it has learned of every move, so that record is dead.
+        let is_none_damaged = run.damaged_among(unreadable.clone(), keys).is_empty();
+        let are_all_dead = is_none_damaged && self.is_current(Source::Run(run));
+        if are_all_dead || unreadable.is_empty() { Some(0..0) } else { None }
     }
 
-    /// All versions of a key.
+    /// The addresses of all versions of a key, newest first.
     pub(crate) fn versions(&self, key: &[u8], keys: &dyn Keys) -> Vec<Address> {
         loop {
             let (sources, buffered) = self.sources((Bound::Included(key), Bound::Included(key)));
@@ -70,6 +82,8 @@ impl RunList {
                     }
                 }
             }
+            // A run that a merge has taken out of the list does not learn of moves. The search may then have
+            // taken a moved long key for a dead key, so it must start again with the new list.
             if !is_long(key) || self.are_current(&sources.runs) {
                 return found;
             }

@@ -1,5 +1,17 @@
-//! Walks over all versions in a range of the ordered index, and passes them to a [`Visitor`]. It records the
-//! gaps of dead keys that it finds, and jumps over known gaps.
+//! Walks over all versions in a range of the ordered index, and passes them to a [`Visitor`]. Scans use this
+//! walk, unless their fast path serves them.
+//!
+//! 1. The walk opens a *cursor*. The cursor yields one *row* for each version, in key order, and the versions
+//!    of a key newest first.
+//! 2. The walk passes each row to the visitor. The answer, a [`Visited`], says which rows the cursor can
+//!    skip.
+//! 3. The walk also reports each answer to a `GapFinder`. A *gap* is a cached range without a live key. The
+//!    finder records new gaps, and notices when the walk has entered a known gap.
+//! 4. The walk opens a new cursor in two cases: to jump to the end of a known gap, or because its cursor is
+//!    *stale*. A cursor becomes stale if a merge has replaced its runs and compaction has then moved an
+//!    entry.
+//!
+//! A *position* is a point between keys. It lies just before the key that names it.
 //!
 //! Invariant: if the list of runs changes, the walk resumes after the last key that the visitor finished.
 
@@ -19,11 +31,11 @@ use crate::format::UNIT;
 use crate::format::address::Address;
 use crate::index::version::{VersionKind, View};
 
-/// A row from several runs costs about as much as merging it. Scans report this overhead for this many rows
-/// at a time.
-const COUNTED_ROWS: usize = 32;
+/// Reading a row from several runs costs about as much as merging that row. A scan reports this overhead once
+/// for this many rows, so that the background merger can decide whether a merge pays.
+const OVERHEAD_REPORT_ROWS: usize = 32;
 /// The log is prefetched this many versions ahead: about the time of a cache miss.
-const AHEAD: usize = 16;
+const PREFETCH_DISTANCE: usize = 16;
 
 /// A version, as a walk passes it to its visitor.
 pub(crate) struct Step<'w> {
@@ -31,11 +43,13 @@ pub(crate) struct Step<'w> {
     /// Whether this is the first version of its key. If not, it is an older version of the previous key.
     pub(crate) is_new_key: bool,
     cursor: &'w Cursor,
+    /// The last decoded key of each source of the cursor, because the keys of a run are front-coded.
     decoders: &'w mut Vec<KeyDecoder>,
 }
 
 impl<'w> Step<'w> {
-    /// The key and the kind of the version, unless the key is long.
+    /// The key and the kind of the version, without a read of the log. Returns `None` for a long key, of
+    /// which a run stores only the beginning.
     #[inline]
     pub(crate) fn record(self) -> Option<(&'w [u8], VersionKind)> {
         self.cursor.record(&self.row, self.decoders)
@@ -50,12 +64,13 @@ pub(crate) trait Visitor {
     /// Visits the newest version of the next key, or an older version of the same key.
     fn version(&mut self, step: Step<'_>) -> Visited;
 
-    /// The keys that the walk must not jump over.
+    /// Which keys the visitor must not miss. This decides which gaps the walk may jump over.
     fn sought(&self) -> Sought {
         Sought::Rows
     }
 
-    /// Whether a version is certainly too new. The walk asks after [`Visited::TooNew`], to search the older versions.
+    /// Whether a version is certainly too new for the view. After [`Visited::TooNew`], the walk uses this in
+    /// a binary search among the older versions of the key.
     fn is_too_new(&self, _address: Address) -> bool {
         false
     }
@@ -63,9 +78,9 @@ pub(crate) trait Visitor {
     /// May prefetch a version that will be visited soon.
     fn fetch(&mut self, _address: Address) {}
 
-    /// Called when the list of runs has changed. Returns the last finished key, if any. The scan resumes
-    /// after it, and repeats any versions of the next key that it has already shown.
-    fn reached(&mut self) -> Option<&[u8]>;
+    /// Called when the cursor is stale. Returns the last key that the visitor has finished, if any. The walk
+    /// resumes after that key, so the visitor must forget any versions of the next key: they come again.
+    fn last_finished_key(&mut self) -> Option<&[u8]>;
 }
 
 /// The answer of a visitor for one version.
@@ -85,15 +100,15 @@ pub(crate) enum Visited {
     Stop,
 }
 
-/// Why a walk over one list of runs ends early.
-enum Stop {
-    /// The list has changed.
+/// Why a walk needs a new cursor before the end of its range.
+enum Interruption {
+    /// The list of runs has changed, and the cursor has an outdated address.
     Stale,
-    /// No key is live up to this position.
+    /// The walk has entered a known gap, which ends at this position.
     Gap(Vec<u8>),
 }
 
-impl From<Stale> for Stop {
+impl From<Stale> for Interruption {
     fn from(_: Stale) -> Self {
         Self::Stale
     }
@@ -108,7 +123,11 @@ fn bound_at(position: Vec<u8>, direction: Direction) -> Bound<Vec<u8>> {
 }
 
 /// The rest of a range, if the scan resumes at `from`.
-fn resumed<'b>(bounds: Bounds<'b>, from: Option<&'b Bound<Vec<u8>>>, direction: Direction) -> Bounds<'b> {
+fn remaining_bounds<'b>(
+    bounds: Bounds<'b>,
+    from: Option<&'b Bound<Vec<u8>>>,
+    direction: Direction,
+) -> Bounds<'b> {
     let (lower, upper) = bounds;
     let Some(from) = from else { return bounds };
     let from = from.as_ref().map(Vec::as_slice);
@@ -119,7 +138,8 @@ fn resumed<'b>(bounds: Bounds<'b>, from: Option<&'b Bound<Vec<u8>>>, direction: 
 }
 
 impl OrderedIndex {
-    /// A cursor for [`OrderedIndex::fill`]. It skips a known gap at the start of the range.
+    /// A cursor for the fast path of scans, which reads it with [`OrderedIndex::fill`]. The cursor skips a
+    /// known gap at the start of the range.
     pub(crate) fn live_cursor(
         &self,
         view: &View,
@@ -127,14 +147,14 @@ impl OrderedIndex {
         direction: Direction,
         keys: &dyn Keys,
     ) -> Cursor {
-        let from =
-            self.after_first_gap(view, bounds, direction, Sought::Rows).map(|end| bound_at(end, direction));
-        self.cursor(Some(view), resumed(bounds, from.as_ref(), direction), direction, keys)
+        let gap_end = self.end_of_leading_gap(view, bounds, direction, Sought::Rows);
+        let from = gap_end.map(|end| bound_at(end, direction));
+        self.cursor(Some(view), remaining_bounds(bounds, from.as_ref(), direction), direction, keys)
     }
 
     /// The far end of a known gap at the start of a range.
     #[inline]
-    fn after_first_gap(
+    fn end_of_leading_gap(
         &self,
         view: &View,
         bounds: Bounds<'_>,
@@ -159,8 +179,9 @@ impl OrderedIndex {
         visitor: &mut impl Visitor,
     ) {
         let sought = visitor.sought();
+        // Whether a key is dead depends on the view, so a walk without a view uses no gaps.
         let mut finder = view.map(|view| GapFinder::new(self, keys, *view, bounds, direction, sought));
-        let mut gap_end = view.and_then(|view| self.after_first_gap(view, bounds, direction, sought));
+        let mut gap_end = view.and_then(|view| self.end_of_leading_gap(view, bounds, direction, sought));
         // The bound at which the walk resumes, after a gap or a change of the list.
         let mut from = None;
         loop {
@@ -170,12 +191,13 @@ impl OrderedIndex {
                 finder.resume_at(&end);
                 from = Some(bound_at(end, direction));
             }
-            let cursor = self.cursor(view, resumed(bounds, from.as_ref(), direction), direction, keys);
-            match self.walk_list(cursor, keys, &mut finder, visitor) {
+            let cursor =
+                self.cursor(view, remaining_bounds(bounds, from.as_ref(), direction), direction, keys);
+            match self.walk_cursor(cursor, keys, &mut finder, visitor) {
                 Ok(()) => return,
-                Err(Stop::Gap(end)) => gap_end = Some(end),
-                Err(Stop::Stale) => {
-                    if let Some(key) = visitor.reached() {
+                Err(Interruption::Gap(end)) => gap_end = Some(end),
+                Err(Interruption::Stale) => {
+                    if let Some(key) = visitor.last_finished_key() {
                         from = Some(Bound::Excluded(key.to_vec()));
                     }
                     if let Some(finder) = &mut finder {
@@ -186,11 +208,12 @@ impl OrderedIndex {
         }
     }
 
-    /// Counts the work of a scan that has just read its `rows`-th row from several runs.
+    /// Counts the work of a scan that has just read its `rows`-th row from several runs. A long scan also
+    /// requests a merge.
     #[cfg_attr(optimized, inline(always))]
     fn count_merged_row(&self, rows: usize) {
-        if rows.is_multiple_of(COUNTED_ROWS) {
-            self.add_scan_overhead(COUNTED_ROWS);
+        if rows.is_multiple_of(OVERHEAD_REPORT_ROWS) {
+            self.add_scan_overhead(OVERHEAD_REPORT_ROWS);
         }
         if rows == MERGE_REQUEST_ROWS {
             self.is_merge_requested.store(true, Ordering::Relaxed);
@@ -198,20 +221,21 @@ impl OrderedIndex {
     }
 
     /// Passes the versions of one cursor to `visitor`, until the range ends or the walk needs a new cursor.
-    fn walk_list<V: Visitor>(
+    fn walk_cursor<V: Visitor>(
         &self,
         mut cursor: Cursor,
         keys: &dyn Keys,
         finder: &mut Option<GapFinder<'_>>,
         visitor: &mut V,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), Interruption> {
         if V::READS_ENTRIES {
-            for address in cursor.ahead(AHEAD) {
+            for address in cursor.ahead(PREFETCH_DISTANCE) {
                 visitor.fetch(address);
             }
         }
+        // The walk collects upcoming addresses here, and prefetches them together when the array is full.
         let mut burst = [Address::at(0, UNIT); BURST];
-        let mut buffered = 0;
+        let mut burst_len = 0;
         let mut decoders = Vec::new();
         let mut is_new_key = true;
         let mut merged_rows = 0_usize;
@@ -223,64 +247,86 @@ impl OrderedIndex {
                 self.count_merged_row(merged_rows);
             }
             if V::READS_ENTRIES
-                && let Some(address) = cursor.at_distance(AHEAD - 1)
+                && let Some(address) = cursor.at_distance(PREFETCH_DISTANCE - 1)
             {
-                burst[buffered] = address;
-                buffered = (buffered + 1) % BURST;
-                if buffered == 0 {
+                burst[burst_len] = address;
+                burst_len = (burst_len + 1) % BURST;
+                if burst_len == 0 {
                     for address in &burst {
                         visitor.fetch(*address);
                     }
                 }
             }
+            // A missing row does not begin its key, so the flag stays set until the visitor finds an entry.
             is_new_key |= !row.is_same_key;
-            let seen = loop {
-                let seen =
-                    visitor.version(Step { row, is_new_key, cursor: &cursor, decoders: &mut decoders });
-                if seen != Visited::Missing {
-                    is_new_key = false;
-                    break seen;
-                }
-                match cursor.recheck(&self.runs, &mut row) {
-                    Recheck::Moved => {}
-                    Recheck::Dead => break seen,
-                    Recheck::Stale => return Err(Stop::Stale),
-                }
-            };
+            let visited = self.visit_row(&mut row, is_new_key, &cursor, &mut decoders, visitor)?;
+            if visited != Visited::Missing {
+                is_new_key = false;
+            }
             let mut gap_end = None;
-            match seen {
+            match visited {
                 Visited::Continue | Visited::Stop => {
                     if let Some(finder) = finder {
                         finder.pass_live(row, &cursor);
                     }
-                    if seen == Visited::Stop {
+                    if visited == Visited::Stop {
                         return Ok(());
                     }
                 }
                 Visited::Older => cursor.skip_older(),
                 Visited::TooNew => {
                     cursor.skip_newer(|address| visitor.is_too_new(address));
-                    gap_end = finder.as_mut().and_then(|finder| finder.pass_too_new(row, &cursor));
+                    if let Some(finder) = finder {
+                        gap_end = finder.pass_too_new(row, &cursor);
+                    }
                 }
-                // The record may belong to another key, so it hides nothing.
+                // The key of the row is unreadable. It may be another key, so the row hides nothing.
                 Visited::Missing if row.is_uncertain => {}
-                // No view needs a missing version, or the older versions that it hides. A long key is lost with its entry.
+                // The row has a long key, which was lost with its entry, so it cannot extend a gap. The
+                // cursor skips the older versions, and the next long keys whose entries are gone too.
                 Visited::Missing if cursor.record(&row, &mut decoders).is_none() => {
                     cursor.skip_older();
                     cursor.skip_gone(&row, &self.runs, keys)?;
                 }
+                // No view needs a missing version, or the older versions that it hides. So its key is dead.
                 Visited::Missing | Visited::Dead => {
                     cursor.skip_older();
-                    gap_end = finder.as_mut().and_then(|finder| finder.pass_dead(row, &cursor));
+                    if let Some(finder) = finder {
+                        gap_end = finder.pass_dead(row, &cursor);
+                    }
                 }
             }
             if let Some(end) = gap_end {
-                return Err(Stop::Gap(end));
+                return Err(Interruption::Gap(end));
             }
         }
         if let Some(finder) = finder {
             finder.finish(&cursor);
         }
         Ok(())
+    }
+
+    /// Passes one row to `visitor`, and returns the answer. If compaction has moved the entry, this updates
+    /// the address in `row` and asks again. So [`Visited::Missing`] means that the entry was garbage.
+    #[cfg_attr(optimized, inline(always))]
+    fn visit_row(
+        &self,
+        row: &mut Row,
+        is_new_key: bool,
+        cursor: &Cursor,
+        decoders: &mut Vec<KeyDecoder>,
+        visitor: &mut impl Visitor,
+    ) -> Result<Visited, Stale> {
+        loop {
+            let visited = visitor.version(Step { row: *row, is_new_key, cursor, decoders: &mut *decoders });
+            if visited != Visited::Missing {
+                return Ok(visited);
+            }
+            match cursor.recheck(&self.runs, row) {
+                Recheck::Moved => {}
+                Recheck::Dead => return Ok(Visited::Missing),
+                Recheck::Stale => return Err(Stale),
+            }
+        }
     }
 }
