@@ -1,6 +1,23 @@
-//! Follows a walk: records the gaps that it passes, and notices when it has entered a known gap.
+//! Follows a walk over the ordered index: records the gaps that the walk passes, and notices when the walk
+//! has entered a known gap.
 //!
-//! Invariant: a shared gap covers only keys that one cursor has passed, so that this cursor can confirm it.
+//! A *gap* is a cached range of keys that scans can jump over. There are two kinds:
+//!
+//! - A *shared* gap has only *dead* keys: they are deleted or expired at the view, and have no later version.
+//!   Later views can use this gap too.
+//! - A *private* gap has only *absent* keys: the view does not see them, though later commits may have
+//!   written them. Only this view can use the gap.
+//!
+//! The walk reports its rows with `pass_live`, `pass_dead` and `pass_too_new`. The finder keeps two
+//! *stretches* that reach up to the current row, one of dead keys and one of absent keys. A live row ends
+//! both stretches, and a row that is too new ends the dead stretch. A stretch that is long enough becomes a
+//! gap.
+//!
+//! A *position* is a point between keys. It lies just before the key that names it, so the position after a
+//! key is named by `successor(key)`, the next possible key.
+//!
+//! Invariant: a shared gap covers only keys that one cursor has passed. That cursor can therefore confirm
+//! that no write has entered the range since.
 
 use std::borrow::Cow;
 use std::ops::{Bound, Range};
@@ -33,7 +50,8 @@ pub(super) fn start_position((lower, upper): Bounds<'_>, direction: Direction) -
     }
 }
 
-/// An end of a stretch, in the direction of the walk. Most stretches are short, and never need its key.
+/// An end of a stretch. "Before" and "after" follow the direction of the walk. Most stretches are too short
+/// for a gap, so an edge refers to a row, and decodes its key only on demand.
 #[derive(Clone, Debug, Default)]
 enum Edge {
     /// The bound at which the walk begins.
@@ -44,7 +62,9 @@ enum Edge {
     Before(Row),
     /// Just after the key of a row of the current cursor.
     After(Row),
+    /// An explicit position, which stays valid when the walk opens a new cursor.
     Position(Vec<u8>),
+    /// No position is known, so no gap can begin here.
     #[default]
     Unknown,
 }
@@ -53,37 +73,43 @@ enum Edge {
 #[derive(Debug, Default)]
 struct Stretch {
     start: Edge,
-    keys: usize,
+    /// About how many keys lie after `start`.
+    key_count: usize,
 }
 
 impl Stretch {
+    /// An empty stretch.
     fn at(start: Edge) -> Self {
-        Self { start, keys: 0 }
+        Self { start, key_count: 0 }
     }
 
+    /// Extends the stretch over a row. A stretch without a known start begins after that row instead.
     fn add(&mut self, row: Row) {
         match self.start {
             Edge::Unknown => self.start = Edge::After(row),
-            _ => self.keys += 1,
+            _ => self.key_count += 1,
         }
     }
 }
 
+/// The gap bookkeeping of one walk.
 pub(super) struct GapFinder<'a> {
     index: &'a OrderedIndex,
+    /// Reads long keys from the log.
     keys: &'a dyn Keys,
     view: View,
     bounds: Bounds<'a>,
     direction: Direction,
+    /// Only a walk that seeks live rows may use or record private gaps.
     sought: Sought,
     /// The stretch of dead keys without a later version, which becomes a shared gap.
     dead: Stretch,
-    /// The stretch of keys without a row, which becomes a private gap.
+    /// The stretch of keys that the view does not see, which becomes a private gap.
     absent: Stretch,
     /// The last row of the current cursor.
-    last: Option<Row>,
-    /// The rows of the current cursor since its last live one.
-    passed: usize,
+    last_row: Option<Row>,
+    /// The number of rows that the current cursor has yielded since its last live row.
+    rows_since_live: usize,
 }
 
 impl<'a> GapFinder<'a> {
@@ -97,60 +123,83 @@ impl<'a> GapFinder<'a> {
         sought: Sought,
     ) -> Self {
         let (_, upper) = bounds;
+        // No key names the position after all keys, where an unbounded backward walk starts.
         let has_start = direction == Direction::Forward || upper != Bound::Unbounded;
         let start = if has_start { Edge::Start } else { Edge::Unknown };
         let dead = Stretch::at(start.clone());
         let absent = Stretch::at(start);
-        Self { index, keys, view, bounds, direction, sought, dead, absent, last: None, passed: 0 }
+        Self {
+            index,
+            keys,
+            view,
+            bounds,
+            direction,
+            sought,
+            dead,
+            absent,
+            last_row: None,
+            rows_since_live: 0,
+        }
     }
 
-    /// The walk opens a new cursor at the end of a gap.
+    /// Notes that the walk has jumped over a gap, and opens a new cursor at `position`. The dead stretch
+    /// begins anew, because a shared gap must come from one cursor. The absent stretch continues.
     pub(super) fn resume_at(&mut self, position: &[u8]) {
         self.dead = Stretch::at(Edge::Position(position.to_vec()));
-        self.last = None;
-        self.passed = 0;
+        self.last_row = None;
+        self.rows_since_live = 0;
     }
 
-    /// Forgets the passed keys.
+    /// Forgets both stretches. This is necessary after a stale cursor, and next to a damaged key, whose place
+    /// in the order is unknown.
     #[cold]
     pub(super) fn reset(&mut self) {
         self.dead = Stretch::default();
         self.absent = Stretch::default();
-        self.last = None;
-        self.passed = 0;
+        self.last_row = None;
+        self.rows_since_live = 0;
     }
 
-    /// The walk has met a key that no gap may cover.
+    /// The walk has met a key that no gap may cover. That key ends both stretches.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn pass_live(&mut self, row: Row, cursor: &Cursor) {
         if cursor.is_beside_damage() {
             return self.reset();
         }
-        if self.passed > 0 {
-            self.record(&Edge::Before(row), cursor);
-            self.passed = 0;
+        if self.rows_since_live > 0 {
+            self.record_long_stretches(&Edge::Before(row), cursor);
+            self.rows_since_live = 0;
         }
-        self.last = Some(row);
+        self.last_row = Some(row);
     }
 
     /// The walk has met a dead key. Returns the position to jump to, if that key lies in a known gap.
     pub(super) fn pass_dead(&mut self, row: Row, cursor: &Cursor) -> Option<Vec<u8>> {
-        self.count(row, cursor)?;
+        if cursor.is_beside_damage() {
+            self.reset();
+            return None;
+        }
+        self.count_absent(row);
         self.dead.add(row);
-        if self.dead.keys == PIECE_KEYS {
+        // A long gap is recorded in pieces, so that a concurrent write spoils only one piece.
+        if self.dead.key_count == PIECE_KEYS {
             self.record_shared(&Edge::After(row), cursor);
             self.dead = Stretch::at(Edge::After(row));
-            // A lookup would find only this piece.
+            // A search for a gap around this row would find only the piece that was just recorded.
             return None;
         }
         self.find_jump(row, cursor)
     }
 
-    /// The walk has met a version that is too new, so an older version of its key may still be live. Returns the
-    /// position to jump to, if that key lies in a known gap.
+    /// The walk has met a version that is too new, so an older version of its key may still be live. Returns
+    /// the position to jump to, if that key lies in a known gap.
     pub(super) fn pass_too_new(&mut self, row: Row, cursor: &Cursor) -> Option<Vec<u8>> {
-        self.count(row, cursor)?;
-        if self.dead.keys >= SHARED_KEYS_MIN {
+        if cursor.is_beside_damage() {
+            self.reset();
+            return None;
+        }
+        self.count_absent(row);
+        if self.dead.key_count >= SHARED_KEYS_MIN {
             self.record_shared(&Edge::Before(row), cursor);
         }
         self.dead = Stretch::at(Edge::After(row));
@@ -160,89 +209,100 @@ impl<'a> GapFinder<'a> {
     /// The walk has reached the end of its range.
     #[inline]
     pub(super) fn finish(&mut self, cursor: &Cursor) {
-        if self.passed > 0 {
-            self.record(&Edge::End, cursor);
+        if self.rows_since_live > 0 {
+            self.record_long_stretches(&Edge::End, cursor);
         }
     }
 
-    /// Counts a row that is not live. Returns `None` if the order of the keys is uncertain.
-    fn count(&mut self, row: Row, cursor: &Cursor) -> Option<()> {
-        if cursor.is_beside_damage() {
-            self.reset();
-            return None;
-        }
-        if self.passed == 0
-            && let Some(live) = self.last
+    /// Adds a row that is not live to the absent stretch. If the previous row was live, both stretches begin
+    /// after that row.
+    fn count_absent(&mut self, row: Row) {
+        if self.rows_since_live == 0
+            && let Some(live) = self.last_row
         {
             self.dead = Stretch::at(Edge::After(live));
             self.absent = Stretch::at(Edge::After(live));
         }
-        self.last = Some(row);
-        self.passed += 1;
+        self.last_row = Some(row);
+        self.rows_since_live += 1;
         self.absent.add(row);
-        Some(())
     }
 
-    /// Looks for a gap around the key of a row, more and more rarely.
+    /// Whether to search for a known gap at the current row. A search takes a lock, so it happens only at the
+    /// rows 2, 4, 8, ... after a live row, and once in every `PIECE_KEYS` rows.
+    #[inline]
+    fn is_gap_search_due(&self) -> bool {
+        let rows = self.rows_since_live;
+        rows > 1 && (rows.is_power_of_two() || rows % PIECE_KEYS == 2)
+    }
+
+    /// Returns the far end of a known gap around the key of `row`, if a search is due and finds such a gap.
     fn find_jump(&mut self, row: Row, cursor: &Cursor) -> Option<Vec<u8>> {
-        let is_due = self.passed > 1 && (self.passed.is_power_of_two() || self.passed % PIECE_KEYS == 2);
-        if !is_due || !self.index.gaps.may_serve(&self.view) {
+        if !self.is_gap_search_due() || !self.index.gaps.may_serve(&self.view) {
             return None;
         }
         let here = self.position(&Edge::Before(row), cursor)?;
         let end = self.index.gaps.skip(&here, self.direction, &self.view, self.sought)?;
-        // Even one dead key joins the gap. Otherwise each finished job of a queue would leave a hole.
+        // The dead stretch joins the gap, however short it is. Otherwise a queue that deletes its jobs one by
+        // one would leave a dead key outside the gap for each job.
         self.record_shared(&Edge::Position(here), cursor);
-        self.absent.keys += JUMP_KEYS;
-        if self.absent.keys >= PRIVATE_KEYS_MIN {
+        // The absent stretch continues over the gap. The jump counts as the keys that would cost as much to
+        // pass.
+        self.absent.key_count += JUMP_KEYS;
+        if self.absent.key_count >= PRIVATE_KEYS_MIN {
             self.record_private(&Edge::Position(end.clone()), cursor);
         }
-        // The stretch outlives the cursor.
+        // The absent stretch outlives this cursor, so its start must not refer to a row.
         self.absent.start = self.position(&self.absent.start, cursor).map_or(Edge::Unknown, Edge::Position);
         Some(end)
     }
 
-    /// Records the stretches that are long enough.
+    /// Records each stretch that is long enough as a gap that reaches to `end`.
     #[inline(never)]
-    fn record(&mut self, end: &Edge, cursor: &Cursor) {
-        if self.dead.keys >= SHARED_KEYS_MIN {
+    fn record_long_stretches(&mut self, end: &Edge, cursor: &Cursor) {
+        if self.dead.key_count >= SHARED_KEYS_MIN {
             self.record_shared(end, cursor);
         }
-        if self.absent.keys >= PRIVATE_KEYS_MIN {
+        if self.absent.key_count >= PRIVATE_KEYS_MIN {
             self.record_private(end, cursor);
         }
     }
 
+    /// Records the dead stretch up to `end` as a shared gap, unless a write has entered it meanwhile.
     fn record_shared(&self, end: &Edge, cursor: &Cursor) {
-        let Some(keys) = self.between(&self.dead.start, end, cursor) else { return };
-        self.index.gaps.record_shared(keys, self.dead.keys, self.view, |keys| {
-            cursor.has_all_records_between(&self.index.runs, &self.view, self.keys, &keys.start, &keys.end)
+        let Some(range) = self.between(&self.dead.start, end, cursor) else { return };
+        self.index.gaps.record_shared(range, self.dead.key_count, self.view, |range| {
+            cursor.has_all_records_between(&self.index.runs, &self.view, self.keys, &range.start, &range.end)
         });
     }
 
+    /// Records the absent stretch up to `end` as a private gap, and restarts the count of its keys.
     fn record_private(&mut self, end: &Edge, cursor: &Cursor) {
-        let absent = std::mem::take(&mut self.absent.keys);
+        let key_count = std::mem::take(&mut self.absent.key_count);
         if self.sought == Sought::Rows
-            && let Some(keys) = self.between(&self.absent.start, end, cursor)
+            && let Some(range) = self.between(&self.absent.start, end, cursor)
         {
-            self.index.gaps.record_private(keys, absent, self.view);
+            self.index.gaps.record_private(range, key_count, self.view);
         }
     }
 
-    /// The keys from one edge to another, if there are any.
+    /// The ascending range between two edges. Returns `None` if it is empty, or if an edge has no position.
     fn between(&self, start: &Edge, end: &Edge, cursor: &Cursor) -> Option<Range<Vec<u8>>> {
         let start = self.position(start, cursor)?;
         let end = self.position(end, cursor)?;
-        let keys = if self.direction == Direction::Forward { start..end } else { end..start };
-        (!keys.is_empty()).then_some(keys)
+        let range = if self.direction == Direction::Forward { start..end } else { end..start };
+        if range.is_empty() { None } else { Some(range) }
     }
 
+    /// The position of an edge. Returns `None` if the edge is unknown, or if its key is unreadable.
     fn position(&self, edge: &Edge, cursor: &Cursor) -> Option<Vec<u8>> {
         match (edge, self.direction) {
             (Edge::Start, direction) => start_position(self.bounds, direction).map(Cow::into_owned),
+            // A walk ends where the opposite walk would start.
             (Edge::End, direction) => match start_position(self.bounds, direction.reversed()) {
                 Some(end) => Some(end.into_owned()),
-                None => self.position(&Edge::After(self.last?), cursor),
+                // The range has no upper bound, so the stretch ends after its last row.
+                None => self.position(&Edge::After(self.last_row?), cursor),
             },
             (Edge::Before(row), Direction::Forward) | (Edge::After(row), Direction::Backward) => {
                 cursor.whole_key(row, self.keys)
