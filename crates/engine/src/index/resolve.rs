@@ -1,8 +1,13 @@
 //! Looks up the previous versions of the keys of a commit group, before the group is written.
 //!
-//! A group looks up many keys together, so their cache misses (slots, then entries) overlap.
-//! The results are ready when the group leader builds the frames, so an entry can record facts about its
-//! previous version. [`Index::apply`] reuses the results instead of repeating the lookups.
+//! The *group leader*, the thread that commits for all waiting callers, asks a [`Resolver`] for one key after
+//! the other while it builds the frames. An entry can therefore record its *key revision*: the commit that
+//! created its key, and the number of writes since. [`Index::apply`] reuses the results instead of repeating
+//! the lookups.
+//!
+//! A lookup has two cache misses: the slot in the hash index, and then the entry in the log. The resolver
+//! makes the misses of many keys overlap, with a pipeline over chunks of 16 keys. When the caller reaches
+//! chunk `n`, the resolver prefetches the slots of chunk `n + 2` and the entries of chunk `n + 1`.
 //!
 //! Invariant: only the group leader resolves keys and adds versions. So each result is the newest version as
 //! of the last applied commit. Compaction may move that version, or a collection may remove it, before its
@@ -28,7 +33,8 @@ pub(crate) struct PreviousVersion {
     pub(crate) version: Version,
     /// The key revision, if its entry records it.
     pub(crate) revision: Option<KeyRevision>,
-    /// The slot of the version in the hash index.
+    /// The slot of the version in the hash index, if the lookup has noted it. [`Index::apply`] then needs no
+    /// search.
     pub(crate) slot: SlotHint,
 }
 
@@ -39,83 +45,92 @@ impl PreviousVersion {
     }
 }
 
-/// The number of keys whose lookups take each step together. A processor overlaps about this many cache misses.
-const TOGETHER: usize = 16;
-/// The lookups in progress: one chunk that is being used, one that waits for its entries, and one for its slots. The
-/// fourth makes the length a power of two.
-const RING: usize = 4 * TOGETHER;
+/// The number of keys whose lookups take each step together. A processor overlaps about this many cache
+/// misses.
+const CHUNK_KEYS: usize = 16;
+/// The ring holds the lookups of three chunks: one is in use, one waits for its entries, and one waits for
+/// its slots. A fourth chunk makes the length a power of two.
+const RING_LEN: usize = 4 * CHUNK_KEYS;
 
-/// Looks up a series of keys. It prefetches for the later keys, so their cache misses overlap with the caller's work.
+/// Looks up a series of keys. It prefetches for the later keys, so that their cache misses overlap with the
+/// caller's work.
 pub(crate) struct Resolver<'i, E, L, H> {
     index: &'i Index<E>,
     reader: L,
-    /// The lookup of key `n` is at `n % RING`. Empty for a single key.
+    /// The lookup of key `n` is at `n % RING_LEN`. Empty for a single key.
     ring: Vec<PendingLookup<'i>>,
-    /// The number of the next key.
-    next: usize,
-    /// How many lookups have prefetched their slots, and how many their entries.
-    begun: usize,
-    probed: usize,
-    /// The hashes of the keys from `begun` on.
+    /// The number of the key that the caller asks for next, from 0.
+    next_key: usize,
+    /// The number of lookups that have prefetched their slots.
+    slots_prefetched: usize,
+    /// The number of lookups that have also read their slots, and prefetched their entries.
+    entries_prefetched: usize,
+    /// The hashes of the keys whose slots were not prefetched yet.
     hashes: H,
+    /// Whether the series has only one key. Its lookup bypasses the ring, so it allocates nothing.
     is_single: bool,
 }
 
 impl<'i, E: Entries, L: LogReader, H: Iterator<Item = u64>> Resolver<'i, E, L, H> {
-    /// The newest version of the next key, regardless of views and including tombstones.
+    /// The newest version of the next key, regardless of views and including tombstones. `index_key` must be
+    /// that key.
     #[cfg_attr(optimized, inline(always))]
-    pub(crate) fn previous(&mut self, name: &IndexKey<'_>) -> Option<PreviousVersion> {
+    pub(crate) fn previous(&mut self, index_key: &IndexKey<'_>) -> Option<PreviousVersion> {
         let single;
         let lookup = if self.is_single {
-            single = self.index.look_up_key(name.hash, &mut self.reader);
+            single = self.index.look_up_key(index_key.hash, &mut self.reader);
             &single
         } else {
-            if self.next.is_multiple_of(TOGETHER) {
+            if self.next_key.is_multiple_of(CHUNK_KEYS) {
                 self.prefetch();
             }
-            self.next += 1;
-            &self.ring[(self.next - 1) % RING]
+            self.next_key += 1;
+            &self.ring[(self.next_key - 1) % RING_LEN]
         };
-        let Some(key) = UserKey::of_full(name.space, name.key) else {
-            if lookup.has_no_slot() && !self.index.buckets.may_have(name.hash) {
+        let Some(key) = UserKey::of_full(index_key.space, index_key.key) else {
+            // This is a hash-only key or a system key. The fast path can only tell that it is absent.
+            if lookup.has_no_slot() && !self.index.buckets.may_have(index_key.hash) {
                 return None;
             }
-            return self.index.previous_slow_path(name);
+            return self.index.previous_slow_path(index_key);
         };
         match self.index.finish(lookup, key, &self.reader) {
             Newest::Absent => None,
             Newest::Plain(address, entry) => {
                 Some(PreviousVersion { slot: lookup.slot, ..PreviousVersion::of(address, &entry) })
             }
-            Newest::Unsure => self.index.previous_slow_path(name),
+            Newest::Unsure => self.index.previous_slow_path(index_key),
         }
     }
 
-    /// See [`Index::revision`].
+    /// The key revision of a version that [`Self::previous`] has returned; see [`Index::revision`].
     #[inline]
-    pub(crate) fn revision(&self, name: &IndexKey<'_>, before: &PreviousVersion) -> KeyRevision {
-        self.index.revision(name, before, &self.reader)
+    pub(crate) fn revision(&self, index_key: &IndexKey<'_>, previous: &PreviousVersion) -> KeyRevision {
+        self.index.revision(index_key, previous, &self.reader)
     }
 
-    /// Prefetches the slots of the second chunk after the next key, and the entries of the first.
+    /// Advances the pipeline at the start of a chunk. Afterwards the slots of three chunks are prefetched,
+    /// counting this chunk, and the entries of two. The first call fills the whole pipeline.
     #[inline(never)]
     fn prefetch(&mut self) {
-        let Self { index, reader, ring, next, begun, probed, hashes, .. } = self;
+        let Self { index, reader, ring, next_key, slots_prefetched, entries_prefetched, hashes, .. } = self;
         if !reader.is_current() {
             reader.renew();
         }
-        ring.reserve_exact(RING - ring.len());
-        for hash in hashes.take(*next + 3 * TOGETHER - *begun) {
+        ring.reserve_exact(RING_LEN - ring.len());
+        let slots_end = *next_key + 3 * CHUNK_KEYS;
+        for hash in hashes.take(slots_end - *slots_prefetched) {
             let lookup = index.begin_for_write(hash);
-            match ring.get_mut(*begun % RING) {
-                Some(used) => *used = lookup,
+            match ring.get_mut(*slots_prefetched % RING_LEN) {
+                Some(finished) => *finished = lookup,
                 None => ring.push(lookup),
             }
-            *begun += 1;
+            *slots_prefetched += 1;
         }
-        while *probed < (*begun).min(*next + 2 * TOGETHER) {
-            index.prefetch_key(&mut ring[*probed % RING], reader);
-            *probed += 1;
+        let entries_end = (*slots_prefetched).min(*next_key + 2 * CHUNK_KEYS);
+        while *entries_prefetched < entries_end {
+            index.prefetch_key(&mut ring[*entries_prefetched % RING_LEN], reader);
+            *entries_prefetched += 1;
         }
     }
 }
@@ -127,23 +142,23 @@ impl<E: Entries> Index<E> {
         self.slots.fetch(hash);
     }
 
-    /// The caller must ask for the `count` keys with these hashes, in their order.
+    /// A resolver for `count` keys with these hashes. The caller must ask for the keys in the same order.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn resolver<H>(&self, hashes: H, count: usize) -> Resolver<'_, E, impl LogReader, H> {
         Resolver {
             index: self,
             reader: self.entries.reader(),
             ring: Vec::new(),
-            next: 0,
-            begun: 0,
-            probed: 0,
+            next_key: 0,
+            slots_prefetched: 0,
+            entries_prefetched: 0,
             hashes,
             is_single: count == 1,
         }
     }
 
-    /// Prepares changes that are in the log already for [`Index::apply`]: finds their previous versions, and the
-    /// hidden ones among them.
+    /// Prepares changes that are in the log already for [`Index::apply`]. It finds their previous versions,
+    /// and marks a change as hidden if its own commit writes the key again.
     pub(crate) fn resolve(&self, changes: &mut [Change<'_>]) {
         let hashes = Vec::from_iter(changes.iter().map(|change| change.hash));
         let mut resolver = self.resolver(hashes.into_iter(), changes.len());
@@ -163,48 +178,65 @@ impl<E: Entries> Index<E> {
     #[inline]
     pub(crate) fn revision(
         &self,
-        name: &IndexKey<'_>,
-        before: &PreviousVersion,
+        index_key: &IndexKey<'_>,
+        previous: &PreviousVersion,
         reader: &impl LogReader,
     ) -> KeyRevision {
-        if !before.version.is_readable() {
+        if !previous.version.is_readable() {
             return KeyRevision::UNKNOWN;
         }
-        let recorded = before.revision.or_else(|| reader.revision(before.version.address));
-        recorded.unwrap_or_else(|| self.revision_of_moved(name, before))
+        let recorded = previous.revision.or_else(|| reader.revision(previous.version.address));
+        recorded.unwrap_or_else(|| self.revision_of_moved(index_key, previous))
     }
 
+    /// The key revision of a version whose segment the caller's reader lacks. Looks the key up again, as long
+    /// as compaction keeps moving its entry.
     #[cold]
-    fn revision_of_moved(&self, name: &IndexKey<'_>, before: &PreviousVersion) -> KeyRevision {
-        let mut gone = before.version.address;
-        while let Some(moved) = self.previous_slow_path(name).filter(|moved| moved.version.is_readable()) {
+    fn revision_of_moved(&self, index_key: &IndexKey<'_>, previous: &PreviousVersion) -> KeyRevision {
+        let mut failed_address = previous.version.address;
+        while let Some(moved) = self.previous_slow_path(index_key)
+            && moved.version.is_readable()
+        {
             let address = moved.version.address;
-            if let Some(revision) = moved.revision.or_else(|| self.one_shot_reader().revision(address)) {
+            if let Some(revision) = self.revision_from_log(&moved) {
                 return revision;
             }
-            if address == gone {
+            if address == failed_address {
+                // The entry has not moved, so another attempt would fail too.
                 break;
             }
-            gone = address;
+            failed_address = address;
         }
         KeyRevision::UNKNOWN
     }
 
     /// The key revision of the entry at an address; unknown if the entry is unreadable.
     pub(crate) fn revision_at(&self, address: Address) -> KeyRevision {
-        let before = |entry: &Entry<'_>| PreviousVersion::of(address, entry);
-        let shown = self.entries.show(address, before).filter(|before| before.version.is_readable());
-        let revision =
-            shown.and_then(|before| before.revision.or_else(|| self.one_shot_reader().revision(address)));
-        revision.unwrap_or(KeyRevision::UNKNOWN)
+        match self.entries.show(address, |entry| PreviousVersion::of(address, entry)) {
+            Some(found) if found.version.is_readable() => {
+                self.revision_from_log(&found).unwrap_or(KeyRevision::UNKNOWN)
+            }
+            _ => KeyRevision::UNKNOWN,
+        }
     }
 
-    fn previous_slow_path(&self, name: &IndexKey<'_>) -> Option<PreviousVersion> {
-        let IndexKey { space, key, hash } = *name;
-        if let Some(address) = self.buckets.read(hash, |bucket| bucket.find(space, key)) {
-            return address
-                .and_then(|address| self.entries.show(address, |entry| PreviousVersion::of(address, entry)));
+    /// The key revision that the entry of a version records, or else the one that a new log reader finds.
+    #[inline]
+    fn revision_from_log(&self, found: &PreviousVersion) -> Option<KeyRevision> {
+        found.revision.or_else(|| self.one_shot_reader().revision(found.version.address))
+    }
+
+    /// Looks up the newest version of any kind of key, in its collision bucket or in all slots that match its
+    /// hash.
+    fn previous_slow_path(&self, index_key: &IndexKey<'_>) -> Option<PreviousVersion> {
+        let IndexKey { space, key, hash } = *index_key;
+        if let Some(in_bucket) = self.buckets.read(hash, |bucket| bucket.find(space, key)) {
+            // The hash has a collision bucket, which holds all of its keys.
+            let address = in_bucket?;
+            return self.entries.show(address, |entry| PreviousVersion::of(address, entry));
         }
+        // If an address leads to no entry, compaction may just have moved that entry, so the search starts
+        // again. An address that is still dangling on retry is garbage.
         let mut dangling = DanglingAddresses::default();
         loop {
             let mut previous = None;

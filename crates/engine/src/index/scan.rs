@@ -1,9 +1,22 @@
-//! Scans of the ordered index: the live entries of a view, and all versions of each key.
+//! Scans of the ordered index.
+//!
+//! | function | yields |
+//! | --- | --- |
+//! | [`Index::scan`] | the live entries of a view |
+//! | [`Index::each`] | each key with the addresses of all its versions, for sweeps and compaction |
+//! | [`keys`] | the live keys without their values, mostly without a read of the log |
+//! | [`fast_path`] | the address of the newest version of each key |
+//!
+//! The first two start a *walk*, which passes the versions in the range to a *visitor*: in key order, and for
+//! each key newest first. For a view, the first version that is not too new *decides* the key. If a merge and
+//! a compaction make the walk start again, it resumes after the last key that the visitor has finished.
 //!
 //! Invariant: a scan returns each key once and in order, even during compactions and merges.
 //!
-//! A scan may hold segments that compaction has removed since. It must not take a long key from those: the cursor
-//! finds long keys in the current segments, so it may have passed over the removed tombstone of that key.
+//! The log reader of a scan may hold segments that compaction has removed since. The scan must not take a
+//! *long* key from those. A run stores only the beginning of such a key, and the walk reads the rest from the
+//! current segments. So the walk may have passed over the tombstone of that key, if its segment was removed
+//! too.
 
 mod fast_path;
 mod keys;
@@ -38,21 +51,22 @@ impl<E: Entries> Index<E> {
         // Take the range tombstones before the runs: a sweep removes the hidden versions first, and then the
         // tombstone.
         let range_deletes = self.range_tombstones().for_scan(space, (lower, upper), view);
-        let mut live = LiveVisitor {
+        let mut visitor = LiveVisitor {
             entries: &self.entries,
             reader: self.entries.reader(),
             view,
             range_deletes,
             visit,
             is_decided: false,
-            last: None,
-            reached: None,
+            last_address: None,
+            last_key: None,
         };
-        self.ordered(space).walk(Some(&view), (lower, upper), direction, &self.keys_of(space), &mut live);
+        self.ordered(space).walk(Some(&view), (lower, upper), direction, &self.keys_of(space), &mut visitor);
         self.wake_merger_if_requested(space);
     }
 
-    /// Whether a view may see a hash-only entry in a keyspace. Costs one seek.
+    /// Whether a view may see a *hash-only* entry in a keyspace: an entry that was stored under a hash,
+    /// without a key. Costs one seek.
     pub(crate) fn may_have_hash_only(&self, keyspace: Keyspace, view: View) -> bool {
         let (lower, upper) = keyspace.bounds((Bound::Unbounded, Bound::Unbounded));
         let bounds = (lower.as_ref().map(Vec::as_slice), upper.as_ref().map(Vec::as_slice));
@@ -89,17 +103,18 @@ impl<E: Entries> Index<E> {
         visit: &mut VisitKey<'_>,
     ) {
         let keys = &self.keys_of(space);
-        let mut group = KeyVisitor {
+        let mut visitor = KeyVisitor {
             entries: &self.entries,
             reader: self.entries.reader(),
             visit,
             addresses: Vec::new(),
             key: Vec::new(),
             has_key: false,
-            shown: None,
+            last_finished: None,
         };
-        self.ordered(space).walk(view, bounds, direction, keys, &mut group);
-        let _ = group.show();
+        self.ordered(space).walk(view, bounds, direction, keys, &mut visitor);
+        // No further key follows that would finish the last key.
+        let _ = visitor.finish_key();
     }
 
     /// Estimates the number of keys between the bounds. Older versions and recently deleted keys count too.
@@ -120,32 +135,37 @@ impl<E: Entries> Index<E> {
     }
 }
 
-/// Whether the view certainly does not include the version at `address`. Reads the entry only if its segment is compacted
-/// and ends after the view, or if the reader lacks that segment.
+/// Whether the view certainly does not include the version at `address`. Reads the entry only if its address
+/// does not tell.
 fn is_too_new(entries: &impl Entries, reader: &impl LogReader, address: Address, view: View) -> bool {
+    // In a log segment, this is the exact position. In a compacted segment, it is the last commit of that
+    // segment.
     match reader.latest_position(address) {
         Some(latest) if view.includes(latest) => false,
         Some(CommitPosition::Offset(_)) => true,
-        _ => {
-            entries.show(address, |entry| !entry.is_damaged && !view.includes(entry.commit_position))
-                == Some(true)
-        }
+        Some(CommitPosition::Sequence(_)) | None => entries
+            .show(address, |entry| !entry.is_damaged && !view.includes(entry.commit_position))
+            .unwrap_or(false),
     }
 }
 
 /// The visitor that passes on the live entries of a view.
 struct LiveVisitor<'a, E, L, V> {
+    /// Reads any entry from the current segments.
     entries: &'a E,
+    /// Reads faster, but only *plain* entries: the tombstones and contiguous values of user keys. It holds
+    /// the segments as of its creation or renewal.
     reader: L,
     view: View,
     range_deletes: RangeTombstoneSet,
     visit: V,
     /// Whether the visible version of the current key was found.
     is_decided: bool,
-    /// The address of the last decided version, if the log reader has it. Its key then need not be copied.
-    last: Option<Address>,
-    /// The key of the last decided version, if `last` is `None`.
-    reached: Option<Vec<u8>>,
+    /// The last decided version, if `reader` has it. A walk that starts again needs the key of that version.
+    /// That is rare, so the key is copied only on demand.
+    last_address: Option<Address>,
+    /// The key of the last decided version, if `last_address` is `None`.
+    last_key: Option<Vec<u8>>,
 }
 
 impl<E: Entries, L: LogReader, V: FnMut(Address, &Entry<'_>) -> ControlFlow<()>> LiveVisitor<'_, E, L, V> {
@@ -153,51 +173,52 @@ impl<E: Entries, L: LogReader, V: FnMut(Address, &Entry<'_>) -> ControlFlow<()>>
     #[cold]
     fn version_slow_path(&mut self, Row { address, is_tombstone, .. }: Row) -> Visited {
         if !self.reader.is_current() {
-            self.copy_reached();
+            self.copy_last_key();
             self.reader.renew();
         }
-        let Self { entries, view, range_deletes, visit, is_decided, last, reached, .. } = self;
-        let mut seen = Visited::Continue;
-        let flow = entries.show(address, |entry| {
+        let Self { entries, view, range_deletes, visit, is_decided, last_address, last_key, .. } = self;
+        let visited = entries.show(address, |entry| {
             let visibility = entry.visibility(*view, range_deletes);
             if visibility == Visibility::TooNew {
-                seen = Visited::TooNew;
-                return ControlFlow::Continue(());
+                return Visited::TooNew;
             }
             *is_decided = true;
             if !entry.is_damaged {
-                *last = None;
-                copy_key(reached, entry.key);
+                *last_address = None;
+                copy_key(last_key, entry.key);
             }
-            // The index remembers that a damaged entry was a tombstone.
-            let was_tombstone = entry.is_damaged && is_tombstone;
-            if visibility == Visibility::Live && !was_tombstone {
-                visit(address, entry)
+            // A damaged entry does not show its kind, but the row remembers a tombstone.
+            let is_damaged_tombstone = entry.is_damaged && is_tombstone;
+            if visibility == Visibility::Live && !is_damaged_tombstone {
+                match visit(address, entry) {
+                    ControlFlow::Continue(()) => Visited::Continue,
+                    ControlFlow::Break(()) => Visited::Stop,
+                }
+            } else if entry.is_damaged {
+                // The key is unknown, so the walk must not remember it as dead.
+                Visited::Continue
             } else {
-                // The key of a damaged tombstone is unknown.
-                seen = if entry.is_damaged { Visited::Continue } else { Visited::Dead };
-                ControlFlow::Continue(())
+                Visited::Dead
             }
         });
-        match flow {
-            None => Visited::Missing,
-            Some(ControlFlow::Continue(())) => seen,
-            Some(ControlFlow::Break(())) => Visited::Stop,
-        }
+        visited.unwrap_or(Visited::Missing)
     }
 
     /// Copies the last decided key, before the log reader is renewed or the key is returned.
-    fn copy_reached(&mut self) {
-        if let Some(entry) = self.last.take().and_then(|last| self.reader.plain(last)) {
-            copy_key(&mut self.reached, entry.key);
+    fn copy_last_key(&mut self) {
+        if let Some(address) = self.last_address.take()
+            && let Some(entry) = self.reader.plain(address)
+        {
+            copy_key(&mut self.last_key, entry.key);
         }
     }
 }
 
-fn copy_key(reached: &mut Option<Vec<u8>>, key: &[u8]) {
-    let reached = reached.get_or_insert_default();
-    reached.clear();
-    reached.extend_from_slice(key);
+/// Sets `target` to `key`, and reuses its allocation.
+fn copy_key(target: &mut Option<Vec<u8>>, key: &[u8]) {
+    let buffer = target.get_or_insert_default();
+    buffer.clear();
+    buffer.extend_from_slice(key);
 }
 
 impl<E: Entries, L: LogReader, V: FnMut(Address, &Entry<'_>) -> ControlFlow<()>> Visitor
@@ -210,6 +231,8 @@ impl<E: Entries, L: LogReader, V: FnMut(Address, &Entry<'_>) -> ControlFlow<()>>
             return Visited::Older;
         }
         self.is_decided = false;
+        // A long key counts only if its segment still exists, because the walk may have missed its tombstone
+        // otherwise.
         let is_trusted = |entry: &Entry<'_>| {
             entry.key.len() < LONG_KEY_BYTES || self.entries.show(address, |_| ()).is_some()
         };
@@ -221,7 +244,7 @@ impl<E: Entries, L: LogReader, V: FnMut(Address, &Entry<'_>) -> ControlFlow<()>>
             return Visited::TooNew;
         }
         self.is_decided = true;
-        self.last = Some(address);
+        self.last_address = Some(address);
         if visibility == Visibility::Dead {
             return Visited::Dead;
         }
@@ -240,36 +263,41 @@ impl<E: Entries, L: LogReader, V: FnMut(Address, &Entry<'_>) -> ControlFlow<()>>
         is_too_new(self.entries, &self.reader, address, self.view)
     }
 
-    fn reached(&mut self) -> Option<&[u8]> {
+    fn last_finished_key(&mut self) -> Option<&[u8]> {
         self.is_decided = false;
-        self.copy_reached();
-        self.reached.as_deref()
+        self.copy_last_key();
+        self.last_key.as_deref()
     }
 }
 
 /// The visitor that collects the versions of each key.
 struct KeyVisitor<'a, E, L, V: ?Sized> {
     entries: &'a E,
+    /// Serves only for prefetches.
     reader: L,
     visit: &'a mut V,
+    /// The versions of the current key so far, newest first.
     addresses: Vec<Address>,
-    /// The key, once one of its versions was readable.
+    /// The current key. It is empty until one of its versions was readable.
     key: Vec<u8>,
+    /// Whether `key` was read. The empty key is a valid key too.
     has_key: bool,
-    /// The last key that was passed to `visit`.
-    shown: Option<Vec<u8>>,
+    /// The last readable key that was passed to `visit`.
+    last_finished: Option<Vec<u8>>,
 }
 
 impl<E, L, V: FnMut(&[u8], &[Address]) -> ControlFlow<()> + ?Sized> KeyVisitor<'_, E, L, V> {
     /// Passes the collected versions to `visit`, if there are any.
-    fn show(&mut self) -> ControlFlow<()> {
+    fn finish_key(&mut self) -> ControlFlow<()> {
         if self.addresses.is_empty() {
             return ControlFlow::Continue(());
         }
         let flow = (self.visit)(&self.key, &self.addresses);
         self.addresses.clear();
-        if std::mem::take(&mut self.has_key) {
-            std::mem::swap(self.shown.get_or_insert_default(), &mut self.key);
+        if self.has_key {
+            self.has_key = false;
+            // A swap reuses both allocations.
+            std::mem::swap(self.last_finished.get_or_insert_default(), &mut self.key);
         }
         self.key.clear();
         flow
@@ -281,18 +309,21 @@ impl<E: Entries, L: LogReader, V: FnMut(&[u8], &[Address]) -> ControlFlow<()> + 
 {
     fn version(&mut self, Step { row, is_new_key, .. }: Step<'_>) -> Visited {
         let address = row.address;
-        if is_new_key && self.show().is_break() {
-            return Visited::Stop;
+        if is_new_key {
+            let flow = self.finish_key();
+            if flow.is_break() {
+                return Visited::Stop;
+            }
         }
         let Self { entries, addresses, key, has_key, .. } = self;
-        let seen = entries.show(address, |entry| {
+        let found = entries.show(address, |entry| {
             if !*has_key && !entry.is_damaged {
                 key.clear();
                 key.extend_from_slice(entry.key);
                 *has_key = true;
             }
         });
-        if seen.is_none() {
+        if found.is_none() {
             return Visited::Missing;
         }
         addresses.push(address);
@@ -306,10 +337,10 @@ impl<E: Entries, L: LogReader, V: FnMut(&[u8], &[Address]) -> ControlFlow<()> + 
         self.reader.fetch(address);
     }
 
-    fn reached(&mut self) -> Option<&[u8]> {
+    fn last_finished_key(&mut self) -> Option<&[u8]> {
         self.addresses.clear();
         self.key.clear();
         self.has_key = false;
-        self.shown.as_deref()
+        self.last_finished.as_deref()
     }
 }

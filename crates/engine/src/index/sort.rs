@@ -1,17 +1,24 @@
-//! Sorts by key, with an external merge sort.
+//! An external merge sort of items by key.
 //!
 //! If the log is larger than memory, reading it in key order costs one disk read for each entry. So a
-//! rebuild, a repair and a compaction read the log sequentially and sort copies of the keys, about 30
-//! bytes for each entry.
+//! rebuild, a repair and a compaction read the log sequentially and sort copies of the keys, about 30 bytes
+//! for each entry.
 //!
-//! Batches of items are sorted in memory and appended, with their keys, to one array that [`Scratch`] may put
-//! into a file. One merge reads each batch sequentially. So the time depends on the number of items, even if
-//! they do not fit into memory.
+//! 1. A [`Sorter`] collects items until they fill a *batch*, and sorts that batch in memory.
+//! 2. It appends the batch as *records* to one array, which [`Scratch`] may put into a file.
+//! 3. [`Sorted::merge`] merges all batches in one pass, and reads each batch sequentially. So the time
+//!    depends on the number of items, even if they do not fit into memory.
 //!
-//! A record has an item and the bytes in which its key differs from the previous copied key.
+//! A record has one of two forms. The first is front-coded: it omits the bytes that its key shares with the
+//! previous copied key of the batch. The lengths are varints.
+//!
+//! ```text
+//! item | shared length + 1 | suffix length | suffix     the key is copied
+//! item | 0                                              the key is not copied
+//! ```
 //!
 //! Invariant: the array holds on average at most [`KEY_BYTES`] of keys for each item. The merge asks its
-//! caller for the other keys.
+//! caller for the keys that were not copied.
 
 use std::cmp::Ordering;
 use std::collections::binary_heap::PeekMut;
@@ -25,17 +32,23 @@ use crate::format::bytes::{length_u64, put_varint, take_varint};
 /// The average number of key bytes that are copied for an item, at most. It bounds the space for very long
 /// keys.
 const KEY_BYTES: usize = 256;
-/// The first batch takes this much memory. The merge asks the disk for a 32nd of it at a time. Tests choose a
-/// small one, so that a few items make several batches.
+/// The first batch takes this much memory. Tests choose a small size, so that a few items make several
+/// batches.
 const FIRST_BATCH_BYTES: usize = if cfg!(test) { 1 << 10 } else { 1 << 20 };
+/// The merge asks the disk for this many bytes of a batch at a time.
 const STEP_BYTES: usize = FIRST_BATCH_BYTES / 32;
-/// This many entries are prefetched ahead of the current one.
-const AHEAD: usize = 64;
+/// Stands in a record in place of the shared length, if the key is not copied.
+const KEY_NOT_COPIED: u8 = 0;
+/// The length of any key fits into a varint of this many bytes.
+const LENGTH_VARINT_BYTES_MAX: u32 = 3;
+/// [`Sorted::merge_ahead`] requests an entry this many items before it reads that entry.
+const PREFETCH_DISTANCE: usize = 64;
 
 /// An item that is sorted by a key.
 pub(crate) trait Item: Copy {
     /// Orders the items of one key.
     fn rank(&self) -> impl Ord + use<Self>;
+    /// Appends the item to `out`.
     fn encode(&self, out: &mut Vec<u8>);
     /// Takes an item from the beginning of `bytes`.
     fn decode(bytes: &mut &[u8]) -> Option<Self>;
@@ -45,8 +58,9 @@ pub(crate) trait Item: Copy {
 #[derive(Debug)]
 pub(crate) struct Sorter<T> {
     unsorted: Unsorted<T>,
-    /// The memory limit of the next batch, and the total memory of the earlier ones.
+    /// The memory limit of the next batch.
     batch_bytes: usize,
+    /// The total memory that the earlier batches took while they were sorted.
     sorted_bytes: usize,
     sorted: Sorted<T>,
 }
@@ -62,9 +76,11 @@ struct Unsorted<T> {
 #[derive(Debug)]
 pub(crate) struct Sorted<T> {
     records: SpillVec<u8>,
+    /// The bytes of each batch in `records`.
     batches: Vec<Range<usize>>,
+    /// The number of items.
     count: usize,
-    /// The common prefix of all keys.
+    /// The common prefix of all keys. The merge compares the bytes after it first.
     prefix: Vec<u8>,
     item: std::marker::PhantomData<T>,
 }
@@ -101,12 +117,15 @@ impl<T: Item> Sorter<T> {
         }
     }
 
+    /// Sorts the collected items, and writes them as one batch.
     fn end_batch(&mut self) {
         let Sorted { records, batches, .. } = &mut self.sorted;
         let start = records.len();
         self.unsorted.write_sorted(records);
         batches.push(start..records.len());
-        // Then a batch takes about as much memory as the merge needs for two steps of each batch.
+        // Larger batches take more memory here, and more batches take more memory in the merge, which holds
+        // about two steps of each. Both take about the same if a batch grows with this square root of the
+        // total.
         self.sorted_bytes += self.unsorted.bytes();
         self.batch_bytes = self.sorted_bytes.saturating_mul(4 * STEP_BYTES).isqrt().max(FIRST_BATCH_BYTES);
         self.unsorted.items.clear();
@@ -116,14 +135,16 @@ impl<T: Item> Sorter<T> {
     /// Sorts the last batch.
     pub(crate) fn finish(mut self) -> Sorted<T> {
         self.end_batch();
-        // Otherwise a page fault reads up to megabytes of one batch, and evicts the pages of the others.
+        // Turn off the readahead of the system. Otherwise a page fault reads up to megabytes of one batch,
+        // and evicts the pages of the other batches.
         self.sorted.records.advise_random();
         self.sorted
     }
 }
 
 impl<T: Item> Unsorted<T> {
-    /// The memory that the items take while they are sorted.
+    /// The memory that the items take while they are sorted: each item, the range of its key, its pair in
+    /// `sorted_positions`, and the key.
     fn bytes(&self) -> usize {
         self.items.len() * size_of::<(T, Range<usize>, u64, usize)>() + self.keys.len()
     }
@@ -138,14 +159,15 @@ impl<T: Item> Unsorted<T> {
         &self.keys[key.clone()]
     }
 
-    /// The positions of the items, by key and then by rank. Each comes with a word from [`sort_positions`].
+    /// The positions of the items, by key and then by rank. Each position comes after a *word*: a few bytes
+    /// of its key as a number, which is equal for equal keys.
     fn sorted_positions(&self) -> Vec<(u64, usize)> {
         let mut order = sort_positions(0..self.items.len(), |at| self.key_at(at));
         let is_same_key = |&(word, at): &(u64, usize), &(next_word, next): &(u64, usize)| {
             word == next_word && self.key_at(at) == self.key_at(next)
         };
-        for same in order.chunk_by_mut(is_same_key) {
-            same.sort_unstable_by_key(|(_, at)| self.item_at(*at).rank());
+        for same_key in order.chunk_by_mut(is_same_key) {
+            same_key.sort_unstable_by_key(|(_, at)| self.item_at(*at).rank());
         }
         order
     }
@@ -153,24 +175,23 @@ impl<T: Item> Unsorted<T> {
     /// Sorts the items, and appends their records to `records`.
     fn write_sorted(&self, records: &mut SpillVec<u8>) {
         let mut record = Vec::new();
-        let mut copied: &[u8] = &[];
-        // The bytes of keys that may still be copied. Each item adds to them.
+        let mut last_copied_key: &[u8] = &[];
+        // The bytes of keys that may still be copied. Each item adds `KEY_BYTES` to them.
         let mut credit = 0;
         for (_, at) in self.sorted_positions() {
             let key = self.key_at(at);
-            let (common, own) = key.split_at(shared(copied, key));
+            let (prefix, suffix) = key.split_at(shared(last_copied_key, key));
             credit += KEY_BYTES;
             record.clear();
             self.item_at(at).encode(&mut record);
-            // A zero stands for a key that is not copied.
-            if own.len() > credit {
-                record.push(0);
+            if suffix.len() > credit {
+                record.push(KEY_NOT_COPIED);
             } else {
-                put_varint(&mut record, length_u64(common.len() + 1));
-                put_varint(&mut record, length_u64(own.len()));
-                record.extend_from_slice(own);
-                copied = key;
-                credit -= own.len();
+                put_varint(&mut record, length_u64(prefix.len() + 1));
+                put_varint(&mut record, length_u64(suffix.len()));
+                record.extend_from_slice(suffix);
+                last_copied_key = key;
+                credit -= suffix.len();
             }
             records.extend_from_slice(&record);
         }
@@ -183,25 +204,25 @@ impl<T: Item> Sorted<T> {
     }
 
     /// Calls `show` with the items in the order of their keys and ranks, until a callback fails. `key_of`
-    /// reads a key that was not copied, or drops the item.
+    /// supplies a key that was not copied, or returns `None` to drop its item.
     pub(crate) fn merge<E>(
         &self,
         key_of: impl Fn(&T) -> Result<Option<Vec<u8>>, E>,
         mut show: impl FnMut(&[u8], T) -> Result<(), E>,
     ) -> Result<(), E> {
-        let key_word = |reader: &Reader<'_>| key_word(reader.key(), self.prefix.len());
+        let word_of = |reader: &Reader<'_>| key_word(reader.key(), self.prefix.len());
         let mut heads = BinaryHeap::with_capacity(self.batches.len());
         for batch in &self.batches {
             let mut reader = Reader::new(&self.records[batch.clone()]);
             if let Some(item) = reader.next(&key_of)? {
-                heads.push(Box::new(Head { key_word: key_word(&reader), item, reader }));
+                heads.push(Box::new(Head { key_word: word_of(&reader), item, reader }));
             }
         }
         while let Some(mut head) = heads.peek_mut() {
             show(head.reader.key(), head.item)?;
             if let Some(item) = head.reader.next(&key_of)? {
                 head.item = item;
-                head.key_word = key_word(&head.reader);
+                head.key_word = word_of(&head.reader);
             } else {
                 PeekMut::pop(head);
             }
@@ -209,19 +230,25 @@ impl<T: Item> Sorted<T> {
         Ok(())
     }
 
-    /// Merges items with short keys whose entries must be read, in the order of [`Self::merge`]. `request` prefetches an
-    /// entry, and `read` gets its result a few items later.
+    /// Merges like [`Self::merge`], for a caller that must read the entry of each item from the log.
+    /// `request` prefetches an entry, and `read` gets the result of `request` a few items later. No key may
+    /// be longer than [`KEY_BYTES`].
     pub(crate) fn merge_ahead<R, E>(
         &self,
         mut request: impl FnMut(&[u8], T) -> R,
         mut read: impl FnMut(R) -> Result<(), E>,
     ) -> Result<(), E> {
-        let mut requested = VecDeque::with_capacity(AHEAD + 1);
+        let mut requested = VecDeque::with_capacity(PREFETCH_DISTANCE + 1);
         self.merge(
             |_| unreachable!("short keys are always copied"),
             |key, item| {
                 requested.push_back(request(key, item));
-                requested.drain(..requested.len().saturating_sub(AHEAD)).try_for_each(&mut read)
+                if requested.len() > PREFETCH_DISTANCE
+                    && let Some(oldest) = requested.pop_front()
+                {
+                    return read(oldest);
+                }
+                Ok(())
             },
         )?;
         requested.into_iter().try_for_each(read)
@@ -231,60 +258,80 @@ impl<T: Item> Sorted<T> {
 /// Reads one batch.
 #[derive(Debug)]
 struct Reader<'r> {
-    rest: &'r [u8],
-    /// The rest of the batch that was not prefetched yet.
+    /// The records that were not decoded yet.
+    unread: &'r [u8],
+    /// The end of the batch that was not requested from the disk yet.
     unrequested: &'r [u8],
-    /// The last copied key.
-    copied: Vec<u8>,
-    /// The current key, if it was not copied.
-    found: Option<Vec<u8>>,
+    /// The last copied key. It is the current key, unless `supplied_key` is set.
+    copied_key: Vec<u8>,
+    /// The current key, if it was not copied and the caller of the merge has supplied it.
+    supplied_key: Option<Vec<u8>>,
+}
+
+/// A decoded record.
+struct Record<T> {
+    item: T,
+    is_key_copied: bool,
 }
 
 impl<'r> Reader<'r> {
     fn new(batch: &'r [u8]) -> Self {
-        Self { rest: batch, unrequested: batch, copied: Vec::new(), found: None }
+        Self { unread: batch, unrequested: batch, copied_key: Vec::new(), supplied_key: None }
     }
 
+    /// The key of the item that [`Self::next`] has returned last.
     fn key(&self) -> &[u8] {
-        self.found.as_deref().unwrap_or(&self.copied)
+        self.supplied_key.as_deref().unwrap_or(&self.copied_key)
     }
 
-    /// Goes to the next item that has a key.
+    /// Goes to the next item. Skips the items that `key_of` drops.
     fn next<T: Item, E>(
         &mut self,
         key_of: impl Fn(&T) -> Result<Option<Vec<u8>>, E>,
     ) -> Result<Option<T>, E> {
-        while !self.rest.is_empty() {
-            if self.rest.len() < self.unrequested.len() + STEP_BYTES {
-                let (step, later) = self.unrequested.split_at(STEP_BYTES.min(self.unrequested.len()));
-                will_read_now(step);
-                self.unrequested = later;
-            }
-            let (item, is_copied) = self.record().expect("the records were written a moment ago");
-            self.found = if is_copied { None } else { key_of(&item)? };
-            if is_copied || self.found.is_some() {
+        while !self.unread.is_empty() {
+            self.request_next_step();
+            let Record { item, is_key_copied } =
+                self.record().expect("the records were written a moment ago");
+            self.supplied_key = if is_key_copied { None } else { key_of(&item)? };
+            if is_key_copied || self.supplied_key.is_some() {
                 return Ok(Some(item));
             }
         }
         Ok(None)
     }
 
-    /// Decodes the next record. The flag says whether it includes its key.
-    fn record<T: Item>(&mut self) -> Option<(T, bool)> {
-        let item = T::decode(&mut self.rest)?;
-        let mut length = || usize::try_from(take_varint(&mut self.rest, 3)?).ok();
-        let Some(common) = length()?.checked_sub(1) else { return Some((item, false)) };
-        let own = length()?;
-        self.copied.truncate(common);
-        self.copied.extend_from_slice(self.rest.split_off(..own)?);
-        Some((item, true))
+    /// Requests another step of the batch from the disk, if less than one requested step is still unread.
+    #[inline]
+    fn request_next_step(&mut self) {
+        if self.unread.len() < self.unrequested.len() + STEP_BYTES {
+            let (step, later) = self.unrequested.split_at(STEP_BYTES.min(self.unrequested.len()));
+            will_read_now(step);
+            self.unrequested = later;
+        }
+    }
+
+    /// Decodes the next record. If the record has its key, that key goes into `copied_key`.
+    fn record<T: Item>(&mut self) -> Option<Record<T>> {
+        let item = T::decode(&mut self.unread)?;
+        let mut take_length =
+            || usize::try_from(take_varint(&mut self.unread, LENGTH_VARINT_BYTES_MAX)?).ok();
+        let shared_plus_one = take_length()?;
+        if shared_plus_one == usize::from(KEY_NOT_COPIED) {
+            return Some(Record { item, is_key_copied: false });
+        }
+        let suffix_length = take_length()?;
+        self.copied_key.truncate(shared_plus_one - 1);
+        self.copied_key.extend_from_slice(self.unread.split_off(..suffix_length)?);
+        Some(Record { item, is_key_copied: true })
     }
 }
 
-/// The next item of a batch. The greatest head comes first.
+/// The next item of a batch. Heads compare in reverse, because a `BinaryHeap` yields its greatest element
+/// first and the merge needs the smallest key.
 #[derive(Debug)]
 struct Head<'r, T> {
-    /// The first bytes of its key after the common prefix.
+    /// The first eight bytes of its key after the common prefix, as a number. They decide most comparisons.
     key_word: u64,
     item: T,
     reader: Reader<'r>,

@@ -1,7 +1,19 @@
 //! The [`Index`] type: its parts, its locks, and the background merges of its ordered indexes.
 //!
+//! The index has one hash index for all keys, and one ordered index for each *space*, or kind of key. An
+//! ordered index is a list of sorted *runs*, with one *record* for each version. Merges remove the *dead*
+//! records, which are not the live version of their key, from the *current runs*. A dead record that an older
+//! view still needs moves to a *history run*, which scans of the newest commit skip. The *oldest snapshot* is
+//! the oldest view in use.
+//!
+//! A background task, the *merger*, calls [`Index::maintain_until_close`] in rounds. Each round offers one
+//! merge to each ordered index, and tells that index how many records are dead. The number comes from the
+//! count of live keys, so it is known only for a *group* of two spaces.
+//!
 //! Invariants: a mutation holds `writer`, and updates the ordered index before the hash index. The oldest
-//! snapshot never moves back. The parent module gives the order of the locks.
+//! snapshot never moves back.
+//!
+//! Lock order: `writer` comes first. The lock of the live keys is taken alone or inside `writer`.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -26,7 +38,8 @@ pub(super) const SLICE: usize = 1024;
 /// After this time without a write, merges try again to remove the dead versions that they had to keep.
 const STUCK_RETRY: Duration = Duration::from_secs(1);
 
-/// The spaces whose live keys are counted together: the default keyspace, and all namespaces.
+/// The groups of spaces whose live keys are counted together: the default keyspace, and all namespaces. Each
+/// has a space for keys, and a space for *hash-only* entries, which were stored under a hash without a key.
 const GROUPS: [[Space; 2]; 2] = [[Space::Keys, Space::Hashes], [Space::Named, Space::NamedHashes]];
 
 /// Only a bug in the index can poison its locks. The index may then miss keys, so it must not answer.
@@ -38,11 +51,13 @@ pub(super) const POISONED: &str = "no thread panicked while changing the index";
 /// time may call `apply`; any number may call the others.
 #[derive(Debug)]
 pub(crate) struct Index<E> {
+    /// Reads entries from the log.
     pub(crate) entries: E,
-    /// The newest version of each key, by hash.
+    /// The hash index: the newest version of each key, by hash.
     pub(super) slots: SlotTable,
+    /// The keys of each hash that too many keys share for `slots`.
     pub(super) buckets: CollisionBuckets,
-    /// The ordered index of each space.
+    // The ordered index of each space.
     pub(super) keys: OrderedIndex,
     pub(super) hashes: OrderedIndex,
     pub(super) system: OrderedIndex,
@@ -55,17 +70,21 @@ pub(crate) struct Index<E> {
     has_seen_key: AtomicBool,
     /// The range tombstones that still hide a version.
     pub(super) ranges: RangeTombstones,
-    /// A thread holds this lock while it changes the parts, so that they all change in the same order.
+    /// A thread holds this lock while it changes the parts, so that they all change in the same order. The
+    /// lock also protects the garbage queue, in which replaced versions and tombstones wait until no view can
+    /// see them.
     writer: Mutex<GarbageQueue>,
+    /// The counts, sizes and deadlines of the live keys, and the log of recent expiries.
     live_keys: Mutex<LiveKeys>,
     /// The end of the expiry log, readable without a lock.
     pub(super) logged_expiries: AtomicU64,
     /// The highest oldest snapshot that a caller has passed.
     oldest_snapshot: Watermark,
-    /// The highest current view that a caller has passed.
+    /// The highest view of the newest commit that a caller has passed. Merges move the versions that this
+    /// view does not need to history runs.
     current: Watermark,
-    /// For each group, the dead versions that the last merge could not remove from the current runs. They do
-    /// not trigger another merge.
+    /// For each group, the number of dead records that the last merge had to leave in the current runs. They
+    /// do not count towards the next merge, which would probably fail to remove them again.
     // Relaxed, like `retried_at` and `is_closing`: they only decide when a merge begins or ends.
     stuck: [AtomicUsize; GROUPS.len()],
     /// The commit at which an idle store last reset `stuck`.
@@ -159,34 +178,50 @@ impl<E: Entries> Index<E> {
         if idle >= STUCK_RETRY {
             self.retry_stuck_versions(current.sequence);
         }
-        let maintain = |space, dead_share| {
+        let merge_space = |space, dead_share| {
             let merge_filter = VisibilityFilter { stop, ..self.merge_filter_of(space) };
             let outcome = self.ordered(space).maintain(&self.keys_of(space), &merge_filter, idle, dead_share);
-            // The records in the gaps have left the current runs, unless they wait for the sweep of a range.
-            if outcome.removed.is_some() && self.range_tombstones().iter().all(|one| one.span.space != space)
-            {
-                self.ordered(space).forget_gaps(&merge_filter.oldest_snapshot);
+            // `removed` is set if the purpose of the merge was to remove dead records.
+            if outcome.removed.is_some() {
+                self.forget_gaps_after_merge(space, &merge_filter.oldest_snapshot);
             }
             outcome
         };
-        let mut is_more = maintain(Space::System, DeadShare::default()).is_more;
-        if !stop.is_some_and(|stop| stop.load(Ordering::Relaxed)) {
+
+        // System entries are not counted as live keys, so their dead share is unknown.
+        let mut is_more = merge_space(Space::System, DeadShare::default()).is_more;
+
+        let is_stopped = stop.is_some_and(|stop| stop.load(Ordering::Relaxed));
+        if !is_stopped {
             is_more |= self.merge_deadlines();
         }
-        for ((spaces, dead_share), stuck) in GROUPS.into_iter().zip(self.dead_shares()).zip(&self.stuck) {
-            let due = dead_share.dead.saturating_sub(stuck.load(Ordering::Relaxed));
-            let done = spaces.map(|space| maintain(space, DeadShare { dead: due, ..dead_share }));
-            is_more |= done.iter().any(|done| done.is_more);
-            if done.iter().any(|done| done.removed.is_some()) {
-                let removed = done.iter().filter_map(|done| done.removed).sum();
+
+        for (group, dead_share) in self.dead_shares().into_iter().enumerate() {
+            let stuck = &self.stuck[group];
+            let removable = dead_share.dead.saturating_sub(stuck.load(Ordering::Relaxed));
+            let removable_share = DeadShare { dead: removable, ..dead_share };
+            let outcomes = GROUPS[group].map(|space| merge_space(space, removable_share));
+            is_more |= outcomes.iter().any(|outcome| outcome.is_more);
+            if outcomes.iter().any(|outcome| outcome.removed.is_some()) {
+                let removed = outcomes.iter().filter_map(|outcome| outcome.removed).sum();
                 stuck.store(dead_share.dead.saturating_sub(removed), Ordering::Relaxed);
             }
         }
         is_more
     }
 
-    /// Lets the dead versions that merges had to keep trigger a merge again, once for each commit. Versions also stay if
-    /// their commit was not yet published when the merge took its view.
+    /// Forgets the *gaps* of a space, the cached ranges of dead keys that scans jump over. A merge has just
+    /// removed those keys from the current runs. The gaps stay while the space has a range tombstone, because
+    /// the keys under it remain in the runs until its sweep.
+    fn forget_gaps_after_merge(&self, space: Space, oldest_snapshot: &View) {
+        let range_deletes = self.range_tombstones();
+        if range_deletes.iter().all(|tombstone| tombstone.span.space != space) {
+            self.ordered(space).forget_gaps(oldest_snapshot);
+        }
+    }
+
+    /// Lets the stuck records count towards a merge again, at most once for each commit. Another merge may
+    /// succeed, for example if their commit was not yet published when the last merge took its view.
     fn retry_stuck_versions(&self, sequence: Sequence) {
         let last_retry = self.retried_at.swap(sequence.0, Ordering::Relaxed);
         if last_retry != sequence.0 {
@@ -196,8 +231,10 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// Merges the current runs if many of their records are dead, so that a checkpoint does not store those.
+    /// Merges the current runs if many of their records are dead. A checkpoint stores only the current runs,
+    /// so it then omits those records.
     pub(crate) fn move_history(&self, current: View) {
+        // Expired keys must leave the count of live keys first, so that their records count as dead.
         self.reap(current.time);
         if self.dead_shares().iter().any(DeadShare::is_high) {
             self.maintain(current, Duration::ZERO);
@@ -229,14 +266,16 @@ impl<E: Entries> Index<E> {
     fn dead_shares(&self) -> [DeadShare; GROUPS.len()] {
         // The lock ensures that no commit is half applied.
         let _writer = self.writer();
-        let own = self.live_keys().counts.live(Keyspace::OWN);
-        let named = self.total_len() - own;
-        let dead_share = |spaces: [Space; 2], live: u64| {
+        let default_keys = self.live_keys().counts.live(Keyspace::OWN);
+        let namespace_keys = self.total_len() - default_keys;
+        let dead_share = |spaces: [Space; 2], live_keys: u64| {
             let records: usize = spaces.iter().map(|space| self.ordered(*space).current_records()).sum();
-            DeadShare { dead: records.saturating_sub(usize::try_from(live).unwrap_or(usize::MAX)), records }
+            // Each live key has one live record.
+            let live_records = usize::try_from(live_keys).unwrap_or(usize::MAX);
+            DeadShare { dead: records.saturating_sub(live_records), records }
         };
-        let [own_spaces, named_spaces] = GROUPS;
-        [dead_share(own_spaces, own), dead_share(named_spaces, named)]
+        let [default_spaces, namespace_spaces] = GROUPS;
+        [dead_share(default_spaces, default_keys), dead_share(namespace_spaces, namespace_keys)]
     }
 
     /// Removes all versions that no view can see from the ordered indexes. Compaction must call this before
@@ -281,18 +320,21 @@ impl<E: Entries> Index<E> {
     }
 
     /// Raises the oldest snapshot and returns it. Another caller may have passed a higher one; that stays
-    /// valid, because views only get newer. Call this before dropping anything: see [`Self::oldest_snapshot`].
+    /// valid, because views only get newer. Call this before dropping anything: see
+    /// [`Self::oldest_snapshot`].
     pub(crate) fn raise_oldest_snapshot(&self, oldest_snapshot: View) -> View {
         self.oldest_snapshot.raise(oldest_snapshot);
         self.oldest_snapshot()
     }
 
-    /// A source of the keys of one space.
+    /// Reads the keys of one space from the log. The ordered index needs that for long keys, of which a run
+    /// stores only the beginning.
     pub(super) fn keys_of(&self, space: Space) -> SpaceKeys<'_, E> {
         SpaceKeys { entries: &self.entries, space }
     }
 
-    /// The filter for merges of small runs. It ignores range tombstones.
+    /// The filter for the small merges that commits and flushes run. A filter tells a merge which versions it
+    /// may drop. This filter ignores range tombstones.
     pub(super) fn merge_filter(&self, space: Space) -> VisibilityFilter<'_, E> {
         let oldest_snapshot = self.oldest_snapshot();
         let current = self.current.get().max(oldest_snapshot);
@@ -306,13 +348,16 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// The filter for merges in one space, including its range tombstones. Only swept ranges count, because
-    /// the sweep of the hash index finds its keys in the runs.
+    /// The filter for the other merges in a space. It also drops the versions that a range tombstone hides
+    /// from every view. The tombstone must be *swept*: its keys must have left the hash index already,
+    /// because the sweep finds those keys in the runs.
     pub(super) fn merge_filter_of(&self, space: Space) -> VisibilityFilter<'_, E> {
         let merge_filter = self.merge_filter(space);
         let oldest = merge_filter.oldest_snapshot.sequence;
-        let range_deletes =
-            self.range_tombstones().swept().only(|one| one.span.space == space && one.id.0 <= oldest);
+        let range_deletes = self.range_tombstones().swept().only(|tombstone| {
+            let (commit, _) = tombstone.id;
+            tombstone.span.space == space && commit <= oldest
+        });
         VisibilityFilter { range_deletes, ..merge_filter }
     }
 
@@ -336,7 +381,7 @@ impl<E: Entries> Index<E> {
             Space::Hashes | Space::NamedHashes => &self.has_seen_hash_only,
             Space::System => return,
         };
-        // A store in each commit would take the cache line from the readers.
+        // Writing the flag in each commit would take its cache line away from the readers.
         if !has_seen.load(Ordering::Relaxed) {
             has_seen.store(true, Ordering::Relaxed);
         }
@@ -369,6 +414,7 @@ impl<E: Entries> Index<E> {
         shown.unwrap_or(Some(0))
     }
 
+    /// The version at `address`. Returns `None` if its segment was removed.
     pub(super) fn version_at(&self, address: Address) -> Option<Version> {
         self.entries.show(address, |entry| Version::of(address, entry))
     }
@@ -378,6 +424,7 @@ impl<E: Entries> Index<E> {
         self.apply_deltas(commit, Deltas::default());
     }
 
+    /// Applies the changes of a commit to the counts, sizes and deadlines of the live keys.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn apply_deltas(&self, commit: Sequence, deltas: Deltas) {
         self.live_keys().apply_deltas(commit, deltas);

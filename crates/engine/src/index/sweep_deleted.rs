@@ -1,10 +1,20 @@
 //! Sweeps: remove the keys of a dropped namespace, and the keys that a range tombstone hides.
 //!
-//! Invariants:
-//! - A namespace is swept only when every view includes the commit that dropped it, so no caller uses its
-//!   keys. The sweep removes the newest version of each key, and the garbage queue frees the others.
-//! - A range tombstone enters the list before its commit is published. When every view includes that commit,
-//!   the hidden versions leave the hash index, and then the runs. Finally the tombstone leaves the list.
+//! Dropping a namespace or deleting a range writes no tombstone for each key, so the keys stay in the index.
+//! Once every view includes that commit, maintenance *sweeps* them. A sweep finds the keys in the ordered
+//! index, and removes them from the hash index, a slice at a time. It reports each removed version as
+//! *dropped*, so that compaction can free its space.
+//!
+//! A range tombstone passes through these states:
+//!
+//! 1. It enters the list of the index before its commit is published. Its keys leave the count of live keys.
+//! 2. When every view includes that commit, the hidden versions leave the hash index. The tombstone is then
+//!    marked as *swept*.
+//! 3. A rewrite of the sorted runs removes the hidden versions from the ordered index.
+//! 4. The tombstone leaves the list.
+//!
+//! Invariant: a namespace is swept only when every view includes the commit that dropped it, so no caller
+//! uses its keys. The sweep removes the newest version of each key, and the garbage queue frees the others.
 
 use std::collections::BTreeSet;
 use std::ops::{Bound, ControlFlow};
@@ -12,9 +22,9 @@ use std::ops::{Bound, ControlFlow};
 use super::entries::Entries;
 use super::expiry::Deltas;
 use super::gc::{DeletedTotals, RangeTombstone, RangeTombstoneSet, SpanSet};
-use super::ordered::Direction;
+use super::ordered::{Bounds, Direction};
 use super::state::Index;
-use super::version::{Extent, Version, View};
+use super::version::{Extent, View};
 use crate::format::keyspace::Keyspace;
 use crate::format::range::{KeySpan, RangeId};
 use crate::format::space::Space;
@@ -22,7 +32,17 @@ use crate::numbers::Sequence;
 use crate::planted::{NewerBug, planted};
 
 /// The number of keys that are swept under one hold of the lock.
-const SLICE: usize = 256;
+const SLICE_KEYS: usize = 256;
+/// Stands for the commit when the count of live keys changes outside of a commit.
+const NO_COMMIT: Sequence = Sequence(0);
+
+/// The first keys of a range.
+struct KeySlice {
+    /// The keys, ascending. A key without a readable version appears as `""`.
+    keys: Vec<Vec<u8>>,
+    /// The key after which the next slice begins. `None` if the range has ended.
+    resume_after: Option<Vec<u8>>,
+}
 
 impl<E: Entries> Index<E> {
     /// Removes every key of a namespace, and calls `dropped` for each freed version. The records stay in the
@@ -34,24 +54,31 @@ impl<E: Entries> Index<E> {
             let mut lower = lower.clone();
             loop {
                 let bounds = (lower.as_ref().map(Vec::as_slice), upper);
-                let mut keys: Vec<Vec<u8>> = Vec::new();
-                self.each(space, None, bounds, Direction::Forward, &mut |key, _| {
-                    keys.push(key.to_vec());
-                    let is_enough = keys.len() >= SLICE && !key.is_empty();
-                    if is_enough { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-                });
+                let KeySlice { keys, resume_after } = self.first_keys(space, bounds);
                 self.sweep_keys(keyspace, space, &keys, dropped);
-                match keys.last() {
-                    Some(last) if keys.len() >= SLICE && !last.is_empty() => {
-                        lower = Bound::Excluded(last.clone())
-                    }
-                    _ => break,
-                }
+                let Some(last) = resume_after else { break };
+                lower = Bound::Excluded(last);
             }
         }
         self.raise_oldest_snapshot(oldest_snapshot);
         self.live_keys().counts.remove(keyspace);
         self.live_keys().sizes.remove(keyspace);
+    }
+
+    /// About `SLICE_KEYS` keys from the start of a range, whether they are live or not.
+    fn first_keys(&self, space: Space, bounds: Bounds<'_>) -> KeySlice {
+        let mut keys = Vec::new();
+        let mut resume_after = None;
+        self.each(space, None, bounds, Direction::Forward, &mut |key, _| {
+            keys.push(key.to_vec());
+            // An unreadable key appears as "", and the next slice could not resume after it.
+            if keys.len() < SLICE_KEYS || key.is_empty() {
+                return ControlFlow::Continue(());
+            }
+            resume_after = Some(key.to_vec());
+            ControlFlow::Break(())
+        });
+        KeySlice { keys, resume_after }
     }
 
     /// Removes the newest versions of some keys of a dropped namespace, under one hold of the lock.
@@ -68,7 +95,7 @@ impl<E: Entries> Index<E> {
         for key in keys.iter().filter(|key| space.keyspace(key) == keyspace) {
             let hash = space.hash(key);
             let Some(newest) = self.newest(space, key, hash) else { continue };
-            // A tombstone waits in the queue, and an unreadable entry may belong to another key.
+            // The garbage queue removes a tombstone. An unreadable entry may belong to another key.
             if !newest.is_readable() || newest.is_tombstone() {
                 continue;
             }
@@ -80,7 +107,7 @@ impl<E: Entries> Index<E> {
                 deltas.replace(keyspace, hash, counted, None);
             }
         }
-        self.apply_deltas(Sequence(0), deltas);
+        self.apply_deltas(NO_COMMIT, deltas);
     }
 
     /// The current range tombstones. Take them before looking up the versions to check against them.
@@ -97,20 +124,20 @@ impl<E: Entries> Index<E> {
         self.ranges.deleted().add(deleted.deltas);
     }
 
-    /// Adds a range tombstone from the log, and subtracts its keys from the live keys. Scans the range.
+    /// Adds a range tombstone that was read from the log, and subtracts its keys from the live keys. Unlike
+    /// the writer of a commit, the caller does not know those keys, so this scans the range.
     pub(crate) fn recall_range(&self, tombstone: RangeTombstone) {
         let others = self.range_tombstones();
         let mut deleted = DeletedTotals::default();
         let span = &tombstone.span;
         self.each(span.space, None, span.bounds(), Direction::Forward, &mut |key, _| {
-            let newest = self.newest(span.space, key, span.space.hash(key));
-            let is_lost = |newest: &Version| {
-                newest.is_readable()
-                    && !newest.is_tombstone()
-                    && tombstone.deletes(span.space, key, newest.commit_position)
-                    && !others.hides_from_any(span.space, key, newest)
+            let Some(newest) = self.newest(span.space, key, span.space.hash(key)) else {
+                return ControlFlow::Continue(());
             };
-            if let Some(newest) = newest.filter(is_lost) {
+            let is_value = newest.is_readable() && !newest.is_tombstone();
+            let is_deleted = is_value && tombstone.deletes(span.space, key, newest.commit_position);
+            // A key under another range tombstone has already left the count.
+            if is_deleted && !others.hides_from_any(span.space, key, &newest) {
                 deleted.note(span.space, key, newest);
             }
             ControlFlow::Continue(())
@@ -118,7 +145,7 @@ impl<E: Entries> Index<E> {
         let DeletedTotals { deltas, bytes, .. } = deleted;
         let _writer = self.writer();
         self.ranges.add([RangeTombstone { bytes, ..tombstone }]);
-        self.apply_deltas(Sequence(0), deltas);
+        self.apply_deltas(NO_COMMIT, deltas);
     }
 
     /// Adds the range tombstones of a checkpoint. Its count of live keys already reflects them.
@@ -135,14 +162,17 @@ impl<E: Entries> Index<E> {
         dropped: &mut dyn FnMut(&Extent),
     ) -> BTreeSet<RangeId> {
         let oldest_snapshot = self.raise_oldest_snapshot(oldest_snapshot);
-        let is_due = |one: &RangeTombstone| {
-            one.id.0 <= oldest_snapshot.sequence || planted(NewerBug::RangeSweptTooEarly)
+        let is_due = |tombstone: &RangeTombstone| {
+            let (commit, _) = tombstone.id;
+            commit <= oldest_snapshot.sequence || planted(NewerBug::RangeSweptTooEarly)
         };
-        let due = self.range_tombstones().only(|one| !one.is_swept && is_due(one));
-        let mut over = BTreeSet::new();
+        let due = self.range_tombstones().only(|tombstone| !tombstone.is_swept && is_due(tombstone));
+        let mut finished = BTreeSet::new();
         if due.is_empty() {
-            return over;
+            return finished;
         }
+        // The ranges may overlap. `insert` returns only the new parts of a range, so each key is visited
+        // once.
         let mut visited = SpanSet::default();
         for tombstone in due.iter() {
             for span in visited.insert(&tombstone.span) {
@@ -151,27 +181,37 @@ impl<E: Entries> Index<E> {
         }
         self.mark_swept(&due);
         for space in [Space::Keys, Space::Named] {
-            let of_space: BTreeSet<RangeId> =
-                due.iter().filter(|one| one.span.space == space).map(|one| one.id).collect();
-            if of_space.is_empty() {
-                continue;
-            }
-            let is_whole = self.ordered(space).rewrite(&self.keys_of(space), &self.merge_filter_of(space));
-            // A damaged run is never rewritten, so it keeps its hidden versions.
-            if is_whole {
-                let _writer = self.writer();
-                self.ranges.change(|list| list.retain(|one| !of_space.contains(&one.id)));
-                over.extend(of_space);
-            }
+            finished.extend(self.sweep_runs(space, &due));
         }
-        over
+        finished
     }
 
+    /// Removes the versions that the `swept` tombstones hide from the runs of one space. Then takes the
+    /// tombstones of that space out of the list, and returns them.
+    fn sweep_runs(&self, space: Space, swept: &RangeTombstoneSet) -> BTreeSet<RangeId> {
+        let in_space = swept.iter().filter(|tombstone| tombstone.span.space == space);
+        let ids: BTreeSet<RangeId> = in_space.map(|tombstone| tombstone.id).collect();
+        if ids.is_empty() {
+            return ids;
+        }
+        let are_all_rewritten =
+            self.ordered(space).rewrite(&self.keys_of(space), &self.merge_filter_of(space));
+        // A damaged run is never rewritten. It keeps its hidden versions, so the tombstones must stay too.
+        if !are_all_rewritten {
+            return BTreeSet::new();
+        }
+        let _writer = self.writer();
+        self.ranges.change(|list| list.retain(|tombstone| !ids.contains(&tombstone.id)));
+        ids
+    }
+
+    /// Notes in the list that the hidden versions of these tombstones have left the hash index. Those
+    /// versions were reported as dropped, so the tombstones hold no bytes any more.
     fn mark_swept(&self, swept: &RangeTombstoneSet) {
-        let ids = BTreeSet::from_iter(swept.iter().map(|one| one.id));
+        let ids = BTreeSet::from_iter(swept.iter().map(|tombstone| tombstone.id));
         let _writer = self.writer();
         self.ranges.change(|list| {
-            for tombstone in list.iter_mut().filter(|one| ids.contains(&one.id)) {
+            for tombstone in list.iter_mut().filter(|tombstone| ids.contains(&tombstone.id)) {
                 tombstone.is_swept = true;
                 tombstone.bytes = 0;
             }
@@ -184,14 +224,7 @@ impl<E: Entries> Index<E> {
         let mut after: Option<Vec<u8>> = None;
         loop {
             let lower = after.as_deref().map_or(lower, Bound::Excluded);
-            let mut keys = Vec::new();
-            let mut is_end = true;
-            self.each(span.space, None, (lower, upper), Direction::Forward, &mut |key, _| {
-                keys.push(key.to_vec());
-                // An unreadable key appears as "", and the scan could not resume after it.
-                is_end = keys.len() < SLICE || key.is_empty();
-                if is_end { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-            });
+            let KeySlice { keys, resume_after } = self.first_keys(span.space, (lower, upper));
             let _writer = self.writer();
             for key in &keys {
                 let hash = span.space.hash(key);
@@ -205,10 +238,8 @@ impl<E: Entries> Index<E> {
                     dropped(&newest.extent());
                 }
             }
-            if is_end {
-                break;
-            }
-            after = keys.pop();
+            let Some(last) = resume_after else { break };
+            after = Some(last);
         }
     }
 
@@ -219,12 +250,13 @@ impl<E: Entries> Index<E> {
 
     /// The range tombstones that still hide a version, ascending.
     pub(crate) fn range_ids(&self) -> Vec<RangeId> {
-        let mut ids = Vec::from_iter(self.range_tombstones().iter().map(|one| one.id));
+        let mut ids = Vec::from_iter(self.range_tombstones().iter().map(|tombstone| tombstone.id));
         ids.sort_unstable();
         ids
     }
 
-    /// Takes the deltas of the range tombstones in the commits that are being applied.
+    /// Takes the changes to the live keys that [`Index::delete_range`] has noted for the commits that are
+    /// being applied.
     pub(super) fn take_range_deltas(&self) -> Deltas {
         std::mem::take(&mut *self.ranges.deleted())
     }

@@ -1,5 +1,8 @@
 //! Reads system entries, and finds the namespaces that have entries.
 //!
+//! A *system entry* holds data of the store itself, such as the name of a namespace or a range tombstone. Its
+//! key lies in a space of its own, apart from the keys of users.
+//!
 //! Invariant: reads see only the newest version of a system entry, regardless of views. That version is in
 //! the log, but may not be published yet.
 
@@ -12,6 +15,29 @@ use super::version::Version;
 use crate::format::address::Address;
 use crate::format::keyspace::Keyspace;
 use crate::format::space::Space;
+
+/// The result of a search among the versions of one system key.
+struct NewestReadable {
+    /// The newest readable version.
+    version: Option<Version>,
+    /// The first unreadable version that the search has passed.
+    unreadable: Option<Address>,
+}
+
+impl NewestReadable {
+    /// Searches `versions`, which come newest first.
+    fn among(versions: &mut dyn Iterator<Item = Version>) -> Self {
+        let mut unreadable = None;
+        for version in versions {
+            if version.is_readable() {
+                return Self { version: Some(version), unreadable };
+            }
+            // The unreadable version may belong to another key, so the older versions count too.
+            unreadable = unreadable.or(Some(version.address));
+        }
+        Self { version: None, unreadable }
+    }
+}
 
 impl<E: Entries> Index<E> {
     /// The newest version of a system entry, unless that is a tombstone.
@@ -32,29 +58,19 @@ impl<E: Entries> Index<E> {
         });
     }
 
-    /// Calls `visit` with the keys of the system entries between the bounds, in order, until it breaks. It passes the
-    /// address of each unreadable entry that may lie in the range as an error.
+    /// Calls `visit` with the keys of the system entries between the bounds, in order, until it breaks. It
+    /// passes the address of each unreadable entry that may lie in the range as an error.
     pub(crate) fn try_each_system(
         &self,
         bounds: (Bound<&[u8]>, Bound<&[u8]>),
         mut visit: impl FnMut(Result<&[u8], Address>) -> ControlFlow<()>,
     ) {
         self.each(Space::System, None, bounds, Direction::Forward, &mut |key, addresses| {
-            let (newest, lost) = self.with_versions(Space::System, key, addresses, |versions| {
-                let mut lost = None;
-                for version in versions {
-                    if version.is_readable() {
-                        return (Some(version), lost);
-                    }
-                    // The unreadable version may belong to another key, so the older versions count too.
-                    lost = lost.or(Some(version.address));
-                }
-                (None, lost)
-            });
-            if let Some(address) = lost {
+            let newest = self.with_versions(Space::System, key, addresses, NewestReadable::among);
+            if let Some(address) = newest.unreadable {
                 visit(Err(address))?;
             }
-            if newest.is_some_and(|newest| !newest.is_tombstone()) {
+            if newest.version.is_some_and(|version| !version.is_tombstone()) {
                 visit(Ok(key))?;
             }
             ControlFlow::Continue(())
@@ -64,20 +80,28 @@ impl<E: Entries> Index<E> {
     /// The lowest namespace at or above `from` that has an entry.
     pub(crate) fn first_named(&self, from: Keyspace) -> Option<Keyspace> {
         let (lower, _) = from.bounds((Bound::Unbounded, Bound::Unbounded));
-        let first = |space| self.end_of_named(space, lower.as_ref().map(Vec::as_slice), Direction::Forward);
+        let first =
+            |space| self.first_namespace_in(space, lower.as_ref().map(Vec::as_slice), Direction::Forward);
         [Space::Named, Space::NamedHashes].into_iter().filter_map(first).min()
     }
 
     /// The highest namespace id that has an entry, regardless of views.
     pub(crate) fn last_named(&self) -> Option<Keyspace> {
-        let last = |space| self.end_of_named(space, Bound::Unbounded, Direction::Backward);
+        let last = |space| self.first_namespace_in(space, Bound::Unbounded, Direction::Backward);
         [Space::Named, Space::NamedHashes].into_iter().filter_map(last).max()
     }
 
-    /// The namespace of the first readable key of a space.
-    fn end_of_named(&self, space: Space, lower: Bound<&[u8]>, from: Direction) -> Option<Keyspace> {
+    /// The namespace of the first readable key that a scan of a space meets in this direction. A key of a
+    /// namespace begins with the number of that namespace.
+    fn first_namespace_in(
+        &self,
+        space: Space,
+        lower: Bound<&[u8]>,
+        direction: Direction,
+    ) -> Option<Keyspace> {
         let mut found = None;
-        self.each(space, None, (lower, Bound::Unbounded), from, &mut |key, _| {
+        self.each(space, None, (lower, Bound::Unbounded), direction, &mut |key, _| {
+            // An unreadable key appears as "". It has no number, so the scan continues.
             found = Keyspace::numbered(Keyspace::of_full(key).number());
             if found.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });

@@ -1,5 +1,9 @@
 //! Versions of keys, and the views that decide which version a reader sees.
 //!
+//! Each write of a key appends an entry to the log. A [`Version`] describes one such entry: its address, its
+//! effect on the key, and its [`CommitPosition`]. A [`View`] is the state of the store at one commit and one
+//! time. It *includes* the versions of that commit and of all earlier commits.
+//!
 //! Invariant: the index holds only addresses. A lookup builds each version from its entry in the log.
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,12 +25,15 @@ pub(crate) enum CommitPosition {
     Sequence(Sequence),
 }
 
-/// The state that a reader sees: the commits up to `sequence`, whose frames end at or before `tail`. An entry
-/// whose deadline is at or before `time` is absent.
+/// The state that a reader sees. It names its last commit in two ways, because an entry has either an offset
+/// or a sequence.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct View {
+    /// The last commit that the view includes.
     pub(crate) sequence: Sequence,
+    /// The frames of the included commits end at or before this offset of the log.
     pub(crate) tail: LogOffset,
+    /// An entry whose deadline is at or before this time is absent.
     pub(crate) time: Timestamp,
 }
 
@@ -82,7 +89,8 @@ impl VersionKind {
         self.is_live(|| time)
     }
 
-    /// Whether this is a value that has not expired at the time from `now`, which is called only if there is a deadline.
+    /// Whether this is a value that has not expired at the time from `now`, which is called only if there is
+    /// a deadline.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn is_live(self, now: impl FnOnce() -> Timestamp) -> bool {
         match self {
@@ -92,7 +100,8 @@ impl VersionKind {
     }
 }
 
-/// An atomic view. Its sequence, tail and time each never move back.
+/// A view that threads share without a lock. Its sequence, tail and time each never move back. They are
+/// separate atomics, so a reader may get them from different raises.
 #[derive(Debug, Default)]
 pub(super) struct Watermark {
     sequence: AtomicU64,
@@ -103,12 +112,13 @@ pub(super) struct Watermark {
 impl Watermark {
     /// Raises each field to at least its value in `view`.
     pub(super) fn raise(&self, view: View) {
-        for (word, value) in
-            [(&self.sequence, view.sequence.0), (&self.tail, view.tail.0), (&self.time, view.time.0)]
-        {
-            // Readers share the cache line, and the history holds the view for many commits.
-            if word.load(Ordering::Acquire) < value {
-                word.fetch_max(value, Ordering::AcqRel);
+        let fields =
+            [(&self.sequence, view.sequence.0), (&self.tail, view.tail.0), (&self.time, view.time.0)];
+        for (field, value) in fields {
+            // Load first, because a write would take the cache line away from the readers. The value often
+            // stays the same for many commits, while the store keeps a history for older views.
+            if field.load(Ordering::Acquire) < value {
+                field.fetch_max(value, Ordering::AcqRel);
             }
         }
     }
@@ -135,7 +145,8 @@ pub(crate) struct Version {
     pub(crate) address: Address,
     /// The size on disk of the whole entry.
     pub(crate) bytes: u64,
-    /// The [size of the entry under a bound](super::entry_size).
+    /// The bytes with which the entry counts towards a size bound of the store: see
+    /// [`entry_size`](super::entry_size).
     pub(crate) size: u64,
     pub(crate) kind: VersionKind,
     pub(crate) commit_position: CommitPosition,
@@ -154,7 +165,7 @@ impl Version {
         }
     }
 
-    /// Whether the entry was readable. If not, only the address is valid.
+    /// Whether the entry was readable. A damaged entry has 0 bytes, and only its address is valid.
     pub(crate) fn is_readable(&self) -> bool {
         self.bytes > 0
     }
@@ -209,13 +220,10 @@ mod tests {
     #[test]
     fn a_view_includes_what_was_written_before_its_tail_or_moved_from_there() {
         let view = View { sequence: Sequence(5), tail: LogOffset(1000), time: Timestamp(0) };
-        assert!(
-            view.includes(CommitPosition::Offset(LogOffset(999)))
-                && !view.includes(CommitPosition::Offset(LogOffset(1000)))
-        );
-        assert!(
-            view.includes(CommitPosition::Sequence(Sequence(5)))
-                && !view.includes(CommitPosition::Sequence(Sequence(6)))
-        );
+        assert!(view.includes(CommitPosition::Offset(LogOffset(999))));
+        assert!(!view.includes(CommitPosition::Offset(LogOffset(1000))));
+        // An entry that compaction has moved is compared by its sequence.
+        assert!(view.includes(CommitPosition::Sequence(Sequence(5))));
+        assert!(!view.includes(CommitPosition::Sequence(Sequence(6))));
     }
 }

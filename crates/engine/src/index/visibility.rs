@@ -1,8 +1,15 @@
 //! The rule of visibility: which version of a key a view sees.
 //!
-//! Invariant: gets, scans and repairs all decide with [`View::visibility`]. A view takes the newest version
-//! whose commit it includes. The key exists if that version is a value that has not expired, and no range
-//! tombstone in the view covers it. An older version never shows through.
+//! A view takes the newest version whose commit it includes. The key exists if that version is a value that
+//! has not expired, and no range tombstone in the view covers it. An older version never shows through. So a
+//! reader tests the versions of a key newest first, and stops at the first answer other than
+//! [`Visibility::TooNew`].
+//!
+//! A reader must take the set of range tombstones *before* it looks up a version. A background sweep first
+//! removes the versions that a tombstone hides, and then the tombstone. In the other order, a reader could
+//! find a hidden version and then miss its tombstone.
+//!
+//! Invariant: gets, scans and repairs all decide with [`View::visibility`].
 
 use super::entries::Entry;
 use super::gc::RangeTombstoneSet;
@@ -45,13 +52,15 @@ impl View {
 }
 
 impl Entry<'_> {
-    /// The meaning of this entry for a view. The caller must take `range_deletes` before it looks up the entry.
+    /// The meaning of this entry for a view. The caller must take `range_deletes` before it looks up the
+    /// entry.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn visibility(&self, view: View, range_deletes: &RangeTombstoneSet) -> Visibility {
         self.visibility_at(view, range_deletes, || view.time)
     }
 
-    /// The meaning of this entry for a view whose time comes from `now`. `now` is called only if the entry has a deadline.
+    /// The meaning of this entry for a view whose time comes from `now`. `now` is called only if the entry
+    /// has a deadline.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn visibility_at(
         &self,
@@ -70,8 +79,8 @@ impl Entry<'_> {
 }
 
 impl Version {
-    /// The meaning of this version of `key` for a view. The caller must take `range_deletes` before it looks up the
-    /// version.
+    /// The meaning of this version of `key` for a view. The caller must take `range_deletes` before it looks
+    /// up the version.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn visibility(
         &self,
