@@ -1,55 +1,83 @@
 //! Finds the keys that a group of commits writes more than once.
 //!
+//! The caller resets the table for a group, and then notes each change in log order. The table answers with
+//! the last earlier change of the same key. If one commit makes both changes, no view ever sees the earlier
+//! change, so it is marked as *hidden*.
+//!
 //! Invariant: of the changes that one commit makes to a key, all but the last are hidden.
 
 use crate::index::key::{Change, IndexKey};
 use crate::numbers::Sequence;
 
-/// The last change of each key, in a hash table with open addressing that is at most a quarter full.
+/// The last change of each key, in a hash table with linear probing that is at most a quarter full.
 #[derive(Debug, Default)]
 pub(crate) struct Repeats {
-    /// The number of each change and the upper bits of its hash; [`Self::NONE`] in a free slot.
-    slots: Vec<(u32, u32)>,
+    /// The length is zero or a power of two. The low bits of a hash choose its first slot.
+    slots: Vec<Slot>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Slot {
+    /// The position of the change in its group, or `u32::MAX` in a free slot.
+    position: u32,
+    /// The upper half of the hash. It spares most comparisons of different keys.
+    upper_hash: u32,
+}
+
+impl Slot {
+    const FREE: Self = Self { position: u32::MAX, upper_hash: 0 };
+
+    /// The position of the change, unless the slot is free.
+    #[cfg_attr(optimized, inline(always))]
+    fn change(self) -> Option<usize> {
+        if self.position == Self::FREE.position { None } else { usize::try_from(self.position).ok() }
+    }
 }
 
 impl Repeats {
-    const NONE: u32 = u32::MAX;
-
     /// Begins a group in which `count` changes may have equal keys. A single change needs no table.
     #[inline]
     pub(crate) fn reset(&mut self, count: usize) {
         self.slots.clear();
         if count > 1 {
-            self.slots.resize((4 * count).next_power_of_two(), (Self::NONE, 0));
+            self.slots.resize((4 * count).next_power_of_two(), Slot::FREE);
         }
     }
 
-    /// Notes the change that follows `earlier`. Returns the position of the last earlier change of its key.
+    /// Notes that `commit` changes a key. `earlier` are all changes of the group before this change.
+    ///
+    /// Returns the position of the last earlier change of that key, and hides it if `commit` made it too.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn note(
         &mut self,
-        name: &IndexKey<'_>,
+        index_key: &IndexKey<'_>,
         commit: Sequence,
         earlier: &mut [Change<'_>],
     ) -> Option<usize> {
-        let is_same = |at: usize| earlier[at].space == name.space && earlier[at].key == name.key;
-        let at = self.replace(name.hash, earlier.len(), is_same)?;
+        let is_same_key =
+            |at: usize| earlier[at].space == index_key.space && earlier[at].key == index_key.key;
+        let at = self.replace(index_key.hash, earlier.len(), is_same_key)?;
         let (earlier_commit, _) = earlier[at].rank;
         earlier[at].is_hidden = earlier_commit == commit;
         Some(at)
     }
 
-    /// Inserts the entry `number`. Returns the earlier entry of the same key, if there is one.
+    /// Makes the change at `position` the last change of its key, and returns the position that it replaces.
+    /// `is_same_key` says whether the change at an earlier position has this key.
     #[cfg_attr(optimized, inline(always))]
-    fn replace(&mut self, hash: u64, number: usize, is_same: impl Fn(usize) -> bool) -> Option<usize> {
+    fn replace(&mut self, hash: u64, position: usize, is_same_key: impl Fn(usize) -> bool) -> Option<usize> {
+        // A group without a table has no repeated key.
         let mask = self.slots.len().checked_sub(1)?;
-        let upper = u32::try_from(hash >> 32).expect("32 bits are left");
+        let upper_hash = u32::try_from(hash >> 32).expect("32 bits are left");
         let mut at = usize::try_from(hash & mask as u64).expect("below the number of places");
         loop {
-            let (other, bits) = self.slots[at];
-            let earlier = if other == Self::NONE { None } else { usize::try_from(other).ok() };
-            if earlier.is_none_or(|earlier| bits == upper && is_same(earlier)) {
-                self.slots[at] = (u32::try_from(number).expect("a group has fewer entries"), upper);
+            let slot = self.slots[at];
+            let earlier = slot.change();
+            let is_free_or_same_key =
+                earlier.is_none_or(|earlier| slot.upper_hash == upper_hash && is_same_key(earlier));
+            if is_free_or_same_key {
+                let position = u32::try_from(position).expect("a group has fewer entries");
+                self.slots[at] = Slot { position, upper_hash };
                 return earlier;
             }
             at = (at + 1) & mask;
@@ -65,6 +93,8 @@ mod tests {
     fn the_last_entry_of_a_key_is_found_whatever_else_has_its_hash() {
         // Hashes that are equal in all bits, only in the slot, only in the upper bits, or not at all.
         let hashes = [7, 7, 7 | 1 << 40, 7 | 1 << 41, 8, 8 | 1 << 40, 0, u64::MAX];
+        // A key is a hash and a number from 0 to 3. Each run of 16 changes has its own number, and passes
+        // twice through the hashes. So every key repeats, and four different keys share each hash.
         let keys: Vec<(u64, u32)> =
             (0..64).map(|n| (hashes[n % hashes.len()], u32::try_from(n / 16).unwrap())).collect();
         let mut repeats = Repeats::default();
