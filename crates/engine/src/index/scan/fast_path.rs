@@ -1,7 +1,19 @@
-//! The fast path of scans: yields the address of the newest version of each key in a range.
+//! The fast path of scans: yields the address of the newest version of each key in a range. The caller, a
+//! range, reads each entry itself and decides whether its view sees it.
 //!
-//! Invariant: the fast path skips no key. If it cannot determine the next key, it stops, and [`Index::scan`] must
-//! continue.
+//! The iterator takes addresses from the ordered index in batches, and prefetches their entries a few keys
+//! before it returns them:
+//!
+//! ```text
+//! addresses:  | returned | prefetched | not prefetched yet |
+//!             0        given       fetched                len
+//! ```
+//!
+//! Whenever `given` reaches `due`, the iterator refills `addresses` if they run short, and prefetches a
+//! further burst of entries.
+//!
+//! Invariant: the fast path skips no key. If it cannot determine the next key, it stops, and [`Index::scan`]
+//! must continue.
 
 use std::ops::Bound;
 
@@ -14,12 +26,15 @@ use crate::index::state::Index;
 use crate::index::version::View;
 use crate::likely::likely_some;
 
-/// The number of addresses taken from the runs at a time grows with the returned keys, up to this.
+/// The largest number of addresses that one refill takes from the ordered index.
 const FILL_MAX: usize = 32;
 /// How many keys ahead the log is prefetched: about the time of a cache miss.
 const AHEAD: usize = 8;
-/// A scan is long after this many keys. It then reads further ahead, because little of its work can be wasted.
+/// A scan is long after this many keys. It then reads further ahead, because little of its work can be
+/// wasted.
 const LONG_SCAN_KEYS: usize = 512;
+/// A long scan uses these three in place of `FILL_MAX`, `AHEAD` and `BURST`, the number of entries that are
+/// prefetched together.
 const LONG_FILL: usize = 128;
 const LONG_AHEAD: usize = 32;
 const LONG_BURST: usize = 4 * BURST;
@@ -29,21 +44,25 @@ const LONG_BURST: usize = 4 * BURST;
 pub(crate) struct NewestVersions {
     space: Space,
     cursor: Cursor,
+    /// The result of the last refill: whether the cursor has more keys, has ended, or cannot continue.
     filled: Filled,
+    /// The addresses that were taken from the cursor. A refill drops the returned addresses.
     addresses: Vec<Address>,
-    /// How many of `addresses` were returned, and how many were prefetched.
+    /// How many of `addresses` were returned.
     given: usize,
+    /// How many of `addresses` were prefetched, including the returned addresses.
     fetched: usize,
     /// The value of `given` at which the next prefetch is due.
     due: usize,
-    /// The keys that were returned before those in `addresses`.
+    /// The number of returned addresses that refills have dropped from `addresses`.
     before: usize,
-    /// No later key is read ahead until the caller has taken this many.
+    /// How many rows the caller expects to take. No later key is read ahead until it has taken them all.
     expected_rows: usize,
 }
 
 impl<E: Entries> Index<E> {
-    /// Starts at one end of a range. Returns `None` if the view includes a range tombstone that touches the range.
+    /// Starts the fast path at one end of a range. Returns `None` if the view includes a range tombstone that
+    /// touches the range.
     pub(crate) fn newest_versions(
         &self,
         space: Space,
@@ -71,7 +90,9 @@ impl<E: Entries> Index<E> {
 }
 
 impl NewestVersions {
-    /// The newest version of the next key. Calls `fetch` with each address some keys earlier.
+    /// The address of the newest version of the next key. Calls `fetch` with each address some keys before it
+    /// returns that address. After `None`, [`Self::is_complete`] tells whether the range has ended or the
+    /// fast path has given up.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn next<E: Entries>(&mut self, index: &Index<E>, fetch: impl Fn(Address)) -> Option<Address> {
         if self.given == self.due {
@@ -91,7 +112,8 @@ impl NewestVersions {
     /// How many of the expected rows are left, if any.
     #[inline]
     pub(crate) fn expected_rest(&self) -> Option<usize> {
-        self.expected_rows.checked_sub(self.before + self.given).filter(|rest| *rest > 0)
+        let returned = self.before + self.given;
+        self.expected_rows.checked_sub(returned).filter(|rest| *rest > 0)
     }
 
     /// The next addresses, as far as their entries were prefetched.
@@ -111,11 +133,14 @@ impl NewestVersions {
         self.filled == Filled::End && self.given == self.addresses.len()
     }
 
+    /// Prefetches the entries of the next keys, and sets the point at which this is due again.
     #[inline(never)]
     fn look_ahead<E: Entries>(&mut self, index: &Index<E>, fetch: impl Fn(Address)) {
         let is_long = self.before >= LONG_SCAN_KEYS;
         let ahead = if is_long { LONG_AHEAD } else { AHEAD };
         let burst = if is_long { LONG_BURST } else { BURST };
+        // The number of keys that are prefetched and not yet returned when this call ends, if the range has
+        // that many.
         let window = (ahead + burst).min(self.expected_rest().unwrap_or(usize::MAX));
         if self.filled == Filled::More && self.addresses.len() < self.given + window {
             self.fill(index);
@@ -134,8 +159,14 @@ impl NewestVersions {
         self.before += self.given;
         self.fetched -= self.given;
         self.given = 0;
-        let usual = if self.before >= LONG_SCAN_KEYS { LONG_FILL } else { FILL_MAX };
-        let count = self.expected_rest().map_or(self.before, |rest| rest - self.addresses.len()).min(usual);
+        let wanted = match self.expected_rest() {
+            Some(rest) => rest - self.addresses.len(),
+            // The caller reads more rows than it expected. The refills then grow with the returned keys.
+            None => self.before,
+        };
+        let count_max = if self.before >= LONG_SCAN_KEYS { LONG_FILL } else { FILL_MAX };
+        let count = wanted.min(count_max);
+        // The number of the first new key within the whole scan.
         let first = self.before + self.addresses.len();
         let keys = index.keys_of(self.space);
         let ordered = index.ordered(self.space);

@@ -1,10 +1,14 @@
 //! Scans that need no values: keys, counts, and the check of a transaction that a range is unchanged.
 //!
-//! A record has the key and the deadline, and its address bounds the commit. So these scans read the log only for
-//! long keys, and for compacted entries that the bound does not decide.
+//! These scans seldom read the log. A *record* of the ordered index has the key of its version, and says
+//! whether that version is a tombstone or has a deadline. Its address tells the commit: exactly in a log
+//! segment, and as an upper bound in a compacted segment. So a scan reads an entry only if that bound is not
+//! enough, or if the key is so long that the record has only its beginning.
 //!
-//! Invariants: they find the same keys as [`Index::scan`], and also the short keys of damaged entries. The check of
-//! a range misses no version that is newer than the view.
+//! Both scans use [`Index::decide_keys`], and differ in the callback that judges a version.
+//!
+//! Invariants: they find the same keys as [`Index::scan`], and also the short keys of damaged entries. The
+//! check of a range misses no version that is newer than the view.
 
 use std::ops::ControlFlow;
 
@@ -18,8 +22,8 @@ use crate::index::version::{CommitPosition, View};
 use crate::index::visibility::Visibility;
 
 impl<E: Entries> Index<E> {
-    /// Calls `visit` with the live keys of a view between the bounds, in key order, until it breaks. Only the key, the kind
-    /// and the damage of each entry are meaningful.
+    /// Calls `visit` with the live keys of a view between the bounds, in key order, until it breaks. Only the
+    /// key, the kind and the damage of each entry are meaningful.
     pub(crate) fn scan_keys(
         &self,
         space: Space,
@@ -32,19 +36,23 @@ impl<E: Entries> Index<E> {
         let scan =
             RecordScan { space, view, sought: Sought::Rows, needs_exact_commits: !range_deletes.is_empty() };
         self.decide_keys(scan, bounds, direction, |row, entry| {
-            match entry.visibility(view, &range_deletes) {
-                Visibility::TooNew => Some(Visited::TooNew),
-                Visibility::Dead => Some(Visited::Dead),
-                // The entry is damaged, so its key is unknown.
-                Visibility::Live if row.is_tombstone => Some(Visited::Continue),
-                Visibility::Live if visit(row.address, entry).is_break() => Some(Visited::Stop),
-                Visibility::Live => Some(Visited::Continue),
-            }
+            let visited = match entry.visibility(view, &range_deletes) {
+                Visibility::TooNew => Visited::TooNew,
+                Visibility::Dead => Visited::Dead,
+                // A tombstone looks live only if its entry is damaged. Its key is then unknown, so the walk
+                // must not remember that key as dead.
+                Visibility::Live if row.is_tombstone => Visited::Continue,
+                Visibility::Live => match visit(row.address, entry) {
+                    ControlFlow::Continue(()) => Visited::Continue,
+                    ControlFlow::Break(()) => Visited::Stop,
+                },
+            };
+            Some(visited)
         });
     }
 
     /// Whether no key between the bounds was written after `view`, which must be in use. Visits every key in
-    /// the range, except in known gaps.
+    /// the range, except in *gaps*: the cached ranges of dead keys.
     pub(crate) fn is_unchanged_between(&self, space: Space, bounds: Bounds<'_>, view: View) -> bool {
         let range_deletes = self.range_tombstones();
         let mut is_unchanged = true;
@@ -63,6 +71,7 @@ impl<E: Entries> Index<E> {
             let visited = match entry.visibility(view, &range_deletes) {
                 Visibility::Dead => Visited::Dead,
                 Visibility::Live if !is_deleted_since() => Visited::Continue,
+                // A later commit has written the key, or has deleted a range around it.
                 Visibility::Live | Visibility::TooNew => Visited::Stop,
             };
             is_unchanged = visited != Visited::Stop;
@@ -71,7 +80,8 @@ impl<E: Entries> Index<E> {
         is_unchanged
     }
 
-    /// Passes the versions of each key to `decide`, until it gives an answer other than [`Visited::TooNew`].
+    /// Passes the versions of each key to `decide`, newest first, until it *decides* the key. Every answer
+    /// does that except [`Visited::TooNew`] and `None`. With `None`, `decide` ignores a version.
     fn decide_keys(
         &self,
         scan: RecordScan,
@@ -85,7 +95,7 @@ impl<E: Entries> Index<E> {
             scan,
             decide,
             is_decided: false,
-            key: None,
+            last_key: None,
         };
         let RecordScan { space, view, .. } = scan;
         self.ordered(space).walk(Some(&view), bounds, direction, &self.keys_of(space), &mut visitor);
@@ -93,36 +103,50 @@ impl<E: Entries> Index<E> {
     }
 }
 
+/// The parameters of a scan.
 #[derive(Clone, Copy)]
 struct RecordScan {
     space: Space,
     view: View,
+    /// Whether the scan seeks only live keys, or also the keys that were written after its view.
     sought: Sought,
-    /// Range tombstones need more than the fact that the view includes a commit.
+    /// Whether range tombstones may apply. They hide only earlier versions, so the scan must know more than
+    /// that the view includes a commit.
     needs_exact_commits: bool,
 }
 
+impl RecordScan {
+    /// Whether the scan can use the latest commit that an address allows in place of the true commit.
+    #[inline]
+    fn is_bound_enough(&self, latest: CommitPosition) -> bool {
+        let is_exact = matches!(latest, CommitPosition::Offset(_));
+        is_exact || (self.view.includes(latest) && !self.needs_exact_commits)
+    }
+}
+
+/// The visitor of a walk that builds entries from the records where it can, and passes them to `decide`.
 struct RecordVisitor<'a, E, L, D> {
     entries: &'a E,
     reader: L,
     scan: RecordScan,
     decide: D,
-    /// Whether the current key has its answer.
+    /// Whether a version has decided the current key.
     is_decided: bool,
-    /// The last key with an answer.
-    key: Option<Vec<u8>>,
+    /// The last decided key that was readable. If the walk must start again, it resumes after this key.
+    last_key: Option<Vec<u8>>,
 }
 
 impl<E: Entries, L: LogReader, D: FnMut(&Row, &Entry<'_>) -> Option<Visited>> RecordVisitor<'_, E, L, D> {
+    /// Passes one version to `decide`, and notes whether the answer decides the key.
     #[inline]
-    fn show(&mut self, row: &Row, entry: &Entry<'_>) -> Visited {
+    fn judge(&mut self, row: &Row, entry: &Entry<'_>) -> Visited {
         let Some(visited) = (self.decide)(row, entry) else { return Visited::Continue };
         if visited == Visited::TooNew {
             return visited;
         }
         self.is_decided = true;
         if !entry.is_damaged {
-            entry.key.clone_into(self.key.get_or_insert_default());
+            entry.key.clone_into(self.last_key.get_or_insert_default());
         }
         visited
     }
@@ -144,10 +168,10 @@ impl<E: Entries, L: LogReader, D: FnMut(&Row, &Entry<'_>) -> Option<Visited>> Vi
         }
         let row = step.row;
         if let Some(commit_position) = self.reader.latest_position(row.address)
-            && (matches!(commit_position, CommitPosition::Offset(_))
-                || self.scan.view.includes(commit_position) && !self.scan.needs_exact_commits)
+            && self.scan.is_bound_enough(commit_position)
             && let Some((key, kind)) = step.record()
         {
+            // The record is enough. The fields that only the log could supply stay empty.
             let space = self.scan.space;
             let entry = Entry {
                 space,
@@ -160,9 +184,9 @@ impl<E: Entries, L: LogReader, D: FnMut(&Row, &Entry<'_>) -> Option<Visited>> Vi
                 value: None,
                 is_damaged: false,
             };
-            return self.show(&row, &entry);
+            return self.judge(&row, &entry);
         }
-        self.entries.show(row.address, |entry| self.show(&row, entry)).unwrap_or(Visited::Missing)
+        self.entries.show(row.address, |entry| self.judge(&row, entry)).unwrap_or(Visited::Missing)
     }
 
     fn sought(&self) -> Sought {
@@ -173,8 +197,8 @@ impl<E: Entries, L: LogReader, D: FnMut(&Row, &Entry<'_>) -> Option<Visited>> Vi
         is_too_new(self.entries, &self.reader, address, self.scan.view)
     }
 
-    fn reached(&mut self) -> Option<&[u8]> {
+    fn last_finished_key(&mut self) -> Option<&[u8]> {
         self.is_decided = false;
-        self.key.as_deref()
+        self.last_key.as_deref()
     }
 }
