@@ -1,4 +1,10 @@
-//! Keys with equal hashes: a few, and a crafted flood.
+//! Keys with equal hashes: a few, and a crafted flood. The hash table holds 16 keys of one hash. With more,
+//! they all move into a *collision bucket*.
+//!
+//! Commits are numbered from 1. So are versions, in the order of their writes, and that number is the *name*
+//! of a version. `store.get(key, commit, time)` returns the name of the version that the view at that commit
+//! and time sees. `store.collect(commit, time)` makes that view the oldest in use, and returns the names of
+//! the versions that the index then drops.
 
 use super::store::{DELETE, NOTHING, PLAIN, Store, flooded_hash, flooded_keys, keyed, until};
 use crate::format::space::Space;
@@ -16,10 +22,14 @@ fn f15_two_keys_with_one_hash_and_the_entry_stored_under_it_stay_apart() {
     store.write(&[keyed(&keys[1], PLAIN)]);
     store.write(&[(Space::Hashes, &encoded, PLAIN)]);
     store.write(&[keyed(&encoded, PLAIN)]);
+
+    // A lookup finds each entry under its own key. The third colliding key was never written.
     let now = store.view(4, 0);
     assert_eq!([0, 1, 2].map(|number| store.get(&keys[number], 4, 0)), [Some(1), Some(2), None]);
     assert_eq!(store.index.get_hash_only(hash, now).map(|found| found.bytes), Some(3));
     assert_eq!(store.get(&encoded, 4, 0), Some(4));
+
+    // Queries by hash see the two keys and the entry without a key, but not version 4.
     let newest = |sequence| {
         let found = store.index.newest_with_hash(hash, store.view(sequence, 0));
         found.map(|(space, _, found)| (space, found.bytes))
@@ -30,6 +40,8 @@ fn f15_two_keys_with_one_hash_and_the_entry_stored_under_it_stay_apart() {
     assert_eq!(newest(0), None);
     assert_eq!(store.index.all_with_hash(hash, now).len(), 3);
     assert_eq!(store.rows(4, 0, Direction::Forward).len(), 3, "entries without a key are in no range");
+
+    // The delete of one key leaves the other entries of its hash alone.
     store.write(&[keyed(&keys[0], DELETE)]);
     assert_eq!(store.collect(5, 0), [1, 5]);
     assert_eq!(store.get(&keys[1], 5, 0), Some(2));
@@ -43,15 +55,15 @@ fn f15_a_flood_of_one_hash_is_found_key_by_key_and_leaves_again() {
     let keys = flooded_keys(KEYS);
     let hash = flooded_hash();
     let count = u64::from(KEYS);
-    let put = |kind, keys: &'_ [Vec<u8>], store: &mut Store| {
-        store.write(&keys.iter().map(|key| keyed(key, kind)).collect::<Vec<_>>());
-    };
-    put(PLAIN, &keys[..16], &mut store);
-    put(PLAIN, &keys[16..], &mut store);
+
+    // Commit 1 fills the hash table with 16 keys, and commit 2 makes them overflow into a bucket.
+    store.write_all(&keys[..16], PLAIN);
+    store.write_all(&keys[16..], PLAIN);
     for (key, name) in keys.iter().zip(1..) {
         assert_eq!(store.get(key, 2, 0), Some(name));
     }
-    assert_eq!(store.get(&flooded_keys(KEYS + 1)[keys.len()], 2, 0), None);
+    let never_written = &flooded_keys(KEYS + 1)[keys.len()];
+    assert_eq!(store.get(never_written, 2, 0), None);
     let newest = |store: &Store, sequence, time| {
         let found = store.index.newest_with_hash(hash, store.view(sequence, time));
         found.map(|(_, _, found)| found.bytes)
@@ -60,12 +72,16 @@ fn f15_a_flood_of_one_hash_is_found_key_by_key_and_leaves_again() {
     assert_eq!(newest(&store, 1, 0), Some(16), "a view from before the flood");
     assert_eq!(store.index.all_with_hash(hash, store.view(2, 0)).len(), keys.len());
 
-    put(DELETE, &keys[5..], &mut store);
-    put(until(100), &keys[3..5], &mut store);
+    // Commit 3 deletes all keys but five, and commit 4 rewrites two of those with a deadline.
+    store.write_all(&keys[5..], DELETE);
+    store.write_all(&keys[3..5], until(100));
     assert_eq!(store.collect(2, 0), NOTHING);
     assert_eq!(newest(&store, 2, 0), Some(count));
-    assert_eq!(newest(&store, 4, 99), Some(2 * count - 5 + 2));
+    let last_version = count + (count - 5) + 2;
+    assert_eq!(newest(&store, 4, 99), Some(last_version));
     assert_eq!(newest(&store, 4, 100), Some(3), "all above is deleted or expired");
+
+    // Each deleted key drops its value and its tombstone, and each expired key its two values.
     assert_eq!(store.collect(4, 100).len(), 2 * (keys.len() - 5) + 4);
     assert_eq!(store.index.all_with_hash(hash, store.view(4, 100)).len(), 3);
     assert_eq!(store.index.len(Timestamp(100)), 3);
@@ -75,14 +91,22 @@ fn f15_a_flood_of_one_hash_is_found_key_by_key_and_leaves_again() {
 fn f11_f15_a_collision_bucket_follows_a_compaction() {
     let mut store = Store::default();
     let keys = flooded_keys(40);
-    let versions = store.write(&keys.iter().map(|key| keyed(key, PLAIN)).collect::<Vec<_>>());
+    let versions = store.write_all(&keys, PLAIN);
+
+    // Move every entry. A second move from the same address finds nothing.
     let output = store.log.compacted_segment();
     for version in &versions {
         let to = store.log.copy(version.address, output);
         assert!(store.index.relocate_one(version.address, to.address));
         assert!(!store.index.relocate_one(version.address, to.address));
     }
-    store.log.oldest(4, 1).into_iter().filter(|slot| *slot != output).for_each(|slot| store.log.remove(slot));
+    // The 40 entries fill five segments. The last is still active, so it stays.
+    for slot in store.log.compaction_inputs(4, 1) {
+        if slot != output {
+            store.log.remove(slot);
+        }
+    }
+
     for (key, name) in keys.iter().zip(1..) {
         assert_eq!(store.get(key, 1, 0), Some(name));
     }

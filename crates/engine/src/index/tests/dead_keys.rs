@@ -1,7 +1,11 @@
 //! Scans of the newest commit do not pay for old versions. The tests delete, replace or expire many keys that
-//! older views still hold. They then count the records that scans visit, and the memory that remains.
+//! older views still hold. They then measure the cost of scans, and the memory that remains.
 //!
-//! They count steps, not time.
+//! The cost is counted in *steps*, the records that a scan visits. `steps::take` returns the steps since its
+//! last call. Two things keep that number low. A merge moves dead versions to *history runs*, which only
+//! older views read. And a scan remembers a stretch of dead keys as a *gap*, over which the next scan jumps.
+//!
+//! Commits are numbered from 1. `store.rows(commit, time, direction)` scans the view at that commit and time.
 
 use std::ops::{Bound, ControlFlow};
 use std::time::Duration;
@@ -12,15 +16,11 @@ use crate::format::keyspace::key_hash;
 use crate::format::space::Space;
 use crate::index::{Direction, VersionKind};
 
-/// Rows of a page, as the first one of a range has them.
+/// The number of rows in the first page of a range.
 const PAGE: usize = 16;
 
-fn write_all(store: &mut Store, keys: &[Vec<u8>], kind: VersionKind) {
-    store.write(&keys.iter().map(|key| keyed(key, kind)).collect::<Vec<_>>());
-}
-
-/// The first keys at the newest commit, and how many versions were looked at for them.
-fn first(store: &Store, time: u64, direction: Direction) -> (Vec<Vec<u8>>, u64) {
+/// The first page of keys at the newest commit, and the steps that its scan took.
+fn first_page(store: &Store, time: u64, direction: Direction) -> (Vec<Vec<u8>>, u64) {
     let view = store.newest(time);
     steps::take();
     let rows = store.index.page(Bound::Unbounded, Bound::Unbounded, view, PAGE, direction);
@@ -33,29 +33,46 @@ fn maintain(store: &Store, time: u64) {
     while store.index.maintain(store.newest(time), Duration::ZERO) {}
 }
 
+/// Makes these keys dead at the time 100. `kind` is either `DELETE`, for a commit that writes the keys and a
+/// second commit that deletes them, or a value that expires by then.
+fn write_dead(store: &mut Store, keys: &[Vec<u8>], kind: VersionKind) {
+    if kind == DELETE {
+        store.write_all(keys, PLAIN);
+    }
+    store.write_all(keys, kind);
+}
+
+/// A consumer reads the first page of a queue and deletes the first job, over and over.
 #[test]
 fn a_queue_is_as_fast_at_its_end_as_at_its_beginning() {
     const JOBS: usize = 8000;
+    // Background work runs once in this many jobs. In the last case, it runs only after the first job.
     let cases = [(Direction::Forward, 100), (Direction::Backward, 100), (Direction::Forward, JOBS)];
-    for (direction, maintained) in cases {
+    for (direction, maintenance_interval) in cases {
         let mut store = Store::default();
         let mut jobs: Vec<_> = (0..JOBS).map(key).collect();
-        write_all(&mut store, &jobs, PLAIN);
+        store.write_all(&jobs, PLAIN);
         if direction == Direction::Backward {
             jobs.reverse();
         }
-        let mut taken = [0; 10];
+        let mut steps_by_tenth = [0; 10];
         for (number, job) in jobs.iter().enumerate().take(JOBS - PAGE) {
-            let (keys, steps) = first(&store, 0, direction);
+            let (keys, steps) = first_page(&store, 0, direction);
             assert_eq!(keys, jobs[number..number + PAGE]);
-            taken[number * 10 / JOBS] += steps;
+            steps_by_tenth[number * 10 / JOBS] += steps;
             store.write(&[keyed(job, DELETE)]);
-            if number % maintained == 0 {
+            if number % maintenance_interval == 0 {
                 maintain(&store, 0);
             }
         }
-        assert!(taken[9] * 8 <= taken[0] * 10, "{direction:?}: steps for each tenth: {taken:?}");
-        assert!(taken[0] < (JOBS / 10 * PAGE * 2) as u64, "{direction:?}: {taken:?}");
+
+        // The last tenth of the jobs costs at most a quarter more than the first tenth.
+        assert!(
+            steps_by_tenth[9] * 8 <= steps_by_tenth[0] * 10,
+            "{direction:?}: steps for each tenth: {steps_by_tenth:?}"
+        );
+        // The first tenth takes less than two steps for each row.
+        assert!(steps_by_tenth[0] < (JOBS / 10 * PAGE * 2) as u64, "{direction:?}: {steps_by_tenth:?}");
         assert_eq!(store.rows(1, 0, direction), jobs, "an older view has all of them");
     }
 }
@@ -67,16 +84,15 @@ fn the_first_key_behind_many_dead_ones_is_as_near_as_in_a_new_store() {
         let mut store = Store::default();
         let keys: Vec<_> = (0..DEAD + PAGE).map(key).collect();
         let (dead, alive) = keys.split_at(DEAD);
-        write_all(&mut store, alive, PLAIN);
-        let (_, new) = first(&store, 0, Direction::Forward);
-        write_all(&mut store, dead, if kind == DELETE { PLAIN } else { kind });
-        if kind == DELETE {
-            write_all(&mut store, dead, DELETE);
-        }
+        store.write_all(alive, PLAIN);
+        let (_, steps_in_new_store) = first_page(&store, 0, Direction::Forward);
+
+        write_dead(&mut store, dead, kind);
         maintain(&store, 100);
-        let (rows, steps) = first(&store, 100, Direction::Forward);
+
+        let (rows, steps) = first_page(&store, 100, Direction::Forward);
         assert_eq!(rows, alive);
-        assert!(steps <= 2 * new, "{steps} steps, {new} in a new store");
+        assert!(steps <= 2 * steps_in_new_store, "{steps} steps, {steps_in_new_store} in a new store");
         assert_eq!(store.rows(2, 99, Direction::Forward), keys, "an older view has all of them");
     }
 }
@@ -85,32 +101,38 @@ fn the_first_key_behind_many_dead_ones_is_as_near_as_in_a_new_store() {
 fn a_range_walks_over_a_stretch_of_dead_keys_once() {
     let mut store = Store::default();
     let keys: Vec<_> = (0..10_000).map(key).collect();
-    write_all(&mut store, &keys, PLAIN);
-    write_all(&mut store, &keys[2000..4000], DELETE);
-    let all = || {
+    store.write_all(&keys, PLAIN);
+    store.write_all(&keys[2000..4000], DELETE);
+    let scan_all = || {
         steps::take();
         let rows = store.rows(2, 0, Direction::Forward);
         (rows.len(), steps::take())
     };
-    let ((rows, once), (again, twice)) = (all(), all());
-    assert_eq!((rows, again), (8000, 8000));
-    assert!(once >= 10_000 && twice < 8100, "{once} steps, then {twice}");
+    let (first_rows, first_steps) = scan_all();
+    let (second_rows, second_steps) = scan_all();
+    assert_eq!((first_rows, second_rows), (8000, 8000));
+    // The first scan visits every key. The second scan visits little more than the live keys.
+    assert!(first_steps >= 10_000 && second_steps < 8100, "{first_steps} steps, then {second_steps}");
 }
 
 #[test]
 fn a_key_that_is_written_into_a_stretch_of_dead_ones_is_found() {
     let mut store = Store::default();
     let keys: Vec<_> = (0..100).map(key).collect();
-    write_all(&mut store, &keys, PLAIN);
-    write_all(&mut store, &keys[10..90], DELETE);
+    store.write_all(&keys, PLAIN);
+    store.write_all(&keys[10..90], DELETE);
+    // These scans record the deleted keys as a gap.
     for direction in [Direction::Forward, Direction::Backward] {
         assert_eq!(store.rows(2, 0, direction).len(), 20);
     }
+
+    // Write into the middle of the gap, at both of its ends, and next to a key that was written before.
     let mut expected = [&keys[..10], &keys[90..]].concat();
     for (number, sequence) in [(50, 3), (10, 4), (89, 5), (51, 6)] {
         store.write(&[keyed(&keys[number], PLAIN)]);
         expected.push(keys[number].clone());
         expected.sort();
+        // The second round uses any gaps that the first round has recorded.
         for _ in 0..2 {
             assert_eq!(store.rows(sequence, 0, Direction::Forward), expected);
             let mut back = store.rows(sequence, 0, Direction::Backward);
@@ -122,13 +144,16 @@ fn a_key_that_is_written_into_a_stretch_of_dead_ones_is_found() {
     assert_eq!(store.rows(1, 0, Direction::Forward).len(), 100);
 }
 
+/// Each commit writes one session, which lives for a "minute" of `LIVE` commits. Snapshots reach a minute
+/// back. The test measures a full scan and the memory at the end of each of 60 minutes.
 #[test]
 fn sessions_that_come_and_expire_take_as_much_after_an_hour_as_after_a_minute() {
     const LIVE: u64 = 1000;
     let mut store = Store::default();
-    let mut steps = Vec::new();
+    let mut scan_steps = Vec::new();
     let mut bytes = Vec::new();
     for now in 0..60 * LIVE {
+        // The multiplication scatters the keys over the whole range.
         let session = now.wrapping_mul(0x9E37_79B9_7F4A_7C15).to_be_bytes();
         let oldest_snapshot = store.view(now.saturating_sub(LIVE), now.saturating_sub(LIVE));
         store.commit(oldest_snapshot, &[keyed(&session, until(now + LIVE))]);
@@ -146,17 +171,17 @@ fn sessions_that_come_and_expire_take_as_much_after_an_hour_as_after_a_minute() 
                 Direction::Forward,
             );
             assert_eq!(rows.len() as u64, LIVE);
-            steps.push(steps::take());
+            scan_steps.push(steps::take());
             bytes.push(store.index.memory_bytes());
         }
     }
-    let early = &steps[5..10];
-    let late = &steps[50..];
-    assert!(late.iter().max() <= early.iter().max().map(|most| most * 11 / 10).as_ref(), "{steps:?}");
-    assert!(late.iter().all(|steps| *steps <= LIVE * 3 / 2), "{steps:?}");
-    let early = &bytes[5..10];
-    let late = &bytes[50..];
-    assert!(late.iter().max() <= early.iter().max().map(|most| most * 5 / 4).as_ref(), "{bytes:?}");
+
+    // Compare the last ten minutes with five early minutes, after the store has filled up.
+    let early_max = |by_minute: &[u64]| *by_minute[5..10].iter().max().unwrap();
+    let late_max = |by_minute: &[u64]| *by_minute[50..].iter().max().unwrap();
+    assert!(late_max(&scan_steps) <= early_max(&scan_steps) * 11 / 10, "{scan_steps:?}");
+    assert!(late_max(&scan_steps) <= LIVE * 3 / 2, "{scan_steps:?}");
+    assert!(late_max(&bytes) <= early_max(&bytes) * 5 / 4, "{bytes:?}");
 }
 
 #[test]
@@ -164,14 +189,18 @@ fn an_idle_store_frees_the_memory_of_invisible_versions() {
     for kind in [DELETE, until(100)] {
         let mut store = Store::default();
         let keys: Vec<_> = (0..50_000).map(key).collect();
-        write_all(&mut store, &keys, if kind == DELETE { PLAIN } else { kind });
+        store.write_all(&keys, if kind == DELETE { PLAIN } else { kind });
         let full = store.index.memory_bytes();
         if kind == DELETE {
-            write_all(&mut store, &keys, DELETE);
+            store.write_all(&keys, DELETE);
         }
+
+        // The merge moves every version to a history run. `freeze` takes the state for a checkpoint.
         maintain(&store, 100);
         assert_eq!(store.index.freeze().keys.len(), 0, "a checkpoint has no history runs");
         store.index.thaw();
+
+        // Once no view needs the history, its memory is freed.
         store.index.collect(store.newest(100), &mut |_| ());
         maintain(&store, 100);
         // The hash index never shrinks.
@@ -186,21 +215,25 @@ fn an_idle_store_frees_the_memory_of_invisible_versions() {
 fn an_idle_store_merges_the_deletes_that_came_too_late_for_a_merge() {
     let mut store = Store::default();
     let keys: Vec<_> = (0..1000).map(key).collect();
-    write_all(&mut store, &keys, PLAIN);
-    write_all(&mut store, &keys[1..], DELETE);
+    store.write_all(&keys, PLAIN);
+    store.write_all(&keys[1..], DELETE);
+
+    // This merge takes the view before the deletes, so all 1,000 values and 999 tombstones stay.
     while store.index.maintain(store.view(1, 0), Duration::ZERO) {}
     maintain(&store, 0);
     assert_eq!(store.index.current_records(), 1999, "a busy store does not try again");
+    // After a second without a write, the store tries again.
     while store.index.maintain(store.newest(0), Duration::from_secs(1)) {}
     assert_eq!(store.index.current_records(), 1);
 }
 
-/// Paths in random order, of which many are overwritten, deleted or expiring. Returns the store and its
-/// commits.
+/// A store with paths as keys, written in random order. Many are overwritten or deleted, or expire at the
+/// time 50 or 200. Returns the store and the number of its commits.
 fn store_of_paths() -> (Store, u64) {
     const COMMITS: u64 = 20;
     let mut store = Store::default();
     for commit in 0..COMMITS {
+        // A hash serves as a random number. Its remainders choose the path, and its high bits the kind.
         let numbers = (0..3000).map(|at| key_hash(&(commit * 3000 + at).to_le_bytes()));
         let path = |number| {
             format!("/tenant-{}/projects/{:02}/reports/{:03}", number % 7, number % 11, number % 499)
@@ -212,6 +245,7 @@ fn store_of_paths() -> (Store, u64) {
     (store, COMMITS)
 }
 
+/// The records of the ordered index have everything that a merge, or a scan without values, needs.
 #[test]
 fn merges_and_scans_of_keys_read_no_entry() {
     let (store, commits) = store_of_paths();
@@ -219,6 +253,8 @@ fn merges_and_scans_of_keys_read_no_entry() {
     let views = [commits / 2, commits - 3, commits];
     let rows = || views.map(|at| store.rows(at, 100, Direction::Forward));
     let expected = rows();
+
+    // Merge down to one current run, and count the live keys.
     let before = store.log.reads();
     while store.index.maintain(store.newest(100), Duration::MAX) {}
     let mut count = 0;
@@ -227,8 +263,10 @@ fn merges_and_scans_of_keys_read_no_entry() {
         count += 1;
         ControlFlow::Continue(())
     });
+
     assert_eq!(store.log.reads(), before);
-    assert_eq!(count, expected[2].len());
+    let [.., newest_rows] = &expected;
+    assert_eq!(count, newest_rows.len());
     assert_eq!(store.index.current_records(), count as u64);
     assert!(rows() == expected);
 }
@@ -238,9 +276,13 @@ fn closing_ends_the_merges_of_the_merger_and_no_others() {
     let (store, commits) = store_of_paths();
     let records = store.index.current_records();
     let rows = store.rows(commits, 0, Direction::Forward);
+
+    // Once the background merger is stopped, its round changes nothing.
     store.index.stop_merger();
     assert!(!store.index.maintain_until_close(store.newest(0), Duration::MAX));
     assert_eq!(store.index.current_records(), records);
+
+    // The merge before a checkpoint still runs.
     store.index.move_history(store.newest(0));
     assert_eq!(store.index.current_records(), rows.len() as u64);
     assert_eq!(store.rows(commits, 0, Direction::Forward), rows);

@@ -1,4 +1,11 @@
-//! Expiry: when entries become invisible, leave the count, and are dropped.
+//! Expiry: when entries become invisible, leave the count of live keys, and are dropped. `until(t)` is a
+//! value that expires at the time `t`. `reap` takes the expired keys out of the count, and returns their
+//! number.
+//!
+//! Commits are numbered from 1. So are versions, in the order of their writes, and that number is the *name*
+//! of a version. `store.get(key, commit, time)` returns the name of the version that the view at that commit
+//! and time sees. `store.collect(commit, time)` makes that view the oldest in use, and returns the names of
+//! the versions that the index then drops.
 
 use super::store::{DELETE, NOTHING, PLAIN, Store, key, keyed, until};
 use crate::format::space::Space;
@@ -23,6 +30,8 @@ fn an_expired_entry_covers_what_is_older_before_and_after_collection() {
 fn f17_the_count_is_exact_at_every_deadline_though_nobody_touches_the_keys() {
     let mut store = Store::default();
     let keys: Vec<_> = (0..6).map(key).collect();
+
+    // Commit 1, at the time 50, writes five keys with these deadlines and one key without a deadline.
     let deadlines = [0, 100, 100, 200, u64::MAX];
     let mut commit: Vec<_> = deadlines.iter().zip(&keys).map(|(at, key)| keyed(key, until(*at))).collect();
     commit.push(keyed(&keys[5], PLAIN));
@@ -31,7 +40,8 @@ fn f17_the_count_is_exact_at_every_deadline_though_nobody_touches_the_keys() {
     assert_eq!(store.index.len(Timestamp(99)), 5);
     assert_eq!(store.index.reap(Timestamp(100)), 2);
     assert_eq!(store.index.len(Timestamp(100)), 3);
-    // A plain write over an expired key and one over a key that would expire later.
+
+    // Commit 2 writes values without deadlines over an expired key, and over a key that would expire later.
     store.commit(store.view(1, 100), &[keyed(&keys[1], PLAIN), keyed(&keys[3], PLAIN)]);
     assert_eq!(store.index.len(Timestamp(100)), 4);
     assert_eq!(
@@ -39,11 +49,13 @@ fn f17_the_count_is_exact_at_every_deadline_though_nobody_touches_the_keys() {
         4,
         "the old deadlines of the rewritten keys are gone"
     );
+
+    // The last deadline passes. Every version that had a deadline is garbage then.
     assert_eq!(store.index.reap(Timestamp(u64::MAX)), 1);
     assert_eq!(store.index.len(Timestamp(u64::MAX)), 3);
     assert_eq!(store.collect(2, u64::MAX), [1, 2, 3, 4, 5]);
     assert_eq!(store.index.len(Timestamp(u64::MAX)), 3);
-    assert_eq!(store.held(Space::Keys).len(), 3);
+    assert_eq!(store.kept_names(Space::Keys).len(), 3);
 }
 
 #[test]
@@ -51,29 +63,33 @@ fn f17_a_key_that_is_rewritten_with_the_same_deadline_is_dropped_once_for_each_v
     let mut store = Store::default();
     store.write(&[keyed(b"k", until(100))]);
     assert_eq!(store.index.reap(Timestamp(100)), 1);
+    // The second version has expired already when it is written.
     store.commit(store.view(0, 100), &[keyed(b"k", until(100))]);
     assert_eq!(store.index.len(Timestamp(100)), 0);
     assert_eq!(store.collect(2, 100), [1, 2]);
+
+    // No leftover of those deadlines disturbs the later versions of the key.
     store.write(&[keyed(b"k", PLAIN)]);
     store.write(&[keyed(b"k", DELETE)]);
     assert_eq!(store.collect(4, 100), [3, 4]);
 }
 
-/// Expired keys once waited behind everything that was queued before them. Compaction omits the entries that
-/// have expired at the oldest snapshot, so it removed entries that the index still held.
+/// Compaction omits the entries that have expired at the oldest snapshot. If an expired key waited behind the
+/// garbage that was queued before it, compaction would remove an entry that the index still holds.
 #[test]
 fn f17_an_expired_key_does_not_wait_behind_what_a_snapshot_holds() {
     let mut store = Store::default();
     store.write(&[keyed(b"expires", until(100)), keyed(b"k", PLAIN)]);
     store.write(&[keyed(b"k", PLAIN)]);
-    // The snapshot at 1 holds the first version of the other key, which waits for a later commit.
+    // A snapshot at commit 1 still needs version 2, which commit 2 has replaced. The expired version 1 goes
+    // nevertheless.
     assert_eq!(store.collect(1, 100), [1]);
     assert_eq!(store.collect(2, 100), [2]);
 }
 
 /// Compaction ignores snapshots when it chooses its inputs, so it may move entries that are newer than a
-/// snapshot. The expired entry then waits for its commit, because its address no longer tells when it was
-/// written.
+/// snapshot. The address of a moved entry does not tell when it was written. Such an expired entry must still
+/// stay until the oldest snapshot includes its commit.
 #[test]
 fn f12_f17_an_expired_entry_that_was_moved_is_kept_for_the_snapshot_below_it() {
     let mut store = Store::default();

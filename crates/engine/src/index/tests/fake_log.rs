@@ -1,5 +1,9 @@
 //! An in-memory log that the index reads instead of files.
 //!
+//! A test appends the entries of its commits. They fill *log segments* of eight entries each. To imitate
+//! compaction, a test begins a *compacted segment*, copies entries into it, and removes their old segments. A
+//! segment is named by its *slot*, its position in the list of all segments.
+//!
 //! Invariant: the entry at an address never changes until its segment is removed, and no address is reused.
 //! Log offsets grow by [`ENTRY_BYTES`] for every entry, and do not identify its segment.
 
@@ -35,18 +39,30 @@ impl Stored {
     /// The entry as the scan of an open finds it.
     pub(super) fn scanned(&self, address: Address) -> (Space, &[u8], ScannedEntry) {
         let (sequence, ordinal) = self.rank;
-        (
-            self.space,
-            &self.key,
-            ScannedEntry {
-                address,
-                sequence,
-                ordinal,
-                bytes: self.bytes,
-                size: crate::index::size_in(self.space, &self.key, 0),
-                kind: self.kind,
-            },
-        )
+        let size = crate::index::size_in(self.space, &self.key, 0);
+        let scanned = ScannedEntry { address, sequence, ordinal, bytes: self.bytes, size, kind: self.kind };
+        (self.space, &self.key, scanned)
+    }
+
+    /// The entry as the index reads it. It has no value, and is never damaged.
+    pub(super) fn entry(&self) -> Entry<'_> {
+        Entry {
+            space: self.space,
+            key: &self.key,
+            kind: self.kind,
+            bytes: self.bytes,
+            commit_position: self.commit_position,
+            stored_length: 0,
+            revision: None,
+            value: None,
+            is_damaged: false,
+        }
+    }
+
+    /// The commit that wrote the entry.
+    fn commit(&self) -> Sequence {
+        let (commit, _) = self.rank;
+        commit
     }
 }
 
@@ -64,8 +80,8 @@ struct State {
     active: Option<usize>,
     /// The end of the log.
     tail: u64,
-    /// The commit that is being written, and the next number in it.
-    last: Rank,
+    /// The commit of the last appended entry, and the number of that entry within the commit.
+    last_rank: Rank,
     /// The number of appended entries and removed segments.
     changes: u64,
     /// How often an entry was read.
@@ -78,24 +94,25 @@ impl FakeLog {
         self.0.read().unwrap().reads.load(Ordering::Relaxed)
     }
 
-    /// Writes an entry of the commit `sequence`.
+    /// Writes an entry of the commit `sequence`. `stored` is its space, its key, its kind and its declared
+    /// size.
     pub(super) fn append(&self, sequence: u64, stored: (Space, &[u8], VersionKind, u64)) -> Version {
         let (space, key, kind, bytes) = stored;
         let mut state = self.0.write().unwrap();
         let sequence = Sequence(sequence);
-        let ordinal = if state.last.0 == sequence { state.last.1 + 1 } else { 0 };
-        assert!(sequence >= state.last.0, "commits come in the order of the log");
-        state.last = (sequence, ordinal);
-        let has_room =
-            |&slot: &usize| state.segments[slot].as_ref().is_some_and(|s| s.len() < SEGMENT_ENTRIES);
-        let active = match state.active.filter(has_room) {
-            Some(active) => active,
-            None => state.begin(),
+        let (last_commit, last_ordinal) = state.last_rank;
+        assert!(sequence >= last_commit, "commits come in the order of the log");
+        let ordinal = if sequence == last_commit { last_ordinal + 1 } else { 0 };
+        state.last_rank = (sequence, ordinal);
+
+        let active = match state.active {
+            Some(active) if state.has_room(active) => active,
+            _ => state.begin_segment(),
         };
         state.active = Some(active);
         let commit_position = CommitPosition::Offset(LogOffset(state.tail));
         state.tail += ENTRY_BYTES;
-        let stored = Stored { space, key: key.to_vec(), kind, bytes, commit_position, rank: state.last };
+        let stored = Stored { space, key: key.to_vec(), kind, bytes, commit_position, rank: state.last_rank };
         state.push(active, stored)
     }
 
@@ -107,16 +124,17 @@ impl FakeLog {
     /// A new segment for compaction to write to.
     pub(super) fn compacted_segment(&self) -> usize {
         let mut state = self.0.write().unwrap();
-        let slot = state.begin();
+        let slot = state.begin_segment();
         state.compacted.insert(slot);
         slot
     }
 
-    /// Copies an entry as compaction does: the copy knows its commit.
+    /// Copies an entry into the segment with the slot `to`. As in compaction, the copy carries the sequence
+    /// of its commit in place of a log offset.
     pub(super) fn copy(&self, from: Address, to: usize) -> Version {
         let mut state = self.0.write().unwrap();
         let mut stored = Stored::clone(&state.at(from).expect("compaction copies what is there"));
-        stored.commit_position = CommitPosition::Sequence(stored.rank.0);
+        stored.commit_position = CommitPosition::Sequence(stored.commit());
         state.push(to, stored)
     }
 
@@ -128,33 +146,34 @@ impl FakeLog {
         state.changes += 1;
     }
 
-    /// The segments that compaction may take as inputs: its own outputs, and the oldest other segments with
-    /// commits up to `last`.
-    pub(super) fn oldest(&self, others: usize, last: u64) -> BTreeSet<usize> {
+    /// The slots of the segments that a compaction takes as inputs: all compacted segments, and up to
+    /// `log_segments` of the oldest log segments. Those must not be active, and must end by `last_commit`.
+    pub(super) fn compaction_inputs(&self, log_segments: usize, last_commit: u64) -> BTreeSet<usize> {
         let state = self.0.read().unwrap();
-        let there = |slot: &usize| state.segments[*slot].is_some();
-        let is_due = |slot: &usize| {
+        let exists = |slot: &usize| state.segments[*slot].is_some();
+        let is_full_log_segment =
+            |slot: &usize| !state.compacted.contains(slot) && state.active != Some(*slot);
+        let ends_early_enough = |slot: &usize| {
             let newest = state.segments[*slot].as_ref().and_then(|segment| segment.last());
-            newest.is_some_and(|newest| newest.rank.0.0 <= last)
+            newest.is_some_and(|newest| newest.commit() <= Sequence(last_commit))
         };
-        let log = (0..state.segments.len())
-            .filter(|slot| !state.compacted.contains(slot) && state.active != Some(*slot));
-        let log = log.filter(there).take(others).take_while(is_due);
-        log.chain(state.compacted.iter().copied().filter(there)).collect()
+        let log = (0..state.segments.len()).filter(is_full_log_segment).filter(exists);
+        let oldest = log.take(log_segments).take_while(ends_early_enough);
+        let compacted = state.compacted.iter().copied().filter(exists);
+        oldest.chain(compacted).collect()
     }
 
     /// All entries, in the order of their segment slots.
     pub(super) fn all(&self) -> Vec<(Address, Arc<Stored>)> {
         let state = self.0.read().unwrap();
-        let of = |(slot, segment): (usize, &Option<Vec<Arc<Stored>>>)| {
-            let entries = segment.as_deref().unwrap_or_default();
-            entries
-                .iter()
-                .enumerate()
-                .map(|(at, stored)| (address(slot, at), Arc::clone(stored)))
-                .collect::<Vec<_>>()
-        };
-        state.segments.iter().enumerate().flat_map(of).collect()
+        let mut all = Vec::new();
+        for (slot, segment) in state.segments.iter().enumerate() {
+            let Some(entries) = segment else { continue };
+            for (position, stored) in entries.iter().enumerate() {
+                all.push((address(slot, position), Arc::clone(stored)));
+            }
+        }
+        all
     }
 
     /// The entry, as long as its segment is there.
@@ -164,7 +183,12 @@ impl FakeLog {
 }
 
 impl State {
-    fn begin(&mut self) -> usize {
+    fn has_room(&self, slot: usize) -> bool {
+        self.segments[slot].as_ref().is_some_and(|entries| entries.len() < SEGMENT_ENTRIES)
+    }
+
+    /// Adds an empty segment, and returns its slot.
+    fn begin_segment(&mut self) -> usize {
         self.segments.push(Some(Vec::new()));
         self.segments.len() - 1
     }
@@ -187,59 +211,53 @@ impl State {
     fn at(&self, address: Address) -> Option<Arc<Stored>> {
         self.reads.fetch_add(1, Ordering::Relaxed);
         let segment = self.segments.get(address.segment_slot())?.as_ref()?;
-        Some(Arc::clone(&segment[place_of(address)]))
+        Some(Arc::clone(&segment[position_of(address)]))
     }
 }
 
-fn address(slot: usize, place: usize) -> Address {
-    Address::at(u32::try_from(slot).unwrap(), (u64::try_from(place).unwrap() + 1) * ENTRY_BYTES)
+/// The address of the entry at `position` in a segment. As in a real segment, no entry lies at the offset 0.
+fn address(slot: usize, position: usize) -> Address {
+    Address::at(u32::try_from(slot).unwrap(), (u64::try_from(position).unwrap() + 1) * ENTRY_BYTES)
 }
 
-fn place_of(address: Address) -> usize {
+/// The position of an entry in its segment; the inverse of [`address`].
+fn position_of(address: Address) -> usize {
     usize::try_from(address.offset() / ENTRY_BYTES).unwrap() - 1
 }
 
-/// The number of entries that a reader can cache. Beyond it the reader returns `None`, so tests cover both
-/// read paths.
-const KEPT: usize = 64;
+/// The number of entries that a reader can cache. If the slot of an entry is taken, the reader returns
+/// `None`. So tests cover both the fast and the slow way of reading an entry.
+const CACHE_SLOTS: usize = 64;
 
-/// A log reader that caches the entries that it has returned.
+/// A log reader. It must lend out its entries, so it keeps each returned entry in a cache.
 #[derive(Debug)]
 struct FakeReader {
     log: FakeLog,
-    kept: [OnceCell<(Address, Arc<Stored>)>; KEPT],
+    /// The address of an entry chooses its slot. A slot never changes once it is filled.
+    cache: [OnceCell<(Address, Arc<Stored>)>; CACHE_SLOTS],
+    /// The changes of the log at the creation of this reader.
     changes: u64,
 }
 
 impl LogReader for FakeReader {
     fn plain(&self, address: Address) -> Option<Entry<'_>> {
-        let kept = &self.kept[usize::try_from(address.get() / ENTRY_BYTES).unwrap() % KEPT];
-        if kept.get().is_none() {
+        let slot = &self.cache[usize::try_from(address.get() / ENTRY_BYTES).unwrap() % CACHE_SLOTS];
+        if slot.get().is_none() {
             let stored = self.log.at(address)?;
-            kept.get_or_init(|| (address, stored));
+            slot.get_or_init(|| (address, stored));
         }
-        let (of, stored) = kept.get()?;
-        let Stored { space, ref key, kind, bytes, commit_position, .. } = **stored;
-        let is_plain = *of == address && matches!(space, Space::Keys | Space::Named);
-        is_plain.then_some(Entry {
-            space,
-            key,
-            kind,
-            bytes,
-            commit_position,
-            stored_length: 0,
-            revision: None,
-            value: None,
-            is_damaged: false,
-        })
+        let (cached_address, stored) = slot.get()?;
+        let is_user_key = matches!(stored.space, Space::Keys | Space::Named);
+        if *cached_address == address && is_user_key { Some(stored.entry()) } else { None }
     }
 
     fn latest_position(&self, address: Address) -> Option<CommitPosition> {
         let state = self.log.0.read().unwrap();
         let segment = state.segments.get(address.segment_slot())?.as_ref()?;
-        match segment[place_of(address)].commit_position {
+        match segment[position_of(address)].commit_position {
+            // For a compacted segment, the answer is the last commit of the whole segment.
             CommitPosition::Sequence(_) => {
-                segment.iter().map(|it| it.rank.0).max().map(CommitPosition::Sequence)
+                segment.iter().map(|stored| stored.commit()).max().map(CommitPosition::Sequence)
             }
             offset => Some(offset),
         }
@@ -248,7 +266,7 @@ impl LogReader for FakeReader {
     fn reach(&self, _: Address) {}
 
     fn revision(&self, address: Address) -> Option<KeyRevision> {
-        self.log.at(address).map(|stored| KeyRevision::first(stored.rank.0))
+        self.log.at(address).map(|stored| KeyRevision::first(stored.commit()))
     }
 
     fn fetch(&mut self, _: Address) {}
@@ -258,14 +276,14 @@ impl LogReader for FakeReader {
     }
 
     fn renew(&mut self) {
-        *self = self.log.held();
+        *self = self.log.new_reader();
     }
 }
 
 impl FakeLog {
-    fn held(&self) -> FakeReader {
+    fn new_reader(&self) -> FakeReader {
         let changes = self.0.read().unwrap().changes;
-        FakeReader { log: self.clone(), kept: [const { OnceCell::new() }; KEPT], changes }
+        FakeReader { log: self.clone(), cache: [const { OnceCell::new() }; CACHE_SLOTS], changes }
     }
 }
 
@@ -273,22 +291,11 @@ impl FakeLog {
 impl Entries for FakeLog {
     fn show<R>(&self, address: Address, read: impl FnOnce(&Entry<'_>) -> R) -> Option<R> {
         let stored = self.at(address)?;
-        let Stored { space, ref key, kind, bytes, commit_position, .. } = *stored;
-        Some(read(&Entry {
-            space,
-            key,
-            kind,
-            bytes,
-            commit_position,
-            stored_length: 0,
-            revision: None,
-            value: None,
-            is_damaged: false,
-        }))
+        Some(read(&stored.entry()))
     }
 
     fn reader(&self) -> impl LogReader {
-        self.held()
+        self.new_reader()
     }
 
     fn rank(&self, address: Address) -> Option<Rank> {

@@ -1,4 +1,9 @@
-//! Scans over long keys, with a reader that holds removed segments as the real one does.
+//! A scan over a long key, while compaction removes the segment of that key.
+//!
+//! A sorted run stores only the beginning of a *long* key, so a scan reads the rest from the current segments
+//! to order it. The scan reads the entries themselves through a log reader, which keeps removed segments
+//! readable. It could therefore miss the tombstone of a long key, and still find the deleted value. The
+//! reader in this file holds removed segments as the real reader does.
 
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
@@ -13,6 +18,7 @@ use crate::index::{
 };
 use crate::numbers::{Sequence, Timestamp};
 
+/// An in-memory log whose readers keep the entries of removed segments.
 #[derive(Debug)]
 struct HoldingLog(FakeLog);
 
@@ -40,18 +46,7 @@ impl Entries for HoldingLog {
 impl LogReader for HoldingReader {
     fn plain(&self, address: Address) -> Option<Entry<'_>> {
         let (_, stored) = self.held.iter().find(|(at, _)| *at == address)?;
-        let Stored { space, ref key, kind, bytes, commit_position, .. } = **stored;
-        Some(Entry {
-            space,
-            key,
-            kind,
-            bytes,
-            commit_position,
-            stored_length: 0,
-            revision: None,
-            value: None,
-            is_damaged: false,
-        })
+        Some(stored.entry())
     }
 
     fn latest_position(&self, address: Address) -> Option<CommitPosition> {
@@ -77,10 +72,13 @@ impl LogReader for HoldingReader {
 
 #[test]
 fn f12_a_deleted_long_key_stays_deleted_if_its_segment_is_removed_during_a_scan() {
+    // This is the shortest key that counts as long.
     let long = [b'k'; 127];
+    // The scan meets the short key first.
     for (direction, short) in [(Direction::Forward, b"a"), (Direction::Backward, b"z")] {
         let log = FakeLog::default();
         let index = Index::new(0x5eed, HoldingLog(log.clone()));
+        // Commits one change, and returns the slot of the segment that has its entry.
         let write = |sequence: u64, key: &[u8], kind| {
             let version = log.append(sequence, (Space::Keys, key, kind, sequence));
             let name = IndexKey { space: Space::Keys, key, hash: hash_of(Space::Keys, key) };
@@ -89,7 +87,9 @@ fn f12_a_deleted_long_key_stays_deleted_if_its_segment_is_removed_during_a_scan(
             index.apply(&changes, &mut |_| ());
             version.address.segment_slot()
         };
-        // The value and its tombstone lie in one segment, but in two runs. `all` flushes the buffer.
+
+        // The value and its tombstone lie in one segment of eight entries, but in two runs: each call of
+        // `all` sorts the write buffer into a run. The ninth entry begins a new segment.
         let removed = write(1, &long, PLAIN);
         for sequence in 2..8 {
             write(sequence, short, PLAIN);
@@ -103,7 +103,8 @@ fn f12_a_deleted_long_key_stays_deleted_if_its_segment_is_removed_during_a_scan(
         index.collect(view, &mut |_| ());
         let mut keys = Vec::new();
         index.scan(Space::Keys, (Bound::Unbounded, Bound::Unbounded), view, direction, |_, entry| {
-            // A compaction ends here. It has found nothing live in the segment.
+            // The scan is at the short key. A compaction ends here, and has found nothing live in the
+            // segment.
             log.remove(removed);
             keys.push(entry.key.to_vec());
             ControlFlow::Continue(())

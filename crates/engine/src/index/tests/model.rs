@@ -1,16 +1,22 @@
-//! A naive model of the index: a list of all versions ever applied, searched linearly.
+//! A naive model of the index: it keeps every version that was ever applied, and computes each answer from
+//! them. Random histories compare the index with this model.
+//!
+//! A *rank* is the write order of a version: its commit, and its position in that commit. The *oldest
+//! snapshot* is the oldest view in use.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
+use std::ops::{Bound, RangeBounds};
 
 use crate::format::space::Space;
 use crate::index::{Direction, Rank, Version, View};
 use crate::numbers::Sequence;
 
+/// A key with its space.
 pub(super) type Name = (Space, Vec<u8>);
 
 #[derive(Debug, Default)]
 pub(super) struct Model {
+    /// The versions of each key, oldest first.
     pub(super) keys: BTreeMap<Name, BTreeMap<Rank, Version>>,
 }
 
@@ -20,25 +26,30 @@ impl Model {
         self.keys.entry(name.clone()).or_default().insert(rank, version);
     }
 
+    /// The newest version of a key up to the commit `sequence`, live or not.
     fn newest_until(&self, name: &Name, sequence: Sequence) -> Option<(Rank, Version)> {
         let newest = self.keys.get(name)?.range(..=(sequence, u32::MAX)).next_back();
         newest.map(|(rank, version)| (*rank, *version))
     }
 
+    /// The live version of a key at a view.
     pub(super) fn get(&self, name: &Name, view: View) -> Option<Version> {
-        self.ranked(name, view).map(|(_, version)| version)
+        self.live_with_rank(name, view).map(|(_, version)| version)
     }
 
-    fn ranked(&self, name: &Name, view: View) -> Option<(Rank, Version)> {
+    fn live_with_rank(&self, name: &Name, view: View) -> Option<(Rank, Version)> {
         self.newest_until(name, view.sequence).filter(|(_, newest)| newest.is_live_at(view.time))
     }
 
     /// The entries that a view sees: name, rank and version.
     pub(super) fn live(&self, view: View) -> Vec<(Name, Rank, Version)> {
-        let live = |name: &Name| self.ranked(name, view).map(|(rank, version)| (name.clone(), rank, version));
+        let live = |name: &Name| {
+            self.live_with_rank(name, view).map(|(rank, version)| (name.clone(), rank, version))
+        };
         self.keys.keys().filter_map(live).collect()
     }
 
+    /// The first `limit` ordinary keys that a view sees between the bounds, with their versions.
     pub(super) fn page(
         &self,
         bounds: (Bound<&[u8]>, Bound<&[u8]>),
@@ -46,22 +57,12 @@ impl Model {
         limit: usize,
         direction: Direction,
     ) -> Vec<(Vec<u8>, Version)> {
-        let above = |key: &[u8]| match bounds.0 {
-            Bound::Included(lower) => key >= lower,
-            Bound::Excluded(lower) => key > lower,
-            Bound::Unbounded => true,
-        };
-        let below = |key: &[u8]| match bounds.1 {
-            Bound::Included(upper) => key <= upper,
-            Bound::Excluded(upper) => key < upper,
-            Bound::Unbounded => true,
-        };
-        let mut rows: Vec<_> = self
-            .live(view)
-            .into_iter()
-            .filter(|((space, key), ..)| *space == Space::Keys && above(key) && below(key))
-            .map(|((_, key), _, version)| (key, version))
-            .collect();
+        let mut rows = Vec::new();
+        for ((space, key), _, version) in self.live(view) {
+            if space == Space::Keys && RangeBounds::<[u8]>::contains(&bounds, key.as_slice()) {
+                rows.push((key, version));
+            }
+        }
         if direction == Direction::Backward {
             rows.reverse();
         }
@@ -72,32 +73,34 @@ impl Model {
     /// The versions of a key, newest first, that a view at or after the oldest snapshot can distinguish from
     /// absence.
     pub(super) fn needed(&self, name: &Name, oldest_snapshot: View) -> Vec<Version> {
-        let mut needed = self.above(name, oldest_snapshot);
+        let mut needed = self.newer_than(name, oldest_snapshot);
         needed.extend(self.get(name, oldest_snapshot));
         needed
     }
 
-    /// A version that has expired at the oldest snapshot and that a newer version replaces. No view can
-    /// distinguish it from absence. It is dropped at the latest when the oldest snapshot includes the newer
-    /// version.
+    /// The version of a key that the index may keep although no view needs it. That is the version of the
+    /// oldest snapshot, if it has expired and a later commit has replaced it. It is dropped at the latest
+    /// when the oldest snapshot includes that commit.
     pub(super) fn lingers(&self, name: &Name, oldest_snapshot: View) -> Option<Version> {
-        let (_, standing) = self.newest_until(name, oldest_snapshot.sequence)?;
-        let is_expired = standing.deadline().is_some() && !standing.is_live_at(oldest_snapshot.time);
-        (is_expired && !self.above(name, oldest_snapshot).is_empty()).then_some(standing)
+        let (_, version) = self.newest_until(name, oldest_snapshot.sequence)?;
+        let is_expired = version.deadline().is_some() && !version.is_live_at(oldest_snapshot.time);
+        let is_replaced = !self.newer_than(name, oldest_snapshot).is_empty();
+        (is_expired && is_replaced).then_some(version)
     }
 
     /// The versions that are newer than the oldest snapshot, newest first. Only the last version of each
     /// commit counts.
-    fn above(&self, name: &Name, oldest_snapshot: View) -> Vec<Version> {
-        let mut above: Vec<(Rank, Version)> = Vec::new();
-        let lower = (oldest_snapshot.sequence.next(), 0);
-        for (&rank, &version) in
-            self.keys.get(name).into_iter().flat_map(|versions| versions.range(lower..)).rev()
-        {
-            if above.last().is_none_or(|(newer, _)| newer.0 != rank.0) {
-                above.push((rank, version));
+    fn newer_than(&self, name: &Name, oldest_snapshot: View) -> Vec<Version> {
+        let Some(versions) = self.keys.get(name) else { return Vec::new() };
+        let first_rank: Rank = (oldest_snapshot.sequence.next(), 0);
+        let mut newer = Vec::new();
+        let mut previous_commit = None;
+        for (&(commit, _), &version) in versions.range(first_rank..).rev() {
+            if previous_commit != Some(commit) {
+                newer.push(version);
             }
+            previous_commit = Some(commit);
         }
-        above.into_iter().map(|(_, version)| version).collect()
+        newer
     }
 }

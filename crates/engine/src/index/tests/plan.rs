@@ -1,4 +1,9 @@
-//! Plans commits in advance, so that every reader knows the expected contents of its view.
+//! Plans random commits in advance, for the tests with threads. Every reader then knows the expected contents
+//! of its view, without asking the writer.
+//!
+//! A key is given by its *number*. A version is identified by its *name*, which encodes its commit and the
+//! number of its key. The entry declares that name as its size. The tests use the number of a commit as its
+//! time too.
 
 use std::collections::BTreeMap;
 
@@ -11,9 +16,17 @@ use crate::index::{VersionKind, View};
 pub(super) const KEYS: u64 = 3000;
 /// The number of keys that share one hash.
 pub(super) const COLLIDING: u64 = 40;
-/// The distance between the names of versions of consecutive commits.
+/// The distance between the names of versions of consecutive commits. It exceeds the number of every key.
 const NAMES: u64 = 10_000;
 
+/// One commit in this many is large, so that the index needs several slices of work for its garbage.
+const LARGE_COMMIT_INTERVAL: u64 = 40;
+const LARGE_COMMIT_KEYS: u64 = 2500;
+const SMALL_COMMIT_KEYS_MAX: u64 = 20;
+/// A deadline lies less than this after the time of its commit.
+const LIFETIME_LIMIT: u64 = 30;
+
+/// The key with this number.
 pub(super) fn key(number: u64) -> Vec<u8> {
     if number < COLLIDING {
         colliding_key(0, u32::try_from(number).unwrap())
@@ -40,8 +53,10 @@ pub(super) fn sequence_of(name: u64) -> u64 {
 /// The writes of every commit, and the history of each key.
 #[derive(Debug)]
 pub(super) struct Plan {
+    /// The changes of commit 1, 2 and so on. Each change is the number of a key and its new kind.
     pub(super) commits: Vec<Vec<(u64, VersionKind)>>,
-    keys: BTreeMap<u64, Vec<(u64, VersionKind)>>,
+    /// By the number of a key: the commits that change it, ascending, each with the new kind.
+    histories: BTreeMap<u64, Vec<(u64, VersionKind)>>,
     /// All keys in their order, with their numbers.
     pub(super) in_order: Vec<(Vec<u8>, u64)>,
 }
@@ -51,38 +66,48 @@ impl Plan {
         let mut random = Random::new(7);
         let mut in_order: Vec<_> = (0..KEYS).map(|number| (key(number), number)).collect();
         in_order.sort();
-        let mut plan = Self { commits: Vec::new(), keys: BTreeMap::new(), in_order };
+        let mut plan = Self { commits: Vec::new(), histories: BTreeMap::new(), in_order };
         for sequence in 1..=commits {
-            // Most commits are small; some take several slices of work.
-            let size = if sequence % 40 == 0 { 2500 } else { 1 + random.below(20) };
-            let start = random.below(KEYS);
-            let mut changes: Vec<(u64, VersionKind)> = Vec::new();
-            for step in 0..size {
-                let number =
-                    if size > 100 { (start + step) % KEYS } else { random.below(KEYS / 10) * 10 % KEYS };
-                let kind = match random.below(4) {
-                    0 => DELETE,
-                    1 => until(sequence + random.below(30)),
-                    _ => PLAIN,
-                };
-                if size > 100 || changes.iter().all(|(taken, _)| *taken != number) {
-                    changes.push((number, kind));
-                    plan.keys.entry(number).or_default().push((sequence, kind));
-                }
+            let changes = random_commit(sequence, &mut random);
+            for &(number, kind) in &changes {
+                plan.histories.entry(number).or_default().push((sequence, kind));
             }
             plan.commits.push(changes);
         }
         plan
     }
 
-    /// The commit whose entry a view shows under a key.
+    /// The commit that wrote the live version of a key at a view. `None` if the key is absent there.
     pub(super) fn expected(&self, number: u64, view: View) -> Option<u64> {
-        let history = self.keys.get(&number)?;
-        let seen = history.partition_point(|(sequence, _)| *sequence <= view.sequence.0);
-        let (sequence, kind) = history[seen.checked_sub(1)?];
+        let history = self.histories.get(&number)?;
+        let included = history.partition_point(|(sequence, _)| *sequence <= view.sequence.0);
+        let &(sequence, kind) = history[..included].last()?;
         match kind {
             VersionKind::Value { deadline } => deadline.is_none_or(|at| at > view.time).then_some(sequence),
             VersionKind::Tombstone => None,
         }
     }
+}
+
+/// The changes of one commit, each to a different key.
+fn random_commit(sequence: u64, random: &mut Random) -> Vec<(u64, VersionKind)> {
+    let is_large = sequence.is_multiple_of(LARGE_COMMIT_INTERVAL);
+    let size = if is_large { LARGE_COMMIT_KEYS } else { 1 + random.below(SMALL_COMMIT_KEYS_MAX) };
+    let start = random.below(KEYS);
+    let mut changes: Vec<(u64, VersionKind)> = Vec::new();
+    for step in 0..size {
+        // A large commit writes consecutive keys. Small commits share a tenth of the keys, which therefore
+        // change often.
+        let number = if is_large { (start + step) % KEYS } else { random.below(KEYS / 10) * 10 };
+        let kind = match random.below(4) {
+            0 => DELETE,
+            1 => until(sequence + random.below(LIFETIME_LIMIT)),
+            _ => PLAIN,
+        };
+        let is_new_key = is_large || changes.iter().all(|(taken, _)| *taken != number);
+        if is_new_key {
+            changes.push((number, kind));
+        }
+    }
+    changes
 }

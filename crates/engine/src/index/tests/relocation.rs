@@ -1,4 +1,10 @@
-//! Versions that compaction moves.
+//! Versions that compaction moves. Compaction first copies an entry, then *relocates* it by giving the new
+//! address to the index, and finally removes the old segment. A segment of the test log holds eight entries.
+//!
+//! Commits are numbered from 1. So are versions, in the order of their writes, and that number is the *name*
+//! of a version. `store.get(key, commit, time)` returns the name of the version that the view at that commit
+//! and time sees. `store.collect(commit, time)` makes that view the oldest in use, and returns the names of
+//! the versions that the index then drops.
 
 use super::compaction;
 use super::store::{DELETE, PLAIN, Store, hash_of, key, keyed};
@@ -8,37 +14,42 @@ use crate::format::space::Space;
 use crate::index::{IndexKey, Version};
 use crate::numbers::Sequence;
 
-fn move_it(store: &Store, version: Version) -> Option<Version> {
+/// Copies a version into a new segment, and relocates it. Returns the copy, unless the index refuses the
+/// move.
+fn copy_and_relocate(store: &Store, version: Version) -> Option<Version> {
     let to = store.log.copy(version.address, store.log.compacted_segment());
     let moved = store.index.relocate_one(version.address, to.address);
     moved.then_some(to)
 }
 
-/// A writer resolves the previous versions first, and asks for their key revisions later.
+/// A writer first looks up the previous version of a key. Later it asks for the *key revision* of that
+/// version: the commit that created the key, and the number of versions since. Compaction may move the
+/// version in between.
 #[test]
 fn f11_the_key_revision_of_a_version_that_moved_after_its_lookup_is_known() {
     let mut store = Store::default();
+    // The ninth entry begins a new segment, so that the first segment can be compacted.
     let keys: Vec<_> = (0..9).map(key).collect();
-    store.write(&keys.iter().map(|key| keyed(key, PLAIN)).collect::<Vec<_>>());
+    store.write_all(&keys, PLAIN);
     let name = IndexKey { space: Space::Keys, key: &keys[0], hash: hash_of(Space::Keys, &keys[0]) };
-    let before = store.index.resolver([name.hash].into_iter(), 1).previous(&name).expect("it was written");
+    let previous = store.index.resolver([name.hash].into_iter(), 1).previous(&name).expect("it was written");
     let reader = store.index.reader();
     let first = KeyRevision::first(Sequence(1));
-    assert_eq!(store.index.revision(&name, &before, &reader), first);
+    assert_eq!(store.index.revision(&name, &previous, &reader), first);
 
-    let inputs = store.log.oldest(1, 1);
+    let inputs = store.log.compaction_inputs(1, 1);
     compaction::compact(&store.log, &store.index, &inputs, &mut |_| ());
     for &slot in inputs.iter() {
         store.log.remove(slot);
     }
     assert_eq!(
-        store.log.at(before.version.address).map(|stored| stored.bytes),
+        store.log.at(previous.version.address).map(|stored| stored.bytes),
         None,
         "it is gone from there"
     );
     // With the old log reader, and with one that knows the new segment.
-    assert_eq!(store.index.revision(&name, &before, &reader), first);
-    assert_eq!(store.index.revision(&name, &before, &store.index.reader()), first);
+    assert_eq!(store.index.revision(&name, &previous, &reader), first);
+    assert_eq!(store.index.revision(&name, &previous, &store.index.reader()), first);
 }
 
 #[test]
@@ -47,10 +58,14 @@ fn f11_a_relocation_moves_only_the_version_at_its_address() {
     let hash = hash_of(Space::Keys, b"k");
     let [first] = store.write(&[keyed(b"k", PLAIN)])[..] else { panic!("one entry, one version") };
     let [second] = store.write(&[keyed(b"k", PLAIN)])[..] else { panic!("one entry, one version") };
-    let [old, new] = [first, second].map(|version| move_it(&store, version));
+
+    // After both versions have moved, each view finds the copy of its own version.
+    let [old, new] = [first, second].map(|version| copy_and_relocate(&store, version));
     let at = |sequence| store.index.get(b"k", hash, store.view(sequence, 0));
     assert_eq!([at(1), at(2)], [old, new]);
     assert!(old.is_some() && new.is_some());
+
+    // The index refuses to move a version from an address at which it no longer holds that version.
     let refused = |from: Address| !store.index.relocate_one(from, first.address);
     assert!(refused(second.address), "it has moved already");
     assert_eq!([at(1), at(2)], [old, new]);
@@ -58,18 +73,22 @@ fn f11_a_relocation_moves_only_the_version_at_its_address() {
     assert!(refused(old.unwrap().address), "collected meanwhile");
 }
 
-/// A compaction copies the versions that the index holds when it looks. A version may be overwritten and
-/// collected before the compaction ends. The index never reports its copy as dropped, so the copy must not be
-/// counted.
+/// A compaction copies the versions that the index holds at that moment. A version may be overwritten and
+/// collected before the compaction ends. The index never reports its copy as dropped, so it must not count
+/// that copy as live.
 #[test]
 fn f11_a_version_that_is_dropped_while_it_is_copied_is_not_relocated() {
     let mut store = Store::default();
     let keys: Vec<_> = (0..20).map(key).collect();
-    store.write(&keys.iter().map(|key| keyed(key, PLAIN)).collect::<Vec<_>>());
-    let inputs = store.log.oldest(2, 1);
+    store.write_all(&keys, PLAIN);
+
+    // Compaction copies the two full segments, with the versions 1 to 16.
+    let inputs = store.log.compaction_inputs(2, 1);
     assert_eq!(inputs.len(), 2);
     let moved = compaction::copy_held(&store.log, &store.index, &inputs);
     assert_eq!(moved.len(), 16);
+
+    // The versions 21 to 24 replace the first four, which are collected together with the two tombstones.
     store.write(&[
         keyed(&keys[0], PLAIN),
         keyed(&keys[1], DELETE),
@@ -77,10 +96,12 @@ fn f11_a_version_that_is_dropped_while_it_is_copied_is_not_relocated() {
         keyed(&keys[3], DELETE),
     ]);
     assert_eq!(store.collect(2, 0), [1, 2, 3, 4, 22, 24]);
-    let wanted = compaction::relocate(&store.index, moved);
-    let mut wanted: Vec<u64> = wanted.iter().map(|moved| moved.to.bytes).collect();
-    wanted.sort_unstable();
-    assert_eq!(wanted, (5..=16).collect::<Vec<_>>());
+
+    // Only the other copies are relocated, and all keys read correctly without the old segments.
+    let relocated = compaction::relocate(&store.index, moved);
+    let mut relocated: Vec<u64> = relocated.iter().map(|moved| moved.to.bytes).collect();
+    relocated.sort_unstable();
+    assert_eq!(relocated, (5..=16).collect::<Vec<_>>());
     for &slot in inputs.iter() {
         store.log.remove(slot);
     }
@@ -94,11 +115,15 @@ fn f11_a_queued_version_is_dropped_at_its_new_address() {
     let mut store = Store::default();
     let mut versions = store.write(&[keyed(b"k", PLAIN), keyed(b"gone", PLAIN)]);
     versions.extend(store.write(&[keyed(b"k", PLAIN), keyed(b"gone", DELETE)]));
+
+    // Move each of the four versions twice.
     let mut moved: Vec<Version> = Vec::new();
     for version in versions {
-        let once = move_it(&store, version).expect("a snapshot holds it");
-        moved.push(move_it(&store, once).expect("a snapshot holds it"));
+        let once = copy_and_relocate(&store, version).expect("a snapshot holds it");
+        moved.push(copy_and_relocate(&store, once).expect("a snapshot holds it"));
     }
+
+    // All versions are garbage except the third, the new value of `k`.
     let mut dropped = Vec::new();
     store.index.collect(store.view(2, 0), &mut |version| dropped.push((version.bytes, version.address)));
     dropped.sort_unstable();

@@ -1,4 +1,10 @@
-//! The visibility of overwritten keys, and the time at which invisible versions are dropped.
+//! The visibility of overwritten keys, and the time at which invisible versions are dropped. The *oldest
+//! snapshot* is the oldest view in use.
+//!
+//! Commits are numbered from 1. So are versions, in the order of their writes, and that number is the *name*
+//! of a version. `store.get(key, commit, time)` returns the name of the version that the view at that commit
+//! and time sees. `store.collect(commit, time)` makes that view the oldest in use, and returns the names of
+//! the versions that the index then drops.
 
 use super::store::{DELETE, NOTHING, PLAIN, Store, hash_of, key, keyed, until};
 use crate::format::space::Space;
@@ -11,6 +17,8 @@ fn a_snapshot_reads_its_version_until_it_is_released() {
     store.write(&[keyed(b"k", PLAIN)]);
     store.write(&[keyed(b"k", PLAIN)]);
     store.write(&[keyed(b"k", DELETE)]);
+
+    // The versions of the key at the commits 0 to 3. Views before the oldest snapshot are not checked.
     let at = |store: &Store| [0, 1, 2, 3].map(|sequence| store.get(b"k", sequence, 0));
     assert_eq!(at(&store), [None, Some(1), Some(2), None]);
     assert_eq!(store.collect(1, 0), NOTHING);
@@ -18,7 +26,7 @@ fn a_snapshot_reads_its_version_until_it_is_released() {
     assert_eq!(store.collect(2, 0), [1]);
     assert_eq!(at(&store)[2..], [Some(2), None]);
     assert_eq!(store.collect(3, 0), [2, 3], "the tombstone goes with the last thing that it hides");
-    assert_eq!(store.held(Space::Keys), []);
+    assert_eq!(store.kept_names(Space::Keys), []);
     assert_eq!(store.collect(3, 0), NOTHING, "each version is dropped once");
 }
 
@@ -38,30 +46,33 @@ fn the_last_change_of_a_commit_wins_and_the_others_are_dropped_at_once() {
 fn the_oldest_snapshot_never_moves_back() {
     let mut store = Store::default();
     store.write(&[keyed(b"k", until(5))]);
+    // The second call has an earlier commit and a later time. The index keeps the highest of each.
     store.collect(1, 4);
     store.collect(0, 9);
     assert_eq!(store.index.oldest_snapshot(), store.view(1, 9));
-    assert_eq!(store.held(Space::Keys), [], "expired at 9, and every view is at 1 or above");
+    assert_eq!(store.kept_names(Space::Keys), [], "expired at 9, and every view is at 1 or above");
 }
 
 /// A reader with an unregistered view may stall while its key is overwritten, and its version is collected
 /// and compacted away. An even older version may still be in the log, but it is not a valid answer.
 #[test]
 fn f12_a_view_before_the_oldest_snapshot_gets_no_outdated_version() {
-    for is_removed in [false, true] {
+    for is_segment_removed in [false, true] {
         let mut store = Store::default();
-        // Eight entries fill a segment: each version of the key begins another one.
+        // Eight entries fill a segment. So the versions 1, 9 and 17 of the key each begin a segment.
         for sequence in 0..3 {
             let others: Vec<_> = (0..7).map(|number| key(10 * sequence + number)).collect();
             let others = others.iter().map(|other| keyed(other, PLAIN));
             store.write(&[keyed(b"k", PLAIN)].into_iter().chain(others).collect::<Vec<_>>());
         }
-        let late = store.view(2, 0);
+
+        // The reader stalls at commit 2. Its version 9 is dropped, but version 1 stays in the log.
+        let stalled = store.view(2, 0);
         assert_eq!(store.collect(3, 0), [1, 9]);
-        if is_removed {
+        if is_segment_removed {
             store.log.remove(1);
         }
-        let found = store.index.get(b"k", hash_of(Space::Keys, b"k"), late);
+        let found = store.index.get(b"k", hash_of(Space::Keys, b"k"), stalled);
         assert_eq!(found, None, "the oldest snapshot is {:?}", store.index.oldest_snapshot());
         assert_eq!(store.get(b"k", 3, 0), Some(17));
     }
@@ -74,6 +85,7 @@ fn commits_of_one_group_that_write_the_same_keys_come_one_after_the_other() {
     let mut store = Store::default();
     let empty = store.view(0, 1);
     store.commit(empty, &[keyed(b"old", PLAIN), keyed(b"twice", PLAIN)]);
+    // The commits 2, 3 and 4 write the versions 3 to 6, 7 and 8, and 9.
     let (_, dropped) = store.commit_together(
         store.view(1, 1),
         &[
@@ -83,6 +95,8 @@ fn commits_of_one_group_that_write_the_same_keys_come_one_after_the_other() {
         ],
     );
     assert_eq!(dropped, [3], "no view saw a version that its own commit replaced");
+
+    // Each commit has its own state.
     let seen = |sequence| [&b"old"[..], b"new", b"twice"].map(|key| store.get(key, sequence, 1));
     assert_eq!(seen(1), [Some(1), None, Some(2)]);
     assert_eq!(seen(2), [None, Some(6), Some(4)]);
@@ -92,6 +106,8 @@ fn commits_of_one_group_that_write_the_same_keys_come_one_after_the_other() {
     assert_eq!(store.rows(4, 1, Direction::Backward), [&b"twice"[..], b"new"]);
     let now = store.view(4, 1).time;
     assert_eq!(store.index.len(now), 2);
+
+    // Each version becomes garbage with the commit that replaces it, and a tombstone with its own commit.
     assert_eq!(store.collect(1, 1), NOTHING);
     assert_eq!(store.collect(2, 1), [1, 2, 5]);
     assert_eq!(store.collect(4, 1), [4, 6, 8]);

@@ -1,4 +1,15 @@
 //! A minimal store for tests: an index over an in-memory log. Also shorthands for the default keyspace.
+//!
+//! The entries have no values. A test tells versions apart by their *names*: the n-th entry ever written
+//! declares the size n, and that number is its name. Commits are numbered from 1 too, and a view is a commit
+//! and a time.
+//!
+//! ```text
+//! store.write(&[keyed(b"k", PLAIN)]);        commit 1 writes version 1
+//! store.write(&[keyed(b"k", until(100))]);   commit 2 writes version 2, which expires at time 100
+//! store.get(b"k", 2, 99)                     Some(2): the version at commit 2 and time 99
+//! store.collect(2, 99)                       [1]: the versions that no view from there on can see
+//! ```
 
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
@@ -13,11 +24,14 @@ use crate::index::{
 };
 use crate::numbers::{LogOffset, Sequence, Timestamp};
 
+/// A value without a deadline.
 pub(super) const PLAIN: VersionKind = VersionKind::Value { deadline: None };
 pub(super) const DELETE: VersionKind = VersionKind::Tombstone;
-/// The explicit type is needed, because other crates add comparisons that make it ambiguous.
+/// An empty list of names. The explicit type is needed, because other crates add comparisons that make `[]`
+/// ambiguous.
 pub(super) const NOTHING: [u64; 0] = [];
 
+/// A value that expires at `deadline`.
 pub(super) fn until(deadline: u64) -> VersionKind {
     VersionKind::Value { deadline: Some(Timestamp(deadline)) }
 }
@@ -25,6 +39,7 @@ pub(super) fn until(deadline: u64) -> VersionKind {
 /// A commit's change to one key.
 pub(super) type Write<'a> = (Space, &'a [u8], VersionKind);
 
+/// A change to an ordinary key.
 pub(super) fn keyed(key: &[u8], kind: VersionKind) -> Write<'_> {
     (Space::Keys, key, kind)
 }
@@ -34,10 +49,12 @@ pub(super) fn hash_of(space: Space, key: &[u8]) -> u64 {
     space.hash(key)
 }
 
+/// The keys sort in the order of their numbers.
 pub(super) fn key(number: usize) -> Vec<u8> {
     format!("user:{number:08}").into_bytes()
 }
 
+/// Different keys that all have the same hash.
 pub(super) fn flooded_keys(count: u32) -> Vec<Vec<u8>> {
     (0..count).map(|number| colliding_key(0, number)).collect()
 }
@@ -47,7 +64,7 @@ pub(super) fn flooded_hash() -> u64 {
     colliding_hash(0)
 }
 
-/// The names of the versions that a call dropped, ascending.
+/// The names of the versions that `call` passes to its callback, ascending.
 pub(super) fn names(call: impl FnOnce(&mut dyn FnMut(&Extent))) -> Vec<u64> {
     let mut names = Vec::new();
     call(&mut |version| names.push(version.bytes));
@@ -55,11 +72,12 @@ pub(super) fn names(call: impl FnOnce(&mut dyn FnMut(&Extent))) -> Vec<u64> {
     names
 }
 
-/// The n-th entry ever written has the size n, which serves as its name.
+/// An index with its log.
 #[derive(Debug)]
 pub(super) struct Store {
     pub(super) log: FakeLog,
     pub(super) index: Index<FakeLog>,
+    /// The number of written entries, which is the name of the last version.
     written: u64,
     /// The end of the log after each commit, from the empty log on.
     tails: Vec<LogOffset>,
@@ -73,8 +91,8 @@ impl Default for Store {
 }
 
 impl Store {
-    /// Commits, and returns the new versions and the names of the dropped ones. `oldest_snapshot` is an earlier
-    /// commit.
+    /// Commits, and returns the new versions and the names of the versions that were dropped at once.
+    /// `oldest_snapshot` is the oldest view in use, at an earlier commit.
     pub(super) fn commit(&mut self, oldest_snapshot: View, writes: &[Write<'_>]) -> (Vec<Version>, Vec<u64>) {
         self.commit_together(oldest_snapshot, &[writes])
     }
@@ -85,6 +103,7 @@ impl Store {
         oldest_snapshot: View,
         commits: &[&[Write<'_>]],
     ) -> (Vec<Version>, Vec<u64>) {
+        // Write all commits to the log.
         let mut versions = Vec::new();
         for writes in commits {
             let sequence = u64::try_from(self.tails.len()).unwrap();
@@ -94,10 +113,14 @@ impl Store {
             }
             self.tails.push(self.log.tail());
         }
-        let writes = || commits.iter().flat_map(|writes| writes.iter());
-        let named = writes().map(|&(space, key, _)| IndexKey { space, key, hash: hash_of(space, key) });
-        let change = |(name, version): (_, &Version)| Change::new(name, *version, self.index.rank(version));
-        let mut changes = Vec::from_iter(named.zip(&versions).map(change));
+
+        // Give their changes to the index.
+        let all_writes = commits.iter().flat_map(|writes| writes.iter());
+        let mut changes = Vec::new();
+        for (&(space, key, _), version) in all_writes.zip(&versions) {
+            let index_key = IndexKey { space, key, hash: hash_of(space, key) };
+            changes.push(Change::new(index_key, *version, self.index.rank(version)));
+        }
         self.index.resolve(&mut changes);
         self.index.raise_oldest_snapshot(oldest_snapshot);
         let dropped = names(|dropped| self.index.apply(&changes, dropped));
@@ -106,7 +129,14 @@ impl Store {
 
     /// Commits while a view at the empty store is in use, so that nothing can be dropped.
     pub(super) fn write(&mut self, writes: &[Write<'_>]) -> Vec<Version> {
-        self.commit(View::default(), writes).0
+        let (versions, _) = self.commit(View::default(), writes);
+        versions
+    }
+
+    /// Makes the same kind of change to all these keys in one commit, as [`Self::write`] does.
+    pub(super) fn write_all(&mut self, keys: &[Vec<u8>], kind: VersionKind) -> Vec<Version> {
+        let writes: Vec<Write<'_>> = keys.iter().map(|key| keyed(key, kind)).collect();
+        self.write(&writes)
     }
 
     /// The view at a commit.
@@ -120,6 +150,8 @@ impl Store {
         self.view(self.tails.len() as u64 - 1, time)
     }
 
+    /// Collects garbage with the oldest snapshot at this commit and time. Returns the names of the dropped
+    /// versions.
     pub(super) fn collect(&self, sequence: u64, time: u64) -> Vec<u64> {
         let oldest_snapshot = self.view(sequence, time);
         names(|dropped| self.index.collect(oldest_snapshot, dropped))
@@ -139,7 +171,7 @@ impl Store {
     }
 
     /// The names of the versions that compaction would keep of each key, newest first.
-    pub(super) fn held(&self, space: Space) -> Vec<(Vec<u8>, Vec<u64>)> {
+    pub(super) fn kept_names(&self, space: Space) -> Vec<(Vec<u8>, Vec<u64>)> {
         let name = |versions: Vec<Version>| versions.iter().map(|version| version.bytes).collect();
         self.index.kept_versions(space).into_iter().map(|(key, versions)| (key, name(versions))).collect()
     }
@@ -148,17 +180,19 @@ impl Store {
 impl<E: Entries> Index<E> {
     /// The versions that compaction would keep of each key, read in short pages.
     pub(super) fn kept_versions(&self, space: Space) -> Vec<(Vec<u8>, Vec<Version>)> {
+        const PAGE_KEYS: usize = 7;
         let mut page = VersionsPage::default();
         page.seek((Bound::Unbounded, Bound::Unbounded));
-        while self.next_versions(space, &mut page, 7, self.oldest_snapshot()) {}
+        while self.next_versions(space, &mut page, PAGE_KEYS, self.oldest_snapshot()) {}
         page.keys().map(|(key, versions)| (key.to_vec(), versions.to_vec())).collect()
     }
 
-    /// Returns whether the index held the version at `from`.
+    /// Tells the index that one entry has moved. Returns whether the index still needed the version at
+    /// `from`.
     pub(super) fn relocate_one(&self, from: Address, to: Address) -> bool {
-        let mut is_held = false;
-        self.relocate(&[Move { from, to, only_hides: false }], |_, _| is_held = true);
-        is_held
+        let mut is_needed = false;
+        self.relocate(&[Move { from, to, only_hides: false }], |_, _| is_needed = true);
+        is_needed
     }
 
     pub(super) fn get(&self, key: &[u8], hash: u64, view: View) -> Option<Version> {
@@ -181,6 +215,7 @@ impl<E: Entries> Index<E> {
         self.newest_live_in(Keyspace::OWN, view)
     }
 
+    /// The first `limit` live keys of a view between the bounds, with their versions.
     pub(super) fn page(
         &self,
         lower: Bound<&[u8]>,
@@ -194,6 +229,7 @@ impl<E: Entries> Index<E> {
             rows.push((entry.key.into(), Version::of(address, entry)));
             if rows.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
+        // With a limit of 0, the scan has taken one row before it could stop.
         rows.truncate(limit);
         rows
     }
