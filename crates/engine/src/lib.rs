@@ -28,7 +28,7 @@
 //! Most programs need nothing from the modules. [`replica`] has the parts for replicating a store, and
 //! [`env`](mod@env) lets a test replace the disk and the clock.
 //!
-//! The engine does not depend on the five interfaces, on an asynchronous runtime or on replication.
+//! The engine does not depend on the traits in `pentad-traits`, on an asynchronous runtime or on replication.
 //! `docs/format.md` defines the files on disk, and `docs/architecture.md` explains the folders of the source.
 
 mod api;
