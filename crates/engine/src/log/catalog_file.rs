@@ -1,10 +1,19 @@
-//! The two copies of the catalog on disk, each of which is replaced as a whole.
+//! The *catalog* on disk: the list of the segments of a store. It has two copies, each of which is replaced
+//! as a whole.
+//!
+//! An update writes the next *generation* of the catalog into two temporary files, and then renames them over
+//! the copies, one after the other. An open reads both copies, and takes the valid copy with the highest
+//! generation.
+//!
+//! A compaction may change the catalog in memory only ([`CatalogFile::defer`]), so that the last checkpoint
+//! still fits the segments on disk. It is then *pending* until [`CatalogFile::commit`] writes it.
+//! [`CatalogFile::update`] writes other changes meanwhile, without the pending compactions.
 //!
 //! Invariants:
 //! - When an update returns, both copies are durable. So the caller may use files that it has added and
 //!   remove files that it has dropped.
-//! - The catalog in memory is newer than the one on disk only by the pending compactions. Until their commit,
-//!   every generation lists their inputs and omits their outputs.
+//! - The catalog in memory is newer than the catalog on disk only by the pending compactions. Until their
+//!   commit, every generation lists their inputs and omits their outputs.
 //!
 //! Lock order: the catalog, then the pending compactions.
 
@@ -29,19 +38,25 @@ use crate::planted::{Bug, planted};
 pub(crate) struct CatalogFile {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
+    /// The segments in use, including the changes of pending compactions.
     current: Mutex<Catalog>,
-    /// Follows `current`, whose lock is held while the disk syncs an update.
+    /// A few facts about `current`. They have their own lock, because an update holds the lock of `current`
+    /// while the disk syncs.
     summary: Mutex<Summary>,
     pending: Mutex<Pending>,
+    /// The generation that was loaded, or that this process has written last.
     written_generation: AtomicU64,
-    /// Set once a writer admits readers.
+    /// Set once this writer admits readers in other processes. It knows which segments those readers have
+    /// pinned.
     pub(crate) publisher: OnceLock<Arc<Publisher>>,
 }
 
-/// The statistics read this copy of two facts about the current catalog.
+/// A copy of two facts about the current catalog, for callers that must not wait for an update.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Summary {
+    /// The length of one copy on disk.
     pub(crate) encoded_length: u64,
+    /// All versions that a view right before this commit, or a later view, can see still exist. 0 if unknown.
     pub(crate) history: Sequence,
 }
 
@@ -54,9 +69,9 @@ impl Summary {
 /// The difference between the segments in use and the segments that the disk lists.
 #[derive(Debug, Default)]
 struct Pending {
-    /// Listed on disk, and no longer in use.
+    /// The inputs of pending compactions: listed on disk, and no longer in use.
     obsolete: Vec<SegmentRecord>,
-    /// In use, and not listed on disk yet.
+    /// The outputs of pending compactions: in use, and not listed on disk yet.
     unlisted: BTreeSet<SegmentId>,
 }
 
@@ -102,6 +117,8 @@ pub(crate) fn load(disk: &dyn Disk, dir: &Path) -> Result<Loaded> {
     let mut loaded = Loaded { catalog: None, damaged: Vec::new(), missing: Vec::new() };
     for name in names::CATALOGS {
         let path = dir.join(name);
+        // The head says how long the catalog is. That limits the second read, whatever the length of the
+        // file.
         let Some(head) = read_file(disk, &path, Catalog::HEAD_BYTES)? else {
             loaded.missing.push(path);
             continue;
@@ -110,27 +127,27 @@ pub(crate) fn load(disk: &dyn Disk, dir: &Path) -> Result<Loaded> {
             Some(claimed) => read_file(disk, &path, claimed)?.unwrap_or_default(),
             None => head,
         };
-        match Catalog::decode(&bytes) {
-            None => loaded.damaged.push(path),
-            Some(copy) => {
-                let newer = |best: &Catalog| {
-                    if planted(Bug::CatalogOldGeneration) {
-                        copy.generation < best.generation
-                    } else {
-                        copy.generation > best.generation
-                    }
-                };
-                if loaded.catalog.as_ref().is_none_or(newer) {
-                    loaded.catalog = Some(copy);
-                }
-            }
+        let Some(copy) = Catalog::decode(&bytes) else {
+            loaded.damaged.push(path);
+            continue;
+        };
+        if loaded.catalog.as_ref().is_none_or(|best| is_newer(&copy, best)) {
+            loaded.catalog = Some(copy);
         }
     }
     Ok(loaded)
 }
 
-/// Reads a whole file; `None` if it does not exist. Reads at most one byte more than `bytes_max`, because a longer
-/// file may belong to another program.
+fn is_newer(copy: &Catalog, best: &Catalog) -> bool {
+    if planted(Bug::CatalogOldGeneration) {
+        copy.generation < best.generation
+    } else {
+        copy.generation > best.generation
+    }
+}
+
+/// Reads a whole file; `None` if it does not exist. Reads at most one byte more than `bytes_max`, because a
+/// longer file may belong to another program.
 pub(crate) fn read_file(disk: &dyn Disk, path: &Path, bytes_max: u64) -> Result<Option<Vec<u8>>> {
     let read = || {
         let file = match disk.open(path, Access::Read) {
@@ -141,14 +158,15 @@ pub(crate) fn read_file(disk: &dyn Disk, path: &Path, bytes_max: u64) -> Result<
         let length = file.length()?.min(bytes_max.saturating_add(1));
         let length = usize::try_from(length).map_err(std::io::Error::other)?;
         let mut bytes = vec![0; length];
-        let read = file.read_full_at(&mut bytes, 0)?;
-        bytes.truncate(read);
+        let bytes_read = file.read_full_at(&mut bytes, 0)?;
+        bytes.truncate(bytes_read);
         Ok(Some(bytes))
     };
     read().map_err(|e| Error::io("read", path, &e))
 }
 
-/// Writes a new file and makes its contents durable. The caller must sync the directory.
+/// Writes a new file, in place of any file at `path`. With `sync`, it makes the contents durable. The caller
+/// must sync the directory.
 pub(crate) fn write_file(disk: &dyn Disk, path: &Path, bytes: &[u8], sync: bool) -> Result<()> {
     let write = || {
         match disk.remove_file(path) {
@@ -176,7 +194,8 @@ impl CatalogFile {
         }
     }
 
-    /// Whether a reader has pinned a segment that the catalog no longer lists. Its file is then removed later.
+    /// Whether a reader in another process has pinned a segment that the catalog no longer lists. If so, this
+    /// also notes the file, so that [`Self::remove_unpinned`] removes it later.
     pub(crate) fn keeps(&self, segment: SegmentId, path: &Path) -> bool {
         self.publisher.get().is_some_and(|publisher| publisher.keeps(segment, path))
     }
@@ -203,14 +222,14 @@ impl CatalogFile {
         *self.summary.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn summarize(&self, current: &Catalog) {
+    fn update_summary(&self, current: &Catalog) {
         *self.summary.lock().unwrap_or_else(PoisonError::into_inner) = Summary::of(current);
     }
 
     /// Takes over a catalog that another process has written.
     pub(crate) fn follow(&self, catalog: Catalog) {
         let mut current = self.current();
-        self.summarize(&catalog);
+        self.update_summary(&catalog);
         *current = catalog;
     }
 
@@ -234,25 +253,27 @@ impl CatalogFile {
     pub(crate) fn defer(&self, change: impl FnOnce(&mut Catalog)) {
         let mut current = self.current();
         let mut pending = self.pending();
-        let mut listed = pending.undo(current.clone()).segments;
+        let on_disk = pending.undo(current.clone()).segments;
         change(&mut current);
-        self.summarize(&current);
+        self.update_summary(&current);
+
+        // Compare the segments in use with those on disk. The difference covers all pending compactions.
         let ids = |records: &[SegmentRecord]| records.iter().map(|record| record.id).collect::<BTreeSet<_>>();
         let in_use = ids(&current.segments);
-        pending.unlisted = &in_use - &ids(&listed);
-        listed.retain(|record| !in_use.contains(&record.id));
-        pending.obsolete = listed;
+        pending.unlisted = &in_use - &ids(&on_disk);
+        pending.obsolete = on_disk.into_iter().filter(|record| !in_use.contains(&record.id)).collect();
     }
 
-    /// Writes the next generation, with `change` and the pending compactions, to both copies. Returns the segments
-    /// that those compactions have replaced, which the caller must remove.
+    /// Writes the next generation, with `change` and the pending compactions, to both copies. Returns the
+    /// segments that those compactions have replaced, which the caller must remove.
     pub(crate) fn commit(
         &self,
         change: impl FnOnce(&mut Catalog),
     ) -> std::result::Result<Vec<SegmentRecord>, WriteFailure> {
         let mut current = self.current();
         self.write_next(&mut current, change, |next| next)?;
-        Ok(std::mem::take(&mut *self.pending()).obsolete)
+        let committed = std::mem::take(&mut *self.pending());
+        Ok(committed.obsolete)
     }
 
     /// Writes the next generation, changed by `change`, to both copies. Pending compactions stay pending.
@@ -260,6 +281,8 @@ impl CatalogFile {
         self.write_next(&mut self.current(), change, |next| self.pending().undo(next))
     }
 
+    /// Applies `change` to a copy of `current`, and writes it as the next generation. `on_disk` turns that
+    /// catalog into the catalog to write. `current` changes only if the write succeeds.
     fn write_next(
         &self,
         current: &mut Catalog,
@@ -271,7 +294,7 @@ impl CatalogFile {
         next.generation += 1;
         replace(&*self.disk, &self.dir, &on_disk(next.clone()))?;
         self.written_generation.store(next.generation, Ordering::Release);
-        self.summarize(&next);
+        self.update_summary(&next);
         *current = next;
         Ok(())
     }
@@ -300,6 +323,7 @@ pub(crate) fn replace(
         }
         return Err(WriteFailure::Refused(error));
     }
+    // The first rename is durable before the second begins, so a crash can affect only one copy.
     for (temporary, name) in temporaries.iter().zip(names::CATALOGS) {
         let path = dir.join(name);
         disk.rename(temporary, &path).map_err(|e| WriteFailure::Fatal(Error::io("replace", &path, &e)))?;
