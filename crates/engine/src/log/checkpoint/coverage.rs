@@ -1,7 +1,16 @@
-//! The state of the log at a checkpoint, so that an open reads only newer frames.
+//! The part of the log that a checkpoint *covers*: the frames whose entries its indexes hold. An open takes
+//! the state of the log from here, and replays only the newer frames.
 //!
-//! Invariant: a checkpoint is used only if it matches the catalog. Every covered segment must still exist,
-//! with the same nonce and end, and every compacted segment and every older log segment must be covered.
+//! The indexes hold addresses, so a checkpoint is useless once a compaction has replaced one of its segments.
+//! The open therefore first compares the coverage with the catalog, the list of segments
+//! ([`Coverage::fits`]).
+//!
+//! Invariant: a checkpoint is used only if it matches the catalog:
+//!
+//! - Every covered segment still exists, with the same *nonce*, the random value that identifies its file.
+//! - Every covered segment ends where it did. Only the log segment with the last covered frame may have
+//!   grown.
+//! - Every segment with frames is covered, except the log segments after that segment.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -20,12 +29,15 @@ use crate::planted::{Bug, planted};
 /// The part of the log that a checkpoint covers.
 #[derive(Debug)]
 pub(crate) struct Coverage {
-    /// The last covered frame; and the last commit, the greatest time, the retention watermark and the epoch
-    /// as of that frame.
+    /// The last covered frame.
     pub(crate) frame: FrameNumber,
+    /// The last commit up to that frame.
     pub(crate) sequence: Sequence,
+    /// The greatest store time up to that frame.
     pub(crate) time: Timestamp,
+    /// The oldest retained commit, as of that frame.
     pub(crate) retention_watermark: Sequence,
+    /// The epoch of the log, as of that frame.
     pub(crate) epoch: u32,
     /// The segment and offset at which that frame ends.
     pub(crate) end: (SegmentId, u64),
@@ -33,20 +45,23 @@ pub(crate) struct Coverage {
     pub(crate) segments: BTreeMap<SegmentId, (CoveredSegment, SegmentSections)>,
 }
 
-/// The parts of the sections that belong to one segment, which reads them at their first use.
+/// Where the checkpoint file has the data of one segment. Two sections of that file hold 32-bit words for all
+/// segments: some starts of frames, and the checksums of pages. A segment reads its words at their first use.
 #[derive(Clone, Debug)]
 pub(crate) struct SegmentSections {
-    /// The index owns the file until the close.
+    /// A weak reference, because the index owns the file until the store is closed.
     pub(crate) file: Weak<CheckpointFile>,
-    /// The covered end of the segment.
+    /// The offset at which the covered part of the segment ends.
     pub(crate) end: u64,
-    /// The positions of its words in the two sections.
+    /// The positions of its words in the section of frame starts.
     pub(crate) starts: Range<u64>,
+    /// The positions of its words in the section of page checksums.
     pub(crate) page_sums: Range<u64>,
 }
 
 impl SegmentSections {
-    /// The frame starts; `None` if they are damaged.
+    /// The offsets at which frames start, divided by [`UNIT`]. Returns `None` if they are damaged or the file
+    /// is closed.
     pub(in crate::log) fn starts(&self) -> Option<Vec<u32>> {
         let starts = self.file.upgrade()?.halves(SectionKind::FrameStarts, &self.starts)?;
         let is_inside = |start: &u32| u64::from(*start) * UNIT < self.end;
@@ -76,12 +91,15 @@ impl Coverage {
         if planted(Bug::StaleCheckpointBelieved) {
             return true;
         }
-        let framed = || catalog.segments.iter().filter(|record| record.kind.has_frames());
-        let known = framed().filter(|record| self.segments.contains_key(&record.id)).count();
-        known == self.segments.len() && framed().all(|record| self.fits_segment(record))
+        // The other segments hold only values, and no checkpoint covers them.
+        let with_frames = || catalog.segments.iter().filter(|record| record.kind.has_frames());
+        let covered_and_listed =
+            with_frames().filter(|record| self.segments.contains_key(&record.id)).count();
+        let all_covered_exist = covered_and_listed == self.segments.len();
+        all_covered_exist && with_frames().all(|record| self.fits_segment(record))
     }
 
-    /// The state of the log after the covered part, if it was `before` without it.
+    /// Advances `before`, a state of the log, over the covered frames.
     pub(in crate::log) fn state(&self, before: LogState) -> LogState {
         LogState {
             last_frame: self.frame,
@@ -93,17 +111,26 @@ impl Coverage {
         }
     }
 
+    /// Whether one segment of the catalog matches the checkpoint.
     fn fits_segment(&self, record: &SegmentRecord) -> bool {
-        let covered = self.segments.get(&record.id).map(|(covered, _)| covered);
-        let is_newer = record.kind == SegmentKind::Log && record.id > self.end_segment();
-        let Some(covered) = covered.filter(|covered| covered.nonce == record.nonce) else { return is_newer };
-        let is_last = record.kind == SegmentKind::Log && record.id == self.end_segment();
-        let ends_there = match record.sealed {
-            Some(sealed) if is_last => covered.end <= sealed.length,
-            Some(sealed) => covered.end == sealed.length,
-            None => is_last,
+        let is_log = record.kind == SegmentKind::Log;
+        let is_after_checkpoint = is_log && record.id > self.end_segment();
+        let covered = match self.segments.get(&record.id) {
+            Some((covered, _)) if covered.nonce == record.nonce => covered,
+            // Only a later log segment may be unknown to the checkpoint.
+            _ => return is_after_checkpoint,
         };
-        let is_at_end = !is_last || covered.end == self.end_offset();
-        !is_newer && ends_there && is_at_end && covered.end >= segment_header::LENGTH
+        if is_after_checkpoint || covered.end < segment_header::LENGTH {
+            return false;
+        }
+        let has_last_frame = is_log && record.id == self.end_segment();
+        if has_last_frame {
+            // Commits may have continued in this segment, and it may still be active.
+            let is_inside = record.sealed.is_none_or(|sealed| covered.end <= sealed.length);
+            is_inside && covered.end == self.end_offset()
+        } else {
+            // Any other segment must be sealed, and covered to its end.
+            record.sealed.is_some_and(|sealed| covered.end == sealed.length)
+        }
     }
 }
