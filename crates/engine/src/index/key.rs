@@ -1,7 +1,11 @@
-//! Keys as the index encodes them, and the change that gives a key a new version.
+//! The two inputs of the index: an [`IndexKey`] names a key, and a [`Change`] gives a key a new version.
 //!
-//! Invariant: the caller computes the hash of a key, and must always compute the same one. The index copies
-//! only the keys in collision buckets.
+//! The *subject* of a log entry says what the entry is stored under: a key, or only the hash of a key. The
+//! index turns each subject into a byte string in one of five *spaces*, one for each kind of subject. A key
+//! stays as it is. A hash becomes its big-endian bytes, after the number of its namespace if it has one.
+//!
+//! Invariant: the caller computes the hash of a key, and must always compute the same hash. The hash index
+//! copies only the keys in collision buckets.
 
 use super::entries::Rank;
 use super::hash::SlotHint;
@@ -16,21 +20,21 @@ use crate::log::frame_entry::OwnedSubject;
 pub(crate) struct IndexKey<'a> {
     pub(crate) space: Space,
     pub(crate) key: &'a [u8],
-    /// See [`Space::hash`].
+    /// The hash under which the hash index finds the key, from [`Space::hash`].
     pub(crate) hash: u64,
 }
 
-/// A buffer for the encoded key of a hash-only entry.
+/// A buffer for the encoded key of a hash-only entry: 4 bytes for a namespace, and 8 for the hash.
 pub(crate) type KeyBuffer = [u8; 12];
 
 impl<'a> IndexKey<'a> {
-    /// The index key of an entry. A hash is encoded into `buffer`.
+    /// The index key of a subject. If the subject is a hash, its bytes are written into `buffer`.
     pub(crate) fn of(subject: Subject<'a>, buffer: &'a mut KeyBuffer) -> Self {
         let (space, key) = Self::encode(subject, buffer);
         Self { space, key, hash: space.hash(key) }
     }
 
-    /// The space and the index key of an entry, without the hash of that key. A hash is encoded into `buffer`.
+    /// The space and the key bytes of a subject, as in [`Self::of`], but without the cost of hashing them.
     pub(crate) fn encode(subject: Subject<'a>, buffer: &'a mut KeyBuffer) -> (Space, &'a [u8]) {
         match subject {
             Subject::Key(key) => (Space::Keys, key),
@@ -39,7 +43,7 @@ impl<'a> IndexKey<'a> {
                 (Space::Hashes, &buffer[..8])
             }
             Subject::System(key) => (Space::System, key),
-            Subject::Named(full) => (Space::Named, full),
+            Subject::Named(key_with_namespace) => (Space::Named, key_with_namespace),
             Subject::NamedHash(namespace, hash) => {
                 buffer[..4].copy_from_slice(&namespace.number().to_be_bytes());
                 buffer[4..].copy_from_slice(&hash.to_be_bytes());
@@ -54,18 +58,19 @@ impl<'a> IndexKey<'a> {
 pub(crate) struct Change<'a> {
     pub(crate) space: Space,
     pub(crate) key: &'a [u8],
-    /// See [`Space::hash`].
+    /// The hash under which the hash index finds the key, from [`Space::hash`].
     pub(crate) hash: u64,
     pub(crate) version: Version,
-    /// The write order of the version.
+    /// The write order of the version: its commit, and its position in that commit.
     pub(crate) rank: Rank,
     /// The previous version, as [`Index::resolve`](super::Index::resolve) found it. If it is missing or
     /// stale, the index only pays for another lookup.
     pub(crate) before: Option<Version>,
-    /// The slot of the previous version in the hash index.
+    /// The slot of the previous version in the hash index. The hint saves a search when the change is
+    /// applied.
     pub(super) slot: SlotHint,
-    /// Whether a later change of the same commit replaces it, so that no view sees it. [`Repeats`](super::Repeats)
-    /// sets this.
+    /// Whether a later change of the same commit has the same key, so that no view sees this change.
+    /// [`Repeats`](super::Repeats) sets this.
     pub(crate) is_hidden: bool,
 }
 
@@ -76,12 +81,14 @@ impl<'a> Change<'a> {
         Self { space, key, hash, version, rank, before: None, slot: SlotHint::NONE, is_hidden: false }
     }
 
+    /// Stores the result of a lookup of the key: its previous version, and the slot of that version.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn set_previous(&mut self, previous: Option<PreviousVersion>) {
         self.before = previous.map(|previous| previous.version);
         self.slot = previous.map_or(SlotHint::NONE, |previous| previous.slot);
     }
 
+    /// The key that this change writes.
     #[inline]
     pub(crate) fn name(&self) -> IndexKey<'a> {
         IndexKey { space: self.space, key: self.key, hash: self.hash }
@@ -89,7 +96,7 @@ impl<'a> Change<'a> {
 }
 
 impl Space {
-    /// The subject of an index key, as an owned value.
+    /// The reverse of [`IndexKey::encode`]: the subject of a key in this space, as an owned value.
     pub(crate) fn owned_subject(self, key: &[u8]) -> OwnedSubject {
         OwnedSubject::from(self.subject(key))
     }

@@ -1,11 +1,25 @@
-//! Point lookups and paged reads of the index.
+//! Point lookups on the general path: by key, and by the hash of a key. Reads use them for the cases that the
+//! fast path leaves open, and commits use them to evaluate conditions.
+//!
+//! A reader reads at a *view*: a commit and a time. [`Index::find`] looks up a key at a view:
+//!
+//! 1. It finds the newest entry of the key. The hash index gives *candidates* for the hash, and the lookup
+//!    compares their keys in the log. If too many keys share the hash, a *collision bucket* holds them all
+//!    instead.
+//! 2. If the view includes that entry, the entry decides: the key is live, or else deleted or expired.
+//! 3. If the entry is too new for the view, the ordered index supplies the older versions.
+//!
+//! A lookup by hash runs steps 2 and 3 for each key with that hash. It also finds *hash-only* entries, which
+//! were stored under a hash without a key.
+//!
+//! If an address has no entry, compaction has moved the entry, and the lookup starts again.
 //!
 //! Invariant: a read at or after the oldest snapshot returns no version newer than its view, and misses none
-//! that its view includes. This holds during concurrent commits, collections and relocations. An expired
-//! version is absent and hides older versions. If an address has no entry, compaction has moved the entry,
-//! and the read starts again.
+//! that its view includes. This holds during concurrent commits, garbage collections and relocations. An
+//! expired version is absent and hides older versions.
 
 use std::borrow::Cow;
+use std::cell::Cell;
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 
@@ -40,6 +54,13 @@ impl LiveEntry {
     }
 }
 
+/// A key with the sought hash, and the address of its newest entry.
+struct Candidate {
+    space: Space,
+    key: Arc<[u8]>,
+    address: Address,
+}
+
 impl<E: Entries> Index<E> {
     /// The most recently written live entry of a keyspace with this key hash, with or without a key. In a
     /// collision bucket, the cost depends only on the keys that were written after the view.
@@ -52,27 +73,34 @@ impl<E: Entries> Index<E> {
         let hash = keyspace.mixed(key_hash);
         let range_deletes = self.range_tombstones();
         let in_bucket = |bucket: &Bucket| self.newest_in_bucket(bucket, keyspace, view, &range_deletes);
-        let unreadable = std::cell::Cell::new(None);
-        let in_slots = || {
-            self.all_in_slots(keyspace, hash, view, &range_deletes, |address| unreadable.set(Some(address)))
-        };
-        let mut found = self.among(hash, in_bucket, in_slots);
-        // An unreadable entry may be the newest. An error is better than a wrong entry.
+        let unreadable = Cell::new(None);
+        let note_unreadable = |address: Address| unreadable.set(Some(address));
+        let in_slots = || self.all_in_slots(keyspace, hash, view, &range_deletes, note_unreadable);
+        let mut found = self.search_bucket_or_slots(hash, in_bucket, in_slots);
+        // An unreadable entry may be the newest. Return it, so that its read fails: an error is better than a
+        // wrong entry.
         if let Some(version) = unreadable.get().and_then(|address| self.version_at(address)) {
             return Some((keyspace.hashes(), Arc::from(keyspace.hash_key(key_hash)), version));
         }
-        if found.iter().all(|entry| entry.log_offset().is_some()) {
-            // The log has the order of the writes. A rank would cost a walk through the frame.
-            found.sort_by_key(LiveEntry::log_offset);
-        } else if found.len() > 1 {
-            found.sort_by_cached_key(|entry| self.rank(&entry.version));
-        }
+        self.sort_by_write_order(&mut found);
         let LiveEntry { space, key, version } = found.pop()?;
         Some((space, key, version))
     }
 
-    /// The candidates for the newest live entry of a keyspace in a collision bucket. The search goes backward through
-    /// the writes, and ends at the first live key that was not written after the view.
+    /// Sorts entries so that the most recently written entry comes last.
+    fn sort_by_write_order(&self, entries: &mut [LiveEntry]) {
+        if entries.iter().all(|entry| entry.log_offset().is_some()) {
+            // The log is in the order of the writes. A rank would cost a walk through the frame of the
+            // commit.
+            entries.sort_by_key(LiveEntry::log_offset);
+        } else if entries.len() > 1 {
+            entries.sort_by_cached_key(|entry| self.rank(&entry.version));
+        }
+    }
+
+    /// The live entries of a collision bucket that may be the newest in their keyspace. The search visits the
+    /// keys from the most recent write backward. For a key that was written after the view, the view sees an
+    /// older version of unknown age, so the search continues. It ends at the first other live key.
     fn newest_in_bucket(
         &self,
         bucket: &Bucket,
@@ -106,20 +134,30 @@ impl<E: Entries> Index<E> {
     ) -> Vec<(Space, Arc<[u8]>)> {
         let hash = keyspace.mixed(key_hash);
         let range_deletes = self.range_tombstones();
-        let in_bucket = |bucket: &Bucket| {
-            let live = |((space, key), address): (&(Space, Arc<[u8]>), Address)| {
-                let version = self.visible((*space, key), address, view, &range_deletes)?;
-                (space.keyspace(key) == keyspace).then(|| LiveEntry {
-                    space: *space,
-                    key: Arc::clone(key),
-                    version,
-                })
-            };
-            bucket.by_rank().filter_map(live).collect()
-        };
-        let in_slots = || self.all_in_slots(keyspace, hash, view, &range_deletes, |_| ());
-        let found = self.among(hash, in_bucket, in_slots);
+        let in_bucket = |bucket: &Bucket| self.all_in_bucket(bucket, keyspace, view, &range_deletes);
+        let ignore_unreadable = |_: Address| ();
+        let in_slots = || self.all_in_slots(keyspace, hash, view, &range_deletes, ignore_unreadable);
+        let found = self.search_bucket_or_slots(hash, in_bucket, in_slots);
         found.into_iter().map(|entry| (entry.space, entry.key)).collect()
+    }
+
+    /// All live entries of a keyspace in a collision bucket.
+    fn all_in_bucket(
+        &self,
+        bucket: &Bucket,
+        keyspace: Keyspace,
+        view: View,
+        range_deletes: &RangeTombstoneSet,
+    ) -> Vec<LiveEntry> {
+        let mut live = Vec::new();
+        for ((space, key), address) in bucket.by_rank() {
+            if let Some(version) = self.visible((*space, key), address, view, range_deletes)
+                && space.keyspace(key) == keyspace
+            {
+                live.push(LiveEntry { space: *space, key: Arc::clone(key), version });
+            }
+        }
+        live
     }
 
     /// The most recently written live entry of a keyspace. Scans all keys.
@@ -131,32 +169,38 @@ impl<E: Entries> Index<E> {
         let (lower, upper) = keyspace.bounds((Bound::Unbounded, Bound::Unbounded));
         let bounds = (lower.as_ref().map(Vec::as_slice), upper.as_ref().map(Vec::as_slice));
         let range_deletes = self.range_tombstones();
-        let mut best: Option<(Rank, Space, Arc<[u8]>, Version)> = None;
+        let mut newest: Option<(Rank, LiveEntry)> = None;
         for space in [keyspace.keys(), keyspace.hashes()] {
             self.each(space, Some(&view), bounds, Direction::Forward, &mut |key, addresses| {
                 if let Some(version) = self.row((space, key), addresses, view, &range_deletes) {
                     let rank = self.rank(&version);
-                    if best.as_ref().is_none_or(|(best, ..)| *best < rank) {
-                        best = Some((rank, space, Arc::from(key), version));
+                    if newest.as_ref().is_none_or(|(newest_rank, _)| *newest_rank < rank) {
+                        newest = Some((rank, LiveEntry { space, key: Arc::from(key), version }));
                     }
                 }
                 ControlFlow::Continue(())
             });
         }
-        best.map(|(_, space, key, version)| (space, key, version))
+        let (_, LiveEntry { space, key, version }) = newest?;
+        Some((space, key, version))
     }
 
     /// Whether a key was not written after `view`, which must be in use.
     pub(crate) fn is_unchanged(&self, space: Space, key: &[u8], hash: u64, view: View) -> bool {
         let range_deletes = self.range_tombstones();
         let is_missed = |newest: &Version| newest.is_tombstone() && planted(Bug::DeleteMissed);
-        let newest = self.newest(space, key, hash).filter(|newest| !is_missed(newest));
-        newest.is_none_or(|newest| match newest.visibility((space, key), view, &range_deletes) {
+        let Some(newest) = self.newest(space, key, hash).filter(|newest| !is_missed(newest)) else {
+            return true;
+        };
+        match newest.visibility((space, key), view, &range_deletes) {
             Visibility::TooNew => false,
-            Visibility::Live => !range_deletes.since(space, key, newest.commit_position, view),
+            Visibility::Live => {
+                let is_range_deleted_later = range_deletes.since(space, key, newest.commit_position, view);
+                !is_range_deleted_later
+            }
             // A range delete does not change an absent key.
             Visibility::Dead => true,
-        })
+        }
     }
 
     /// Whether `one` was written after `other`; `None` if compaction has moved either since its lookup.
@@ -167,6 +211,7 @@ impl<E: Entries> Index<E> {
             return Some(one > other);
         }
         let is_newer = self.rank(one) > self.rank(other);
+        // The rank of a moved entry is unknown at its old address, so the comparison may be wrong.
         let have_stayed = [one, other].iter().all(|version| self.version_at(version.address).is_some());
         have_stayed.then_some(is_newer)
     }
@@ -180,26 +225,30 @@ impl<E: Entries> Index<E> {
     ) -> Option<(Space, Version)> {
         let hash = key_hash(key);
         let find = |space, key: &[u8]| Some((space, self.find(space, key, keyspace.mixed(hash), view)?));
-        let mut before = None;
+        let mut previous_addresses = None;
         loop {
             let keyed = find(keyspace.keys(), &keyspace.full(key));
-            let hashed = find(keyspace.hashes(), &keyspace.hash_key(hash));
-            let (Some((_, of_key)), Some((_, of_hash))) = (keyed, hashed) else { return keyed.or(hashed) };
+            let hash_only = find(keyspace.hashes(), &keyspace.hash_key(hash));
+            let (Some((_, keyed_version)), Some((_, hash_only_version))) = (keyed, hash_only) else {
+                return keyed.or(hash_only);
+            };
             // An unreadable entry may be the newer one, and its read reports the damage.
-            if !of_key.is_readable() {
+            if !keyed_version.is_readable() {
                 return keyed;
             }
-            // If compaction has moved an entry, look both up again, unless the addresses have stayed the same.
-            let addresses = Some([of_key.address, of_hash.address]);
-            match self.is_newer(&of_hash, &of_key) {
-                Some(true) => return hashed,
-                None if addresses != before => before = addresses,
-                Some(false) | None => return keyed,
+            let addresses = Some([keyed_version.address, hash_only_version.address]);
+            match self.is_newer(&hash_only_version, &keyed_version) {
+                Some(true) => return hash_only,
+                Some(false) => return keyed,
+                // The retry has found the same addresses, so another retry would not help.
+                None if addresses == previous_addresses => return keyed,
+                // Compaction has moved an entry. Look both up again.
+                None => previous_addresses = addresses,
             }
         }
     }
 
-    /// The rank of a version, or the lowest rank if its frame is unreadable.
+    /// The position of a version in the order of all writes, or the lowest rank if its frame is unreadable.
     pub(crate) fn rank(&self, version: &Version) -> Rank {
         self.entries.rank(version.address).unwrap_or_default()
     }
@@ -239,8 +288,8 @@ impl<E: Entries> Index<E> {
         match newest.visibility((space, key), view, &range_deletes) {
             Visibility::Live => Some(newest),
             Visibility::Dead => None,
-            // The oldest snapshot may have passed an unregistered view. Its version may then be gone while an
-            // older one remains.
+            // A reader need not register its view, so the oldest snapshot may have passed `view`. A merge may
+            // then have dropped the right version and kept an older one, which must not be returned.
             Visibility::TooNew => {
                 let older = self.find_older(space, key, view)?;
                 self.is_at_or_after_oldest_snapshot(view).then_some(older)
@@ -253,16 +302,22 @@ impl<E: Entries> Index<E> {
     }
 
     /// Searches the collision bucket of a hash if it has one, and otherwise the hash index.
-    fn among<R>(&self, hash: u64, in_bucket: impl Fn(&Bucket) -> R, in_slots: impl Fn() -> R) -> R {
+    fn search_bucket_or_slots<R>(
+        &self,
+        hash: u64,
+        in_bucket: impl Fn(&Bucket) -> R,
+        in_slots: impl Fn() -> R,
+    ) -> R {
         if let Some(found) = self.buckets.read(hash, &in_bucket) {
             return found;
         }
         let found = in_slots();
-        // The keys may have moved into a new bucket before the search of the hash index.
+        // The keys may have moved into a new bucket since the first check, so check again.
         self.buckets.read(hash, &in_bucket).unwrap_or(found)
     }
 
-    /// One attempt of a lookup. Returns `Continue` if it read an address that compaction may have replaced.
+    /// One attempt of [`Self::see_newest`]. Returns `Break` with the result, or `Continue` if the lookup must
+    /// start again because the entry may have moved.
     fn try_newest<R>(
         &self,
         space: Space,
@@ -284,7 +339,7 @@ impl<E: Entries> Index<E> {
         let mut has_other_entry = false;
         let mut unreadable = None;
         let found = self.slots.find(hash, |address| {
-            let shown = self.entries.show(address, |entry| {
+            let is_match = self.entries.show(address, |entry| {
                 let is_match = entry.is(space, key);
                 if entry.is_damaged {
                     unreadable = Some(address);
@@ -294,44 +349,59 @@ impl<E: Entries> Index<E> {
                 }
                 is_match
             });
-            match shown {
+            match is_match {
                 Some(true) => return true,
                 Some(false) => has_other_entry = true,
+                // The segment of the candidate is gone.
                 None => is_stale |= dangling.is_first_miss(address),
             }
             false
         });
-        // The key may also have moved into a new collision bucket.
-        if found.is_none() && (is_stale || self.buckets.has(hash)) {
+        if found.is_some() {
+            return ControlFlow::Break(newest);
+        }
+        // Compaction may have moved the entry, or the key may have moved into a new collision bucket.
+        if is_stale || self.buckets.has(hash) {
             return ControlFlow::Continue(());
         }
-        if found.is_none() && has_other_entry {
-            // An unreadable entry, or one whose key was corrupted, may be the wanted one. An error is better
-            // than "absent". The entry is flagged as damaged, so that no caller takes its contents for the
-            // value of this key.
-            let hash_of = |address| self.entries.show(address, |entry| entry.hash());
-            let suspect = unreadable.or_else(|| self.slots.misplaced(hash, hash_of));
-            newest = suspect.and_then(|address| {
-                let see =
-                    |entry: &Entry<'_>| see(address, &Entry { value: None, is_damaged: true, ..*entry });
-                self.entries.show(address, see)
-            });
+        if has_other_entry {
+            newest = self.see_damaged_candidate(hash, unreadable, see);
         }
         ControlFlow::Break(newest)
+    }
+
+    /// Checks a miss for damage. An unreadable candidate, or a candidate whose key was corrupted, may be the
+    /// entry of the sought key, and an error is better than "absent". `see` gets that entry flagged as
+    /// damaged, so that no caller takes its contents for the value of the key. Returns `None` if there is no
+    /// such entry.
+    fn see_damaged_candidate<R>(
+        &self,
+        hash: u64,
+        unreadable: Option<Address>,
+        see: &mut impl FnMut(Address, &Entry<'_>) -> R,
+    ) -> Option<R> {
+        let hash_of = |address| self.entries.show(address, |entry| entry.hash());
+        let address = unreadable.or_else(|| self.slots.misplaced(hash, hash_of))?;
+        self.entries.show(address, |entry| see(address, &Entry { value: None, is_damaged: true, ..*entry }))
     }
 
     /// The version of a key that a view sees when the newest version is too new for the view.
     pub(super) fn find_older(&self, space: Space, key: &[u8], view: View) -> Option<Version> {
         let range_deletes = self.range_tombstones();
+        // The answer is `None` if the entry is gone or damaged.
         let is_too_new = |address| {
             #[cfg(any(test, feature = "sim"))]
             crate::env::sim::steps::count();
-            self.entries
-                .show(address, |entry| (!entry.is_damaged).then(|| !view.includes(entry.commit_position)))?
+            let answer = self.entries.show(address, |entry| {
+                if entry.is_damaged { None } else { Some(!view.includes(entry.commit_position)) }
+            });
+            answer.flatten()
         };
         if let Some(address) = self.ordered(space).search_version(key, &self.keys_of(space), is_too_new) {
             return self.row((space, key), &[address], view, &range_deletes);
         }
+        // The binary search found no version, or met an entry that it could not read. Try all versions in
+        // turn.
         let addresses = self.ordered(space).versions(key, &self.keys_of(space));
         #[cfg(any(test, feature = "sim"))]
         for _ in &addresses {
@@ -340,8 +410,8 @@ impl<E: Entries> Index<E> {
         self.row((space, key), &addresses, view, &range_deletes)
     }
 
-    /// The version that a view sees among these versions of a key, newest first. The caller must take
-    /// `range_deletes` before it looks them up.
+    /// The live version that a view sees among these versions of a key, which come newest first. The caller
+    /// must take `range_deletes` before it looks up `addresses`.
     pub(super) fn row(
         &self,
         (space, key): (Space, &[u8]),
@@ -361,9 +431,11 @@ impl<E: Entries> Index<E> {
         })
     }
 
-    /// Calls `select` with the versions of a key that were just found at these addresses. If the segment of a
-    /// version is gone, `select` receives no older version. The missing version hid them, and only views below
-    /// the oldest snapshot could see them.
+    /// Reads the versions of a key at `addresses`, newest first, and returns the result of `select` for them.
+    ///
+    /// The versions end early at an address whose segment is gone. If compaction has moved that entry,
+    /// `select` runs again with the new addresses. Otherwise the first result stands: the missing version hid
+    /// the older ones, and only views below the oldest snapshot could see them.
     pub(super) fn with_versions<R>(
         &self,
         space: Space,
@@ -383,12 +455,12 @@ impl<E: Entries> Index<E> {
             if !is_stale {
                 return selected;
             }
-            let again = self.ordered(space).versions(key, &self.keys_of(space));
-            if *addresses == *again {
+            let latest_addresses = self.ordered(space).versions(key, &self.keys_of(space));
+            if *addresses == *latest_addresses {
                 // Compaction removed the segment without moving the entry, so no view needs it.
                 return selected;
             }
-            addresses = Cow::Owned(again);
+            addresses = Cow::Owned(latest_addresses);
         }
     }
 
@@ -408,27 +480,49 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// The live entries of a hash without a collision bucket. Calls `unreadable` with the damaged candidates.
+    /// The live entries of a hash without a collision bucket. Calls `on_unreadable` with each damaged
+    /// candidate.
     fn all_in_slots(
         &self,
         keyspace: Keyspace,
         hash: u64,
         view: View,
         range_deletes: &RangeTombstoneSet,
-        unreadable: impl Fn(Address),
+        on_unreadable: impl Fn(Address),
     ) -> Vec<LiveEntry> {
+        let live_entry = |Candidate { space, key, address }: Candidate| {
+            let version = self.visible((space, &key), address, view, range_deletes)?;
+            Some(LiveEntry { space, key, version })
+        };
+        self.keys_in_slots(keyspace, hash, on_unreadable).into_iter().filter_map(live_entry).collect()
+    }
+
+    /// The keys of a keyspace that the hash index holds under `hash`, each once, whether live or not.
+    fn keys_in_slots(
+        &self,
+        keyspace: Keyspace,
+        hash: u64,
+        on_unreadable: impl Fn(Address),
+    ) -> Vec<Candidate> {
         let mut dangling = DanglingAddresses::default();
         loop {
-            let mut candidates = Vec::new();
+            let mut candidates: Vec<Candidate> = Vec::new();
             let mut is_stale = false;
             self.slots.candidates(hash, |address| {
                 let shown = self.entries.show(address, |entry| {
                     if entry.is_damaged {
-                        unreadable(address);
+                        on_unreadable(address);
                     } else if entry.space.keyspace(entry.key) == keyspace && entry.hash() == hash {
-                        let name: (Space, Arc<[u8]>) = (entry.space, Arc::from(entry.key));
-                        if !candidates.iter().any(|(other, _)| *other == name) {
-                            candidates.push((name, address));
+                        // The hash index may report a key twice while the writer moves its slot.
+                        let is_repeat = candidates
+                            .iter()
+                            .any(|seen| seen.space == entry.space && *seen.key == *entry.key);
+                        if !is_repeat {
+                            candidates.push(Candidate {
+                                space: entry.space,
+                                key: Arc::from(entry.key),
+                                address,
+                            });
                         }
                     }
                 });
@@ -437,11 +531,7 @@ impl<E: Entries> Index<E> {
                 }
             });
             if !is_stale {
-                let visible = |((space, key), address): ((Space, Arc<[u8]>), Address)| {
-                    let version = self.visible((space, &key), address, view, range_deletes)?;
-                    Some(LiveEntry { space, key, version })
-                };
-                return candidates.into_iter().filter_map(visible).collect();
+                return candidates;
             }
         }
     }

@@ -1,10 +1,23 @@
-//! The fast path of lookups: finds the newest entry of a key in the common case.
+//! The fast path of lookups: finds the newest entry of a key in the common case. Gets use it, and so do
+//! commits, which look up the versions that they replace.
 //!
-//! A lookup waits for memory: most of a get is two cache misses, for the slot and for the entry. So a batch
-//! read makes passes over its keys (slots, then entries, then values), and the waits overlap.
+//! The hash index stores no keys. A *candidate* is an entry whose slot matches a few bits of the hash. So a
+//! lookup has three steps:
+//!
+//! | step | for a read | for a write |
+//! | --- | --- | --- |
+//! | 1. Prefetch the slots of the hash. | `begin` | `begin_for_write` |
+//! | 2. Take the first candidate, and prefetch its entry. | `prefetch_entry` | `prefetch_key` |
+//! | 3. Read the entry, and compare its key. | `finish` | `finish` |
+//!
+//! Most of a get is two cache misses, for the slot and for the entry. So a batch runs each step for many keys
+//! before the next step, and the waits overlap. [`Index::newest_plain`] looks up a single key in one call.
+//!
+//! A hash that too many keys share leaves the hash index for a *collision bucket*. So a miss in the hash
+//! index means "absent" only if the hash certainly has no bucket.
 //!
 //! Invariant: every answer of the fast path is correct. It leaves uncertain cases to [`Index::see_newest`]:
-//! damage, long values, hash-only entries, a split in progress, and collision buckets.
+//! damage, long values, hash-only entries, a split of the page in progress, and collision buckets.
 
 use super::entries::{Entries, Entry, LogReader};
 use super::hash::{PendingProbe, Probe, SlotHint};
@@ -16,7 +29,7 @@ use crate::format::space::Space;
 /// The result of the fast path.
 #[derive(Debug)]
 pub(crate) enum Newest<'l> {
-    /// The newest entry, a value or a tombstone.
+    /// The newest entry. It is *plain*: a tombstone, or a value that is stored in one piece.
     Plain(Address, Entry<'l>),
     /// The key has no entry, and there is no hash-only entry under its hash.
     Absent,
@@ -24,7 +37,8 @@ pub(crate) enum Newest<'l> {
     Unsure,
 }
 
-/// A key in its keyspace. Unlike the full key, it needs no allocation.
+/// A key and its keyspace, apart. The *full key* of the index has the namespace in front of the key, and
+/// building it would need an allocation.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct UserKey<'k> {
     pub(crate) keyspace: Keyspace,
@@ -44,6 +58,7 @@ impl<'k> UserKey<'k> {
         }
     }
 
+    /// Whether `entry` has this key, in this keyspace.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn matches(self, entry: &Entry<'_>) -> bool {
         match UserKey::of_full(entry.space, entry.key) {
@@ -56,9 +71,11 @@ impl<'k> UserKey<'k> {
     }
 }
 
-/// Compares the usual keys without a call, which would cost more than the comparison.
+/// Compares two keys. For the usual lengths it avoids a call of `memcmp`, which would cost more than the
+/// comparison.
 #[cfg_attr(optimized, inline(always))]
 fn are_equal(left: &[u8], right: &[u8]) -> bool {
+    /// Compares the first and the last `N` bytes. Together they cover a key of `N` to `2 * N` bytes.
     #[cfg_attr(optimized, inline(always))]
     fn have_equal_ends<const N: usize>(left: &[u8], right: &[u8]) -> bool {
         (left.first_chunk::<N>() == right.first_chunk()) & (left.last_chunk::<N>() == right.last_chunk())
@@ -79,7 +96,9 @@ fn are_equal(left: &[u8], right: &[u8]) -> bool {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PendingLookup<'i> {
     hash: u64,
+    /// The result of the first step: the page of the hash.
     started: Option<PendingProbe<'i>>,
+    /// The result of the second step: the first candidate.
     first: Probe,
     /// The slot of `first`. Only the lookups of a writer set it.
     pub(super) slot: SlotHint,
@@ -123,12 +142,14 @@ impl<E: Entries> Index<E> {
     ) -> Newest<'l> {
         let first = self.slots.first(hash);
         if let Probe::At(address) = first {
+            // Prefetch the rest of the entry, so that its cache misses overlap.
             reader.reach(address);
         }
         self.plain_at(first, key, hash, reader)
     }
 
-    /// The first entry that may have this hash. It is the newest of its key, which the caller must compare.
+    /// The first candidate for a hash. It is the newest entry of some key, so the caller must compare the
+    /// key.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn first_candidate(&self, hash: u64) -> Probe {
         match self.slots.first(hash) {
@@ -137,8 +158,9 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// Whether a key may have this hash. `false` if the hash has no entry, or only a hash-only entry. Only the group
-    /// leader may ask, because no key is added meanwhile.
+    /// Whether an entry with a key may have this hash. Returns `false` if the hash has no entry, or only a
+    /// hash-only entry. Only the leader of a group commit may ask, because no other thread adds a key while
+    /// it leads.
     #[inline]
     pub(crate) fn may_have_key_with(&self, hash: u64) -> bool {
         if self.first_candidate(hash) == Probe::Absent {
@@ -151,21 +173,20 @@ impl<E: Entries> Index<E> {
         self.entries.show(address, is_hash_only) != Some(true)
     }
 
-    /// The first of three steps of [`Self::newest_plain`]: prefetches the slot. A batch runs each step for
-    /// many keys before the next step, so that their cache misses overlap.
+    /// The first step of a lookup: prefetches the cache line of slots in which the search begins.
     #[inline]
     pub(crate) fn begin(&self, hash: u64) -> PendingLookup<'_> {
         PendingLookup { hash, started: Some(self.slots.start_ahead(hash)), ..PendingLookup::default() }
     }
 
-    /// The first step of a lookup for a write: prefetches the line of the slot and the next line. The key may well be
-    /// absent, and its lookup then passes every full line.
+    /// The first step of a lookup for a write: also prefetches the next cache line of slots. The key may well
+    /// be absent, and the search then continues past every full line.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn begin_for_write(&self, hash: u64) -> PendingLookup<'_> {
         PendingLookup { hash, started: Some(self.slots.start_for_write(hash)), ..PendingLookup::default() }
     }
 
-    /// The second step: prefetches the entry.
+    /// The second step of a lookup: finds the first candidate, and prefetches its entry.
     #[inline]
     pub(crate) fn prefetch_entry(&self, pending: &mut PendingLookup<'_>, reader: &mut impl LogReader) {
         pending.first = pending.started.map_or(Probe::Unsure, |started| self.slots.first_from(&started));
@@ -174,7 +195,8 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// The second step of a lookup for a write: prefetches the key of the entry, but not its value.
+    /// The second step of a lookup for a write: prefetches the key of the first candidate, but not its value.
+    /// Also notes the slot, so that the write need not search again.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn prefetch_key(&self, pending: &mut PendingLookup<'_>, reader: &mut impl LogReader) {
         let Some(started) = &pending.started else { return };
@@ -196,7 +218,7 @@ impl<E: Entries> Index<E> {
         PendingLookup { hash, started: None, first, slot }
     }
 
-    /// The third step: compares the key.
+    /// The third step of a lookup: reads the entry of the first candidate, and compares its key.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn finish<'l>(
         &self,
@@ -207,7 +229,8 @@ impl<E: Entries> Index<E> {
         self.plain_at(pending.first, key, pending.hash, reader)
     }
 
-    /// The third step for the only key with this hash. The result is unsure if another entry has the hash too.
+    /// The third step for a caller that knows only the hash: returns the only entry with this hash. The
+    /// result is unsure if another entry has the hash too.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn finish_by_hash<'l>(
         &self,
@@ -226,7 +249,8 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// The only entry that may have this hash.
+    /// The only entry that may have this hash. The result is unsure if there is none, or if there are
+    /// several.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn only_candidate(&self, hash: u64) -> Probe {
         let mut count = 0;
@@ -243,7 +267,8 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// Reads the candidates of a hash, and returns the only one that is not known to have another hash.
+    /// Reads the candidates of a hash, and rules out those that have another hash. Returns the remaining
+    /// candidate, if exactly one remains.
     #[inline(never)]
     fn only_among_several(&self, hash: u64) -> Option<Address> {
         let mut count = 0;
@@ -259,6 +284,7 @@ impl<E: Entries> Index<E> {
         if count == 1 { last } else { None }
     }
 
+    /// Turns a candidate into the result of a lookup, by reading its entry and comparing the key.
     #[cfg_attr(optimized, inline(always))]
     fn plain_at<'l>(
         &self,
@@ -268,23 +294,25 @@ impl<E: Entries> Index<E> {
         reader: &'l impl LogReader,
     ) -> Newest<'l> {
         match candidate {
-            // It was the newest entry of its key when it was found.
+            // The candidate was the newest entry of its key when the probe found it.
             Probe::At(address) => match reader.plain(address) {
                 Some(entry) if key.matches(&entry) => Newest::Plain(address, entry),
                 _ => Newest::Unsure,
             },
-            // Otherwise the key may be in a collision bucket.
             Probe::Absent if !self.buckets.may_have(hash) => Newest::Absent,
             Probe::Absent | Probe::Unsure => Newest::Unsure,
         }
     }
 
-    /// Repeats a lookup whose first candidate may belong to another key, about one lookup in seventy.
+    /// Repeats a lookup whose first candidate may belong to another key, which happens in about one lookup in
+    /// seventy. Returns the first candidate that is not known to belong to another key.
     #[cold]
     pub(crate) fn candidate_after_others(&self, key: UserKey<'_>, hash: u64) -> Probe {
         let reader = self.one_shot_reader();
-        let hash_of_another =
-            |address| Some(reader.plain(address).filter(|entry| !key.matches(entry))?.hash());
+        let hash_of_another = |address| {
+            let entry = reader.plain(address)?;
+            if key.matches(&entry) { None } else { Some(entry.hash()) }
+        };
         match self.slots.first_after_others(hash, hash_of_another) {
             Probe::Absent if self.buckets.may_have(hash) => Probe::Unsure,
             candidate => candidate,
@@ -298,6 +326,7 @@ mod tests {
 
     #[test]
     fn keys_of_any_length_differ_by_any_byte() {
+        // These lengths reach every arm of `are_equal`.
         for length in 1..40 {
             let key = vec![1; length];
             assert!(are_equal(&key, &key.clone()));

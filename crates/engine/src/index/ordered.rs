@@ -1,12 +1,15 @@
 //! The ordered index: every version that a view can still see, in key order.
 //!
-//! It is a small LSM tree of pointers into the log. Values stay in the log. Scans use this index,
-//! and so do reads of older versions; other point lookups use the hash index.
+//! It is a small LSM tree of pointers into the log. Values stay in the log. Scans use this index, and so do
+//! reads of older versions; other point lookups use the hash index.
+//!
+//! A *version* is one entry of a key in the log: a value or a tombstone. A *view* is the commit and the time
+//! at which a reader reads. The *oldest snapshot* is the oldest view in use.
 //!
 //! # Records
 //!
-//! A *run* is an immutable sorted array with one *record* for each version. A record has the key, the deadline if
-//! there is one, and the *entry pointer*: the address of the entry in the log, with a few flags.
+//! A *run* is an immutable sorted array with one *record* for each version. A record has the key, the
+//! deadline if there is one, and the *entry pointer*: the address of the entry in the log, with a few flags.
 //!
 //! The keys are front-coded in *blocks* of 16 records. Only the first key of a block is stored in full:
 //!
@@ -22,11 +25,17 @@
 //!
 //! # Writes and merges
 //!
-//! Each [space](crate::format::space::Space), or kind of key, has a [`list`] of runs, newest first. Commits append
-//! their records to a write buffer, unsorted. A background task sorts a long buffer into a run, unless a reader needs it
-//! first. Adjacent runs of similar size are merged, four at a time. Small runs are merged at once, and the others by a
-//! background thread. That thread merges more if scans are slowed by many runs, and down to one run in an
-//! idle store. It interrupts a large merge for smaller ones, so that the list stays short during a load.
+//! Each [space](crate::format::space::Space), or kind of key, has a [`list`] of runs, newest first. A record
+//! passes through these stages:
+//!
+//! 1. A commit appends it to the *write buffer*, unsorted.
+//! 2. A *flush* sorts the buffer into a new run. A background task flushes a long buffer, unless a reader
+//!    needs the buffer first.
+//! 3. Adjacent runs of similar size are merged, four at a time. Small runs are merged at once, and the others
+//!    by a background thread.
+//!
+//! The background thread merges more if many runs slow the scans, and merges down to one run in an idle
+//! store. It interrupts a large merge for smaller merges, so that the list stays short during a bulk load.
 //!
 //! The versions of a key are ordered newest first, within a run and across the list. So records need no
 //! sequence numbers. A merge drops the versions that no view can see. When compaction moves an entry, it
@@ -34,10 +43,14 @@
 //!
 //! # Current runs and history runs
 //!
-//! Snapshots and reads at older commits need replaced, deleted and expired versions. A merge that includes the oldest
-//! *current run* moves such versions into a *history run*. That run has a *cutoff view*: no view at or after
-//! the cutoff needs it. Scans of the newest commit and checkpoints therefore skip the history runs. A history
-//! run is dropped as a whole when the oldest snapshot passes its cutoff.
+//! Snapshots and reads at older commits need replaced, deleted and expired versions, but scans of the newest
+//! commit would only step over them. So the list has two parts: first the *current runs*, and then the
+//! *history runs*.
+//!
+//! A merge that includes the oldest current run moves such versions into a history run. A history run has a
+//! *cutoff view*: no view at or after the cutoff needs the run. Scans of the newest commit and checkpoints
+//! therefore skip the history runs. A history run is dropped as a whole when the oldest snapshot passes its
+//! cutoff.
 //!
 //! # Seeks and scans
 //!
@@ -50,8 +63,8 @@
 //!
 //! # Where things are
 //!
-//! From the bottom: [`run`] is one run, and [`merge`] merges runs. The files
-//! of this folder build on them, and [`OrderedIndex`] is the entry point.
+//! [`OrderedIndex`] is the entry point. The files of this folder build on two subfolders: [`run`] implements
+//! a single run, and [`merge`] merges runs.
 
 mod cursor;
 mod estimate;
