@@ -1,13 +1,16 @@
-//! The state of linear hashing: the number of pages, and whether a split is in progress. It is one word, so a
-//! reader loads it atomically.
+//! The state of linear hashing: the number of pages in the hash table, and whether a split is in progress.
+//! The table asks the state which page holds a hash, and which page to split next. The state is one word, so
+//! a reader loads it atomically.
 //!
-//! A page holds all hashes with the same leading bits, its *prefix*. At level L after s splits, the first s prefixes of
-//! L bits have each been split into two prefixes of L + 1 bits. In a split, a hash whose next bit is zero stays, and a
-//! hash whose next bit is one moves to the new page.
+//! A page holds all hashes with the same leading bits, its *prefix*. The table grows in *rounds*. The round
+//! at *level* L begins with 2^L pages, whose prefixes have L bits, and splits each of these pages once, in
+//! the order of their prefixes. In a split, a hash whose next bit is zero stays, and a hash whose next bit is
+//! one moves to a new page. So after s splits, the first s prefixes have each become two prefixes of L + 1
+//! bits.
 //!
-//! Pages are numbered in order of creation. The last one bit of a prefix identifies the split that created its page. So
-//! to get the number of the page, cut the prefix before its last one bit, and put a one in front. A prefix without a one
-//! bit belongs to page 0. For example, at level 2 after one split:
+//! Pages are numbered in order of creation. The last 1 in a prefix identifies the split that created its
+//! page. So to get the number of the page, cut the prefix before its last 1, and put a 1 in front. A prefix
+//! without a 1 belongs to page 0. For example, at level 2 after one split:
 //!
 //! | prefix | cut | page |
 //! | --- | --- | --- |
@@ -28,29 +31,35 @@ use super::secret::Mixed;
 
 /// A round of splits begins at a load factor of 0.72.
 #[cfg(not(loom))]
-const ROUND_BEGINS_AT: u64 = PAGE_SLOTS * 72 / 100;
+const ROUND_START_ENTRIES_PER_PAGE: u64 = PAGE_SLOTS * 72 / 100;
 /// Under loom the model chooses when to split, so pages may fill up.
 #[cfg(loom)]
-const ROUND_BEGINS_AT: u64 = PAGE_SLOTS;
-/// During a round, the load factor of the unsplit pages grows evenly by 0.12.
-const ROUND_TAKES: u64 = PAGE_SLOTS * 12 / 100;
+const ROUND_START_ENTRIES_PER_PAGE: u64 = PAGE_SLOTS;
+/// During a round, each split is due this many entries after the previous split. So the load factor of the
+/// unsplit pages grows evenly by 0.12.
+const ENTRIES_PER_SPLIT: u64 = PAGE_SLOTS * 12 / 100;
 
 const LEVEL_MASK: u64 = 0xff;
-const UNDER_WAY: u64 = 1 << 8;
-const SPLIT_SHIFT: u32 = 16;
+const SPLITTING_FLAG: u64 = 1 << 8;
+const SPLITS_DONE_SHIFT: u32 = 16;
+/// No table reaches this level, and a shift by a lower level cannot overflow.
+const LEVEL_LIMIT: u64 = 40;
 
-/// From the lowest bits: the level, whether a split is in progress, and the number of splits on this level.
+/// The state as one word. Bits 0 to 7 are the level, and bit 8 is set while a split is in progress. The bits
+/// from 16 on count the finished splits of this round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct State(pub(super) u64);
 
 /// Where a hash is looked up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct PageChoice {
-    /// The page.
+    /// The number of the page.
     pub(super) page: u64,
     /// How many leading bits of the hash choose the page.
     pub(super) consumed: u32,
-    /// Whether a split is rewriting the page. Some fingerprints may then have lost their first bit already.
+    /// Whether a split is rewriting the page. A slot stores the hash bits after the consumed ones, its
+    /// *fingerprint*, and the split removes the first of these bits. Some slots may have lost that bit
+    /// already.
     pub(super) is_rewritten: bool,
 }
 
@@ -74,28 +83,30 @@ impl State {
         u32::try_from(self.0 & LEVEL_MASK).expect("a level is small")
     }
 
-    /// How many pages of the level have been split.
+    /// How many pages this round has split.
     #[inline]
-    fn split(self) -> u64 {
-        self.0 >> SPLIT_SHIFT
+    fn splits_done(self) -> u64 {
+        self.0 >> SPLITS_DONE_SHIFT
     }
 
     #[inline]
-    fn is_under_way(self) -> bool {
-        self.0 & UNDER_WAY != 0
+    fn is_splitting(self) -> bool {
+        self.0 & SPLITTING_FLAG != 0
     }
 
     /// Where a hash is looked up.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn choose_page(self, mixed: Mixed) -> PageChoice {
         let level = self.level();
+        // `first` returns the leading bits of the hash with a 1 in front, which the subtraction removes.
         let prefix = mixed.first(level) - (1 << level);
-        let consumed = level + u32::from(prefix < self.split());
-        if self.is_under_way() && prefix == self.split() {
+        let is_already_split = prefix < self.splits_done();
+        let consumed = level + u32::from(is_already_split);
+        if self.is_splitting() && prefix == self.splits_done() {
             std::hint::cold_path();
 
-            // The split copied the moving entries before it changed the state, so lookups use the new page at
-            // once.
+            // The page of this hash is being split. The split copied the moving entries before it changed the
+            // state, so a moving hash uses the new page at once. A staying hash uses the old page.
             let moves = mixed.bit(level);
             let consumed = level + u32::from(moves);
             return PageChoice { page: page_of(mixed.first(consumed)), consumed, is_rewritten: !moves };
@@ -105,14 +116,18 @@ impl State {
 
     /// How many pages there are.
     pub(super) fn pages(self) -> u64 {
-        (1 << self.level()) + self.split()
+        (1 << self.level()) + self.splits_done()
     }
 
     /// The number of pages, or `None` if the word is invalid or a split is in progress.
     pub(super) fn checked_pages(self) -> Option<u64> {
         let level = self.0 & LEVEL_MASK;
-        let is_at_rest = self.0 % (1 << SPLIT_SHIFT) == level && level < 40 && self.split() < 1 << level;
-        if !is_at_rest {
+        let has_flags = self.0 % (1 << SPLITS_DONE_SHIFT) != level;
+        if has_flags || level >= LEVEL_LIMIT {
+            return None;
+        }
+        let splits_per_round: u64 = 1 << level;
+        if self.splits_done() >= splits_per_round {
             return None;
         }
         let pages = self.pages();
@@ -120,31 +135,33 @@ impl State {
     }
 
     pub(super) fn next_split(self) -> NextSplit {
-        let old_page = page_of(self.split() + (1 << self.level()));
+        // Pages split in the order of their prefixes, so the number of finished splits is the next prefix.
+        let old_page = page_of(self.splits_done() + (1 << self.level()));
         NextSplit { old_page, consumed: self.level(), new_page: self.pages() }
     }
 
     /// How many entries there are when the next split is due.
     #[inline]
     pub(super) fn split_due_at(self) -> u64 {
-        (ROUND_BEGINS_AT << self.level()) + ROUND_TAKES * self.split()
+        (ROUND_START_ENTRIES_PER_PAGE << self.level()) + ENTRIES_PER_SPLIT * self.splits_done()
     }
 
     /// The state during the next split.
     pub(super) fn splitting(self) -> Self {
-        Self(self.0 | UNDER_WAY)
+        Self(self.0 | SPLITTING_FLAG)
     }
 
     /// The state after the next split.
     pub(super) fn after_split(self) -> Self {
         let level = u64::from(self.level());
-        let split = self.split() + 1;
-        if split == 1 << level { Self(level + 1) } else { Self(split << SPLIT_SHIFT | level) }
+        let splits_done = self.splits_done() + 1;
+        let is_round_over = splits_done == 1 << level;
+        if is_round_over { Self(level + 1) } else { Self(splits_done << SPLITS_DONE_SHIFT | level) }
     }
 }
 
-/// The number of the page for a prefix of hashes, which is given with a one bit in front. The header of this module has
-/// an example.
+/// The number of the page for a prefix, which is given with a 1 in front. The shifts drop the trailing zeros
+/// and the last 1. For example, the prefix `001` is given as `1001`, and its page is `100`.
 #[inline]
 fn page_of(prefix: u64) -> u64 {
     prefix >> prefix.trailing_zeros() >> 1

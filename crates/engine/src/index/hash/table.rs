@@ -1,7 +1,20 @@
-//! The hash index and its operations.
+//! The hash table of the index, with its lookups and writes. It maps the hash of a key to the address of the
+//! key's newest entry in the log. It stores no keys, so its callers read the entries and compare the keys.
 //!
-//! Invariants: one thread at a time calls `set`, `replace` and `remove`. A split stores in the order that the
-//! parent module gives: new page, state, old page, state.
+//! Each operation finds a hash in the same steps:
+//!
+//! 1. It mixes the hash with the secret of the store.
+//! 2. The [`State`] chooses a page from the leading bits. The next bits are the *fingerprint*, which a slot
+//!    stores beside its address. The lowest bits choose the *home line*, a cache line of slots in the page.
+//! 3. It reads the lines from the home line on, and continues past each *closed* line: a line whose last slot
+//!    is not empty. Each entry whose fingerprint matches is a *candidate*.
+//!
+//! The table grows by splitting one page at a time. A split removes the first bit of each fingerprint in the
+//! page, so an old entry has a short fingerprint and matches more hashes.
+//!
+//! Invariants: one thread at a time, the *writer*, calls `set`, `replace` and `remove`. A split stores in
+//! this order: new page, state, old page, state. The parent module proves that no reader then misses an
+//! entry.
 
 mod checkpoint;
 
@@ -21,12 +34,13 @@ use crate::format::address::Address;
 /// The table holds at most this many keys of one hash. That bounds the entries that a lookup reads.
 pub(crate) const COLLISIONS_MAX: usize = 16;
 
-/// One insertion into a full page causes at most this many splits, which take about half a millisecond.
+/// An insertion into a full page *forces* splits before they are due. It forces at most this many, which take
+/// about half a millisecond.
 const FORCED_SPLITS_MAX: u32 = 256;
-/// A table of up to this many pages may always split for a full page.
+/// A table of up to this many pages always allows a forced split.
 const FORCED_PAGES_MAX: u64 = 64;
-/// A table of more than [`FORCED_PAGES_MAX`] pages splits for a full page only if one in this many slots is used. So
-/// keys crafted for one page cannot inflate the table.
+/// A larger table allows a forced split only if at least one in this many slots is used. So keys crafted for
+/// one page cannot inflate the table.
 const FORCED_SPARSENESS_MAX: u64 = 8;
 
 /// The result of setting a key.
@@ -41,14 +55,16 @@ pub(crate) enum Set {
     Overflow,
 }
 
-/// Maps the hash of a key to the address of its newest entry. The parent module describes the design.
+/// Maps the hash of a key to the address of its newest entry.
 #[derive(Debug)]
 pub(crate) struct SlotTable {
     secret: Secret,
     /// A [`State`].
     state: AtomicU64,
+    /// The pages by number. A page is in memory, or still only in the mapped checkpoint.
     directory: Directory,
     len: Len,
+    /// While a checkpoint is written, this saves the old contents of each page before the page changes.
     freeze: Freeze,
 }
 
@@ -81,7 +97,7 @@ struct Len(AtomicU64);
 
 /// The page of a hash in memory, and the fingerprint of the hash in that page.
 struct WriteTarget<'t> {
-    number: u64,
+    page_number: u64,
     page: &'t Page,
     fingerprint: Fingerprint,
 }
@@ -112,26 +128,28 @@ impl SlotTable {
             if found.is_some() {
                 return found;
             }
-            let now = self.state();
-            if now == state || now.choose_page(mixed) == choice {
+            // A split may have moved the entry meanwhile. The miss counts only if the choice of page still
+            // holds.
+            let latest = self.state();
+            if latest == state || latest.choose_page(mixed) == choice {
                 return None;
             }
-            state = now;
+            state = latest;
         }
     }
 
     /// Calls `each` with every address whose fingerprint matches the hash. During a split, some may come
     /// twice.
     pub(crate) fn candidates(&self, hash: u64, mut each: impl FnMut(Address)) {
-        let all = self.find(hash, |address| {
+        let accepted = self.find(hash, |address| {
             each(address);
             false
         });
-        debug_assert!(all.is_none(), "none is accepted");
+        debug_assert!(accepted.is_none(), "none is accepted");
     }
 
-    /// Sets the address of the key that the hash and `is_match` identify. `is_match` may be called twice for one
-    /// address. `hash_of` reads the hash of an entry from the log, if it is readable.
+    /// Sets the address of the key that the hash and `is_match` identify. `is_match` may be called twice for
+    /// one address. `hash_of` reads the hash of an entry from the log, if it is readable.
     pub(crate) fn set<H: Into<Option<u64>>>(
         &self,
         hash: u64,
@@ -149,24 +167,27 @@ impl SlotTable {
             let choice = state.choose_page(mixed);
             let page = self.directory.page(choice.page);
             let fingerprint = Fingerprint::new(mixed, choice.consumed);
-            let (refused, free) = match search(page, home(mixed), fingerprint, &mut is_match) {
+            let (other_keys, free) = match search(page, home(mixed), fingerprint, &mut is_match) {
                 Search::Found { position, distance, address: old } => {
                     self.store(choice.page, page, position, Slot::new(fingerprint, distance, address));
                     return Set::Replaced(old);
                 }
-                Search::Absent { refused, free } => (refused, free),
+                Search::Absent { other_keys, free } => (other_keys, free),
             };
-            if refused >= COLLISIONS_MAX && self.has_too_many_collisions(page, hash, choice, &mut hash_of) {
-                return Set::Overflow;
+            if other_keys >= COLLISIONS_MAX {
+                let collisions = self.count_collisions_and_refill(page, hash, choice, &mut hash_of);
+                if collisions >= COLLISIONS_MAX {
+                    return Set::Overflow;
+                }
             }
             if let Some((position, distance)) = free {
                 self.store(choice.page, page, position, Slot::new(fingerprint, distance, address));
                 self.set_len(self.len() + 1);
                 return Set::Inserted;
             }
-            // The page is full. Pages split in a fixed order, so split until it is this page's turn.
+            // The page is full. Pages split in a fixed order, so split until this page has had its turn.
             while state.choose_page(mixed) == choice {
-                if forced_splits_left == 0 || !self.may_be_forced(state) {
+                if forced_splits_left == 0 || !self.may_force_split(state) {
                     return Set::Overflow;
                 }
                 let Some(next) = self.split(state, &mut hash_of) else { return Set::Overflow };
@@ -176,8 +197,8 @@ impl SlotTable {
         }
     }
 
-    /// The fast path of [`Self::set`]: inserts a key if no entry matches its fingerprint and no split is due. Returns
-    /// whether it did.
+    /// The fast path of [`Self::set`]: inserts a key if no entry matches its fingerprint and no split is due.
+    /// Returns whether it did.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn insert_if_unmatched(&self, hash: u64, address: Address) -> bool {
         let len = self.len();
@@ -185,10 +206,10 @@ impl SlotTable {
             return false;
         }
         let mixed = self.secret.mix(hash);
-        let WriteTarget { number, page, fingerprint } = self.page_to_write(mixed);
-        let search = search(page, home(mixed), fingerprint, &mut |_| true);
-        let Search::Absent { free: Some((position, distance)), .. } = search else { return false };
-        self.store(number, page, position, Slot::new(fingerprint, distance, address));
+        let WriteTarget { page_number, page, fingerprint } = self.page_to_write(mixed);
+        let result = search(page, home(mixed), fingerprint, &mut |_| true);
+        let Search::Absent { free: Some((position, distance)), .. } = result else { return false };
+        self.store(page_number, page, position, Slot::new(fingerprint, distance, address));
         self.set_len(len + 1);
         true
     }
@@ -197,24 +218,24 @@ impl SlotTable {
     #[inline]
     pub(crate) fn replace(&self, hash: u64, from: Address, to: Address) -> bool {
         let mixed = self.secret.mix(hash);
-        let WriteTarget { number, page, fingerprint } = self.page_to_write(mixed);
-        let search = search(page, home(mixed), fingerprint, &mut |address| address == from);
-        let Search::Found { position, distance, .. } = search else { return false };
-        self.store(number, page, position, Slot::new(fingerprint, distance, to));
+        let WriteTarget { page_number, page, fingerprint } = self.page_to_write(mixed);
+        let result = search(page, home(mixed), fingerprint, &mut |address| address == from);
+        let Search::Found { position, distance, .. } = result else { return false };
+        self.store(page_number, page, position, Slot::new(fingerprint, distance, to));
         true
     }
 
-    /// Changes the address of an entry, without a search if the entry is still in the slot of `hint`. Returns whether
-    /// the entry was found.
+    /// Changes the address of an entry, without a search if the entry is still in the slot of `hint`. Returns
+    /// whether the entry was found.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn replace_at(&self, hint: SlotHint, hash: u64, from: Address, to: Address) -> bool {
-        if let Some((number, position)) = hint.page_and_position()
-            && let Some(page) = self.directory.in_memory(number)
+        if let Some((page_number, position)) = hint.page_and_position()
+            && let Some(page) = self.directory.in_memory(page_number)
         {
-            // The writer sees each address in at most one slot.
+            // The writer sees each address in at most one slot, so the address alone identifies the entry.
             let slot = page.load(position);
             if slot.is_entry() && slot.address() == from {
-                self.store(number, page, position, slot.with_address(to));
+                self.store(page_number, page, position, slot.with_address(to));
                 return true;
             }
         }
@@ -225,10 +246,10 @@ impl SlotTable {
     /// Removes the entry at an address. Returns whether it was found. Does not read the log.
     pub(crate) fn remove(&self, hash: u64, address: Address) -> bool {
         let mixed = self.secret.mix(hash);
-        let WriteTarget { number, page, fingerprint } = self.page_to_write(mixed);
-        let search = search(page, home(mixed), fingerprint, &mut |candidate| candidate == address);
-        let Search::Found { position, .. } = search else { return false };
-        self.freeze.before_change(number, page);
+        let WriteTarget { page_number, page, fingerprint } = self.page_to_write(mixed);
+        let result = search(page, home(mixed), fingerprint, &mut |candidate| candidate == address);
+        let Search::Found { position, .. } = result else { return false };
+        self.freeze.before_change(page_number, page);
         page.erase(position);
         self.set_len(self.len() - 1);
         true
@@ -244,25 +265,28 @@ impl SlotTable {
         let mixed = self.secret.mix(hash);
         let choice = self.state().choose_page(mixed);
         let fingerprint = Fingerprint::new(mixed, choice.consumed);
-        let wrong = self.directory.with_page(choice.page, |page| {
-            let slots = page.probe(home(mixed)).flat_map(|(_, words)| words);
-            slots.filter(|slot| fingerprint.matches(*slot)).find(|slot| {
-                hash_of(slot.address()).is_some_and(|other| !self.may_share(mixed, choice, *slot, other))
-            })
+        let mut is_misplaced = |slot: Slot| {
+            hash_of(slot.address()).is_some_and(|entry_hash| !self.fits_slot(mixed, choice, slot, entry_hash))
+        };
+        let misplaced = self.directory.with_page(choice.page, |page| {
+            let slots = page.probe(home(mixed)).flat_map(|(_, slots)| slots);
+            slots.filter(|slot| fingerprint.matches(*slot)).find(|slot| is_misplaced(*slot))
         })?;
         // While a split rewrites the page, the bits of a fingerprint are ambiguous.
         let is_settled = !choice.is_rewritten && self.state().choose_page(mixed) == choice;
-        is_settled.then(|| wrong.address())
+        is_settled.then(|| misplaced.address())
     }
 
-    /// Whether an entry with the hash `other` can be in a slot that matches a lookup of `mixed`.
-    fn may_share(&self, mixed: Mixed, choice: PageChoice, slot: Slot, other: u64) -> bool {
-        let bits = choice.consumed + slot.hash_bits();
-        (mixed.0 ^ self.secret.mix(other).0) >> (u64::BITS - bits) == 0
+    /// Whether an entry with `entry_hash` belongs in `slot`, which is a candidate for `mixed`. Both hashes
+    /// must agree in the bits that chose the page, and in the bits that the slot stores.
+    fn fits_slot(&self, mixed: Mixed, choice: PageChoice, slot: Slot, entry_hash: u64) -> bool {
+        let known_bits = choice.consumed + slot.hash_bits();
+        let differing = mixed.0 ^ self.secret.mix(entry_hash).0;
+        differing >> (u64::BITS - known_bits) == 0
     }
 
-    /// The first candidate for a hash that is not known to belong to another key. `hash_of_another` returns the hash of
-    /// an entry if its key is readable and is not the sought key.
+    /// The first candidate for a hash that is not known to belong to another key. `hash_of_another` returns
+    /// the hash of an entry if its key is readable and is not the sought key.
     pub(crate) fn first_after_others(
         &self,
         hash: u64,
@@ -274,11 +298,11 @@ impl SlotTable {
         }
         let fingerprint = Fingerprint::new(mixed, choice.consumed);
         self.directory.with_page(choice.page, |page| {
-            for (_, words) in page.probe(home(mixed)) {
-                for slot in fingerprint.among(&words).map(|number| words[number % LINE_SLOTS]) {
+            for (_, slots) in page.probe(home(mixed)) {
+                for slot in fingerprint.among(&slots).map(|number| slots[number % LINE_SLOTS]) {
                     match hash_of_another(slot.address()) {
                         None => return Probe::At(slot.address()),
-                        Some(other) if self.may_share(mixed, choice, slot, other) => {}
+                        Some(entry_hash) if self.fits_slot(mixed, choice, slot, entry_hash) => {}
                         // The key does not fit its slot, so it was corrupted.
                         Some(_) => return Probe::Unsure,
                     }
@@ -288,7 +312,8 @@ impl SlotTable {
         })
     }
 
-    /// The fast path: the first address whose fingerprint matches the hash.
+    /// The fast path: the first candidate for a hash. A batch divides this probe in two, so that its cache
+    /// misses overlap: it calls a `start` method for many hashes, and then [`Self::first_from`] for each.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn first(&self, hash: u64) -> Probe {
         self.first_from(&self.start(hash))
@@ -322,7 +347,7 @@ impl SlotTable {
         started
     }
 
-    /// Starts [`Self::first`].
+    /// Starts [`Self::first`]: chooses the page, but does not read or prefetch it.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn start(&self, hash: u64) -> PendingProbe<'_> {
         let mixed = self.secret.mix(hash);
@@ -379,6 +404,7 @@ impl SlotTable {
         self.len.0.store(len, Ordering::Relaxed);
     }
 
+    /// One attempt of [`Self::find`], in the chosen page.
     #[inline]
     fn search_page(
         &self,
@@ -389,7 +415,7 @@ impl SlotTable {
         let fingerprint = Fingerprint::new(mixed, choice.consumed);
         match self.directory.in_memory(choice.page) {
             Some(page) if !choice.is_rewritten => {
-                page.find(home(mixed), |words| fingerprint.among(words), is_match)
+                page.find(home(mixed), |slots| fingerprint.among(slots), is_match)
             }
             _ => self.search_any_page(mixed, choice, &mut is_match),
         }
@@ -407,7 +433,7 @@ impl SlotTable {
         let old = Fingerprint::new(mixed, choice.consumed);
         let new = Fingerprint::new(mixed, choice.consumed + u32::from(choice.is_rewritten));
         self.directory.with_page(choice.page, |page| {
-            page.find(home(mixed), |words| old.among(words).or(new.among(words)), is_match)
+            page.find(home(mixed), |slots| old.among(slots).or(new.among(slots)), is_match)
         })
     }
 
@@ -416,23 +442,23 @@ impl SlotTable {
     fn page_to_write(&self, mixed: Mixed) -> WriteTarget<'_> {
         let choice = self.state().choose_page(mixed);
         let page = self.directory.page(choice.page);
-        WriteTarget { number: choice.page, page, fingerprint: Fingerprint::new(mixed, choice.consumed) }
+        WriteTarget { page_number: choice.page, page, fingerprint: Fingerprint::new(mixed, choice.consumed) }
     }
 
     #[inline]
-    fn store(&self, number: u64, page: &Page, position: SlotPosition, slot: Slot) {
-        self.freeze.before_store(number, page, position);
+    fn store(&self, page_number: u64, page: &Page, position: SlotPosition, slot: Slot) {
+        self.freeze.before_store(page_number, page, position);
         page.store(position, slot);
     }
 
     /// Whether the table may grow because one page is full.
-    fn may_be_forced(&self, state: State) -> bool {
+    fn may_force_split(&self, state: State) -> bool {
         let slots = state.pages() * PAGE_SLOTS;
         state.pages() <= FORCED_PAGES_MAX || self.len() * FORCED_SPARSENESS_MAX >= slots
     }
 
-    /// Splits the next page. Returns `None` if the table has its largest size, or if the split needs the hash
-    /// of an unreadable entry.
+    /// Splits the next page, and returns the new state. Returns `None` if the table has its largest size, or
+    /// if the split needs the hash of an unreadable entry.
     pub(super) fn split<H: Into<Option<u64>>>(
         &self,
         state: State,
@@ -445,8 +471,8 @@ impl SlotTable {
         self.freeze.before_change(old_page, self.directory.page(old_page));
         let old = self.directory.page(old_page);
         let new = self.directory.make(new_page);
-        let hash_of = |address| hash_of(address).into().map(|hash| self.secret.mix(hash));
-        let split = Split::plan(old, consumed, hash_of)?;
+        let mixed_hash_of = |address| hash_of(address).into().map(|hash| self.secret.mix(hash));
+        let split = Split::plan(old, consumed, mixed_hash_of)?;
         split.fill(new);
         self.state.store(state.splitting().0, Ordering::Release);
         split.rewrite(old);
@@ -454,39 +480,39 @@ impl SlotTable {
         Some(state.after_split())
     }
 
-    /// Whether the table has the largest allowed number of keys with this hash. Entries that match only
-    /// because their fingerprints are short get full ones, so that they do not match again.
-    fn has_too_many_collisions<H: Into<Option<u64>>>(
+    /// Reads the hashes of all candidates, and counts the entries that really have `hash`. Each other
+    /// readable candidate gets its full fingerprint back, so that a short fingerprint does not match again.
+    fn count_collisions_and_refill<H: Into<Option<u64>>>(
         &self,
         page: &Page,
         hash: u64,
         choice: PageChoice,
         mut hash_of: impl FnMut(Address) -> H,
-    ) -> bool {
+    ) -> usize {
         let mixed = self.secret.mix(hash);
         let fingerprint = Fingerprint::new(mixed, choice.consumed);
-        let mut same = 0;
-        for (distance, words) in page.probe(home(mixed)) {
+        let mut collisions = 0;
+        for (distance, slots) in page.probe(home(mixed)) {
             let line = after(home(mixed), distance);
-            for slot in fingerprint.among(&words) {
-                let word = words[slot];
-                let Some(own) = hash_of(word.address()).into() else { continue };
-                if own == hash {
-                    same += 1;
+            for slot in fingerprint.among(&slots) {
+                let candidate = slots[slot];
+                let Some(entry_hash) = hash_of(candidate.address()).into() else { continue };
+                if entry_hash == hash {
+                    collisions += 1;
                 } else {
-                    let fingerprint = Fingerprint::new(self.secret.mix(own), choice.consumed);
+                    let full = Fingerprint::new(self.secret.mix(entry_hash), choice.consumed);
                     let position = SlotPosition { line, slot };
-                    self.store(choice.page, page, position, word.with_fingerprint(fingerprint));
+                    self.store(choice.page, page, position, candidate.with_fingerprint(full));
                 }
             }
         }
-        same >= COLLISIONS_MAX
+        collisions
     }
 }
 
 #[cfg(all(test, not(loom)))]
 impl SlotTable {
-    /// See [`Freeze::copies`].
+    /// The number of pages that the freeze has copied whole.
     pub(super) fn frozen_copies(&self) -> usize {
         self.freeze.copies()
     }
@@ -505,12 +531,13 @@ impl SlotTable {
 enum Search {
     Found {
         position: SlotPosition,
+        /// The number of lines from the home line to the entry.
         distance: usize,
         address: Address,
     },
     Absent {
         /// The number of candidates that belonged to other keys.
-        refused: usize,
+        other_keys: usize,
         /// The first free slot, and how far it is from home.
         free: Option<(SlotPosition, usize)>,
     },
@@ -524,25 +551,26 @@ fn search(
     fingerprint: Fingerprint,
     is_match: &mut impl FnMut(Address) -> bool,
 ) -> Search {
-    let mut refused = 0;
+    let mut other_keys = 0;
     let mut free = None;
     for distance in 0..LINES {
         let line = after(home, distance);
-        let words = page.line(line);
-        for slot in fingerprint.among(&words) {
-            let address = words[slot % LINE_SLOTS].address();
+        let slots = page.line(line);
+        for slot in fingerprint.among(&slots) {
+            // The remainder changes nothing, but saves a bounds check.
+            let address = slots[slot % LINE_SLOTS].address();
             if is_match(address) {
                 return Search::Found { position: SlotPosition { line, slot }, distance, address };
             }
-            refused += 1;
+            other_keys += 1;
         }
-        // The last slot is filled last and emptied first.
-        if !words[LAST].is_entry() && free.is_none() {
-            free = first_free(&words).map(|slot| (SlotPosition { line, slot }, distance));
+        // The last slot is filled last and emptied first, so it shows whether the line has room.
+        if !slots[LAST].is_entry() && free.is_none() {
+            free = first_free(&slots).map(|slot| (SlotPosition { line, slot }, distance));
         }
-        if !is_closed(&words) {
+        if !is_closed(&slots) {
             break;
         }
     }
-    Search::Absent { refused, free }
+    Search::Absent { other_keys, free }
 }
