@@ -1,4 +1,15 @@
-//! Loads a table from a checkpoint, and passes the pages of a frozen table to the writer of a checkpoint.
+//! The part of the hash table that reads and writes checkpoints. A checkpoint stores the pages of the table
+//! in *groups* of [`BLOCK_PAGES`] pages.
+//!
+//! **Reading.** An open calls `of_checkpoint`, which copies no page. Lookups read the pages in the mapped
+//! file. A group is copied into memory before its first change, or earlier to make lookups faster.
+//!
+//! **Writing** takes three steps, and commits continue between the calls:
+//!
+//! 1. `freeze` fixes the contents of the checkpoint. From then on, the table saves the old contents of a page
+//!    before it changes the page.
+//! 2. `take_group` encodes each group as it was at the freeze.
+//! 3. `thaw` frees the saved contents.
 //!
 //! Invariant: the callers of `freeze`, `take_group` and `thaw` exclude the writer of the table.
 
@@ -35,7 +46,8 @@ impl SlotTable {
         })
     }
 
-    /// The first candidate in a page that had no copy in memory.
+    /// The first address that matches `fingerprint`, from the line `home` on, in a page that had no copy in
+    /// memory when the probe started.
     #[inline(never)]
     pub(super) fn first_mapped(&self, page: u64, home: usize, fingerprint: Fingerprint) -> Option<Address> {
         self.directory.with_page(
@@ -45,6 +57,7 @@ impl SlotTable {
         )
     }
 
+    /// Prefetches the line `home` of a page that had no copy in memory when the probe started.
     #[inline(never)]
     pub(super) fn prefetch_mapped(&self, page: u64, home: usize) {
         self.directory.with_page(page, |page| match page {
@@ -53,37 +66,39 @@ impl SlotTable {
         });
     }
 
-    /// See [`Directory::expect_changes`].
+    /// Copies all groups of the checkpoint into memory now, if `count` changes would need most of them
+    /// anyway.
     pub(crate) fn expect_changes(&self, count: usize) {
         self.directory.expect_changes(count);
     }
 
-    /// See [`Directory::copy_on_lookup`].
+    /// Lets lookups copy their groups into memory too, where later lookups are faster.
     pub(crate) fn copy_on_lookup(&self) {
         self.directory.copy_on_lookup();
     }
 
-    /// See [`Directory::source_bytes`].
+    /// The memory that all pages of the checkpoint take once they are copied.
     pub(crate) fn source_bytes(&self) -> u64 {
         self.directory.source_bytes()
     }
 
-    /// See [`Groups::verify`].
+    /// Verifies all groups of the checkpoint now. The runs of the checkpoint must be loaded.
     pub(crate) fn verify(&self) {
         self.directory.verify();
     }
 
-    /// See [`Directory::release`].
+    /// Releases the checkpoint. From then on, the pages without a copy in memory are empty.
     pub(crate) fn release(&self) {
         self.directory.release();
     }
 
-    /// Fires when the preload is due.
+    /// Fires when so many groups have been copied that [`Self::preload`] is worthwhile.
     pub(crate) fn in_demand(&self) -> &Trigger {
         &self.directory.in_demand
     }
 
-    /// See [`Directory::preload`].
+    /// Copies the remaining groups into memory, if enough groups have been needed already. Returns early when
+    /// `continues` returns `false`.
     pub(crate) fn preload(&self, continues: &dyn Fn() -> bool) {
         self.directory.preload(continues);
     }
@@ -97,24 +112,25 @@ impl SlotTable {
 
     /// Appends the next group of the frozen table to `out`. Take each group once, in order.
     pub(crate) fn take_group(&self, group: u64, out: &mut Vec<u8>) {
-        let Some(pages) = self.freeze.header().and_then(TableHeader::pages) else { return };
-        let first = group * BLOCK_PAGES as u64;
-        let end = first + encoding::pages_of(group, pages) as u64;
-        if !self.freeze.has_kept(first..end)
-            && let Some(bytes) = self.directory.uncopied_group(group, pages)
-        {
+        let Some(page_count) = self.freeze.header().and_then(TableHeader::pages) else { return };
+        let first_page = group * BLOCK_PAGES as u64;
+        let end_page = first_page + encoding::pages_of(group, page_count) as u64;
+
+        // A group that was never copied into memory has not changed, so its bytes in the old checkpoint still
+        // hold.
+        let has_changed_since_freeze = self.freeze.has_kept(first_page..end_page);
+        if !has_changed_since_freeze && let Some(bytes) = self.directory.uncopied_group(group, page_count) {
             out.extend_from_slice(&bytes);
-            self.freeze.skip(end);
+            self.freeze.skip(end_page);
             return;
         }
-        self.freeze.take(
-            end,
-            |number| self.directory.page(number).words(),
-            |words| encoding::encode(words, out),
-        );
+
+        // The freeze undoes the later changes of each page before the page is encoded.
+        let current_slots = |page: u64| self.directory.page(page).words();
+        self.freeze.take(end_page, current_slots, |frozen_slots| encoding::encode(frozen_slots, out));
     }
 
-    /// Ends the freeze.
+    /// Ends the freeze, and frees the saved contents of the pages.
     pub(crate) fn thaw(&self) {
         self.freeze.end();
     }
