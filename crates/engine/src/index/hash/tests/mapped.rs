@@ -1,4 +1,6 @@
-//! A table whose pages stay in a checkpoint.
+//! Tests of a *mapped* hash table: a table that was loaded from a checkpoint, and reads its pages in place
+//! until it changes them. A checkpoint stores the pages in groups. Keys are numbers here, and the address of
+//! a key is its number.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,16 +12,19 @@ use crate::env::{Helpers, Scratch};
 use crate::format::address::Address;
 use crate::index::hash::{Groups, SlotTable};
 
-/// Just before a round of splits, when many lines are closed.
+const SECRET: u64 = 3;
+/// With this many keys the table is just about to split its pages, so many lookups read several lines.
 const KEYS: u64 = 23_000;
 
+/// A checkpoint in memory.
 #[derive(Debug)]
-struct Encoded {
+struct FakeCheckpoint {
     groups: Vec<Bytes>,
+    /// How often the table has asked for a group. A real checkpoint verifies the group each time.
     reads: AtomicUsize,
 }
 
-impl Groups for Encoded {
+impl Groups for FakeCheckpoint {
     fn group(&self, number: u64) -> Option<Bytes> {
         self.reads.fetch_add(1, Ordering::Relaxed);
         Some(self.groups[usize::try_from(number).unwrap()].clone())
@@ -34,49 +39,83 @@ fn insert(table: &SlotTable, key: u64) {
     table.set(spread(key), Address::new(key), |_| false, |at| spread(at.get()));
 }
 
-/// A table without every seventh key, the table of its checkpoint, and that checkpoint.
-fn tables() -> (SlotTable, SlotTable, Arc<Encoded>) {
-    let table = SlotTable::new(3);
+/// One table, before and after its way through a checkpoint.
+struct Tables {
+    original: SlotTable,
+    checkpoint: Arc<FakeCheckpoint>,
+    mapped: SlotTable,
+}
+
+/// The tables of the keys `1..=KEYS`, after the removal of every seventh key.
+fn tables() -> Tables {
+    let original = SlotTable::new(SECRET);
     for key in 1..=KEYS {
-        insert(&table, key);
+        insert(&original, key);
     }
-    assert!((7..=KEYS).step_by(7).all(|key| table.remove(spread(key), Address::new(key))));
-    let header = table.freeze(Scratch::unbounded());
-    let encode = |group| {
+    for key in (7..=KEYS).step_by(7) {
+        assert!(original.remove(spread(key), Address::new(key)));
+    }
+
+    let header = original.freeze(Scratch::unbounded());
+    let mut groups = Vec::new();
+    for group in 0..header.groups().unwrap() {
         let mut bytes = Vec::new();
-        table.take_group(group, &mut bytes);
-        bytes.into()
-    };
-    let encoded =
-        Arc::new(Encoded { groups: (0..header.groups().unwrap()).map(encode).collect(), reads: 0.into() });
-    let mapped = SlotTable::of_checkpoint(3, header, Arc::<Encoded>::clone(&encoded), Helpers::default());
-    (table, mapped.unwrap(), encoded)
+        original.take_group(group, &mut bytes);
+        groups.push(Bytes::from(bytes));
+    }
+    let checkpoint = Arc::new(FakeCheckpoint { groups, reads: AtomicUsize::new(0) });
+
+    let source = Arc::<FakeCheckpoint>::clone(&checkpoint);
+    let mapped = SlotTable::of_checkpoint(SECRET, header, source, Helpers::default()).unwrap();
+    Tables { original, checkpoint, mapped }
+}
+
+/// The addresses of all entries that may have this hash.
+fn candidates(table: &SlotTable, hash: u64) -> Vec<Address> {
+    let mut addresses = Vec::new();
+    table.candidates(hash, |address| addresses.push(address));
+    addresses
 }
 
 #[test]
 fn lookups_in_place_find_the_same_candidates_and_verify_each_group_once() {
-    let (table, mapped, encoded) = tables();
+    let Tables { original, checkpoint, mapped } = tables();
+
+    // One lookup reads one group.
     mapped.first(spread(1));
-    assert_eq!(encoded.reads.load(Ordering::Relaxed), 1);
+    assert_eq!(checkpoint.reads.load(Ordering::Relaxed), 1);
+
+    // Both tables agree on present keys, on removed keys, and on keys that were never set.
     for hash in (1..2 * KEYS).map(spread) {
-        let [expected, found] = [&table, &mapped].map(|table| {
-            let mut candidates = Vec::new();
-            table.candidates(hash, |address| candidates.push(address));
-            (candidates, table.first_after_others(hash, |_| None))
-        });
-        assert_eq!((&found, mapped.first(hash)), (&expected, expected.1));
+        assert_eq!(candidates(&mapped, hash), candidates(&original, hash));
+        // The closure rules out no candidate, so this finds the first one.
+        let first = original.first_after_others(hash, |_| None);
+        assert_eq!(mapped.first_after_others(hash, |_| None), first);
+        assert_eq!(mapped.first(hash), first);
     }
-    assert_eq!(encoded.reads.load(Ordering::Relaxed), encoded.groups.len());
-    assert!(mapped.memory_bytes() < table.memory_bytes() / 8);
+
+    // The lookups have read each group once, and have not copied the pages into memory.
+    assert_eq!(checkpoint.reads.load(Ordering::Relaxed), checkpoint.groups.len());
+    assert!(mapped.memory_bytes() < original.memory_bytes() / 8);
 }
 
 #[test]
 fn a_reader_misses_no_key_while_the_writer_copies_and_splits_the_pages() {
-    let (_, mapped, _) = tables();
-    let check = |key| assert_eq!(mapped.find(spread(key), |at| at.get() == key).is_some(), key % 7 != 0);
+    let Tables { mapped, .. } = tables();
+    let check_old_keys = || {
+        for key in 1..=KEYS {
+            let is_found = mapped.find(spread(key), |at| at.get() == key).is_some();
+            let was_removed = key.is_multiple_of(7);
+            assert_eq!(is_found, !was_removed);
+        }
+    };
     std::thread::scope(|scope| {
-        scope.spawn(|| (KEYS + 1..2 * KEYS).for_each(|key| insert(&mapped, key)));
-        (1..=KEYS).for_each(check);
+        scope.spawn(|| {
+            for key in KEYS + 1..2 * KEYS {
+                insert(&mapped, key);
+            }
+        });
+        check_old_keys();
     });
-    (1..=KEYS).for_each(check);
+    check_old_keys();
 }

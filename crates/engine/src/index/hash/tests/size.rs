@@ -1,78 +1,90 @@
-//! The costs of the table: bytes, reads of the log, and work per call.
+//! Tests of the costs of the hash table: its memory, its reads of the log, and its work per call. Keys are
+//! numbers, the address of a key is its number, and `spread` is the hash function.
 
 use pentad_testkit::spread;
 
 use crate::format::address::Address;
-use crate::index::hash::page::Lines;
+use crate::index::hash::page::{LINES, Lines, is_closed};
 use crate::index::hash::{Probe, Set, SlotTable};
 
+/// Sets a key that the table does not have.
+fn insert(table: &SlotTable, key: u64) -> Set {
+    table.set(spread(key), Address::new(key), |_| false, |address| spread(address.get()))
+}
+
+/// The number of cache lines past which a lookup must continue.
+fn closed_lines(table: &SlotTable) -> usize {
+    let lines = table.pages().flat_map(|(_, page)| (0..LINES).map(|line| page.line(line)));
+    lines.filter(is_closed).count()
+}
+
+/// An insertion reads the log for two reasons: to compare its key with a candidate, and to get a hash that a
+/// split needs.
 #[test]
 fn a_million_insertions_need_little_memory_and_few_reads_of_the_log() {
     const KEYS: u64 = 1_000_000;
     let table = SlotTable::new(6);
-    let mut asked = 0_u64;
-    let mut asked_at_once = 0;
-    let mut looked = 0_u64;
-    for number in 1..=KEYS {
-        let before = asked;
-        let set = table.set(
-            spread(number),
-            Address::new(number),
-            |_| {
-                looked += 1;
-                false
-            },
-            |address| {
-                asked += 1;
-                spread(address.get())
-            },
-        );
-        assert_eq!(set, Set::Inserted);
-        asked_at_once = asked_at_once.max(asked - before);
-        if number >= 100_000 && number % 1000 == 0 {
-            let each = table.memory_bytes() / number;
-            assert!((9..=23).contains(&each), "{each} bytes a key at {number}");
+    let mut key_reads = 0_u64;
+    let mut hash_reads = 0_u64;
+    let mut hash_reads_per_call_max = 0;
+    for key in 1..=KEYS {
+        let hash_reads_before = hash_reads;
+        let is_match = |_: Address| {
+            key_reads += 1;
+            false
+        };
+        let hash_of = |address: Address| {
+            hash_reads += 1;
+            spread(address.get())
+        };
+        assert_eq!(table.set(spread(key), Address::new(key), is_match, hash_of), Set::Inserted);
+        hash_reads_per_call_max = hash_reads_per_call_max.max(hash_reads - hash_reads_before);
+
+        // A slot takes 8 bytes, and 42% to 84% of the slots are used. In a small table, fixed costs would
+        // dominate.
+        if key >= 100_000 && key % 1000 == 0 {
+            let bytes_per_key = table.memory_bytes() / key;
+            assert!((9..=23).contains(&bytes_per_key), "{bytes_per_key} bytes a key at {key}");
         }
     }
-    assert!(asked < KEYS / 200, "{asked} hashes were asked for");
-    assert!(asked_at_once < 60, "{asked_at_once} hashes were asked for in one call");
-    assert!(looked < KEYS / 40, "{looked} entries were looked at that were others'");
-    // In the two passes in which many keys are read at once.
-    for number in (1..=KEYS).step_by(7) {
-        let first = table.first_from(&table.start_ahead(spread(number)));
-        assert!(first != Probe::Absent && first != Probe::Unsure);
+    assert!(hash_reads < KEYS / 200, "{hash_reads} hashes were asked for");
+    assert!(hash_reads_per_call_max < 60, "{hash_reads_per_call_max} hashes were asked for in one call");
+    assert!(key_reads < KEYS / 40, "{key_reads} entries were looked at that were others'");
+
+    // The probe in two steps, which batch reads use, finds a candidate for every seventh key.
+    for key in (1..=KEYS).step_by(7) {
+        let first = table.first_from(&table.start_ahead(spread(key)));
+        assert!(matches!(first, Probe::At(_)));
     }
 }
 
 #[test]
 fn no_insertion_splits_more_than_one_page() {
     let table = SlotTable::new(7);
-    for number in 1..=200_000 {
-        let before = table.state().pages();
-        table.set(spread(number), Address::new(number), |_| false, |address| spread(address.get()));
-        assert!(table.state().pages() <= before + 1, "at {number}");
+    for key in 1..=200_000 {
+        let pages_before = table.state().pages();
+        insert(&table, key);
+        assert!(table.state().pages() <= pages_before + 1, "at {key}");
     }
     assert!(table.state().pages() > 500, "nothing was split: the test proves nothing");
 }
 
+/// Removals must open the lines again that insertions have closed. Otherwise lookups would get ever longer.
 #[test]
 fn f15_keys_that_come_and_go_leave_lookups_as_short_as_they_were() {
     const LIVE: u64 = 40_000;
     let table = SlotTable::new(8);
-    let set = |number| table.set(spread(number), Address::new(number), |_| false, |at| spread(at.get()));
-    let closed = || {
-        let lines = table
-            .pages()
-            .flat_map(|(_, page)| (0..crate::index::hash::page::LINES).map(|line| page.line(line)));
-        lines.filter(crate::index::hash::page::is_closed).count()
-    };
-    (1..=LIVE).for_each(|number| {
-        set(number);
-    });
-    let before = closed();
-    for number in LIVE + 1..=LIVE * 20 {
-        assert!(table.remove(spread(number - LIVE), Address::new(number - LIVE)));
-        assert_eq!(set(number), Set::Inserted);
+    for key in 1..=LIVE {
+        insert(&table, key);
     }
-    assert!(closed() < before * 2 + 100, "{before} closed lines have become {}", closed());
+    let before = closed_lines(&table);
+
+    // Each new key replaces the oldest key, until all keys have been replaced 19 times.
+    for key in LIVE + 1..=LIVE * 20 {
+        let oldest = key - LIVE;
+        assert!(table.remove(spread(oldest), Address::new(oldest)));
+        assert_eq!(insert(&table, key), Set::Inserted);
+    }
+    let after = closed_lines(&table);
+    assert!(after < before * 2 + 100, "{before} closed lines have become {after}");
 }

@@ -1,7 +1,7 @@
-//! Concurrent readers while one thread writes and the table grows.
+//! Tests of the hash table with several readers and one writer.
 //!
-//! An address encodes a key and a version. The writer records each version before and after it sets it, so a
-//! reader knows which versions it may find.
+//! Keys are numbers. An address encodes a key and a version, so the tests need no log. The writer records
+//! each version before and after it sets it, so a reader knows which versions it may find.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
@@ -12,158 +12,199 @@ use crate::format::address::Address;
 use crate::index::hash::{Probe, Set, SlotTable};
 
 const KEYS: u64 = 60_000;
+const READERS: u64 = 3;
+/// The low bits of an address hold the version. The bits above hold the key plus one, so that no address
+/// is 0.
+const VERSION_BITS: u32 = 20;
 
 fn address(key: u64, version: u64) -> Address {
-    Address::new(((key + 1) << 20) | version)
+    Address::new(((key + 1) << VERSION_BITS) | version)
 }
 
 fn key_at(address: Address) -> u64 {
-    (address.get() >> 20) - 1
+    (address.get() >> VERSION_BITS) - 1
 }
 
 fn version_at(address: Address) -> u64 {
-    address.get() & ((1 << 20) - 1)
+    address.get() & ((1 << VERSION_BITS) - 1)
 }
 
-/// Looks up a key on the fast path, and on the general path if that is unsure.
-fn find(table: &SlotTable, key: u64) -> Option<Address> {
+fn hash_at(address: Address) -> u64 {
+    spread(key_at(address))
+}
+
+/// Looks up a key on the general path.
+fn find_general(table: &SlotTable, key: u64) -> Option<Address> {
+    table.find(spread(key), |candidate| key_at(candidate) == key)
+}
+
+/// Looks up a key on the fast path, and on the general path if the fast path does not decide.
+fn find_fast(table: &SlotTable, key: u64) -> Option<Address> {
     match table.first(spread(key)) {
         Probe::At(address) if key_at(address) == key => Some(address),
         Probe::Absent => None,
-        Probe::At(_) | Probe::Unsure => table.find(spread(key), |candidate| key_at(candidate) == key),
+        Probe::At(_) | Probe::Unsure => find_general(table, key),
     }
 }
 
-/// For every key, the last version that is certainly in the table, and the last that may be. Version 0 means
-/// absent.
-struct Versions {
-    done: Vec<AtomicU64>,
-    pending: Vec<AtomicU64>,
+/// The versions of one key that a reader may find. Version 0 means absent.
+#[derive(Default)]
+struct KeyVersions {
+    /// The last version whose write has begun.
+    begun: AtomicU64,
+    /// The last version whose write has ended.
+    ended: AtomicU64,
 }
 
-fn at(versions: &[AtomicU64], key: u64) -> &AtomicU64 {
-    &versions[usize::try_from(key).unwrap()]
-}
-
-impl Versions {
-    fn new() -> Self {
-        let none = || (0..KEYS).map(|_| AtomicU64::new(0)).collect();
-        Self { done: none(), pending: none() }
-    }
-
-    fn write(&self, key: u64, write: impl FnOnce(u64, u64)) {
-        let old = at(&self.done, key).load(Ordering::Relaxed);
-        at(&self.pending, key).store(old + 1, Ordering::SeqCst);
+impl KeyVersions {
+    /// Calls `write` with the old version and the new version.
+    fn write(&self, write: impl FnOnce(u64, u64)) {
+        let old = self.ended.load(Ordering::Relaxed);
+        self.begun.store(old + 1, Ordering::SeqCst);
         write(old, old + 1);
-        at(&self.done, key).store(old + 1, Ordering::SeqCst);
+        self.ended.store(old + 1, Ordering::SeqCst);
     }
 
-    fn read(&self, key: u64, find: impl FnOnce() -> Option<Address>) -> bool {
-        let from = at(&self.done, key).load(Ordering::SeqCst);
+    /// Checks that `find` returns a version that the key had during the call. Returns whether it found the
+    /// key.
+    fn check_lookup(&self, key: u64, find: impl FnOnce() -> Option<Address>) -> bool {
+        let oldest = self.ended.load(Ordering::SeqCst);
         let found = find();
-        let to = at(&self.pending, key).load(Ordering::SeqCst);
+        let newest = self.begun.load(Ordering::SeqCst);
         let version = found.map_or(0, version_at);
-        assert!((from..=to).contains(&version), "key {key}: {version} is not in {from}..={to}");
+        assert!((oldest..=newest).contains(&version), "key {key}: {version} is not in {oldest}..={newest}");
         found.is_some()
+    }
+}
+
+/// A table that grows to [`KEYS`] keys, and the state that its threads share.
+struct GrowingTable {
+    table: SlotTable,
+    versions: Vec<KeyVersions>,
+    is_done: AtomicBool,
+    /// The lookups that found their key.
+    hits: AtomicU64,
+    /// The lookups of a key that was not inserted yet.
+    misses: AtomicU64,
+}
+
+impl GrowingTable {
+    fn new(secret: u64) -> Self {
+        Self {
+            table: SlotTable::new(secret),
+            versions: (0..KEYS).map(|_| KeyVersions::default()).collect(),
+            is_done: AtomicBool::new(false),
+            hits: AtomicU64::new(0),
+            misses: AtomicU64::new(0),
+        }
+    }
+
+    fn versions_of(&self, key: u64) -> &KeyVersions {
+        &self.versions[usize::try_from(key).unwrap()]
+    }
+
+    /// Looks up random keys on both paths, until the writer is done.
+    fn read_until_done(&self, seed: u64) {
+        let table = &self.table;
+        let mut random = Random::new(seed);
+        while !self.is_done.load(Ordering::Relaxed) {
+            // Half of the lookups choose among the keys that the writer has reached, and half among all keys.
+            let reached_keys = table.len().min(KEYS - 1) + 1;
+            let key_limit = if random.below(2) == 0 { reached_keys } else { KEYS };
+            let key = random.below(key_limit);
+            let is_found = if random.below(2) == 0 {
+                self.versions_of(key).check_lookup(key, || find_general(table, key))
+            } else {
+                self.versions_of(key).check_lookup(key, || find_fast(table, key))
+            };
+            let counter = if is_found { &self.hits } else { &self.misses };
+            counter.fetch_add(1, Ordering::Relaxed);
+
+            let absent = KEYS + key;
+            assert_eq!(find_general(table, absent), None, "a key that nobody set");
+            assert_eq!(find_fast(table, absent), None, "a key that nobody set, on the fast path");
+        }
+    }
+
+    /// Inserts all keys in order. After each insertion, gives a random present key a new version.
+    fn write_all_keys(&self, seed: u64) {
+        let mut random = Random::new(seed);
+        for key in 0..KEYS {
+            if key == KEYS / 2 {
+                self.wait_for_readers();
+            }
+            self.versions_of(key).write(|_, new| {
+                let set = self.table.set(spread(key), address(key, new), |_| false, hash_at);
+                assert_eq!(set, Set::Inserted);
+            });
+            let updated = random.below(key + 1);
+            self.versions_of(updated).write(|old, new| {
+                assert!(self.table.replace(spread(updated), address(updated, old), address(updated, new)));
+            });
+        }
+        self.is_done.store(true, Ordering::Relaxed);
+    }
+
+    /// Waits until the readers have met both present and absent keys. Otherwise the test might prove nothing.
+    fn wait_for_readers(&self) {
+        while self.hits.load(Ordering::Relaxed) == 0 || self.misses.load(Ordering::Relaxed) == 0 {
+            thread::yield_now();
+        }
     }
 }
 
 #[test]
 fn no_reader_misses_a_key_or_finds_another_while_the_table_grows() {
     for secret in 0..4 {
-        let table = SlotTable::new(secret);
-        let versions = Versions::new();
-        let done = AtomicBool::new(false);
-        let [found, missed] = [const { AtomicU64::new(0) }; 2];
+        let growing = &GrowingTable::new(secret);
         thread::scope(|scope| {
-            for reader in 0..3 {
-                let table = &table;
-                let versions = &versions;
-                let done = &done;
-                let found = &found;
-                let missed = &missed;
-                scope.spawn(move || {
-                    let mut random = Random::new(reader);
-                    while !done.load(Ordering::Relaxed) {
-                        // Most lookups are for keys near the writer.
-                        let near = table.len().min(KEYS - 1) + 1;
-                        let sides = if random.below(2) == 0 { near } else { KEYS };
-                        let key = random.below(sides);
-                        let at_length = || table.find(spread(key), |candidate| key_at(candidate) == key);
-                        let is_there = if random.below(2) == 0 {
-                            versions.read(key, at_length)
-                        } else {
-                            versions.read(key, || find(table, key))
-                        };
-                        (if is_there { found } else { missed }).fetch_add(1, Ordering::Relaxed);
-                        let absent = KEYS + key;
-                        let found = table.find(spread(absent), |candidate| key_at(candidate) == absent);
-                        assert_eq!(found, None, "a key that nobody set");
-                        assert_eq!(find(table, absent), None, "a key that nobody set, on the fast path");
-                    }
-                });
+            for reader in 0..READERS {
+                scope.spawn(move || growing.read_until_done(reader));
             }
-            let mut random = Random::new(secret);
-            let hash_of = |address| spread(key_at(address));
-            for key in 0..KEYS {
-                // Continue until the readers have run, on both present and absent keys.
-                while key == KEYS / 2
-                    && (found.load(Ordering::Relaxed) == 0 || missed.load(Ordering::Relaxed) == 0)
-                {
-                    thread::yield_now();
-                }
-                versions.write(key, |_, new| {
-                    let set = table.set(spread(key), address(key, new), |_| false, hash_of);
-                    assert_eq!(set, Set::Inserted);
-                });
-                let other = random.below(key + 1);
-                versions.write(other, |old, new| {
-                    assert!(table.replace(spread(other), address(other, old), address(other, new)));
-                });
-            }
-            done.store(true, Ordering::Relaxed);
+            growing.write_all_keys(secret);
         });
-        assert_eq!(table.len(), KEYS);
+        assert_eq!(growing.table.len(), KEYS);
     }
 }
 
+/// The multiples of four stay in the table. The writer removes and inserts the three keys between them at
+/// random, which moves staying entries within their lines and changes how far lookups search.
 #[test]
 fn keys_that_stay_are_found_while_others_come_and_go_around_them() {
-    const STAY: u64 = 2000;
-    let table = SlotTable::new(11);
-    let done = AtomicBool::new(false);
-    let looked = AtomicU64::new(0);
-    let hash_of = |address| spread(key_at(address));
-    let set = |key| table.set(spread(key), address(key, 1), |candidate| key_at(candidate) == key, hash_of);
+    const STAYING_KEYS: u64 = 2000;
+    let table = &SlotTable::new(11);
+    let is_done = &AtomicBool::new(false);
+    let lookups = &AtomicU64::new(0);
+    let set = |key| table.set(spread(key), address(key, 1), |candidate| key_at(candidate) == key, hash_at);
+    // Insert both kinds of key in turn, so that some staying keys lie behind lines that the other keys fill.
+    for key in 0..STAYING_KEYS * 4 {
+        set(key);
+    }
+
     thread::scope(|scope| {
-        // Interleave the keys, so that some lie after lines that others open and close.
-        for key in 0..STAY * 4 {
-            set(key);
-        }
-        for reader in 0..3 {
-            let table = &table;
-            let done = &done;
-            let looked = &looked;
+        for reader in 0..READERS {
             scope.spawn(move || {
                 let mut random = Random::new(reader);
-                while !done.load(Ordering::Relaxed) {
-                    let key = random.below(STAY) * 4;
-                    let found = table.find(spread(key), |candidate| key_at(candidate) == key);
-                    assert_eq!(found, Some(address(key, 1)), "key {key}");
-                    assert_eq!(find(table, key), Some(address(key, 1)), "key {key} on the fast path");
-                    looked.fetch_add(1, Ordering::Relaxed);
+                while !is_done.load(Ordering::Relaxed) {
+                    let key = random.below(STAYING_KEYS) * 4;
+                    assert_eq!(find_general(table, key), Some(address(key, 1)), "key {key}");
+                    assert_eq!(find_fast(table, key), Some(address(key, 1)), "key {key} on the fast path");
+                    lookups.fetch_add(1, Ordering::Relaxed);
                 }
             });
         }
+
+        // The writer continues until the readers have had their turn too.
         let mut random = Random::new(1);
         let mut rounds = 0;
-        while rounds < 300_000 || looked.load(Ordering::Relaxed) < 1000 {
-            let key = random.below(STAY) * 4 + 1 + random.below(3);
-            if !table.remove(spread(key), address(key, 1)) {
+        while rounds < 300_000 || lookups.load(Ordering::Relaxed) < 1000 {
+            let key = random.below(STAYING_KEYS) * 4 + 1 + random.below(3);
+            let was_present = table.remove(spread(key), address(key, 1));
+            if !was_present {
                 assert_eq!(set(key), Set::Inserted);
             }
             rounds += 1;
         }
-        done.store(true, Ordering::Relaxed);
+        is_done.store(true, Ordering::Relaxed);
     });
 }
