@@ -1,10 +1,25 @@
-//! The cursor: yields the versions of all keys between two bounds, merged over the buffer and all runs, in either
-//! direction. The caller decides which version its view sees.
+//! The cursor: yields the versions of all keys between two bounds, in either direction. Scans use it, and
+//! decide themselves which version their view sees.
+//!
+//! A cursor reads a snapshot of the *sources*: the write buffer, which has the number 0, and the sorted runs,
+//! newest first. It works in these steps:
+//!
+//! 1. Opening seeks both bounds in each source. That gives one *slice* of records for each source.
+//! 2. If only one slice has records, the cursor reads it directly. Otherwise a merging iterator orders the
+//!    keys. Where many keys in a row come from one source, the iterator hands them over as a *streak*, which
+//!    the cursor reads without comparisons.
+//! 3. [`Cursor::next`] yields each version as a [`Row`]. [`Cursor::fill`] is the fast path, and yields only
+//!    the newest version of each key.
+//!
+//! When compaction moves an entry, it *relocates* the record: it changes the address in place, but only in
+//! the runs that are still in the list. So a cursor whose runs were merged keeps old addresses. It reports
+//! that it is *stale* if such an address leads to no entry.
+//!
+//! A run stores only the first 127 bytes of a *long* key, and the rest must be read from the log. If that
+//! entry is damaged, the version appears under every key that it could have.
 //!
 //! Invariant: a cursor reads the records as of its creation. It yields each key once, with its versions
-//! adjacent and newest first. It sees relocations while its runs are in the list. After a merge it keeps its old
-//! addresses, and reports that it is stale if one leads to no entry. A version with an unreadable long key appears
-//! under every key that it could have.
+//! adjacent and newest first.
 
 mod skip;
 
@@ -21,7 +36,7 @@ use crate::index::version::{VersionKind, View};
 
 /// The number of entry pointers that are prefetched for the next call of [`Cursor::fill`].
 const POINTERS_AHEAD: usize = 40;
-/// The seeks in this many runs overlap.
+/// The seeks in this many runs advance together, so that their cache misses overlap.
 const SEEKS_TOGETHER: usize = 16;
 
 /// The runs of the cursor were merged, and a needed entry has moved. Open a new cursor after the last key
@@ -39,6 +54,7 @@ pub(crate) struct Row {
     pub(crate) is_same_key: bool,
     /// The key of the row is unreadable, and may or may not be this key.
     pub(crate) is_uncertain: bool,
+    /// The number of the source, and the position of the record in that source.
     source: usize,
     record: usize,
 }
@@ -57,9 +73,11 @@ pub(crate) enum Recheck {
 /// The state of a cursor after [`Cursor::fill`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Filled {
+    /// All requested keys were appended, and more may follow.
     More,
+    /// The range has ended.
     End,
-    /// The cursor is stale, or has met an unreadable key.
+    /// The fast path cannot continue, for example because the cursor is stale or has met an unreadable key.
     Unsure,
 }
 
@@ -68,9 +86,9 @@ pub(crate) enum Filled {
 pub(crate) struct Cursor {
     sources: Sources,
     direction: Direction,
-    /// The versions of the current key that come next.
+    /// The remaining versions of the current key in one source. `Merge::older` has those in other sources.
     versions: Slice,
-    /// The next keys, as far as they lie in one source.
+    /// The records of the next keys, as far as they all come from one source.
     streak: Slice,
     /// The keys after the streak, if the range lies in several sources.
     merge: Option<Box<Merge>>,
@@ -78,13 +96,15 @@ pub(crate) struct Cursor {
     pub(super) seeks: usize,
 }
 
+/// The state of a cursor over several sources.
 #[derive(Debug)]
 struct Merge {
     iterator: MergingIterator,
-    /// The further versions of the current key, oldest source first.
+    /// The further versions of the current key. The oldest source comes first, so `pop` gives the next slice.
     older: Vec<Slice>,
-    /// The damaged versions that may belong to the next keys, and the stored part of their keys.
+    /// The damaged versions that may belong to the next keys.
     damaged: Vec<Slice>,
+    /// The stored part of their long keys. Only a key with the same stored part can be their key.
     damaged_key: Vec<u8>,
 }
 
@@ -100,49 +120,65 @@ impl RunList {
         let [lower, upper] = Target::of(bounds);
         loop {
             let (sources, buffered) = self.sources(bounds);
-            // Most ranges lie in one source, and then this allocates nothing.
-            let mut streak = Slice { source: 0, records: buffered };
-            let mut others = Vec::new();
-            let mut seeks = 0;
-            let runs = || sources.numbered_runs().filter(|(_, run)| run.is_seen_at(view));
+            let needed_runs = || sources.numbered_runs().filter(|(_, run)| run.is_seen_at(view));
+
+            // Start to seek the lower bound in the first runs. An `Approach` is a seek in progress.
             let mut approaches = [None; SEEKS_TOGETHER];
-            for (approach, (_, run)) in approaches.iter_mut().zip(runs()) {
+            for (approach, (_, run)) in approaches.iter_mut().zip(needed_runs()) {
                 *approach = Some((&**run, run.approach_range(bounds)));
             }
-            if approaches[1].is_some()
-                && let Some(target) = lower
-            {
+            let has_several_runs = approaches[1].is_some();
+            if has_several_runs && let Some(target) = lower {
                 descend_together(&mut approaches, target);
             }
-            for (source, run) in runs() {
+
+            // Finish the seeks, and collect the slices that have records. Most ranges lie in one source, and
+            // then `older_slices` allocates nothing.
+            let mut newest_slice = Slice { source: 0, records: buffered };
+            let mut older_slices = Vec::new();
+            let mut seeks = 0;
+            for (source, run) in needed_runs() {
                 let approach = match approaches.get(seeks) {
                     Some(Some((_, approach))) => *approach,
                     _ => run.approach_range(bounds),
                 };
                 seeks += 1;
-                match run.finish_range(approach, bounds, keys) {
-                    records if records.is_empty() => {}
-                    records if streak.records.is_empty() => streak = Slice { source, records },
-                    records => others.push(Slice { source, records }),
+                let records = run.finish_range(approach, bounds, keys);
+                if records.is_empty() {
+                    continue;
+                }
+                if newest_slice.records.is_empty() {
+                    newest_slice = Slice { source, records };
+                } else {
+                    older_slices.push(Slice { source, records });
                 }
             }
-            // A run that has left the list may have taken a moved long key for a dead one.
+
+            // A seek for a long bound reads keys from the log. In a run that has left the list, the seek may
+            // have mistaken a moved entry for a dead one, so start again.
             let has_long_bound = [lower, upper].iter().flatten().any(|target| is_long(target.key));
             if has_long_bound && !self.are_current(&sources.runs) {
                 continue;
             }
-            let merge = (!others.is_empty()).then(|| {
+
+            let (streak, merge) = if older_slices.is_empty() {
+                (newest_slice, None)
+            } else {
+                // All keys of the range have the common prefix of its bounds.
                 let prefix_len = lower.zip(upper).map_or(0, |(from, to)| shared(from.key, to.key));
-                let slices = [std::mem::take(&mut streak)].into_iter().chain(others);
+                let slices = [newest_slice].into_iter().chain(older_slices);
                 let iterator = MergingIterator::new(slices, prefix_len, direction);
-                Box::new(Merge { iterator, older: Vec::new(), damaged: Vec::new(), damaged_key: Vec::new() })
-            });
+                let merge =
+                    Merge { iterator, older: Vec::new(), damaged: Vec::new(), damaged_key: Vec::new() };
+                (Slice::default(), Some(Box::new(merge)))
+            };
             return Cursor { sources, direction, versions: Slice::default(), streak, merge, seeks };
         }
     }
 }
 
-/// Advances the seeks in several runs one level at a time, so that their cache misses overlap.
+/// Advances the seeks in several runs through their search trees, one level at a time, so that their cache
+/// misses overlap.
 #[cfg_attr(optimized, inline(always))]
 fn descend_together(approaches: &mut [Option<(&Run, Approach)>; SEEKS_TOGETHER], target: Target<'_>) {
     let mut is_descending = true;
@@ -162,7 +198,8 @@ enum KeyState {
 }
 
 impl Merge {
-    /// Returns the newest versions of the next key, and puts the others into `older`.
+    /// Returns the versions of the next key in its newest source, and puts the others into `older`. The
+    /// result is empty at the end of the range.
     #[inline]
     fn next_key(&mut self, sources: &Sources, runs: &RunList, keys: &dyn Keys) -> Result<Slice, Stale> {
         self.older.clear();
@@ -175,7 +212,8 @@ impl Merge {
                 Err(UnreadableKey { cause: Missing::Damaged, versions }) => {
                     break self.add_damaged(versions, KeyState::Damaged);
                 }
-                // In a current run, a key without entries is dead. In a merged run, its entries may have moved.
+                // The entries of a long key are gone. If its run is still in the list, the key is dead, and
+                // the loop skips it. Otherwise the entries may only have moved.
                 Err(UnreadableKey { cause: Missing::Gone, versions }) => {
                     if !runs.is_current(sources.get(versions.source)) {
                         return Err(Stale);
@@ -187,20 +225,24 @@ impl Merge {
         Ok(newest)
     }
 
-    /// Adds the damaged versions to the versions of the current key, and returns the newest ones.
+    /// Adds the damaged versions to the versions of the current key, and returns the slice of the newest
+    /// source.
     ///
-    /// A damaged version is first yielded alone. It then joins each key up to the next readable key of its run, so
-    /// that no older version shows through.
+    /// A damaged version is first yielded alone. It then joins each key up to the next readable key of its
+    /// run, so that no older version shows through.
     #[cold]
-    fn add_damaged(&mut self, newest: Slice, key: KeyState) -> Slice {
+    fn add_damaged(&mut self, newest: Slice, key_state: KeyState) -> Slice {
         self.older.push(newest);
+        // The earlier damaged versions cannot belong to a key with another stored part.
         if self.damaged_key != self.iterator.key() {
             self.iterator.key().clone_into(&mut self.damaged_key);
             self.damaged.clear();
         }
-        if key == KeyState::Damaged {
+        if key_state == KeyState::Damaged {
             self.damaged.extend_from_slice(&self.older);
         } else {
+            // If the run of a damaged version has this key, the damaged version lies before the key in that
+            // run, and needs no further repeats.
             self.damaged.retain(|damaged| self.older.iter().all(|slice| slice.source != damaged.source));
             self.older.extend_from_slice(&self.damaged);
             self.older.sort_by_key(|slice| slice.source);
@@ -242,6 +284,8 @@ impl Cursor {
         if self.streak.records.is_empty() {
             self.versions = Slice::default();
             let Some(merge) = &mut self.merge else { return Ok(()) };
+            // A streak would bypass `add_damaged`, so take none while damaged versions may belong to the next
+            // keys.
             let streak = if merge.damaged.is_empty() { merge.iterator.streak(&self.sources) } else { None };
             let Some(streak) = streak else {
                 self.versions = merge.next_key(&self.sources, runs, keys)?;
@@ -267,7 +311,9 @@ impl Cursor {
             if out.len() == end {
                 return Filled::More;
             }
-            if self.next_key(runs, keys).is_err() || !self.damaged().is_empty() {
+            // The streak has ended or lies in the buffer, so take one key on the general path.
+            let is_stale = self.next_key(runs, keys).is_err();
+            if is_stale || !self.damaged().is_empty() {
                 return Filled::Unsure;
             }
             #[cfg(any(test, feature = "sim"))]
@@ -277,7 +323,8 @@ impl Cursor {
         }
     }
 
-    /// Takes keys from a streak in a run, until `out` has the length `end`.
+    /// Appends the newest version of each key in the streak, until `out` has the length `end`. Does nothing
+    /// if the streak lies in the buffer.
     #[inline]
     fn fill_from_streak(&mut self, end: usize, out: &mut Vec<Address>) {
         let Slice { source, records } = &mut self.streak;
@@ -295,17 +342,21 @@ impl Cursor {
             if !pointer.is_same_key() {
                 out.push(pointer.address());
             } else if is_forward {
+                // This is an older version of the key that was just appended. Skip all its older versions.
                 records.start = run.versions(record, &(record..records.end)).end;
             } else {
-                records.end = record.min(run.versions(record, &(records.start..record + 1)).start + 1);
+                // Backward, the oldest version of a key comes first. Jump to its newest version.
+                let newest = run.versions(record, &(records.start..record + 1)).start;
+                records.end = record.min(newest + 1);
             }
         }
-        let rest = &run.pointers[records.clone()];
-        let ahead = rest.len().min(POINTERS_AHEAD);
-        prefetch_all(if is_forward { &rest[..ahead] } else { &rest[rest.len() - ahead..] });
+        let remaining = &run.pointers[records.clone()];
+        let ahead = remaining.len().min(POINTERS_AHEAD);
+        prefetch_all(if is_forward { &remaining[..ahead] } else { &remaining[remaining.len() - ahead..] });
     }
 
-    /// The key and the kind of a row, unless the key is long. `decoders` must serve only this cursor.
+    /// The key and the kind of a row, without a read of the log. Returns `None` if the key is long.
+    /// `decoders` keeps one decoder for each source between the calls, and must serve only this cursor.
     #[inline]
     pub(crate) fn record<'d>(
         &self,
@@ -321,12 +372,13 @@ impl Cursor {
         if is_long(decoder.key()) { None } else { Some((decoder.key(), source.kind(row.record))) }
     }
 
-    /// The remaining records of each source, the leading one first.
-    fn rests(&self) -> impl Iterator<Item = &Slice> {
+    /// The remaining records of each source. The source that the cursor is reading comes first.
+    fn remaining_slices(&self) -> impl Iterator<Item = &Slice> {
         let merged = self.merge.iter().flat_map(|merge| merge.iterator.rests());
         [&self.streak].into_iter().chain(merged).filter(|slice| !slice.records.is_empty())
     }
 
+    /// The address of the record that comes `distance` records after the next record of a slice.
     #[inline]
     fn address_at(&self, slice: &Slice, distance: usize) -> Option<Address> {
         let record = match self.direction {
@@ -336,21 +388,23 @@ impl Cursor {
         Some(self.sources.get(slice.source).pointer(record).address())
     }
 
-    /// The addresses of about the next `count` versions, for prefetching. A small source supplies few of them.
+    /// The addresses of the next versions, for prefetching. The longest slice supplies `count` of them, and
+    /// each other slice a share in proportion to its length.
     pub(crate) fn ahead(&self, count: usize) -> impl Iterator<Item = Address> {
-        let longest = self.rests().map(|slice| slice.records.len()).max().unwrap_or(1);
-        self.rests().flat_map(move |slice| {
+        let longest = self.remaining_slices().map(|slice| slice.records.len()).max().unwrap_or(1);
+        self.remaining_slices().flat_map(move |slice| {
             let share = (count * slice.records.len()).div_ceil(longest);
             (0..share).map_while(|distance| self.address_at(slice, distance))
         })
     }
 
-    /// The address `distance` versions ahead in the leading source; 0 is the next version.
+    /// The address `distance` versions ahead in the source that the cursor is reading, for prefetching. 0 is
+    /// the next version.
     #[inline]
     pub(crate) fn at_distance(&self, distance: usize) -> Option<Address> {
         self.address_at(&self.streak, distance).or_else(|| {
-            let rest = self.merge.as_ref()?.iterator.rests().next()?;
-            self.address_at(rest, distance - self.streak.records.len())
+            let after_streak = self.merge.as_ref()?.iterator.rests().next()?;
+            self.address_at(after_streak, distance - self.streak.records.len())
         })
     }
 
@@ -365,7 +419,8 @@ impl Cursor {
         self.merge.is_some()
     }
 
-    /// Whether the cursor has all records in `start..end` that `view` needs, even after the writes since its creation.
+    /// Whether the cursor has all records in `start..end` that `view` needs, even after the writes since its
+    /// creation. A scan asks before it records that range as free of live keys.
     pub(crate) fn has_all_records_between(
         &self,
         runs: &RunList,
@@ -375,19 +430,23 @@ impl Cursor {
         end: &[u8],
     ) -> bool {
         let bounds = (Bound::Included(start), Bound::Excluded(end));
-        let (current, buffered_now) = runs.sources(bounds);
+        let (latest, buffered_now) = runs.sources(bounds);
+
+        // The buffer must have the same records in the range as the cursor's snapshot of it.
         let buffered_before = self.sources.buffer.as_ref().map_or(0..0, |buffer| buffer.range(bounds));
-        let pointers_now = buffered_now.map(|record| current.get(0).pointer(record));
+        let pointers_now = buffered_now.map(|record| latest.get(0).pointer(record));
         let pointers_before = buffered_before.map(|record| self.sources.get(0).pointer(record));
         if !pointers_now.eq(pointers_before) {
             return false;
         }
-        let mut new_runs = current.runs.iter().filter(|run| !contains(&self.sources.runs, run));
+
+        // No new run that the view needs may have a record in the range.
+        let mut new_runs = latest.runs.iter().filter(|run| !contains(&self.sources.runs, run));
         new_runs.all(|run| !run.is_seen_at(Some(view)) || run.range(bounds, keys).is_empty())
     }
 
-    /// Rechecks a row of this cursor whose segment is gone. Updates its address, so that the caller's retry
-    /// loop ends.
+    /// Finds out why the address of a row leads to no entry. If the record was relocated, `row` gets the new
+    /// address, so that the caller's retry loop ends.
     pub(crate) fn recheck(&self, runs: &RunList, row: &mut Row) -> Recheck {
         let source = self.sources.get(row.source);
         let address = source.pointer(row.record).address();

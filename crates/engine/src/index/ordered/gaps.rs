@@ -1,30 +1,30 @@
-//! Gaps: cached key ranges without a live key. Scans jump over them.
+//! Gaps: cached key ranges without a live key. Scans record them, and later scans jump over them.
 //!
-//! Merges remove dead records from the current runs, but not after every delete. A consumer that repeatedly
-//! takes and deletes the first job of a queue would walk over all jobs deleted since the last merge. So a
-//! scan records such a range here after walking it once. A bit for each dead record would cost a seek with
-//! every delete, and would not cover expired keys.
+//! A deleted or expired key is *dead*, but its records stay in the ordered index until a merge removes them.
+//! A consumer that repeatedly takes and deletes the first job of a queue would walk over all jobs deleted
+//! since the last merge. So a scan records such a range here after walking it once. A bit for each dead
+//! record would cost a seek with every delete, and would not cover expired keys.
 //!
-//! A *shared* gap serves the view that found it and all later views. Its invariants:
-//! - each key in it was dead at the view that added that key, and was not written after that view;
-//! - a write into a gap splits the gap before the write is published;
-//! - a gap is recorded under the lock, and only if no record entered its range since the scan read the runs.
+//! A scan reads at a *view*: a commit and a time. Its *position* lies between keys, and is named by the key
+//! just after it. There are two kinds of gap.
 //!
-//! The gap of a busy queue grows all the time, so a transaction is often older than its newest part. Such a view uses
-//! the gap without the later *additions*, as long as all of them are remembered.
+//! **A shared gap** serves the view that found it and all later views. It also covers keys under a range
+//! tombstone. Its invariants:
 //!
-//! A *private* gap serves only the view that found it. It also covers keys that were written after that view. No write
-//! splits it, because the rows of a view never change.
+//! - Each key in it was dead at the view that added that key, and was not written after that view.
+//! - A write into a gap splits the gap before the write is published.
+//! - A gap is recorded under the lock, and only if no record entered its range since the scan read the runs.
 //!
-//! Gaps are only a cache, so they may be forgotten at any time. A *position* lies just before the key that names it.
+//! Gaps that touch are joined, so a queue keeps one gap in any order of its ids. That gap grows all the time,
+//! and a transaction is often older than its newest part. So the last 256 *additions* to the shared gaps are
+//! remembered. An older view uses the gap without the later additions, if all of them are still remembered.
 //!
-//! A range joins the dead keys that it passes with the next gap, so a queue keeps one gap in any order of its
-//! ids. The index remembers the last 256 such additions. A shared gap also covers keys under a range
-//! tombstone. The validation of a transaction uses no private gap.
+//! **A private gap** serves only the view that found it. It also covers keys that were written after that
+//! view. No write splits it, because the rows of a view never change. The validation of a transaction looks
+//! for those later writes, so it uses no private gap.
 //!
-//! The first range over dead keys still passes them. The index keeps the longest 1,024 shared gaps, and as
-//! many private gaps for each open view. So dead keys that are scattered among more rows cost a step each,
-//! until a merge or the sweep of their range removes them.
+//! Gaps are only a cache, so they may be forgotten at any time. The index keeps the longest 1,024 shared
+//! gaps, and as many private gaps for each open view. Dead keys outside these gaps cost a scan one step each.
 
 #[cfg(all(test, loom))]
 mod loom_tests;
@@ -43,11 +43,13 @@ use crate::index::version::{View, Watermark};
 use crate::numbers::{LogOffset, Sequence, Timestamp};
 use crate::planted::{NewerBug, planted};
 
-/// A scan records a long shared gap in pieces of this many keys, so that a concurrent write spoils only one piece.
+/// A scan records a long shared gap in pieces of this many keys, so that a concurrent write spoils only one
+/// piece.
 pub(super) const PIECE_KEYS: usize = 256;
 /// The number of remembered additions. Tests reach a small limit.
 const ADDITIONS_MAX: usize = if cfg!(test) { 32 } else { 256 };
-/// Beyond this many views with private gaps, a commit forgets the gaps of the closed ones.
+/// A *sweep* forgets the private gaps of closed views. A commit sweeps when the number of views with private
+/// gaps exceeds twice the number after the last sweep, plus this number.
 const SWEEP_VIEWS_MIN: usize = 16;
 /// The largest number of views with private gaps. Without commits, only this limit applies.
 const VIEWS_MAX: usize = 1 << 16;
@@ -57,7 +59,8 @@ const VIEWS_MAX: usize = 1 << 16;
 pub(crate) enum Sought {
     /// The keys that are live at its view.
     Rows,
-    /// The live keys, and also the keys that were written after the scan's view. Such a scan cannot use private gaps.
+    /// The live keys, and also the keys that were written after the scan's view. Such a scan cannot use
+    /// private gaps.
     Changes,
 }
 
@@ -65,9 +68,10 @@ pub(crate) enum Sought {
 #[derive(Debug, Default)]
 pub(crate) struct Gaps {
     state: Mutex<State>,
-    // `has_shared` and `latest_private` let readers skip the lock. A stale value is harmless: the reader only walks
-    // over a gap.
+    // `has_shared` and `latest_private` let readers skip the lock. A stale value is harmless: the reader only
+    // walks over a gap.
     has_shared: AtomicBool,
+    /// The latest view that has recorded a private gap. No later view has private gaps.
     latest_private: Watermark,
     is_sweep_due: AtomicBool,
 }
@@ -75,6 +79,7 @@ pub(crate) struct Gaps {
 #[derive(Debug, Default)]
 struct State {
     shared: SharedGaps,
+    /// The private gaps of each view. The key is the three fields of the view.
     private: BTreeMap<(Sequence, LogOffset, Timestamp), GapMap>,
     /// The number of views that the last sweep has left.
     open_views: usize,
@@ -85,7 +90,7 @@ struct SharedGaps {
     map: GapMap,
     /// The last ranges that entered the map, oldest first.
     additions: VecDeque<Addition>,
-    /// The latest view of all earlier additions.
+    /// The latest view among the additions that have left `additions`.
     forgotten: View,
 }
 
@@ -109,7 +114,8 @@ impl Gaps {
         self.has_shared.load(Ordering::Relaxed) || self.latest_private.get().is_at_or_above(view)
     }
 
-    /// If a known gap lies directly ahead of a scan at `position`, returns the position at which the scan continues.
+    /// If a known gap lies directly ahead of a scan at `position`, returns the position at which the scan
+    /// continues.
     pub(super) fn skip(
         &self,
         position: &[u8],
@@ -127,48 +133,57 @@ impl Gaps {
         state.shared.skip(position, direction, view).map(<[u8]>::to_vec)
     }
 
-    /// Records that all `keys` are dead at `view`, and have no later version. The scan met `dead` keys there.
-    /// `is_sound` is called under the lock, and must confirm that no record entered the range since the scan.
+    /// Records that all `keys` are dead at `view`, and have no later version. The scan met `dead_keys` keys
+    /// there. `is_unchanged` is called under the lock, and must confirm that no record entered the range
+    /// since the scan.
     pub(super) fn record_shared(
         &self,
         keys: Range<Vec<u8>>,
-        dead: usize,
+        dead_keys: usize,
         view: View,
-        is_sound: impl FnOnce(&Range<Vec<u8>>) -> bool,
+        is_unchanged: impl FnOnce(&Range<Vec<u8>>) -> bool,
     ) {
-        let SharedGaps { map, additions, forgotten } = &mut self.state().shared;
-        if !map.accepts(&keys, dead) || !is_sound(&keys) {
+        let mut state = self.state();
+        let SharedGaps { map, additions, forgotten } = &mut state.shared;
+        if !map.accepts(&keys, dead_keys) || !is_unchanged(&keys) {
             return;
         }
-        map.insert(keys, dead, view, |added| {
+        let remember_addition = |added: Range<Vec<u8>>| {
             if additions.len() == ADDITIONS_MAX
                 && let Some(oldest) = additions.pop_front()
             {
                 *forgotten = forgotten.max(oldest.since);
             }
             additions.push_back(Addition { keys: added, since: view });
-        });
+        };
+        map.insert(keys, dead_keys, view, remember_addition);
         self.has_shared.store(true, Ordering::Relaxed);
     }
 
-    /// Records that `view` has no row among `keys`. The scan met `absent` keys there.
-    pub(super) fn record_private(&self, keys: Range<Vec<u8>>, absent: usize, view: View) {
+    /// Records that `view` has no row among `keys`. The scan met `absent_keys` keys there.
+    pub(super) fn record_private(&self, keys: Range<Vec<u8>>, absent_keys: usize, view: View) {
         let mut state = self.state();
         if state.private_of(&view).is_none() {
-            if state.private.len() == VIEWS_MAX {
-                state.private.pop_first();
-            }
-            state.private.insert((view.sequence, view.tail, view.time), GapMap::default());
-            if state.private.len() > SWEEP_VIEWS_MIN + 2 * state.open_views {
-                self.is_sweep_due.store(true, Ordering::Relaxed);
-            }
-            self.latest_private.raise(view);
+            self.add_view(&mut state, view);
         }
         if let Some(map) = state.private_of(&view)
-            && map.accepts(&keys, absent)
+            && map.accepts(&keys, absent_keys)
         {
-            map.insert(keys, absent, view, drop);
+            // No older view uses a private gap, so its additions need not be remembered.
+            map.insert(keys, absent_keys, view, |_added| ());
         }
+    }
+
+    /// Gives a view an empty set of private gaps. At the limit, the oldest view loses its gaps.
+    fn add_view(&self, state: &mut State, view: View) {
+        if state.private.len() == VIEWS_MAX {
+            state.private.pop_first();
+        }
+        state.private.insert((view.sequence, view.tail, view.time), GapMap::default());
+        if state.private.len() > SWEEP_VIEWS_MIN + 2 * state.open_views {
+            self.is_sweep_due.store(true, Ordering::Relaxed);
+        }
+        self.latest_private.raise(view);
     }
 
     /// Splits the shared gaps at written keys. Call this after the runs have the keys, and before they are
@@ -195,7 +210,8 @@ impl Gaps {
         self.has_shared.store(false, Ordering::Relaxed);
     }
 
-    /// Forgets the private gaps of closed views, each time that the number of views has doubled.
+    /// Forgets the private gaps of closed views, if a sweep is due. `is_pinned` says whether an open view
+    /// reads at a commit.
     #[inline]
     pub(super) fn sweep_if_due(&self, is_pinned: impl Fn(Sequence) -> bool) {
         if self.is_sweep_due.load(Ordering::Relaxed) {
@@ -219,23 +235,28 @@ impl State {
 }
 
 impl SharedGaps {
+    /// The position up to which a scan at `view` may jump, if a gap lies directly ahead.
     fn skip(&self, position: &[u8], direction: Direction, view: &View) -> Option<&[u8]> {
         let (mut end, since) = self.map.ahead(position, direction)?;
         if view.is_at_or_above(&since) || planted(NewerBug::GapHidesOlder) {
             return Some(end);
         }
+        // Some part of the gap was found after this view. If an addition after the view was forgotten, that
+        // part cannot be identified.
         if !view.is_at_or_above(&self.forgotten) {
             return None;
         }
         // For this view, the gap ends at the nearest later addition.
-        for Addition { keys, .. } in self.additions.iter().filter(|added| !view.is_at_or_above(&added.since))
-        {
+        let later_additions = self.additions.iter().filter(|added| !view.is_at_or_above(&added.since));
+        for Addition { keys, .. } in later_additions {
             match direction {
                 Direction::Forward if *position < *keys.end => end = end.min(&keys.start),
                 Direction::Backward if *keys.start < *position => end = end.max(&keys.end),
+                // The scan has already passed this addition.
                 _ => {}
             }
         }
-        direction.order(position.cmp(end)).is_lt().then_some(end)
+        let is_end_ahead = direction.order(position.cmp(end)).is_lt();
+        is_end_ahead.then_some(end)
     }
 }

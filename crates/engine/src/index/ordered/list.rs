@@ -1,20 +1,33 @@
-//! The list of the runs of one space. Readers take a snapshot of the list; push, merge and relocate change
-//! it.
+//! The list of the sorted runs of one ordered index. Readers take a snapshot of the list without a lock. Each
+//! change stores a new list, except for a *relocation*: when compaction moves an entry, the address changes
+//! in the run.
+//!
+//! New records wait in the write buffer, until a *flush* sorts them into a new run at the front of the list.
+//! The same call merges small runs. A background merge of larger runs takes four steps:
+//!
+//! 1. Under the lock `writer`, it picks adjacent runs and reserves them.
+//! 2. It merges them without that lock, so commits and relocations continue. A relocation in a reserved run
+//!    is also logged. In its pauses, the merge may run smaller merges of newer runs.
+//! 3. It replays the logged relocations in its output.
+//! 4. Under the lock, it replaces its inputs by its output.
+//!
+//! The list begins with the *current runs*. The *history runs* follow, with versions that only old views
+//! need. A history run has a *cutoff view*, at and after which no reader needs the run.
 //!
 //! Invariants:
 //! - The list is newest first. A record is newer than all records of its key in later runs.
-//! - History runs come last. A reader skips those that its view does not need. A history run is dropped when
-//!   no view before its cutoff is left.
-//! - Readers never wait for a background merge. [`backlog`] says when they wait for a sort.
-//! - A run in the current list has all relocations in its entry pointers.
-//! - A merge loses no relocation. A relocation in one of its inputs is logged, and replayed in the output
-//!   before the output is published. If the log is full, relocations wait for the merge.
-//! - A run whose damaged long key stopped a merge is never merged again. The runs on each side of it are merged
-//!   separately.
+//! - A history run is dropped when no view before its cutoff is left.
+//! - Readers never wait for a background merge. They may wait for a flush.
+//! - A run in the list has all relocations, and a merge loses none. If the log of a merge is full,
+//!   relocations wait for the merge.
+//! - A run whose damaged long key stopped a merge is never merged again. The runs on each side of it are
+//!   merged separately.
 //!
-//! **Locks**, in order: `merger` for a whole background merge, with the smaller merges that interrupt it; then `writer`
-//! for a flush, for a push with its small merges, for a relocation, and for the start and the end of a background
-//! merge; then `backlog`. A load takes `deferred` before `writer`.
+//! **Locks**, in order:
+//! 1. `merger`, for a whole background merge, with the smaller merges that interrupt it.
+//! 2. `writer`, for a flush with its small merges, for a relocation, and for the start and the end of a
+//!    background merge. The loading of a checkpoint's runs takes `deferred` before `writer`.
+//! 3. `backlog`, for the write buffer.
 
 mod backlog;
 mod deferred;
@@ -42,7 +55,8 @@ const POISONED: &str = "no thread panicked while changing the list of runs";
 /// At most this many logged relocations are replayed under the `writer` lock.
 const REPLAYED_UNDER_LOCK_MAX: usize = 64;
 
-/// The number of relocations that a merge logs. Further relocations wait for the merge. Tests reach a small limit.
+/// The number of relocations that a merge logs. Further relocations wait for the merge. Tests reach a small
+/// limit.
 const LOGGED_MAX: usize = if cfg!(test) { 256 } else { 65_536 };
 
 /// How much [`RunList::maintain`] merges.
@@ -67,18 +81,21 @@ pub(crate) struct RunList {
     list: ArcSwap<List>,
     writer: Mutex<Writer>,
     merger: Mutex<()>,
+    /// The records that no run has yet.
     backlog: Mutex<Backlog>,
     /// The length of `backlog`, readable without its lock. A flush lowers it after it has stored the list.
     buffered: AtomicUsize,
     /// The number of records that left the current runs in merges of [`Effort::MoveHistory`].
     // Relaxed: it only decides when the next merge begins.
     removed: AtomicUsize,
-    /// The source of the runs that are not loaded yet.
+    /// The checkpoint whose runs are not loaded yet. These *deferred* runs are older than all runs in the
+    /// list.
     deferred: Mutex<Option<(Arc<dyn Runs>, Space)>>,
     /// Whether `deferred` has a source, readable without its lock.
     has_deferred: AtomicBool,
 }
 
+/// The state under the lock `writer`.
 #[derive(Debug, Default)]
 struct Writer {
     /// The background merges. Each merge has interrupted the previous merge, so only the last merge runs.
@@ -94,7 +111,9 @@ struct Writer {
 /// A merge in the background.
 #[derive(Debug)]
 struct Merging {
+    /// The inputs of the merge.
     runs: List,
+    /// The relocations in the inputs that are not replayed yet.
     moved: VecDeque<Relocation>,
     /// The number of relocations logged so far. It is limited, or the merge might never catch up.
     logged: usize,
@@ -117,6 +136,7 @@ impl RunList {
 
     /// Drops all runs.
     pub(crate) fn clear(&self) {
+        // Discard the deferred runs without loading them.
         self.end_deferral(|_, _| Vec::new());
         let _merger = self.merger();
         let mut writer = self.writer();
@@ -141,42 +161,48 @@ impl RunList {
         let mut list = prepended(new, &self.list.load());
         writer.drop_history(&mut list, filter);
         while let Some(range) = writer.range_to_merge_at_once(&list) {
-            let scope = scope(writer, &list, &range);
-            match merge(&list[range.clone()], keys, filter, scope, &mut |_| {}) {
+            let scope = scope_of(writer, &list, &range);
+            let mut never_pause = |_records_left: usize| {};
+            match merge(&list[range.clone()], keys, filter, scope, &mut never_pause) {
                 Ok(merged) => replace(&mut list, range, merged, filter),
-                Err(Abort::Damaged(number)) => writer.damaged.push(Arc::clone(&list[range.start + number])),
+                Err(Abort::Damaged(input)) => writer.damaged.push(Arc::clone(&list[range.start + input])),
                 Err(Abort::Stopped) => break,
             }
         }
         self.list.store(Arc::new(list));
     }
 
-    /// Changes the addresses of a few versions. Each move has a key, the old address, and the new address, which
-    /// must already be readable. Returns the number of records that it found.
+    /// Changes the addresses of a few versions. Each move has a key, the old address, and the new address,
+    /// which must already be readable. Returns the number of records that it found.
     pub(crate) fn relocate<'k>(
         &self,
         moves: impl IntoIterator<Item = (&'k [u8], Address, Address)>,
         keys: &dyn Keys,
     ) -> usize {
         let mut writer = self.writer();
-        // This guard is held to the end, so that no new merge can begin and fill its log.
-        let mut _pause = None;
+        // If the log of a merge is full, wait for that merge. The guard is then held to the end, so that no
+        // new merge can begin and fill its log.
+        let mut _merger = None;
         if writer.merging.iter().any(|merging| merging.logged >= LOGGED_MAX) {
             drop(writer);
-            _pause = Some(self.merger());
+            _merger = Some(self.merger());
             writer = self.writer();
         }
+        // Only the records in runs can be relocated.
         self.flush_with(&mut writer);
         let list = self.list.load();
-        // Moves in key order find their record right after the last one of its run, without a seek.
-        let mut next = vec![0; list.len()];
+        // For each run, the record after its last relocation. Moves in key order find their record there,
+        // without a seek.
+        let mut hints = vec![0; list.len()];
         let mut found = 0;
         for (key, from, to) in moves {
-            let Some((at, record)) = locate_version(&list, &next, key, from, keys) else { continue };
-            list[at].relocate(record, to);
-            next[at] = record + 1;
+            let Some((position, record)) = locate_version(&list, &hints, key, from, keys) else { continue };
+            let run = &list[position];
+            run.relocate(record, to);
+            hints[position] = record + 1;
             found += 1;
-            let merging = writer.merging.iter_mut().find(|merging| contains(&merging.runs, &list[at]));
+            // A running merge may already have copied the old address.
+            let merging = writer.merging.iter_mut().find(|merging| contains(&merging.runs, run));
             if let Some(merging) = merging {
                 merging.logged += 1;
                 merging.moved.push_back(Relocation { key: key.into(), from, to });
@@ -191,8 +217,8 @@ impl RunList {
         self.maintain_for_scans(keys, filter, effort, &|| None)
     }
 
-    /// Runs one merge, as [`Self::maintain`] does. In each pause of the merge, `budget` gives the [`Effort::Budget`]
-    /// that scans have earned since its last call.
+    /// Runs one merge, as [`Self::maintain`] does. In each pause of the merge, `budget` gives the
+    /// [`Effort::Budget`] that scans have earned since its last call.
     pub(crate) fn maintain_for_scans(
         &self,
         keys: &dyn Keys,
@@ -215,12 +241,13 @@ impl RunList {
         let Some(range) = writer.range_to_merge(&list, effort) else { return false };
         let (runs, scope) = writer.begin_merge(&list, range);
         drop(writer);
-        // The copy would keep the runs that other merges replace.
+        // During the merge, this copy would keep the memory of the runs that other merges replace.
         drop(list);
         self.run_merge(&runs, scope, keys, filter, effort, budget)
     }
 
-    /// In a pause of a merge, merges newer runs if that is due and takes much less time than the rest of that merge.
+    /// Runs in a pause of a large merge, which has `records_left`. Merges newer runs, if that is due and
+    /// takes much less time than the rest of the large merge.
     fn merge_newer_runs(
         &self,
         records_left: usize,
@@ -238,6 +265,7 @@ impl RunList {
     }
 
     /// Runs the merge that was begun last, and publishes its result. The caller holds the lock `merger`.
+    /// Returns `false` if the merge was stopped.
     fn run_merge(
         &self,
         runs: &[Arc<Run>],
@@ -248,7 +276,7 @@ impl RunList {
         budget: &dyn Fn() -> Option<usize>,
     ) -> bool {
         let mut pause = |records_left| {
-            // A compaction waits for a rewrite.
+            // A compaction is waiting for a rewrite, so nothing may delay a rewrite.
             if effort != Effort::Rewrite {
                 self.merge_newer_runs(records_left, keys, filter, budget);
             }
@@ -258,36 +286,48 @@ impl RunList {
             Err(abort) => {
                 let mut writer = self.writer();
                 writer.merging.pop();
-                let Abort::Damaged(number) = abort else { return false };
-                writer.damaged.push(Arc::clone(&runs[number]));
+                let Abort::Damaged(input) = abort else { return false };
+                writer.damaged.push(Arc::clone(&runs[input]));
                 return true;
             }
         };
+        let mut writer = self.replay_and_lock(&merged, keys);
+
+        // Flushes and other merges may have shifted the inputs in the list.
+        let mut list = List::clone(&self.list.load());
+        let start = list.iter().position(|run| Arc::ptr_eq(run, &runs[0]));
+        let start = start.expect("runs that are being merged stay in the list");
+        if effort == Effort::MoveHistory {
+            let input_records = runs.iter().map(|run| run.len()).sum::<usize>();
+            self.removed.fetch_add(input_records - merged.current.len(), Ordering::Relaxed);
+        }
+        replace(&mut list, start..start + runs.len(), merged, filter);
+        self.list.store(Arc::new(list));
+        writer.merging.pop();
+        true
+    }
+
+    /// Replays the logged relocations of the last merge in its output. Returns the lock `writer`, so that no
+    /// further relocation arrives before the output is published.
+    fn replay_and_lock(&self, merged: &Merged, keys: &dyn Keys) -> MutexGuard<'_, Writer> {
         loop {
             let mut writer = self.writer();
+            // The merge is still the last in `merging`, because `run_merge` removes it only after this
+            // replay.
             let merging = writer.merging.last_mut().expect("only this function ends the merge");
             let moved = std::mem::take(&mut merging.moved);
-            if moved.len() > REPLAYED_UNDER_LOCK_MAX {
-                drop(writer);
-                replay(&merged, moved, keys);
-                continue;
+            if moved.len() <= REPLAYED_UNDER_LOCK_MAX {
+                replay(merged, moved, keys);
+                return writer;
             }
-            replay(&merged, moved, keys);
-            let mut list = List::clone(&self.list.load());
-            let start = list.iter().position(|run| Arc::ptr_eq(run, &runs[0]));
-            let start = start.expect("runs that are being merged stay in the list");
-            if effort == Effort::MoveHistory {
-                let before = runs.iter().map(|run| run.len()).sum::<usize>();
-                self.removed.fetch_add(before - merged.current.len(), Ordering::Relaxed);
-            }
-            replace(&mut list, start..start + runs.len(), merged, filter);
-            self.list.store(Arc::new(list));
-            writer.merging.pop();
-            return true;
+            // Replay a long log without the lock. More relocations may arrive meanwhile.
+            drop(writer);
+            replay(merged, moved, keys);
         }
     }
 
-    /// Replaces a current run by a copy, unless the run is damaged, is being merged, or has left the list.
+    /// Replaces a current run by its copy in a checkpoint. Does nothing if the run is damaged, is being
+    /// merged, or has left the list.
     pub(crate) fn exchange(&self, run: &Arc<Run>, copy: Run) {
         let writer = self.writer();
         let mut list = List::clone(&self.list.load());
@@ -298,7 +338,8 @@ impl RunList {
         }
     }
 
-    /// The number of records that left the current runs in merges of [`Effort::MoveHistory`] since the last call.
+    /// The number of records that left the current runs in merges of [`Effort::MoveHistory`] since the last
+    /// call.
     pub(crate) fn take_removed(&self) -> usize {
         self.removed.swap(0, Ordering::Relaxed)
     }
@@ -308,13 +349,14 @@ impl RunList {
         !self.writer().damaged.is_empty()
     }
 
-    /// Whether all these runs are still in the list.
+    /// Whether all these runs are still in the list, as current runs or as history runs.
     pub(super) fn are_current(&self, runs: &List) -> bool {
         let list = self.list.load();
         runs.iter().all(|run| contains(&list, run))
     }
 
-    /// Whether relocations still reach a source. They reach no buffer, so this flushes it for the caller's next attempt.
+    /// Whether relocations still reach a source of a reader, that is, whether it is a run in the list. They
+    /// never reach the write buffer, so this flushes the buffer for the reader's next attempt.
     pub(super) fn is_current(&self, source: Source<'_>) -> bool {
         let Source::Run(run) = source else {
             self.flush();
@@ -323,10 +365,13 @@ impl RunList {
         contains(&self.list.load(), run)
     }
 
-    /// The memory that relocations can take in the runs of a checkpoint.
+    /// The memory that relocations can take in the runs of a checkpoint. Their pointers are mapped
+    /// copy-on-write, so each changed page takes memory.
     pub(crate) fn copy_on_write_bytes(&self) -> u64 {
+        const POINTER_BYTES: u64 = 8;
         let list = self.list.load();
-        list.iter().filter(|run| run.pointers.is_copy_on_write()).map(|run| 8 * length_u64(run.len())).sum()
+        let mapped_runs = list.iter().filter(|run| run.pointers.is_copy_on_write());
+        mapped_runs.map(|run| POINTER_BYTES * length_u64(run.len())).sum()
     }
 
     /// Records, runs, and bytes of memory, without the buffer and the deferred runs.
@@ -339,8 +384,8 @@ impl RunList {
         }
     }
 
-    /// The number of records in the runs, and the length of their front-coded keys. Flushes a buffer that has most
-    /// of the records.
+    /// The number of records in the runs, and the length of their front-coded keys. Flushes a buffer that has
+    /// most of the records.
     pub(crate) fn coded_keys(&self) -> (usize, usize) {
         if self.buffered.load(Ordering::Acquire) > self.size().records {
             self.flush();
@@ -383,7 +428,7 @@ impl Writer {
     fn begin_merge(&mut self, list: &List, range: Range<usize>) -> (List, Scope) {
         let runs = list[range.clone()].to_vec();
         self.merging.push(Merging { runs: runs.clone(), moved: VecDeque::new(), logged: 0 });
-        (runs, scope(self, list, &range))
+        (runs, scope_of(self, list, &range))
     }
 
     fn is_merging(&self, run: &Arc<Run>) -> bool {
@@ -397,9 +442,9 @@ impl Writer {
 
     /// Whether the oldest run is a history run that no view needs.
     fn can_drop_history(&self, list: &List, filter: &impl MergeFilter) -> bool {
-        list.last().is_some_and(|oldest| {
-            oldest.cutoff_view.is_some_and(|from| !filter.is_read_below(from)) && !self.is_merging(oldest)
-        })
+        let Some(oldest) = list.last() else { return false };
+        let Some(cutoff) = oldest.cutoff_view else { return false };
+        !filter.is_read_below(cutoff) && !self.is_merging(oldest)
     }
 
     /// Drops the history runs that no view needs. Returns whether there were any.
@@ -412,8 +457,8 @@ impl Writer {
     }
 }
 
-/// Finds the version of `key` at `address`. Returns the position of its run in the list, and its record in that run.
-/// `hints` has a likely record for each run.
+/// Finds the version of `key` at `address`. Returns the position of its run in the list, and its record in
+/// that run. `hints` has a likely record for each run.
 #[inline]
 fn locate_version(
     list: &List,
@@ -422,15 +467,16 @@ fn locate_version(
     address: Address,
     keys: &dyn Keys,
 ) -> Option<(usize, usize)> {
-    // Most moved entries are old, so search the oldest run first.
-    for (at, run) in list.iter().enumerate().rev() {
-        if let Some(record) = run.locate_near(hints[at], address) {
-            return Some((at, record));
+    // Most moved entries are old, so both passes begin with the oldest run. The first pass looks only near
+    // the hints.
+    for (position, run) in list.iter().enumerate().rev() {
+        if let Some(record) = run.locate_near(hints[position], address) {
+            return Some((position, record));
         }
     }
-    for (at, run) in list.iter().enumerate().rev() {
+    for (position, run) in list.iter().enumerate().rev() {
         if let Some(record) = run.locate(key, address, keys) {
-            return Some((at, record));
+            return Some((position, record));
         }
     }
     None
@@ -446,27 +492,31 @@ fn count_of_current(list: &List) -> usize {
     list.iter().take_while(|run| !run.is_history()).count()
 }
 
-/// The scope of a merge of these runs.
-fn scope(writer: &Writer, list: &List, range: &Range<usize>) -> Scope {
-    let current = count_of_current(list);
-    let is_whole = writer.deferred_lengths.is_empty();
-    Scope {
-        moves_history: is_whole && range.start < current && range.end >= current,
-        has_oldest: is_whole && range.end == list.len(),
-    }
+/// Whether a merge of `range` includes the oldest current run, and the oldest run of all. That decides which
+/// versions it may move to a history run, and whether it may drop tombstones.
+fn scope_of(writer: &Writer, list: &List, range: &Range<usize>) -> Scope {
+    let current_runs = count_of_current(list);
+    let has_oldest_current = range.start < current_runs && range.end >= current_runs;
+    // Deferred runs are older than the whole list, so no merge includes the oldest run before they are
+    // loaded.
+    let is_loaded = writer.deferred_lengths.is_empty();
+    Scope { moves_history: is_loaded && has_oldest_current, has_oldest: is_loaded && range.end == list.len() }
 }
 
 /// Replaces the inputs of a merge by its outputs.
 fn replace(list: &mut List, range: Range<usize>, merged: Merged, filter: &impl MergeFilter) {
     let Merged { current, mut history } = merged;
-    // While this merge waited for its turn, another merge may have used a later cutoff view.
-    let cutoff = (!list[range.start].is_history()).then(|| filter.cutoff());
-    history.cutoff_view =
-        list[range.start..].iter().filter_map(|run| run.cutoff_view).chain(cutoff).reduce(View::max);
+    // The history output gets the latest of several cutoff views. The filter's cutoff counts if the merge has
+    // read current runs. The cutoffs of the inputs and of all older runs count too: while this merge waited
+    // for its turn, another merge may have used a later cutoff.
+    let own_cutoff = if list[range.start].is_history() { None } else { Some(filter.cutoff()) };
+    let other_cutoffs = list[range.start..].iter().filter_map(|run| run.cutoff_view);
+    history.cutoff_view = other_cutoffs.chain(own_cutoff).reduce(View::max);
     let runs = [current, history].into_iter().filter(|run| run.len() > 0).map(Arc::new);
     list.splice(range, runs);
 }
 
+/// Whether the list has this very run. It compares addresses, not contents.
 pub(super) fn contains(list: &List, run: &Run) -> bool {
     list.iter().any(|other| std::ptr::eq(&**other, run))
 }
@@ -478,7 +528,8 @@ fn replay(merged: &Merged, moved: VecDeque<Relocation>, keys: &dyn Keys) {
         for run in [&merged.current, &merged.history] {
             if let Some(record) = run.locate(&key, from, keys) {
                 run.relocate(record, to);
-                // The search may have taken the moved entry for a dead one.
+                // A search for a long key may have found no entry at the old address, and cached the key as
+                // dead.
                 run.gone_keys.clear();
                 break;
             }

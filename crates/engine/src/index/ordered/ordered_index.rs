@@ -1,8 +1,20 @@
-//! The ordered index of one space: its list of runs, its gaps, and the policy that starts background merges.
+//! The ordered index of one space of keys, as the rest of the index uses it. It joins two parts: the list of
+//! sorted *runs*, and the *gaps*, a cache of key ranges without a live key. Most methods only pass a call on
+//! to one of them.
 //!
-//! Invariant: every call after a push finds the pushed records, on any thread. A reader waits for no merge,
-//! and sees the list of runs as of its start. If it meets an entry that compaction has since moved, it continues
-//! in the current list.
+//! This file also holds the policy for background merges. [`OrderedIndex::maintain`] takes the first rule
+//! that applies:
+//!
+//! 1. If many records are *dead* (replaced, deleted or expired), it merges all current runs. The dead records
+//!    are dropped, or move to *history runs*, which only old views read.
+//! 2. If the store is idle or a long scan has asked for a merge, it merges down to one current run, if that
+//!    is worth its cost.
+//! 3. Otherwise it merges the runs that are due by their size. Scans count the extra work that several runs
+//!    cost them, and that earns a *budget* for merging further runs.
+//!
+//! Invariant: every call after an append finds the appended records, on any thread. A reader waits for no
+//! merge, and sees the list of runs as of its start. If it meets an entry that compaction has since moved, it
+//! continues in the current list.
 //!
 //! A scan of the newest commit walks over the live records and a bounded share of dead ones, because a merge
 //! is due when a quarter of the records in the current runs are dead.
@@ -30,13 +42,13 @@ pub(super) const MERGE_REQUEST_ROWS: usize = 4096;
 const SEEK_RECORDS: usize = 8;
 /// A store is idle after this time without a write. A shorter time may be a writer that was descheduled.
 const IDLE_MIN: Duration = Duration::from_millis(100);
-/// An idle store merges at once if the smaller runs hold at least one record for this many in the largest
-/// run, or if one in this many records is dead.
+/// An idle store merges at once if the merge gains at least one part in this many: the smaller runs together
+/// have that share of the largest run's records, or that share of all records is dead.
 const IDLE_MERGE_RATIO: usize = 16;
 /// Even during writes, all current runs are merged when one in this many records is dead.
 const DEAD_RATIO_MAX: usize = 4;
-/// Below the `IDLE_MERGE_RATIO` threshold, a merge waits until the store has been idle for this many nanoseconds per
-/// record. That is about twenty times the duration of the merge.
+/// A merge that gains less waits until the store has been idle for this many nanoseconds per record. That is
+/// about twenty times the duration of the merge.
 const IDLE_NS_PER_RECORD: u128 = 400;
 
 /// All versions of one space that a view can still see, in key order.
@@ -50,7 +62,7 @@ pub(crate) struct OrderedIndex {
     /// The work that scans have spent on reading several runs, in records that a merge could have written
     /// instead.
     scan_overhead: AtomicUsize,
-    /// The value of `scan_overhead` at the last call of [`OrderedIndex::maintain`].
+    /// The value of `scan_overhead` when the last budget was computed.
     scan_overhead_before: AtomicUsize,
 }
 
@@ -90,12 +102,12 @@ impl OrderedIndex {
         Self { runs: RunList::of(runs), ..Self::default() }
     }
 
-    /// See [`RunList::deferring`].
+    /// An index that loads the runs of `space` from a checkpoint at their first use.
     pub(crate) fn deferring(source: Arc<dyn Runs>, space: Space) -> Self {
         Self { runs: RunList::deferring(source, space), ..Self::default() }
     }
 
-    /// See [`RunList::load_deferred`].
+    /// Loads the runs of the checkpoint, unless they are loaded already.
     #[inline]
     pub(crate) fn load_deferred(&self) {
         self.runs.load_deferred();
@@ -111,7 +123,8 @@ impl OrderedIndex {
         self.runs.all().iter().filter(|run| !run.is_history()).cloned().collect()
     }
 
-    /// See [`RunList::exchange`].
+    /// Replaces a run by its copy in a checkpoint, unless the run is damaged, is being merged, or has left
+    /// the list.
     pub(crate) fn exchange(&self, run: &Arc<Run>, copy: Run) {
         self.runs.exchange(run, copy);
     }
@@ -121,7 +134,8 @@ impl OrderedIndex {
         self.runs.current().records
     }
 
-    /// See [`RunList::append`].
+    /// Adds the records of one or more commits, oldest first, and takes their keys out of the gaps. Returns
+    /// whether [`Self::flush_if_due`] has work.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn append<'k, E: Entries>(
         &self,
@@ -134,12 +148,13 @@ impl OrderedIndex {
         is_flush_due
     }
 
-    /// See [`RunList::flush_if_due`].
+    /// Sorts the write buffer into a run if the buffer is long. Returns whether it did.
     pub(crate) fn flush_if_due(&self, keys: &dyn Keys, filter: &impl MergeFilter) -> bool {
         self.runs.flush_if_due(keys, filter)
     }
 
-    /// See [`RunList::relocate`]. A merge may have removed a record already. Then there is nothing to update.
+    /// Changes the addresses of versions that compaction has moved. Each move has a key, the old address and
+    /// the new address. A move has no effect if a merge has removed its record already.
     pub(crate) fn relocate<'k>(
         &self,
         moves: impl Iterator<Item = (&'k [u8], Address, Address)>,
@@ -150,8 +165,8 @@ impl OrderedIndex {
         }
     }
 
-    /// Runs at most one merge, and the smaller ones that interrupt it. It merges all current runs if many records
-    /// are dead, or if the store is idle, so that scans read a single run.
+    /// Runs at most one merge, and the smaller merges that interrupt it. `idle` is the time since the last
+    /// write.
     pub(crate) fn maintain(
         &self,
         keys: &dyn Keys,
@@ -161,17 +176,19 @@ impl OrderedIndex {
     ) -> MergeOutcome {
         let CurrentSize { records, runs, largest } = self.runs.current();
         let is_merge_requested = self.is_merge_requested.swap(false, Ordering::Relaxed);
-        let is_quiet = is_merge_requested || idle >= IDLE_MIN;
-        if is_quiet {
-            // Scans then need no lock.
+        let wants_one_run = is_merge_requested || idle >= IDLE_MIN;
+        if wants_one_run {
+            // With an empty write buffer, scans need no lock.
             self.runs.flush_and_trim();
         }
-        let merge = |effort| self.runs.maintain_for_scans(keys, filter, effort, &|| self.budget());
+        let merge = |effort| self.runs.maintain_for_scans(keys, filter, effort, &|| self.take_budget());
         let has_idled_for = |records: usize| idle.as_nanos() >= IDLE_NS_PER_RECORD * records as u128;
 
+        // Rule 1: take the dead records out of the current runs.
+        let has_many_dead = dead_share.dead * IDLE_MERGE_RATIO >= dead_share.records;
         let is_cleanup_worthwhile =
-            dead_share.dead * IDLE_MERGE_RATIO >= dead_share.records || has_idled_for(dead_share.records);
-        if dead_share.is_high() || (dead_share.dead > 0 && is_quiet && is_cleanup_worthwhile) {
+            dead_share.dead > 0 && (has_many_dead || has_idled_for(dead_share.records));
+        if dead_share.is_high() || (wants_one_run && is_cleanup_worthwhile) {
             let is_more = merge(Effort::MoveHistory);
             if filter.is_stopped() {
                 return MergeOutcome { is_more: false, removed: None };
@@ -179,19 +196,24 @@ impl OrderedIndex {
             return MergeOutcome { is_more, removed: Some(self.runs.take_removed()) };
         }
 
-        let settles = runs > 1
-            && is_quiet
-            && ((records - largest) * IDLE_MERGE_RATIO >= largest || has_idled_for(records));
-        let effort = if settles { Effort::Full } else { self.budget().map_or(Effort::Due, Effort::Budget) };
+        // Rule 2: merge down to one run. Otherwise rule 3: merge by size, and within the budget of the scans.
+        let has_many_outside_largest = (records - largest) * IDLE_MERGE_RATIO >= largest;
+        let is_full_merge_worthwhile = runs > 1 && (has_many_outside_largest || has_idled_for(records));
+        let effort = if wants_one_run && is_full_merge_worthwhile {
+            Effort::Full
+        } else {
+            self.take_budget().map_or(Effort::Due, Effort::Budget)
+        };
         MergeOutcome { is_more: merge(effort), removed: None }
     }
 
-    /// See [`Gaps::forget`].
+    /// Forgets all gaps, except those that are private to a view at or after the oldest snapshot.
     pub(crate) fn forget_gaps(&self, oldest_snapshot: &View) {
         self.gaps.forget(oldest_snapshot);
     }
 
-    /// See [`Gaps::sweep_if_due`].
+    /// Forgets the private gaps of closed views, if many views have gaps. `is_pinned` says whether an open
+    /// view reads at a commit.
     #[inline]
     pub(crate) fn sweep_gaps(&self, is_pinned: impl Fn(crate::numbers::Sequence) -> bool) {
         self.gaps.sweep_if_due(is_pinned);
@@ -212,10 +234,13 @@ impl OrderedIndex {
         self.scan_overhead.fetch_add(records, Ordering::Relaxed);
     }
 
-    /// The number of records that a merge may write to speed up scans: the highest bit of `scan_overhead` that has
-    /// changed. So a budget of `n` comes once for every `n` units of overhead, and merges cost about as much
-    /// as they save.
-    fn budget(&self) -> Option<usize> {
+    /// The number of records that a merge may write to speed up scans, or `None` if no scan has added
+    /// overhead since the last call.
+    ///
+    /// The budget is the highest bit of `scan_overhead` that has changed since the last call. For example, a
+    /// rise from 1,000 to 1,030 passes 1,024, and earns a budget of 1,024. So a budget of `n` comes once for
+    /// every `n` units of overhead, and merges cost about as much as they save.
+    fn take_budget(&self) -> Option<usize> {
         let scan_overhead = self.scan_overhead.load(Ordering::Relaxed);
         let before = self.scan_overhead_before.swap(scan_overhead, Ordering::Relaxed);
         let highest_changed_bit = (before ^ scan_overhead).checked_ilog2()?;
@@ -235,23 +260,27 @@ impl OrderedIndex {
         !self.runs.has_damaged_runs()
     }
 
-    /// Rewrites the runs of a checkpoint if relocations in them could take more memory than is left. Computes
-    /// the checksums that relocations update.
+    /// Prepares the runs for the relocations of a compaction.
     pub(crate) fn prepare_moves(&self, keys: &dyn Keys, filter: &impl MergeFilter) {
+        // The runs of a checkpoint are mapped copy-on-write, so relocations in them take memory. If that much
+        // memory is not left, rewrite the runs first.
         if !keys.scratch().has_memory_for(self.runs.copy_on_write_bytes()) {
             self.runs.maintain(keys, filter, Effort::Rewrite);
         }
+        // Compute the checksums that relocations update. That also verifies the runs.
         if !self.all().iter().all(|run| run.pointers.prepare_changes()) {
             keys.scratch().report_damage();
         }
     }
 
-    /// See [`RunList::sample`].
+    /// Calls `show` with the addresses of `length` adjacent records out of every `step` in the current runs.
     pub(crate) fn sample(&self, step: usize, length: usize, show: &mut dyn FnMut(&[Address])) {
         self.runs.sample(step, length, show);
     }
 
-    /// See [`RunList::search_version`].
+    /// The newest version of a key that is not too new, or else its oldest version, by binary search. Returns
+    /// `None` if the key has no version, or if the search meets an unreadable entry. `is_too_new` returns
+    /// `None` for such an entry.
     pub(crate) fn search_version(
         &self,
         key: &[u8],
@@ -266,17 +295,18 @@ impl OrderedIndex {
         self.runs.versions(key, keys)
     }
 
-    /// The number of versions between the bounds; see [`RunList::count_between`].
+    /// The number of versions between the bounds, in the write buffer and the current runs.
     pub(crate) fn count_between(&self, bounds: Bounds<'_>, keys: &dyn Keys) -> usize {
         self.runs.count_between(bounds, keys)
     }
 
-    /// Keys that divide a range into parts; see [`RunList::dividers`].
+    /// At most `parts - 1` ascending keys that divide a range into about equal parts.
     pub(crate) fn dividers(&self, bounds: Bounds<'_>, parts: usize, keys: &dyn Keys) -> Vec<Vec<u8>> {
         self.runs.dividers(bounds, parts, keys)
     }
 
-    /// See [`RunList::cursor`].
+    /// Opens a cursor over the runs that `view` needs, or over all runs without a view. Each seek after the
+    /// first counts as overhead.
     pub(super) fn cursor(
         &self,
         view: Option<&View>,
@@ -291,7 +321,8 @@ impl OrderedIndex {
         cursor
     }
 
-    /// See [`Cursor::fill`]. `rows` are the numbers of the wanted keys in their range.
+    /// Appends the newest version of each of the next keys of a cursor to `out`. `rows` numbers these keys
+    /// from the start of the scan: `100..150` asks for 50 keys after the first 100.
     pub(crate) fn fill(
         &self,
         cursor: &mut Cursor,
@@ -304,17 +335,17 @@ impl OrderedIndex {
             if rows.contains(&MERGE_REQUEST_ROWS) {
                 self.is_merge_requested.store(true, Ordering::Relaxed);
             }
-            // After a merge, a new cursor has fewer runs to combine.
-            if rows.start / MERGE_REQUEST_ROWS != rows.end / MERGE_REQUEST_ROWS
-                && cursor.has_merged_runs(&self.runs)
-            {
+            // A long scan checks now and then whether its runs were merged. It then gives up this cursor,
+            // because a new cursor has fewer runs to combine.
+            let is_check_due = rows.start / MERGE_REQUEST_ROWS != rows.end / MERGE_REQUEST_ROWS;
+            if is_check_due && cursor.has_merged_runs(&self.runs) {
                 return Filled::Unsure;
             }
         }
         cursor.fill(&self.runs, keys, rows.len(), out)
     }
 
-    /// See [`RunList::coded_keys`].
+    /// The number of records in the runs, and the length of their front-coded keys in bytes.
     pub(crate) fn coded_keys(&self) -> (usize, usize) {
         self.runs.coded_keys()
     }
