@@ -1,4 +1,12 @@
-//! Moves a cursor past records that its walk does not need, without visiting each of them.
+//! Moves a cursor past records that a scan does not need, without visiting each of them.
+//!
+//! The cursor yields the versions of each key newest first. The scan looks for the first version that its
+//! view includes, which *decides* the key. It skips in three cases:
+//!
+//! - A version is too new for the view: `skip_newer` searches the following versions by bisection.
+//! - A version has decided the key: `skip_older` drops the remaining versions.
+//! - A long key has lost its entry to compaction: `skip_gone` passes its dead neighbours too. A run stores
+//!   only the first 127 bytes of a *long* key, so such a key cannot be read any more.
 //!
 //! Invariant: no skip passes the version that decides a key.
 
@@ -20,8 +28,9 @@ impl Cursor {
         }
     }
 
-    /// Skips the versions of the current key in the current source, up to and including a version for which
-    /// `is_too_new` holds. `is_too_new` may answer `false` if it is unsure, which only skips fewer versions.
+    /// Skips the next versions of the current key that are too new, as far as they lie in the same run or
+    /// buffer. It may skip fewer, because the caller checks each following version anyway. So `is_too_new`
+    /// may answer `false` if it is unsure.
     pub(crate) fn skip_newer(&mut self, is_too_new: impl Fn(Address) -> bool) {
         let records = &mut self.versions.records;
         if records.len() < SEARCHED_VERSIONS_MIN {
@@ -33,12 +42,17 @@ impl Cursor {
             crate::env::sim::steps::count();
             is_too_new(source.pointer(record).address())
         };
+        // If even the oldest version here is too new, one probe saves the search.
         let oldest = records.end - 1;
-        records.start =
-            if is_skipped(oldest) { records.end } else { partition(records.start..oldest, is_skipped) };
+        if is_skipped(oldest) {
+            records.start = records.end;
+        } else {
+            records.start = partition(records.start..oldest, is_skipped);
+        }
     }
 
-    /// Skips the long keys without entries that follow the current row in its run.
+    /// If the entries of the long key of `row` are gone, skips the next keys in its run whose entries are
+    /// gone too.
     #[cold]
     pub(crate) fn skip_gone(&mut self, row: &Row, runs: &RunList, keys: &dyn Keys) -> Result<(), Stale> {
         let source = self.sources.get(row.source);
@@ -47,6 +61,8 @@ impl Cursor {
         if !runs.is_current(source) {
             return Err(Stale);
         }
+        // The next records of the run wait in the streak, which the cursor reads directly, or in the merging
+        // iterator.
         if self.streak.source == row.source {
             self.streak.skip(&gone, self.direction);
         }
@@ -56,7 +72,7 @@ impl Cursor {
         Ok(())
     }
 
-    /// The whole key of a row, unless it is long and unreadable.
+    /// The whole key of a row. A long key is read from the log, and the result is `None` if that fails.
     pub(crate) fn whole_key(&self, row: &Row, keys: &dyn Keys) -> Option<Vec<u8>> {
         let source = self.sources.get(row.source);
         let mut decoder = KeyDecoder::default();
