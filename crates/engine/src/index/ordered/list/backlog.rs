@@ -1,17 +1,19 @@
-//! The backlog of a list: the records that no run has yet.
+//! The backlog of a list of runs: the records that no run has yet. Commits append them to the *write buffer*,
+//! unsorted. A *flush* sorts the buffer into a new run.
 //!
-//! A commit only appends to the write buffer. While nobody reads it, the buffer grows until the background task
-//! flushes it. A reader flushes a long buffer itself, and the writer then keeps the next one short.
+//! The aim is that the *writer*, the thread that commits, does not sort, and that scans never wait for a long
+//! sort. So the size of the buffer decides who sorts it:
 //!
-//! | the buffer has | who sorts it |
-//! | --- | --- |
-//! | up to 256 records | The next range sorts the new records in, and reads the buffer in place. The writer copies a buffer that a range still holds. |
-//! | more | The next range turns the buffer into a run. The writer then flushes the next buffer at 256 records, because more ranges are likely. |
-//! | more than 16,384 records | The flush task turns it into a run, while commits fill the next buffer. |
-//! | 65,536 records | The writer does that itself. This bounds the backlog, and the wait of the first range after a load to some milliseconds. |
+//! - Up to 256 records (`SHORT`): the next scan sorts the new records in, and reads the buffer in place. The
+//!   writer copies a buffer that a scan still holds.
+//! - More: the next scan flushes the buffer. The writer then flushes the next buffer at 256 records, because
+//!   more scans are likely.
+//! - More than 16,384 records (`DUE`): the flush task flushes it, while commits fill the next buffer.
+//! - 65,536 records (`MAX`): the writer flushes it. This bounds the backlog, so the first scan after a bulk
+//!   load waits only some milliseconds.
 //!
-//! Long keys reach these limits earlier. A larger commit becomes a run at once, and a store with little
-//! memory keeps its buffer short.
+//! Long keys reach these limits earlier. A commit of more than 256 records that does not fit becomes a run of
+//! its own. A store with little memory keeps its buffer short.
 //!
 //! Invariants:
 //! - The backlog is bounded: the writer flushes a full buffer itself.
@@ -33,9 +35,9 @@ use crate::index::ordered::run::{Bounds, BufferSize, Keys, Record, Sources, Writ
 pub(super) struct Backlog {
     /// Cursors share the buffer. An append copies it while a cursor holds it.
     buffer: Arc<WriteBuffer>,
-    /// The records that a flush has taken, and is still sorting.
+    /// The number of records that a flush has taken out of `buffer`, and is still sorting.
     sorting: usize,
-    /// Whether a reader has needed the backlog since the writer's last flush.
+    /// Whether a reader has needed the backlog since an append last found the buffer full.
     is_read: bool,
 }
 
@@ -44,13 +46,16 @@ impl Backlog {
         self.sorting + self.buffer.len()
     }
 
+    /// Whether the buffer may take the added records without a flush.
     #[cfg_attr(optimized, inline(always))]
     fn has_room_for(&self, added: BufferSize, scratch: &Scratch) -> bool {
         let size = self.buffer.size().plus(added);
-        size.is_within(BufferSize::SHORT)
-            || (!self.is_read
-                && size.is_within(BufferSize::MAX)
-                && scratch.has_memory_for(length_u64(BufferSize::MAX.memory_bytes())))
+        if size.is_within(BufferSize::SHORT) {
+            return true;
+        }
+        // The buffer grows long only while no reader needs it.
+        let may_grow = !self.is_read && size.is_within(BufferSize::MAX);
+        may_grow && scratch.has_memory_for(length_u64(BufferSize::MAX.memory_bytes()))
     }
 }
 
@@ -73,7 +78,7 @@ impl RunList {
                 self.push(records, keys, filter);
                 return false;
             }
-            self.add_run(None, keys, filter);
+            self.flush_and_merge(keys, filter);
             backlog = self.backlog();
         }
         Arc::make_mut(&mut backlog.buffer).extend(records);
@@ -81,7 +86,7 @@ impl RunList {
         !backlog.buffer.size().is_within(BufferSize::DUE)
     }
 
-    /// Adds records by sorting them into a run of their own, where [`Self::append`] would buffer them.
+    /// Flushes the buffer, and then adds records as a run of their own. They come oldest first.
     #[inline(never)]
     pub(crate) fn push<'k>(
         &self,
@@ -89,23 +94,31 @@ impl RunList {
         keys: &dyn Keys,
         filter: &impl MergeFilter,
     ) {
-        let mut listed = crate::env::large_vec(records.size_hint().1.unwrap_or(0));
-        listed.extend(records);
-        if !listed.is_empty() {
-            self.add_run(Some(build_unsorted(listed.len(), |at| listed[at], keys.scratch())), keys, filter);
+        let (_, count_max) = records.size_hint();
+        let mut collected = crate::env::large_vec(count_max.unwrap_or(0));
+        collected.extend(records);
+        if !collected.is_empty() {
+            let run = build_unsorted(collected.len(), |at| collected[at], keys.scratch());
+            self.add_run(Some(run), keys, filter);
         }
     }
 
-    /// Flushes the buffer if it is due, and keeps the list short. Returns whether it did.
+    /// The work of the flush task: flushes the buffer if it has grown beyond `DUE`. Returns whether it did.
     pub(crate) fn flush_if_due(&self, keys: &dyn Keys, filter: &impl MergeFilter) -> bool {
         let is_due = !self.backlog().buffer.size().is_within(BufferSize::DUE);
         if is_due {
-            self.add_run(None, keys, filter);
+            self.flush_and_merge(keys, filter);
         }
         is_due
     }
 
-    /// Moves the backlog into runs.
+    /// Flushes the buffer, and merges the small runs that are due, so that the list stays short.
+    fn flush_and_merge(&self, keys: &dyn Keys, filter: &impl MergeFilter) {
+        let no_other_run = None;
+        self.add_run(no_other_run, keys, filter);
+    }
+
+    /// Moves the backlog into a run, without merging.
     pub(crate) fn flush(&self) {
         if self.buffered.load(Ordering::Acquire) > 0 {
             self.flush_with(&mut self.writer());
@@ -115,6 +128,7 @@ impl RunList {
     /// Flushes, and frees the memory of the buffers.
     pub(crate) fn flush_and_trim(&self) {
         let writer = &mut *self.writer();
+        // The flush swaps the buffer and the spare buffer, so the spare is dropped both before and after it.
         writer.spare_buffer = Arc::default();
         self.flush_with(writer);
         writer.spare_buffer = Arc::default();
@@ -124,15 +138,19 @@ impl RunList {
         }
     }
 
+    /// Sorts the buffer into a run at the front of the list. The caller holds the lock `writer`.
     pub(super) fn flush_with(&self, writer: &mut Writer) {
         let mut backlog = self.backlog();
         if backlog.len() == 0 {
             return;
         }
+        // Take the records. Later appends go into the empty spare buffer.
         std::mem::swap(&mut backlog.buffer, &mut writer.spare_buffer);
         let taken = &mut writer.spare_buffer;
         backlog.sorting = taken.len();
-        // A reader would otherwise wait for the lock `writer`, and so for the small merges after this flush.
+
+        // A short buffer is sorted under the lock `backlog`. A reader that found a sort in progress would
+        // wait for the lock `writer` instead, and so also for the small merges after this flush.
         let is_short = taken.size().is_within(BufferSize::SHORT);
         let kept_lock = if is_short {
             Some(backlog)
@@ -141,31 +159,39 @@ impl RunList {
             None
         };
         let run = taken.to_run(Scratch::unbounded());
+
+        // The records enter the list and leave the backlog under one hold of the lock.
         let mut backlog = kept_lock.unwrap_or_else(|| self.backlog());
         self.list.store(Arc::new(prepended(Some(run), &self.list.load())));
         backlog.sorting = 0;
         self.buffered.store(backlog.len(), Ordering::Release);
+
+        // The taken buffer becomes the spare, unless a cursor still reads it.
         match Arc::get_mut(taken) {
             Some(unshared) => unshared.clear(),
             None => *taken = Arc::default(),
         }
     }
 
-    /// A snapshot for a reader, and the buffered records between the bounds. It has the buffer only if there are any.
+    /// A snapshot of the buffer and the runs for a reader, and the positions of the buffered records between
+    /// the bounds. The snapshot includes the buffer only if there are such records.
     pub(in crate::index::ordered) fn sources(&self, bounds: Bounds<'_>) -> (Sources, Range<usize>) {
         self.load_deferred();
         if self.buffered.load(Ordering::Acquire) > 0 {
             let mut backlog = self.backlog();
             backlog.is_read = true;
-            if backlog.sorting == 0 && backlog.buffer.size().is_within(BufferSize::SHORT) {
+            let can_read_in_place =
+                backlog.sorting == 0 && backlog.buffer.size().is_within(BufferSize::SHORT);
+            if can_read_in_place {
                 let buffer = &mut backlog.buffer;
                 if !buffer.is_sorted() {
                     Arc::make_mut(buffer).sort();
                 }
                 let records = buffer.range(bounds);
-                let shared = (!records.is_empty()).then(|| Arc::clone(buffer));
+                let shared = if records.is_empty() { None } else { Some(Arc::clone(buffer)) };
                 return (Sources { buffer: shared, runs: self.list.load_full() }, records);
             }
+            // The buffer is long, or another flush is sorting records. This flush first waits for that one.
             drop(backlog);
             self.flush();
         }

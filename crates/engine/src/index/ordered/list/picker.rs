@@ -1,14 +1,20 @@
-//! Picks the runs of a list that a push or the background thread merges next.
+//! Picks the runs of a list that are merged next. The module `schedule` holds the policy, which sees only the
+//! lengths of runs: a merge is *due* when several runs have a similar size. This file decides to which runs
+//! the policy applies, for three callers:
 //!
-//! A flush merges the smallest runs, and more if the list has 48. The merger task merges the others, down to
-//! one run when the store is idle or when a long scan meets several runs. Short scans record their read
-//! amplification, and the merger task spends as much work on merging the young runs. A long scan moves on to the
-//! merged run.
+//! | caller | picks |
+//! | --- | --- |
+//! | a flush of the write buffer | a due merge of few records, or any merge if the list has grown too long |
+//! | the background thread | the merge that its [`Effort`] asks for |
+//! | a pause in a background merge | newer runs that are much smaller than the rest of that merge |
 //!
-//! A large merge takes seconds, and a load adds dozens of runs meanwhile. So a background merge pauses for the merges
-//! of newer runs that are much smaller than its own rest.
+//! The pauses exist because a large merge takes seconds, and a bulk load adds dozens of runs meanwhile.
 //!
-//! Invariant: the picked runs are adjacent, and none of them is damaged or part of a running merge.
+//! The list is newest first: the current runs, and then the history runs, which only old views need. A run is
+//! *reserved* if it is damaged or part of a running merge, and otherwise *free*. A *budget* is the number of
+//! records that a merge may write to speed up scans.
+//!
+//! Invariant: the picked runs are adjacent and free.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -17,97 +23,113 @@ use super::{Effort, List, Writer, count_of_current};
 use crate::index::ordered::merge::schedule;
 use crate::index::ordered::run::Run;
 
-/// A push merges at most this many records itself, unless the list grows too long. This bounds the delay of a
-/// commit.
+/// A flush merges at most this many records itself, unless the list grows too long. This bounds the delay of
+/// a commit.
 const INLINE_MAX: usize = 2048;
 
 /// The largest number of runs. A few more may arrive while all of them are being merged.
 const RUNS_MAX: usize = 48;
 
 impl Writer {
-    /// The runs that a push merges inline: a few records, or more if the list has grown too long.
+    /// The runs that a flush merges itself: a few records, or more if the list has grown too long.
     pub(super) fn range_to_merge_at_once(&self, list: &List) -> Option<Range<usize>> {
-        let current = count_of_current(list);
-        self.range_to_merge_at_once_in(list, 0..current)
-            .or_else(|| self.range_to_merge_at_once_in(list, current..list.len()))
+        let history_start = count_of_current(list);
+        self.range_to_merge_at_once_in(list, 0..history_start)
+            .or_else(|| self.range_to_merge_at_once_in(list, history_start..list.len()))
     }
 
-    /// The runs that a push merges inline in one part of the list: the current runs, or the history runs.
+    /// The runs that a flush merges itself in one part of the list: the current runs, or the history runs.
     fn range_to_merge_at_once_in(&self, list: &List, part: Range<usize>) -> Option<Range<usize>> {
-        let first = part.start;
+        let offset = part.start;
         let runs = &list[part];
         let is_too_long = runs.len() > RUNS_MAX;
-        // The usual case needs no allocation.
+        // Usually no merge of small runs is due. This test finds that out without an allocation.
         let small_lengths = runs.iter().map(|run| run.len()).take_while(|length| *length <= INLINE_MAX);
         if !is_too_long && schedule::due(small_lengths).is_none() {
             return None;
         }
-        let free = runs.iter().take_while(|run| !self.is_reserved(run)).count();
-        let lengths = lengths_of(&runs[..free]);
-        let must_shorten = is_too_long && (free == runs.len() || free >= RUNS_MAX / 4);
+        // Only the runs before the first reserved run are considered.
+        let free_runs = runs.iter().take_while(|run| !self.is_reserved(run)).count();
+        let lengths = lengths_of(&runs[..free_runs]);
+        // If reserved runs make the list long, merging a few new runs again and again would hardly shorten
+        // it.
+        let has_enough_free_runs = free_runs == runs.len() || free_runs >= RUNS_MAX / 4;
         let range = match schedule::due(lengths.iter().copied()) {
             Some(due) if lengths[due.clone()].iter().sum::<usize>() <= INLINE_MAX => due,
-            _ if must_shorten => schedule::forced(&lengths)?,
+            _ if is_too_long && has_enough_free_runs => schedule::forced(&lengths)?,
             _ => return None,
         };
-        Some(first + range.start..first + range.end)
+        Some(offset + range.start..offset + range.end)
     }
 
-    /// The runs that the background thread merges next: adjacent runs, none of them reserved.
+    /// The runs that the background thread merges next.
     pub(super) fn range_to_merge(&self, list: &List, effort: Effort) -> Option<Range<usize>> {
-        let current = count_of_current(list);
+        let history_start = count_of_current(list);
         match effort {
+            // All runs, or the newest free part if a run is reserved.
             Effort::Rewrite => self.free_parts(list, 0..list.len()).find(|part| !part.is_empty()),
-            Effort::MoveHistory => self.free_parts(list, 0..current).last().filter(|part| !part.is_empty()),
+            // Only a merge with the oldest current run can move versions to a history run.
+            Effort::MoveHistory => {
+                self.free_parts(list, 0..history_start).last().filter(|part| !part.is_empty())
+            }
             Effort::Budget(budget) => {
                 if let Some(due) = self.range_to_merge(list, Effort::Due) {
                     return Some(due);
                 }
-                let newest = self.free_parts(list, 0..current).next()?;
+                // The first part begins at 0, so its positions are also positions in the list.
+                let newest = self.free_parts(list, 0..history_start).next()?;
                 schedule::within_budget(&lengths_of(&list[newest]), budget)
             }
             Effort::Full | Effort::Due => {
-                for part in self.free_parts(list, 0..current) {
+                for part in self.free_parts(list, 0..history_start) {
                     if let Some(due) = due_in(list, part.clone()) {
                         return Some(due);
                     }
+                    // A full merge continues until one current run is left. A large part gets there in
+                    // stages.
                     if effort == Effort::Full && part.len() >= 2 {
                         let stage = schedule::next_stage(&lengths_of(&list[part.clone()]));
                         return Some(part.start..part.start + stage.end);
                     }
                 }
-                self.free_parts(list, current..list.len()).find_map(|history| due_in(list, history))
+                self.free_parts(list, history_start..list.len()).find_map(|history| due_in(list, history))
             }
         }
     }
 
-    /// The newest runs, if their merge should interrupt a merge that has `records_left`. See [`Effort::Budget`] for
-    /// `budget`.
+    /// The newest runs, if their merge should interrupt a merge that has `records_left`. Their merge must be
+    /// due or within the budget, and may have at most half as many records.
     pub(super) fn range_to_merge_first(
         &self,
         list: &List,
         records_left: usize,
         budget: Option<usize>,
     ) -> Option<Range<usize>> {
-        // A compaction may soon wait for the end of the running merges.
+        // A merge logs the relocations of a compaction, and the compaction must wait if that log fills up. So
+        // a merge that has logged any is not delayed.
         if self.merging.iter().any(|merging| merging.logged > 0) {
             return None;
         }
         let newest = self.free_parts(list, 0..count_of_current(list)).next()?;
         let lengths = lengths_of(&list[newest]);
         let records_max = records_left / 2;
-        let is_small = |range: &Range<usize>| lengths[range.clone()].iter().sum::<usize>() <= records_max;
-        let due = schedule::due(lengths.iter().copied()).filter(is_small);
-        due.or_else(|| schedule::within_budget(&lengths, budget?.min(records_max)))
+        if let Some(due) = schedule::due(lengths.iter().copied())
+            && lengths[due.clone()].iter().sum::<usize>() <= records_max
+        {
+            return Some(due);
+        }
+        schedule::within_budget(&lengths, budget?.min(records_max))
     }
 
-    /// Splits a range of the list at its reserved runs, and yields the parts between them. A part may be empty.
+    /// Splits a range of the list at its reserved runs, and yields the parts between them. A part may be
+    /// empty.
     fn free_parts(&self, list: &List, part: Range<usize>) -> impl Iterator<Item = Range<usize>> {
-        let mut start = part.start;
+        let mut next_start = part.start;
         list[part].split(|run| self.is_reserved(run)).map(move |runs| {
-            let first = start;
-            start += runs.len() + 1;
-            first..first + runs.len()
+            let start = next_start;
+            // The next part begins after the reserved run.
+            next_start += runs.len() + 1;
+            start..start + runs.len()
         })
     }
 }
