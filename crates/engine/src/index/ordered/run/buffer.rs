@@ -1,8 +1,18 @@
-//! The write buffer: the records of recent commits, with their whole keys.
+//! The write buffer of an ordered index: the records of recent commits, with their whole keys.
 //!
-//! The writer only appends. Readers sort a short buffer in place, and a flush sorts any buffer into a run.
+//! A commit only appends records. A reader sorts a short buffer, but moves no record: it builds a list of the
+//! records in key order. So a record has a *number*, which counts the appends, and a *position* in key order.
+//! Newer versions of a key come first, as in a run:
 //!
-//! Invariant: a record is newer than all records that were appended before it, and than all records in the runs.
+//! ```text
+//! appended:  b  a  b     numbers 0, 1 and 2
+//! order:     1  2  0     a, the newer b, the older b
+//! ```
+//!
+//! A flush turns a buffer of any length into a run, with a sort of its own.
+//!
+//! Invariant: a record is newer than all records that were appended before it, and than all records in the
+//! runs.
 
 use std::ops::Range;
 
@@ -22,12 +32,13 @@ pub(crate) struct BufferSize {
 }
 
 impl BufferSize {
-    /// Bounds a reader's sort in place, and the writer's copy of a buffer that a reader holds.
+    /// A reader sorts a buffer of up to this size, and reads it in place. That also bounds the copy that an
+    /// append must make while a reader holds the buffer.
     pub(crate) const SHORT: Self = Self { records: 256, key_bytes: 32 << 10 };
-    /// Above this size, the background task sorts the buffer. Tests reach smaller limits.
+    /// Above this size, the background task flushes the buffer. Tests reach smaller limits.
     pub(crate) const DUE: Self =
         Self { records: if cfg!(test) { 512 } else { 16 << 10 }, key_bytes: 1 << 20 };
-    /// Bounds the sort for which a reader may wait.
+    /// The largest size of a buffer. It bounds the flush for which a reader may wait.
     pub(crate) const MAX: Self = Self { records: 4 * Self::DUE.records, key_bytes: 4 * Self::DUE.key_bytes };
 
     #[cfg_attr(optimized, inline(always))]
@@ -50,10 +61,12 @@ impl BufferSize {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WriteBuffer {
+    /// The bytes of all keys, one key after another.
     keys: Vec<u8>,
-    /// In the order of their commits.
+    /// The records by number. Each has its key as a range in `keys`.
     records: Vec<Record<Range<usize>>>,
-    /// The numbers of the sorted records, in the order of a run. Readers count positions in it.
+    /// The number of the record at each position. The records that were appended since the last sort are
+    /// missing.
     order: Vec<u16>,
 }
 
@@ -84,17 +97,20 @@ impl WriteBuffer {
     pub(crate) fn sort(&mut self) {
         for number in self.order.len()..self.len() {
             let number = u16::try_from(number).expect("the buffer is short");
+            // The new record goes before the older versions of its key.
             let target = Target { key: self.key(number), is_after: planted(NewerBug::BufferOldestFirst) };
             self.order.insert(self.seek(target), number);
         }
     }
 
+    /// The key of the record with this number.
     #[inline]
     fn key(&self, number: u16) -> &[u8] {
         let (key, ..) = &self.records[usize::from(number)];
         &self.keys[key.clone()]
     }
 
+    /// The position of the first record that does not lie before `target`.
     fn seek(&self, target: Target<'_>) -> usize {
         self.order.partition_point(|number| target.follows(self.key(*number)))
     }
@@ -103,18 +119,18 @@ impl WriteBuffer {
     pub(crate) fn range(&self, bounds: Bounds<'_>) -> Range<usize> {
         let [lower, upper] = Target::of(bounds);
         let start = lower.map_or(0, |target| self.seek(target));
-        let end = match (upper, self.order.get(start)) {
-            (Some(target), Some(first)) if target.follows(self.key(*first)) => self.seek(target),
-            (Some(_), _) => start,
-            (None, _) => self.order.len(),
-        };
+        let Some(upper) = upper else { return start..self.order.len() };
+        // If even the first record lies beyond the upper bound, the range is empty and needs no second
+        // search.
+        let is_first_inside = self.order.get(start).is_some_and(|first| upper.follows(self.key(*first)));
+        let end = if is_first_inside { self.seek(upper) } else { start };
         start..end
     }
 
     /// The record at a sorted position.
     #[inline]
     fn record(&self, position: usize) -> Record<&[u8]> {
-        self.appended(usize::from(self.order[position]))
+        self.record_by_number(usize::from(self.order[position]))
     }
 
     /// The key of the record at a sorted position.
@@ -131,21 +147,23 @@ impl WriteBuffer {
         kind
     }
 
-    /// The record that was appended after `number` others.
+    /// The record with this number.
     #[inline]
-    fn appended(&self, number: usize) -> Record<&[u8]> {
+    fn record_by_number(&self, number: usize) -> Record<&[u8]> {
         let (key, address, kind) = &self.records[number];
         (&self.keys[key.clone()], *address, *kind)
     }
 
+    /// The address and the flags of the record at a sorted position, as a run would store them.
     pub(super) fn pointer(&self, position: usize) -> EntryPointer {
         let (key, address, kind) = self.record(position);
         let is_same_key = position > 0 && self.key_at(position - 1) == key;
         EntryPointer::new(address, kind, is_same_key)
     }
 
+    /// Builds a run of all records. The buffer need not be sorted.
     pub(crate) fn to_run(&self, scratch: &Scratch) -> Run {
-        build_unsorted(self.len(), |number| self.appended(number), scratch)
+        build_unsorted(self.len(), |number| self.record_by_number(number), scratch)
     }
 
     /// Removes all records, but keeps the memory.

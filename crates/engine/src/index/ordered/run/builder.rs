@@ -1,4 +1,14 @@
-//! Builds a run.
+//! Builds a sorted run. Merges and rebuilds feed a [`RunBuilder`] in key order, and flushes call
+//! [`build_unsorted`].
+//!
+//! A run consists of three arrays:
+//!
+//! - The keys, in *blocks* of 16 records. They are *front-coded*: a key omits the bytes that it shares with
+//!   the previous key, except at the start of a block. Only the first 127 bytes of a key are stored.
+//! - The offset of each block in the keys.
+//! - The *entry pointer* of each record: its address in the log, with a few flags.
+//!
+//! The builder collects one block at a time, and then appends it to these arrays.
 //!
 //! Invariant: a [`RunBuilder`] gets the records sorted by key, and the versions of a key newest first.
 
@@ -13,12 +23,16 @@ use crate::index::version::VersionKind;
 use crate::planted::{NewerBug, planted};
 
 /// This many scattered records are read together, so that their cache misses overlap.
-const GATHERED: usize = 32;
+const PREFETCHED_RECORDS: usize = 32;
+
+/// Each coded key begins with two lengths of one byte.
+const KEY_HEADER_BYTES: usize = 2;
 
 /// A key, with the address and the kind of one version.
 pub(crate) type Record<K> = (K, Address, VersionKind);
 
-/// Builds a run of `count` records in any order. Of the versions of a key, the one with the last position is the newest.
+/// Sorts `count` records, and builds a run of them. `record_at` returns the record at a position below
+/// `count`. Among the versions of a key, a later position is newer.
 pub(crate) fn build_unsorted<'k>(
     count: usize,
     record_at: impl Fn(usize) -> Record<&'k [u8]>,
@@ -28,34 +42,42 @@ pub(crate) fn build_unsorted<'k>(
         let (key, ..) = record_at(at);
         key
     };
-    let key_bytes = (0..count).map(|at| stored(key_at(at)).len() + 2).sum();
-    let mut run = RunBuilder::new(count, key_bytes, scratch);
-    let mut previous = None;
-    let mut records = Vec::with_capacity(count.min(GATHERED));
-    for positions in sort_positions(0..count, key_at).chunks(GATHERED) {
+    let key_bytes = (0..count).map(|at| KEY_HEADER_BYTES + stored(key_at(at)).len()).sum();
+    let mut builder = RunBuilder::new(count, key_bytes, scratch);
+    let mut previous_key = None;
+    let mut records = Vec::with_capacity(count.min(PREFETCHED_RECORDS));
+    for positions in sort_positions(0..count, key_at).chunks(PREFETCHED_RECORDS) {
         records.extend(positions.iter().map(|(_, at)| record_at(*at)));
         for (key, ..) in &records {
             prefetch_bytes::<1>(key);
         }
         for (key, address, kind) in records.drain(..) {
-            let shared = previous.map_or(0, |previous| shared(previous, key));
-            run.append((key, address, kind), shared, previous.is_some() && shared == key.len());
-            previous = Some(key);
+            let shared_bytes = previous_key.map_or(0, |previous| shared(previous, key));
+            // The keys ascend, so a key that is a prefix of the previous key equals it.
+            let is_same_key = previous_key.is_some() && shared_bytes == key.len();
+            builder.append((key, address, kind), shared_bytes, is_same_key);
+            previous_key = Some(key);
         }
     }
-    run.finish()
+    builder.finish()
 }
 
 /// Builds a run record by record.
 #[derive(Debug)]
 pub(crate) struct RunBuilder {
+    /// The coded keys of the finished blocks.
     keys: SpillVec<u8>,
+    /// The offset of each finished block in `keys`.
     starts: SpillVec,
+    /// The entry pointers of the finished blocks.
     pointers: SpillVec,
+    /// The number of records so far.
     len: usize,
-    /// The current block.
+    /// The coded keys of the current block.
     block_keys: Vec<u8>,
+    /// The entry pointers of the current block.
     block_pointers: [u64; BLOCK],
+    /// The last key that was pushed.
     previous_key: Vec<u8>,
 }
 
@@ -76,10 +98,12 @@ impl RunBuilder {
     /// Adds a record with its whole key.
     pub(crate) fn push(&mut self, record: Record<&[u8]>) {
         let (key, ..) = record;
-        self.push_stored(record, self.len > 0 && self.previous_key == key);
+        let is_same_key = self.len > 0 && self.previous_key == key;
+        self.push_stored(record, is_same_key);
     }
 
-    /// Adds a record whose key may be cut.
+    /// Adds a record whose key may be cut to its stored part. Different long keys can have the same stored
+    /// part, so the caller says whether the previous record has the same key.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn push_stored(&mut self, record: Record<&[u8]>, is_same_key: bool) {
         let (key, ..) = record;
@@ -88,15 +112,14 @@ impl RunBuilder {
         self.previous_key.extend_from_slice(key);
     }
 
+    /// Adds a record whose key shares `shared_bytes` bytes with the previous key.
     #[cfg_attr(optimized, inline(always))]
-    fn append(&mut self, (key, address, kind): Record<&[u8]>, shared: usize, is_same_key: bool) {
+    fn append(&mut self, (key, address, kind): Record<&[u8]>, shared_bytes: usize, is_same_key: bool) {
         let position = self.len % BLOCK;
-        let deadline = match kind {
-            VersionKind::Value { deadline } => deadline,
-            VersionKind::Tombstone => None,
-        };
+        // The first key of a block omits nothing, so that a search can begin there.
         let restarts = position == 0 && !planted(NewerBug::BlockWithoutRestart);
-        encode(key, if restarts { 0 } else { shared }, deadline, &mut self.block_keys);
+        let omitted_bytes = if restarts { 0 } else { shared_bytes };
+        encode(key, omitted_bytes, kind.deadline(), &mut self.block_keys);
         self.block_pointers[position] = EntryPointer::new(address, kind, is_same_key).0;
         self.len += 1;
         if position + 1 == BLOCK {
@@ -104,6 +127,7 @@ impl RunBuilder {
         }
     }
 
+    /// Appends the current block, which has this many records, to the arrays.
     fn end_block(&mut self, records: usize) {
         self.starts.push(length_u64(self.keys.len()));
         self.keys.extend_from_slice(&self.block_keys);
@@ -118,7 +142,8 @@ impl RunBuilder {
         if !self.block_keys.is_empty() {
             self.end_block(self.len % BLOCK);
         }
-        let padding = self.keys.len().wrapping_neg() % 8;
+        // The run keeps its keys in an array of 8-byte words.
+        let padding = self.keys.len().next_multiple_of(8) - self.keys.len();
         self.keys.extend_from_slice(&[0; 8][..padding]);
         self.keys.shrink();
         self.starts.shrink();

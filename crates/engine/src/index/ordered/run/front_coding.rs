@@ -1,4 +1,11 @@
-//! Front coding: a key omits the bytes that it shares with the previous key.
+//! Encodes and decodes the keys of a sorted run, with *front coding*: a key omits the bytes that it shares
+//! with the previous key. After `user:17`, the key `user:20` is stored as 5 shared bytes and the suffix `20`.
+//!
+//! The first key in each *block* of 16 records omits nothing, so decoding can begin at any block.
+//! [`CodedKeys`] holds the bytes, and a [`KeyDecoder`] restores one key after another. Only the first 127
+//! bytes of a key are kept, its *stored part*. A key that fills them is *long*.
+//!
+//! A coded key has these fields:
 //!
 //! | bytes | contents |
 //! | --- | --- |
@@ -16,9 +23,11 @@ use crate::numbers::Timestamp;
 pub(super) const BLOCK: usize = 16;
 /// A run stores this many bytes of a key. The number also serves as the mask of both lengths.
 pub(crate) const KEY_BYTES_MAX: usize = 127;
+/// The flag in the second byte of a coded key.
 const HAS_DEADLINE: u8 = 128;
-/// A suffix of at most this length is copied with a fixed length, which needs no call.
+/// A suffix of at most this length is copied with this fixed length, which needs no call of `memcpy`.
 const SHORT_SUFFIX: usize = 32;
+/// The decoder prefetches the coded keys this far ahead.
 const BYTES_AHEAD: usize = 256;
 
 /// The part of a key that a run stores.
@@ -27,7 +36,7 @@ pub(crate) fn stored(key: &[u8]) -> &[u8] {
     &key[..key.len().min(KEY_BYTES_MAX)]
 }
 
-/// Whether other keys can have the same stored part.
+/// Whether a key fills its stored part, so that other keys can have the same stored part.
 #[inline]
 pub(crate) fn is_long(key: &[u8]) -> bool {
     key.len() >= KEY_BYTES_MAX
@@ -36,15 +45,18 @@ pub(crate) fn is_long(key: &[u8]) -> bool {
 /// The length of the common prefix.
 #[inline]
 pub(crate) fn shared(left: &[u8], right: &[u8]) -> usize {
-    let mut done = 0;
-    for (ours, theirs) in left.as_chunks().0.iter().zip(right.as_chunks().0) {
-        let differing = u64::from_le_bytes(*ours) ^ u64::from_le_bytes(*theirs);
+    // Compare eight bytes at a time. In little-endian words, the lowest differing bit is in the first
+    // differing byte.
+    let mut equal_bytes = 0;
+    for (left_word, right_word) in left.as_chunks().0.iter().zip(right.as_chunks().0) {
+        let differing = u64::from_le_bytes(*left_word) ^ u64::from_le_bytes(*right_word);
         if differing != 0 {
-            return done + differing.trailing_zeros() as usize / 8;
+            return equal_bytes + differing.trailing_zeros() as usize / 8;
         }
-        done += 8;
+        equal_bytes += 8;
     }
-    done + left[done..].iter().zip(&right[done..]).take_while(|(ours, theirs)| ours == theirs).count()
+    let remaining_pairs = left[equal_bytes..].iter().zip(&right[equal_bytes..]);
+    equal_bytes + remaining_pairs.take_while(|(left_byte, right_byte)| left_byte == right_byte).count()
 }
 
 /// Eight bytes of a key from `depth` on, padded with zeros. A smaller word means a smaller key.
@@ -53,40 +65,44 @@ pub(crate) fn key_word(key: &[u8], depth: usize) -> u64 {
     let rest = key.get(depth..).unwrap_or_default();
     match rest.first_chunk() {
         Some(bytes) => u64::from_be_bytes(*bytes),
+        // Shift the few bytes in from the top, the last byte first, so that the first byte ends up highest.
         None => rest.iter().rev().fold(0, |word, byte| word >> 8 | u64::from(*byte) << 56),
     }
 }
 
-/// Appends the stored part of a key.
+/// Appends the stored part of a key, without its first `shared` bytes.
 #[cfg_attr(optimized, inline(always))]
 #[expect(clippy::cast_possible_truncation, reason = "the stored part has at most 127 bytes")]
 pub(super) fn encode(key: &[u8], shared: usize, deadline: Option<Timestamp>, out: &mut Vec<u8>) {
     let shared = shared.min(KEY_BYTES_MAX);
     let suffix = &stored(key)[shared..];
-    out.extend_from_slice(&[shared as u8, suffix.len() as u8 | deadline.map_or(0, |_| HAS_DEADLINE)]);
+    let deadline_flag = if deadline.is_some() { HAS_DEADLINE } else { 0 };
+    out.extend_from_slice(&[shared as u8, suffix.len() as u8 | deadline_flag]);
     out.extend_from_slice(suffix);
     if let Some(deadline) = deadline {
         out.extend_from_slice(&deadline.0.to_le_bytes());
     }
 }
 
-/// The whole length of a stored key with this second byte.
+/// The size of a coded key with all its fields, from its second byte.
 #[cfg_attr(optimized, inline(always))]
-fn coded_bytes(length: u8) -> usize {
-    if length < HAS_DEADLINE {
-        return 2 + usize::from(length);
+fn coded_bytes(length_byte: u8) -> usize {
+    if length_byte < HAS_DEADLINE {
+        return 2 + usize::from(length_byte);
     }
-    // With a branch, the next key does not wait for this arithmetic.
+    // This is a branch on purpose. The processor predicts it, so the offset of the next key does not wait for
+    // the arithmetic on the flag.
     std::hint::cold_path();
-    2 + usize::from(length - HAS_DEADLINE) + size_of::<u64>()
+    2 + usize::from(length_byte - HAS_DEADLINE) + size_of::<u64>()
 }
 
 /// One key as it is stored.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Coded<'a> {
+    /// The number of bytes that the key shares with the previous key.
     pub(super) shared: usize,
     suffix_len: usize,
-    /// All bytes from the suffix on.
+    /// The bytes from the start of the suffix to the end of the run.
     rest: &'a [u8],
 }
 
@@ -112,17 +128,17 @@ impl CodedKeys {
         bytemuck::cast_slice(&self.words)
     }
 
-    /// The offset of a block, or of the end.
+    /// The offset of a block. For a block beyond the run, or a damaged offset, it is at most the end of the
+    /// keys.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn start(&self, block: usize) -> usize {
         let end = self.bytes().len();
-        self.starts
-            .get(block)
-            .and_then(|start| usize::try_from(*start).ok())
-            .map_or(end, |start| start.min(end))
+        let Some(start) = self.starts.get(block) else { return end };
+        usize::try_from(*start).map_or(end, |start| start.min(end))
     }
 
-    /// Reads the key at `offset`, and advances `offset` to the next key.
+    /// Reads the key at `offset`, and advances `offset` to the next key. Beyond the end, it returns an empty
+    /// key.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn take(&self, offset: &mut usize) -> Coded<'_> {
         let Some([shared, length, rest @ ..]) = self.bytes().get(*offset..) else {
@@ -133,11 +149,12 @@ impl CodedKeys {
         Coded { shared: usize::from(*shared) & KEY_BYTES_MAX, suffix_len, rest }
     }
 
-    /// Moves `offset` past the keys that share more than `bytes` bytes with their predecessors, and returns their number.
-    /// It stops at the end of a block, because the first key of the next one shares nothing.
+    /// Moves `offset` past the keys that share more than `bytes` bytes with their predecessors, and returns
+    /// their number. It stops at the end of a block, because the first key of the next one shares nothing.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn skip_sharing(&self, offset: &mut usize, bytes: usize) -> usize {
         let coded = self.bytes();
+        // The loop reads two bytes of each key.
         let end = coded.len().saturating_sub(1);
         let mut skipped = 0;
         while *offset < end && usize::from(coded[*offset]) > bytes {
@@ -147,6 +164,7 @@ impl CodedKeys {
         skipped
     }
 
+    /// The stored part of the first key of a block. That key omits nothing, so its suffix is all of it.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn first_key(&self, block: usize) -> &[u8] {
         self.take(&mut self.start(block)).suffix()
@@ -158,18 +176,23 @@ impl CodedKeys {
         for _ in 0..=record % BLOCK {
             self.take(&mut offset);
         }
-        Some(Timestamp(u64::from_le_bytes(*self.bytes().get(..offset)?.last_chunk()?)))
+        // `offset` is now at the end of the record, whose last field is the deadline.
+        let deadline = self.bytes().get(..offset)?.last_chunk::<8>()?;
+        Some(Timestamp(u64::from_le_bytes(*deadline)))
     }
 }
 
 /// Restores the keys of one run. It is fastest for ascending records.
 #[derive(Debug)]
 pub(crate) struct KeyDecoder {
-    /// Long enough for any two lengths.
+    /// The current key, followed by arbitrary bytes. Any shared length plus any suffix fits, even if both are
+    /// damaged.
     bytes: [u8; 2 * KEY_BYTES_MAX + 2],
+    /// The length of the current key.
     len: u8,
-    /// The next record, and its offset.
+    /// The number of the record that `step` decodes next.
     next: usize,
+    /// The offset of that record in the coded keys.
     offset: usize,
 }
 
@@ -191,12 +214,15 @@ impl KeyDecoder {
     pub(crate) fn double_word(&self, depth: usize) -> u128 {
         let depth = depth.min(KEY_BYTES_MAX);
         let word = self.bytes[depth..].first_chunk().map_or(0, |bytes| u128::from_be_bytes(*bytes));
-        let bits = 8 * u32::from(self.len.saturating_sub(depth as u8));
-        word & !u128::MAX.unbounded_shr(bits)
+        // Clear the bytes after the end of the key.
+        let key_bits = 8 * u32::from(self.len.saturating_sub(depth as u8));
+        word & !u128::MAX.unbounded_shr(key_bits)
     }
 
+    /// Makes the key of `record` the current key.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn decode(&mut self, keys: &CodedKeys, record: usize) {
+        // Start again at the block of the record, unless the record lies ahead in the decoder's block.
         if record < self.next || record / BLOCK != self.next / BLOCK {
             self.next = record / BLOCK * BLOCK;
             self.offset = keys.start(record / BLOCK);
@@ -219,19 +245,21 @@ impl KeyDecoder {
         if let Some(ahead) = coded.rest.get(BYTES_AHEAD) {
             prefetch(ahead);
         }
-        let place = &mut self.bytes[coded.shared..];
+        // The shared bytes are already in place. The fixed copy may write beyond the key, which does no harm.
+        let after_shared = &mut self.bytes[coded.shared..];
         match coded.rest.first_chunk::<SHORT_SUFFIX>() {
             Some(bytes) if coded.suffix_len <= SHORT_SUFFIX => {
-                *place.first_chunk_mut().expect("half of the buffer is left") = *bytes;
+                *after_shared.first_chunk_mut().expect("half of the buffer is left") = *bytes;
             }
-            _ => place[..coded.suffix().len()].copy_from_slice(coded.suffix()),
+            _ => after_shared[..coded.suffix().len()].copy_from_slice(coded.suffix()),
         }
         self.len = (coded.shared + coded.suffix_len) as u8;
         self.next += 1;
         coded.shared
     }
 
-    /// Calls `change`, and returns the number of bytes that the new key shares with the previous key.
+    /// Calls `change`, which gives the decoder another key. Returns the number of bytes that the new key
+    /// shares with the old key.
     #[inline]
     pub(super) fn compare_after(&mut self, change: impl FnOnce(&mut Self)) -> usize {
         let old_len = stored(self.key()).len();
@@ -240,7 +268,7 @@ impl KeyDecoder {
         shared(&old[..old_len], self.key())
     }
 
-    /// Takes the stored part of a key that is not coded.
+    /// Makes the stored part of a plain key the current key. The keys of the write buffer are not coded.
     #[inline]
     pub(super) fn set(&mut self, key: &[u8]) {
         let key = stored(key);

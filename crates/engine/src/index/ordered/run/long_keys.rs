@@ -1,11 +1,18 @@
-//! Reads the keys that a run has cut, from the log.
+//! Reads long keys from the log, and searches among them.
 //!
-//! A run stores 127 bytes of a key, so a record takes at most about 140. The index reads keys from the log if
-//! they agree in these bytes, which is slow in a store beyond the memory. If such a key is damaged, its run
-//! is never merged again, and a range reports each row that it could hide.
+//! A run stores only the first 127 bytes of a key, its *stored part*, so a record takes at most about 140
+//! bytes. A key that fills the stored part is *long*. To order two long keys with the same stored part, the
+//! index reads them from their entries in the log. That is slow in a store that exceeds the memory.
 //!
-//! Invariant: the index reads a key only to order it against a key with the same stored part, or to find the ends of a
-//! stretch of dead keys.
+//! Such a key is *unreadable* if none of its versions in the run can be read. There are two causes:
+//!
+//! - The key is *gone*: compaction has removed its entries. The run remembers stretches of gone keys, so that
+//!   a search passes them in one step.
+//! - The key is *damaged*. A merge that needs the key fails, and its run is never merged again. A scan
+//!   reports each row that the key could hide.
+//!
+//! Invariant: the index reads a key only to order it against a key with the same stored part, or to find the
+//! ends of a stretch of gone keys.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -28,8 +35,8 @@ pub(crate) enum Missing {
 
 /// Reads the keys of entries by their addresses.
 pub(crate) trait Keys {
-    /// The key of an entry. A moved entry is readable at its new address before the runs learn that address. It
-    /// stays readable at its old address until all live entries of its segment are relocated.
+    /// The key of an entry. A moved entry is readable at its new address before the runs learn that address.
+    /// It stays readable at its old address until all live entries of its segment are relocated.
     fn key(&self, address: Address) -> Result<Vec<u8>, Missing>;
 
     /// The allocator of large arrays.
@@ -63,10 +70,9 @@ impl<E: Entries> Keys for SpaceKeys<'_, E> {
 }
 
 impl Run {
-    /// The key of a record, from its own entry or from another version.
+    /// The whole key of a record, from its own entry or from the entry of another version.
     pub(crate) fn long_key(&self, record: usize, keys: &dyn Keys) -> Result<Vec<u8>, Missing> {
-        let unless_gone = |address| Some(keys.key(address)).filter(|key| *key != Err(Missing::Gone));
-        if let Some(Ok(key)) = self.follow(record, unless_gone) {
+        if let Ok(key) = self.key_in_entry(record, keys) {
             return Ok(key);
         }
         #[cfg(any(test, feature = "sim"))]
@@ -74,27 +80,40 @@ impl Run {
         if self.gone_keys.around(record).is_some() {
             return Err(Missing::Gone);
         }
-        let mut missing = Missing::Gone;
-        for key in self.all_versions(record).filter_map(|other| self.follow(other, unless_gone)) {
-            match key {
+        // The key is gone only if the entries of all its versions are gone.
+        let mut cause = Missing::Gone;
+        for version in self.all_versions(record) {
+            match self.key_in_entry(version, keys) {
                 Ok(key) => return Ok(key),
-                Err(cause) => missing = cause,
+                Err(Missing::Damaged) => cause = Missing::Damaged,
+                Err(Missing::Gone) => {}
             }
         }
-        Err(missing)
+        Err(cause)
     }
 
-    /// The stretch of adjacent long keys around a record whose entries are all gone. Returns `None` if the key of
-    /// `record` is not such a key.
+    /// The key in the entry of one record. If compaction moves the entry meanwhile, this reads it at its new
+    /// address.
+    fn key_in_entry(&self, record: usize, keys: &dyn Keys) -> Result<Vec<u8>, Missing> {
+        let read_unless_gone = |address| match keys.key(address) {
+            Err(Missing::Gone) => None,
+            key_or_damaged => Some(key_or_damaged),
+        };
+        self.follow(record, read_unless_gone).unwrap_or(Err(Missing::Gone))
+    }
+
+    /// The stretch of adjacent gone keys around a record. Returns `None` if the key of `record` is not a gone
+    /// long key.
     ///
-    /// No search can order such keys, so each search would have to pass them all. The run therefore remembers them.
-    /// They stay gone, because a published run gets a relocation while the old entry exists, or never.
+    /// No search can order gone keys, so each search would have to pass them all. The run therefore remembers
+    /// them. They stay gone, because a published run gets a relocation while the old entry exists, or never.
     #[cold]
     pub(crate) fn gone_around(&self, record: usize, keys: &dyn Keys) -> Option<Range<usize>> {
-        if let Some(known) = self.gone_keys.around(record) {
-            return Some(known);
+        if let Some(cached) = self.gone_keys.around(record) {
+            return Some(cached);
         }
         let mut decoder = KeyDecoder::default();
+        // If the key of a record is gone: the cached stretch around it, or else the versions of that key.
         let mut gone_at = |record| {
             decoder.decode(&self.keys, record);
             let is_gone = is_long(decoder.key()) && self.long_key(record, keys) == Err(Missing::Gone);
@@ -104,6 +123,7 @@ impl Run {
             Some(self.gone_keys.around(record).unwrap_or_else(|| self.all_versions(record)))
         };
         let mut gone = gone_at(record)?;
+        // Extend the stretch in both directions.
         while gone.start > 0
             && let Some(before) = gone_at(gone.start - 1)
         {
@@ -118,7 +138,8 @@ impl Run {
         Some(gone)
     }
 
-    /// The damaged records among the unreadable ones that [`Self::search_long`] has returned.
+    /// The damaged records in a range of unreadable records, such as the error of [`Self::search_long`]. The
+    /// other records there are gone.
     pub(crate) fn damaged_among(&self, mut unreadable: Range<usize>, keys: &dyn Keys) -> Vec<usize> {
         let mut damaged = Vec::new();
         while let Some(record) = unreadable.next() {
@@ -131,8 +152,13 @@ impl Run {
         damaged
     }
 
-    /// The records of `key` among those with its stored part. If there are none, the error has the unreadable
-    /// records at its position, which may have that key or lie on either side of it.
+    /// Finds the records of the long `key` by binary search. `among` has the records with the same stored
+    /// part.
+    ///
+    /// # Errors
+    ///
+    /// If no readable record has the key. The error has the unreadable records at the position of the key,
+    /// often none. They may have that key, or lie on either side of it.
     #[cold]
     pub(super) fn search_long(
         &self,
@@ -140,33 +166,39 @@ impl Run {
         among: Range<usize>,
         keys: &dyn Keys,
     ) -> Result<Range<usize>, Range<usize>> {
-        // The first readable record from this record on, and how its key compares with `key`.
-        let next_readable = |mut record| {
-            while record < among.end {
-                match self.long_key(record, keys) {
-                    Ok(found) => return (record, found.as_slice().cmp(key)),
-                    Err(_) => {
-                        let unreadable =
-                            self.gone_around(record, keys).unwrap_or_else(|| self.all_versions(record));
-                        record = unreadable.end;
-                    }
-                }
-            }
-            (among.end, Ordering::Greater)
-        };
-        // A binary search in which one probe rules out a whole stretch of gone keys.
         let Range { mut start, mut end } = among;
         while start < end {
             let middle = start.midpoint(end);
-            match next_readable(middle) {
-                (record, Ordering::Less) => start = record + 1,
-                (record, _) if record == middle => end = middle,
-                _ => end = self.gone_keys.around(middle).map_or(middle, |gone| gone.start),
+            let (readable, order) = self.compare_first_readable(middle..among.end, key, keys);
+            if order == Ordering::Less {
+                start = readable + 1;
+            } else if readable == middle {
+                end = middle;
+            } else {
+                // The key in the middle is unreadable. If it is gone, this probe rules out its whole stretch.
+                end = self.gone_keys.around(middle).map_or(middle, |gone| gone.start);
             }
         }
-        match next_readable(start) {
-            (record, Ordering::Equal) => Ok(self.all_versions(record)),
-            (end, _) => Err(start..end),
+        let (readable, order) = self.compare_first_readable(start..among.end, key, keys);
+        if order == Ordering::Equal { Ok(self.all_versions(readable)) } else { Err(start..readable) }
+    }
+
+    /// The first of `records` whose key is readable, and how that key compares with `key`. If there is none,
+    /// returns the end of `records`, which counts as greater.
+    fn compare_first_readable(
+        &self,
+        records: Range<usize>,
+        key: &[u8],
+        keys: &dyn Keys,
+    ) -> (usize, Ordering) {
+        let mut record = records.start;
+        while record < records.end {
+            if let Ok(found) = self.long_key(record, keys) {
+                return (record, found.as_slice().cmp(key));
+            }
+            let unreadable = self.gone_around(record, keys).unwrap_or_else(|| self.all_versions(record));
+            record = unreadable.end;
         }
+        (records.end, Ordering::Greater)
     }
 }

@@ -1,8 +1,10 @@
-//! The entry pointer of a record: an address with flags.
+//! The entry pointer: the word that a sorted run keeps for each record, apart from the key. It has the
+//! address of the entry in the log, and three flags. With these flags, a scan finds the newest version of
+//! each key and recognizes tombstones without decoding a key.
 //!
-//! Invariant: a relocation replaces only the address.
+//! Invariant: when compaction moves an entry, it replaces only the address.
 //!
-//! | bits | |
+//! | bits | contents |
 //! | --- | --- |
 //! | 0-47 | the address |
 //! | 48 | the previous record has the same key |
@@ -27,12 +29,13 @@ pub(crate) struct EntryPointer(pub(super) u64);
 impl EntryPointer {
     #[inline]
     pub(super) fn new(address: Address, kind: VersionKind, is_same_key: bool) -> Self {
-        let kind = match kind {
+        let kind_flag = match kind {
             VersionKind::Value { deadline: None } => 0,
             VersionKind::Value { .. } => EXPIRING,
             VersionKind::Tombstone => TOMBSTONE,
         };
-        Self(address.get() | kind | if is_same_key { SAME_KEY } else { 0 })
+        let same_key_flag = if is_same_key { SAME_KEY } else { 0 };
+        Self(address.get() | kind_flag | same_key_flag)
     }
 
     #[inline]
@@ -42,7 +45,7 @@ impl EntryPointer {
 
     /// This pointer with another address.
     pub(crate) fn moved(self, to: Address) -> Self {
-        Self(self.0 & !ADDRESS_MASK | to.get())
+        Self((self.0 & !ADDRESS_MASK) | to.get())
     }
 
     /// Whether the previous record is a newer version of the same key.
@@ -62,7 +65,8 @@ impl EntryPointer {
     }
 }
 
-/// The records in `within` that have the key of `record`.
+/// The records in `within` that have the key of `record`. `pointer` returns the entry pointer of a record.
+/// The versions of a key are adjacent, and all but the first have the same-key flag.
 #[cfg_attr(optimized, inline(always))]
 pub(super) fn versions(
     record: usize,

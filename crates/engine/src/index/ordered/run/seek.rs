@@ -1,4 +1,16 @@
-//! Searches a run: the fences give the block, and a pass over its coded keys gives the record.
+//! Searches a sorted run: for a position, for the records of a key or a range, and for the record that
+//! compaction relocates.
+//!
+//! A *seek* finds the first record after a [`Target`], in three steps:
+//!
+//! 1. `approach` compares the target with the first and the last key of the run.
+//! 2. `descend` goes down the *fences*, a small search tree, to a *block* of 16 records. Each call takes one
+//!    level.
+//! 3. `seek_in_block` passes over the keys of that block. They are front-coded: each key has the number of
+//!    bytes that it shares with the previous key, and its suffix.
+//!
+//! A run keeps only the first 127 bytes of a key, its *stored part*, and a seek compares only these. For a
+//! *long* key, which fills the stored part, a binary search in the log then picks among the matching records.
 //!
 //! Invariant: only a search for a long key reads the log.
 
@@ -22,7 +34,7 @@ pub(crate) struct Target<'k> {
 }
 
 impl<'k> Target<'k> {
-    /// The positions at which a range begins and ends.
+    /// The positions at which a range begins and ends. An unbounded end has none.
     #[inline]
     pub(crate) fn of((lower, upper): Bounds<'k>) -> [Option<Self>; 2] {
         let lower = match lower {
@@ -41,38 +53,46 @@ impl<'k> Target<'k> {
     /// Whether `key` lies before this position.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn follows(self, key: &[u8]) -> bool {
-        let shared = shared(key, self.key);
-        self.follows_byte(key.get(shared), shared)
+        let depth = shared(key, self.key);
+        self.follows_byte(key.get(depth), depth)
     }
 
-    /// Whether a key lies before this position, if it first differs from the target at `depth` and has `byte` there.
+    /// Whether a key lies before this position. The key agrees with the target up to `depth`, and then has a
+    /// different `byte` or ends.
     #[cfg_attr(optimized, inline(always))]
     fn follows_byte(self, byte: Option<&u8>, depth: usize) -> bool {
         match (byte, self.key.get(depth)) {
+            // Both keys end here, so they are equal.
             (None, None) => self.is_after,
-            (theirs, ours) => theirs < ours,
+            // A key that ends is smaller than a key that continues.
+            (key_byte, target_byte) => key_byte < target_byte,
         }
     }
 }
 
-/// A seek in progress. A cursor takes each step in several runs before the next, so that their cache misses overlap.
+/// A seek in progress. A cursor takes each step in several runs before the next, so that their cache misses
+/// overlap.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Approach {
+    /// The target lies before the first record.
     Start,
-    /// The target lies below this node or in this block, which is on its way into the cache.
+    /// The target lies below this node of the fences or in this block, which is being prefetched.
     Within(Descent),
+    /// The target lies after the last record.
     End,
 }
 
 /// The result of a seek.
 #[derive(Clone, Copy, Debug)]
 struct SeekResult {
+    /// The first record after the target.
     record: usize,
     /// The key of `record` shares at most this many bytes with the target.
     shared_max: usize,
 }
 
 impl SeekResult {
+    /// A result about whose key nothing is known.
     fn at(record: usize) -> Self {
         Self { record, shared_max: usize::MAX }
     }
@@ -84,6 +104,7 @@ impl Run {
         self.finish_seek(self.approach(target), target).record
     }
 
+    /// Begins a seek.
     fn approach(&self, target: Target<'_>) -> Approach {
         let [first, last] = self.outer_keys();
         if target.follows(last) {
@@ -95,16 +116,20 @@ impl Run {
         Approach::Within(self.fences.root())
     }
 
-    /// Takes one step of a seek. Returns whether further ones are left.
+    /// Goes down one level of the fences. Returns whether further levels are left.
     #[inline]
     pub(crate) fn descend(&self, approach: &mut Approach, target: Target<'_>) -> bool {
-        let Approach::Within(descent @ Descent { height: 1.., .. }) = approach else { return false };
+        let Approach::Within(descent) = approach else { return false };
+        if descent.height == 0 {
+            return false;
+        }
         let prefetch = |block| self.prefetch(block);
         let is_before = |block| target.follows(self.keys.first_key(block));
         *descent = self.fences.descend(*descent, target.key, &self.keys.starts, prefetch, is_before);
         descent.height > 0
     }
 
+    /// Takes all remaining steps of a seek.
     #[inline]
     fn finish_seek(&self, mut approach: Approach, target: Target<'_>) -> SeekResult {
         while self.descend(&mut approach, target) {}
@@ -120,49 +145,63 @@ impl Run {
     /// Seeks a target that lies at or after `record`, and probably near it.
     pub(crate) fn seek_from(&self, record: usize, target: Target<'_>) -> usize {
         let blocks = self.keys.starts.len();
-        let ends_after =
+        let ends_after_target =
             |block: &usize| block + 1 == blocks || !target.follows(self.keys.first_key(block + 1));
-        let found = match (record / BLOCK..blocks).take(2).find(ends_after) {
+        // Try the block of `record` and the next block, before a seek from the root.
+        let found = match (record / BLOCK..blocks).take(2).find(ends_after_target) {
             Some(block) => self.seek_in_block(block, target).record,
             None => self.seek(target),
         };
         found.max(record)
     }
 
-    /// Requests a block and the next one, so that the waits for their parts overlap.
+    /// Prefetches the keys and the pointers of a block and of the next block, so that their cache misses
+    /// overlap.
     #[inline]
     fn prefetch(&self, block: usize) {
+        /// The blocks before `block` whose pointers are requested from the disk.
+        const DISK_BLOCKS_BEFORE: usize = 8;
+        /// The blocks from `block` on whose pointers are requested from the disk.
+        const DISK_BLOCKS_FROM: usize = 12;
         let pointers = &self.pointers[block * BLOCK..self.len().min((block + 2) * BLOCK)];
         let keys =
             self.keys.bytes().get(self.keys.start(block)..self.keys.start(block + 2)).unwrap_or_default();
-        if self.keys.words.heap_bytes() == 0 || self.pointers.heap_bytes() == 0 {
+        let is_in_file = self.keys.words.heap_bytes() == 0 || self.pointers.heap_bytes() == 0;
+        if is_in_file {
             self.keys.words.will_read(keys);
-            self.pointers.will_read(
-                &self.pointers[block.saturating_sub(8) * BLOCK..self.len().min((block + 12) * BLOCK)],
-            );
+            // A scan continues from the block in either direction, and reads only pointers.
+            let first = block.saturating_sub(DISK_BLOCKS_BEFORE) * BLOCK;
+            let end = self.len().min((block + DISK_BLOCKS_FROM) * BLOCK);
+            self.pointers.will_read(&self.pointers[first..end]);
         }
         prefetch_all(keys);
         prefetch_all(pointers);
     }
 
-    /// Seeks the target within one block. Decodes no key: the shared lengths alone place most keys before or after the
-    /// target.
+    /// Seeks the target within one block. Decodes no key: the shared lengths alone place most keys before or
+    /// after the target.
     fn seek_in_block(&self, block: usize, target: Target<'_>) -> SeekResult {
         let end = self.len().min((block + 1) * BLOCK);
         let mut offset = self.keys.start(block);
-        // The bytes that the previous key shares with the target.
+        // The previous key lies before the target, and shares this many bytes with it.
         let mut matched = 0;
         let mut record = block * BLOCK;
         while record < end {
             let coded = self.keys.take(&mut offset);
+            // A key that shares fewer bytes exceeds the previous key in a byte that still matched the target.
+            // So it lies after the target.
             if coded.shared < matched {
                 return SeekResult { record, shared_max: coded.shared };
             }
-            let more = shared(coded.suffix(), &target.key[matched..]);
-            matched += more;
-            if !target.follows_byte(coded.suffix().get(more), matched) {
+            // The keys that share more were skipped. So this key shares exactly `matched` bytes, and its
+            // suffix decides.
+            let matched_in_suffix = shared(coded.suffix(), &target.key[matched..]);
+            matched += matched_in_suffix;
+            if !target.follows_byte(coded.suffix().get(matched_in_suffix), matched) {
                 return SeekResult { record, shared_max: matched };
             }
+            // The next keys that share more than `matched` bytes repeat the byte that put this key before the
+            // target. So they lie before the target too.
             record += 1 + self.keys.skip_sharing(&mut offset, matched);
         }
         SeekResult::at(end)
@@ -175,7 +214,12 @@ impl Run {
         start..self.seek_from(start, Target { key, is_after: true })
     }
 
-    /// The records of a key. See [`Self::search_long`] for the error.
+    /// The records of a key, which may be none.
+    ///
+    /// # Errors
+    ///
+    /// If the key is long, and no readable record has it. The error has the unreadable records at the
+    /// position of the key. They may have that key, or lie on either side of it.
     pub(crate) fn search(&self, key: &[u8], keys: &dyn Keys) -> Result<Range<usize>, Range<usize>> {
         let records = self.with_stored_part(key);
         if is_long(key) { self.search_long(key, records, keys) } else { Ok(records) }
@@ -186,7 +230,8 @@ impl Run {
         self.finish_range(self.approach_range(bounds), bounds, keys)
     }
 
-    /// Begins [`Self::range`].
+    /// Begins [`Self::range`] with the seek for the lower bound. If that bound is missing or long, the result
+    /// is a placeholder, which [`Self::finish_range`] ignores.
     #[inline]
     pub(crate) fn approach_range(&self, bounds: Bounds<'_>) -> Approach {
         let [lower, _] = Target::of(bounds);
@@ -203,6 +248,8 @@ impl Run {
         bounds: Bounds<'_>,
         keys: &dyn Keys,
     ) -> Range<usize> {
+        // The position of a long bound, or else the unreadable records around it. The range includes those
+        // records.
         let seek_long = |Target { key, is_after }| {
             self.search(key, keys).map(|found| if is_after { found.end } else { found.start })
         };
@@ -214,10 +261,10 @@ impl Run {
             }
             Some(target) => {
                 let SeekResult { record, shared_max } = self.finish_seek(approach, target);
-                // All keys of the range have the common prefix of its bounds.
-                if record == self.len()
-                    || upper.is_some_and(|upper| shared_max < shared(target.key, upper.key))
-                {
+                // All keys of the range have the common prefix of its bounds. If the first record after the
+                // lower bound lacks that prefix, the range is empty, and the second seek is saved.
+                let lacks_prefix = |upper: Target<'_>| shared_max < shared(target.key, upper.key);
+                if record == self.len() || upper.is_some_and(lacks_prefix) {
                     return record..record;
                 }
                 record
@@ -235,20 +282,24 @@ impl Run {
 
     /// The record of `key` with this address.
     pub(crate) fn locate(&self, key: &[u8], address: Address, keys: &dyn Keys) -> Option<usize> {
-        /// Comparing this many addresses is cheaper than a search in the log.
-        const FEW: usize = 256;
+        /// Comparing this many addresses is cheaper than a binary search that reads keys from the log.
+        const COMPARED_ADDRESSES_MAX: usize = 256;
         let mut records = self.with_stored_part(key);
-        if is_long(key) && records.len() > FEW {
+        if is_long(key) && records.len() > COMPARED_ADDRESSES_MAX {
             records = self.search_long(key, records, keys).unwrap_or_else(|unreadable| unreadable);
         }
         records.find(|record| self.pointer(*record).address() == address)
     }
 
-    /// The record with this address, if it is among the few records around `first`. The search looks forward for the
-    /// next keys, and backward for newer versions.
+    /// The record with this address, if it is among the few records around `hint`. The search looks forward
+    /// for the next keys, and backward for newer versions.
     #[inline]
-    pub(crate) fn locate_near(&self, first: usize, address: Address) -> Option<usize> {
-        let mut near = (first..self.len()).take(8).chain((0..first).rev().take(4));
+    pub(crate) fn locate_near(&self, hint: usize, address: Address) -> Option<usize> {
+        const RECORDS_FORWARD: usize = 8;
+        const RECORDS_BACKWARD: usize = 4;
+        let forward = (hint..self.len()).take(RECORDS_FORWARD);
+        let backward = (0..hint).rev().take(RECORDS_BACKWARD);
+        let mut near = forward.chain(backward);
         near.find(|record| self.pointer(*record).address() == address)
     }
 

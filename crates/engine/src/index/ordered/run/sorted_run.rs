@@ -1,9 +1,19 @@
-//! A sorted run: the coded keys and the entry pointers of its records, in separate arrays. A scan of one run
-//! needs only the pointers.
+//! A sorted run: an immutable array with one *record* for each version of a key. The ordered index is a list
+//! of runs. This file has the type and the access to its records by number; its neighbours build and search
+//! runs.
+//!
+//! A record has two parts, which lie in separate arrays, because a scan of one run needs only the second:
+//!
+//! - The first 127 bytes of the key, its *stored part*, and the deadline if there is one. The keys are
+//!   front-coded: each omits the bytes that it shares with the previous key.
+//! - The *entry pointer*: the address of the entry in the log, with flags. When compaction moves the entry, a
+//!   *relocation* changes that address in place.
+//!
+//! A *history run* holds versions that only old views need. Every other run is a *current run*.
 //!
 //! Invariants:
-//! - The records are in the order of their whole keys. The versions of a key come newest first, and all but the
-//!   first have the same-key flag.
+//! - The records are in the order of their whole keys. The versions of a key come newest first, and all but
+//!   the first have the same-key flag.
 //! - Only the addresses in the entry pointers ever change.
 
 use std::ops::Range;
@@ -22,13 +32,15 @@ use crate::planted::{NewerBug, planted};
 #[derive(Debug, Default)]
 pub(crate) struct Run {
     pub(super) keys: CodedKeys,
+    /// The search tree over the keys.
     pub(super) fences: Fences,
+    /// The entry pointer of each record. It is atomic, because relocations run beside readers.
     pub(crate) pointers: Slab<AtomicU64>,
     /// The cutoff view of a history run: no view at or after it sees its versions. `None` for a current run.
     pub(crate) cutoff_view: Option<View>,
-    /// The versions of keys that have many.
+    /// A cache: for each key with many versions that a reader has met, the range of its records.
     hot_keys: Stretches,
-    /// See [`Run::gone_around`].
+    /// A cache: the ranges of long keys whose entries compaction has removed. No search can order such keys.
     pub(crate) gone_keys: Stretches,
 }
 
@@ -54,7 +66,7 @@ impl Run {
     #[inline]
     pub(crate) fn is_seen_at(&self, view: Option<&View>) -> bool {
         match (&self.cutoff_view, view) {
-            (Some(from), Some(view)) => !view.is_at_or_above(from) && !planted(NewerBug::PastNotRead),
+            (Some(cutoff), Some(view)) => !view.is_at_or_above(cutoff) && !planted(NewerBug::PastNotRead),
             _ => true,
         }
     }
@@ -71,6 +83,7 @@ impl Run {
         EntryPointer(self.pointers[record].load(Ordering::Acquire))
     }
 
+    /// Whether a record is a value or a tombstone. Only a deadline needs a pass over the coded keys.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn kind(&self, record: usize) -> VersionKind {
         match self.pointer(record) {
@@ -94,20 +107,22 @@ impl Run {
 
     /// All records that have the key of `record`.
     pub(super) fn all_versions(&self, record: usize) -> Range<usize> {
+        // Most keys have few versions, and a short walk finds them all without the lock of the cache.
         let near = record.saturating_sub(RECORDS_MIN)..self.len().min(record + RECORDS_MIN);
         let found = versions(record, &near, |record| self.pointer(record));
         if found.len() < RECORDS_MIN {
             return found;
         }
-        self.hot_keys.around(record).unwrap_or_else(|| {
-            let all = versions(record, &(0..self.len()), |record| {
-                #[cfg(any(test, feature = "sim"))]
-                crate::env::sim::steps::count();
-                self.pointer(record)
-            });
-            self.hot_keys.insert(all.clone());
-            all
-        })
+        if let Some(cached) = self.hot_keys.around(record) {
+            return cached;
+        }
+        let all = versions(record, &(0..self.len()), |record| {
+            #[cfg(any(test, feature = "sim"))]
+            crate::env::sim::steps::count();
+            self.pointer(record)
+        });
+        self.hot_keys.insert(all.clone());
+        all
     }
 
     /// The addresses of all records.
@@ -121,8 +136,12 @@ impl Run {
         [self.keys.first_key(0), &self.fences.last_key]
     }
 
-    /// Calls `read` with the address of a record. If the segment is gone, `read` returns `None`, and gets the new
-    /// address after a relocation. In a run of the current list, `None` therefore means that the version is dead.
+    /// Calls `read` with the address of a record, and returns its answer. `read` returns `None` if the
+    /// segment is gone. If a relocation has changed the address meanwhile, `read` is called again with the
+    /// new address.
+    ///
+    /// Relocations reach every run that is still in the list. For such a run, `None` therefore means that the
+    /// version is dead.
     pub(crate) fn follow<R>(&self, record: usize, read: impl Fn(Address) -> Option<R>) -> Option<R> {
         loop {
             let pointer = self.pointer(record);
@@ -133,7 +152,7 @@ impl Run {
         }
     }
 
-    /// See [`Slab::is_intact`].
+    /// Whether the run is free of damage. This reads all parts of the run that are in files.
     pub(crate) fn is_intact(&self) -> bool {
         self.keys.words.is_intact() && self.keys.starts.is_intact() && self.pointers.is_intact()
     }

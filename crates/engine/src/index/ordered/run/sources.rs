@@ -1,4 +1,11 @@
-//! One interface to the sorted records of the write buffer and of the runs.
+//! One interface to the sorted records of the write buffer and of the runs, so that cursors and merges treat
+//! both alike.
+//!
+//! A reader holds a snapshot, the [`Sources`], and names each *source* by a number: 0 is the write buffer,
+//! and the runs follow from 1, newest first. Within a source, it names a record by its position in key order.
+//!
+//! The buffer has whole keys. A run has only the first 127 bytes of a key, its *stored part*. A key that
+//! fills the stored part is *long*.
 //!
 //! Invariant: a source with a lower number has newer versions.
 
@@ -13,6 +20,7 @@ use super::sorted_run::Run;
 use crate::env::prefetch;
 use crate::index::version::VersionKind;
 
+/// Decoding a key prefetches the entry pointer this many records ahead.
 const POINTERS_AHEAD: usize = 16;
 
 /// Runs, newest first.
@@ -21,11 +29,13 @@ pub(crate) type List = Vec<Arc<Run>>;
 /// A snapshot of the buffer and the runs. The buffer has the number 0.
 #[derive(Debug)]
 pub(crate) struct Sources {
+    /// `None` if the reader needs no buffered record. The number 0 is then unused.
     pub(crate) buffer: Option<Arc<WriteBuffer>>,
     pub(crate) runs: Arc<List>,
 }
 
 impl Sources {
+    /// The source with this number.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn get(&self, number: usize) -> Source<'_> {
         match &self.buffer {
@@ -41,13 +51,15 @@ impl Sources {
     }
 }
 
+/// A sequence of records in key order.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Source<'a> {
     Buffer(&'a WriteBuffer),
     Run(&'a Run),
 }
 
-/// Prefetches a later entry pointer. Several runs take turns, so the processor does not foresee their reads.
+/// Prefetches a later entry pointer. In a merge several runs take turns, so the processor does not foresee
+/// their reads.
 #[cfg_attr(optimized, inline(always))]
 fn prefetch_pointer(run: &Run, record: usize) {
     if let Some(pointer) = run.pointers.get(record + POINTERS_AHEAD) {
@@ -56,6 +68,7 @@ fn prefetch_pointer(run: &Run, record: usize) {
 }
 
 impl Source<'_> {
+    /// The address and the flags of a record.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn pointer(self, record: usize) -> EntryPointer {
         match self {
@@ -97,6 +110,8 @@ impl Source<'_> {
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn decode_and_compare(self, record: usize, decoder: &mut KeyDecoder) -> usize {
         match self {
+            // Front coding has stored that number, if the record directly follows the decoder's key in its
+            // block.
             Self::Run(run) if decoder.is_followed_by(record) => {
                 prefetch_pointer(run, record);
                 decoder.step(&run.keys)
@@ -105,7 +120,8 @@ impl Source<'_> {
         }
     }
 
-    /// See [`Run::gone_around`].
+    /// The adjacent long keys around a record whose entries compaction has removed. Returns `None` if the
+    /// record does not have such a key.
     pub(crate) fn gone_around(self, record: usize, keys: &dyn Keys) -> Option<Range<usize>> {
         match self {
             Self::Buffer(_) => None,
@@ -113,7 +129,7 @@ impl Source<'_> {
         }
     }
 
-    /// See [`Run::long_key`].
+    /// The whole key of a record. A run must read it from the log, which can fail.
     pub(crate) fn long_key(self, record: usize, keys: &dyn Keys) -> Result<Vec<u8>, Missing> {
         match self {
             Self::Buffer(buffer) => Ok(buffer.key_at(record).to_vec()),
