@@ -1,4 +1,8 @@
-//! The backlog: who sorts it, how long it gets, and that readers find all of it.
+//! Tests of the backlog, the records that wait in the write buffer: who sorts it, how long it gets, and that
+//! readers find all of it.
+//!
+//! A *flush* sorts the buffer into a run. In a store, a background task flushes when the buffer exceeds
+//! `BufferSize::DUE`. Here the tests play that task, by calling `flush_if_due`.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
@@ -11,11 +15,13 @@ use crate::index::ordered::list::RunList;
 use crate::index::ordered::merge::KeepAll;
 use crate::index::ordered::run::BufferSize;
 
+/// Commits one record, whose key is `number`. Returns whether a flush is due.
 fn append(runs: &RunList, log: &Log, number: usize) -> bool {
     let key = number.to_be_bytes();
     runs.append([(&key[..], log.append(&key), VALUE)].into_iter(), log, &KeepAll)
 }
 
+/// The number of records that no run has yet. `current` counts them, and `size` does not.
 fn backlog(runs: &RunList) -> usize {
     runs.current().records - runs.size().records
 }
@@ -25,9 +31,9 @@ fn a_writer_sorts_nothing_while_the_background_task_keeps_up() {
     let runs = RunList::default();
     let log = Log::default();
     for number in 0..10 * BufferSize::DUE.records {
-        let sorted = runs.size().records;
+        let records_in_runs = runs.size().records;
         let is_due = append(&runs, &log, number);
-        assert_eq!(runs.size().records, sorted, "the writer has sorted at {number}");
+        assert_eq!(runs.size().records, records_in_runs, "the writer has sorted at {number}");
         assert_eq!(runs.flush_if_due(&log, &KeepAll), is_due);
         assert!(backlog(&runs) <= BufferSize::DUE.records);
     }
@@ -37,11 +43,12 @@ fn a_writer_sorts_nothing_while_the_background_task_keeps_up() {
 fn the_backlog_is_bounded_without_a_background_task() {
     let runs = RunList::default();
     let log = Log::default();
-    let longest = (0..3 * BufferSize::MAX.records).map(|number| {
+    let mut longest = 0_usize;
+    for number in 0..3 * BufferSize::MAX.records {
         append(&runs, &log, number);
-        backlog(&runs)
-    });
-    assert_eq!(longest.max(), Some(BufferSize::MAX.records));
+        longest = longest.max(backlog(&runs));
+    }
+    assert_eq!(longest, BufferSize::MAX.records);
 }
 
 #[test]
@@ -49,10 +56,13 @@ fn a_reader_finds_every_version_in_a_backlog_of_any_length() {
     let mut random = Random::new(64);
     for shape in SHAPES {
         let mut pair = Pair { is_buffered: true, ..Pair::default() };
+        // A commit has about 100 records. So the reader meets short buffers of up to 256 records, which it
+        // reads in place, and long buffers, which it flushes.
         for commits in [1, 3, 30, 2, 12, 1] {
             for _ in 0..commits {
                 let count = 1 + random.index(200);
-                pair.push_random(&mut random, shape, count, 300);
+                let distinct_keys = 300;
+                pair.push_random(&mut random, shape, count, distinct_keys);
             }
             pair.check();
         }
@@ -67,24 +77,32 @@ fn a_reader_finds_the_records_that_a_flush_is_sorting() {
     let log = Log::default();
     let appended = AtomicUsize::new(0);
     thread::scope(|scope| {
+        // The background task.
         scope.spawn(|| {
             while appended.load(Ordering::Acquire) < RECORDS {
                 runs.flush_if_due(&log, &KeepAll);
                 thread::yield_now();
             }
         });
-        let mut missed = Vec::new();
+
+        // The writer, which also reads. It asserts only at the end, because a panic would leave the task
+        // spinning.
+        let mut missed: Vec<usize> = Vec::new();
         for number in 0..RECORDS {
             let is_due = append(&runs, &log, number);
             appended.store(number + 1, Ordering::Release);
-            if is_due {
-                // Reads as soon as the flush has taken the buffer.
-                while number + 1 < RECORDS && runs.buffered_bytes() > 0 {
-                    thread::yield_now();
-                }
-                missed.extend((runs.versions(&number.to_be_bytes(), &log).len() != 1).then_some(number));
+            if !is_due {
+                continue;
+            }
+            // Read as soon as the flush has taken the buffer. After the last record, the task may have ended.
+            let is_last = number + 1 == RECORDS;
+            while !is_last && runs.buffered_bytes() > 0 {
+                thread::yield_now();
+            }
+            if runs.versions(&number.to_be_bytes(), &log).len() != 1 {
+                missed.push(number);
             }
         }
-        assert_eq!(missed, [0; 0]);
+        assert!(missed.is_empty(), "the reader missed {missed:?}");
     });
 }

@@ -1,5 +1,7 @@
-//! A log of keys for tests. Addresses are consecutive numbers, and entries can be removed or damaged. Also a
-//! random generator and the shapes of keys.
+//! Test data for the ordered index: a fake log, and random keys of several shapes.
+//!
+//! A run stores only the first 127 bytes of a key, and reads the rest from the log. So the fake [`Log`] holds
+//! only keys. Its addresses are the numbers from 1 on, and a test can remove or damage any entry.
 
 use std::collections::BTreeSet;
 use std::sync::RwLock;
@@ -11,12 +13,15 @@ use crate::format::address::Address;
 use crate::index::VersionKind;
 use crate::index::ordered::run::{Keys, Missing};
 
+/// A value without a deadline.
 pub(super) const VALUE: VersionKind = VersionKind::Value { deadline: None };
 
 #[derive(Debug, Default)]
 pub(super) struct Log {
+    /// The key of each entry, or `None` if the entry was removed.
     keys: RwLock<Vec<Option<Box<[u8]>>>>,
     damaged: RwLock<BTreeSet<Address>>,
+    /// The number of keys that the index has asked for.
     reads: AtomicUsize,
 }
 
@@ -28,7 +33,7 @@ impl Log {
         Address::new(keys.len() as u64)
     }
 
-    /// Removes the segment of an entry.
+    /// Removes an entry, as compaction does when it removes the segment.
     pub(super) fn remove(&self, address: Address) {
         self.keys.write().unwrap()[index(address)] = None;
     }
@@ -38,17 +43,18 @@ impl Log {
         self.damaged.write().unwrap().insert(address);
     }
 
-    /// The key of an entry.
+    /// The key of an entry, unless it was removed. This ignores damage, and does not count as a read.
     pub(super) fn key_at(&self, address: Address) -> Option<Vec<u8>> {
         self.keys.read().unwrap()[index(address)].as_deref().map(<[u8]>::to_vec)
     }
 
-    /// Keys read through [`Keys`] since the last call.
+    /// The number of keys that the index has asked for since the last call.
     pub(super) fn take_reads(&self) -> usize {
         self.reads.swap(0, Ordering::Relaxed)
     }
 }
 
+/// The position of an entry in `Log::keys`.
 fn index(address: Address) -> usize {
     usize::try_from(address.get()).unwrap() - 1
 }
@@ -66,7 +72,8 @@ impl Keys for Log {
 /// The shape of keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Shape {
-    /// Short, of few different bytes: the empty key, keys that begin with each other, zeros and 0xFF.
+    /// Up to six bytes of four values. These keys include the empty key, prefixes of each other, zeros and
+    /// 0xFF.
     Tiny,
     /// Sixteen random bytes.
     Random,
@@ -74,11 +81,13 @@ pub(super) enum Shape {
     User,
     /// A path of several levels.
     Path,
-    /// Many bytes in common, then a few of two kinds. A run cuts some of these keys.
+    /// 120 common bytes, then up to 19 bytes of two values. So the keys end on both sides of the 127 stored
+    /// bytes.
     Shared,
-    /// A common prefix that is longer than the part that a run stores.
+    /// One of three prefixes of over 600 bytes, then up to three bytes. Keys with the same prefix differ only
+    /// in the log.
     Far,
-    /// As long as keys may be.
+    /// 65,535 bytes, the largest length of a key. They differ only near their ends.
     Longest,
     /// Any of these.
     Any,
@@ -96,7 +105,8 @@ pub(super) const SHAPES: [Shape; 8] = [
 ];
 
 impl Shape {
-    /// A key of this shape, one of about `variety`.
+    /// A random key of this shape. There are at most `variety` distinct keys, except for the shapes `Tiny`,
+    /// `Shared` and `Far`, which ignore it, and for `Any`.
     pub(super) fn key(self, random: &mut Random, variety: usize) -> Vec<u8> {
         match self {
             Self::Tiny => {
@@ -104,6 +114,7 @@ impl Shape {
                 random.picks(length, &[0, 1, b'a', 0xFF])
             }
             Self::Random => {
+                // The same seed gives the same key, so keys repeat.
                 let mut seeded = Random::new(random.index(variety) as u64);
                 (0..16).map(|_| u8::try_from(seeded.index(256)).unwrap()).collect()
             }
@@ -124,18 +135,21 @@ impl Shape {
             }
             Self::Far => {
                 let length = random.index(4);
-                let fork = random.index(3);
-                let prefix = [vec![b'y'; 10 + fork], vec![b'z'; 600]].concat();
+                let prefix_number = random.index(3);
+                let prefix = [vec![b'y'; 10 + prefix_number], vec![b'z'; 600]].concat();
                 [prefix, random.picks(length, &[0, 7, 9, 0xFF])].concat()
             }
             Self::Longest => {
                 let number = random.index(variety.min(9));
                 let mut key = vec![b'l'; 65_535];
-                key[65_535 - number * 7 - 1] = b'k' + u8::try_from(number % 3).unwrap();
+                // One byte near the end becomes `k`, `l` or `m`.
+                let position = key.len() - 1 - number * 7;
+                key[position] = b'k' + u8::try_from(number % 3).unwrap();
                 key
             }
             Self::Any => {
                 let shapes = [Self::Tiny, Self::Random, Self::User, Self::Path, Self::Shared, Self::Far];
+                // The longest keys are slow, so they are rare.
                 let shape = if random.index(200) == 0 { Self::Longest } else { shapes[random.index(6)] };
                 shape.key(random, variety)
             }

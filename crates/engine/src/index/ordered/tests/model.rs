@@ -1,7 +1,11 @@
-//! Applies the same changes to the runs and to a plain map, and compares them.
+//! The model for tests of the ordered index. A [`Pair`] applies the same changes to a list of runs and to a
+//! plain map, and compares their answers to scans and lookups.
+//!
+//! The map keeps every version. Merges keep every version too, unless the test has put its address into
+//! [`MayGo`]. The comparison accepts the runs with or without such a version.
 
 use std::collections::{BTreeMap, HashSet};
-use std::ops::Bound;
+use std::ops::{Bound, RangeBounds};
 
 use pentad_testkit::Random;
 
@@ -12,19 +16,23 @@ use crate::index::ordered::Filled;
 use crate::index::ordered::list::{Effort, RunList};
 use crate::index::ordered::merge::{Direction, MergeFilter, SeenBy};
 
+/// The versions of one key, newest first.
 type Versions = Vec<(Address, VersionKind)>;
 
+/// A list of runs, and the map that it must agree with.
 #[derive(Debug, Default)]
 pub(super) struct Pair {
     pub(super) runs: RunList,
     pub(super) log: Log,
+    /// The map: the expected versions of each key.
     pub(super) keys: BTreeMap<Vec<u8>, Versions>,
     pub(super) may_go: MayGo,
     /// Whether pushes go through the write buffer.
     pub(super) is_buffered: bool,
 }
 
-/// Versions that merges may leave out.
+/// A merge filter with the addresses of the versions that merges may drop. A merge drops such a version only
+/// if it is replaced, or is a tombstone or has a deadline.
 #[derive(Debug, Default)]
 pub(super) struct MayGo(pub(super) HashSet<Address>);
 
@@ -34,7 +42,8 @@ impl MergeFilter for MayGo {
     }
 
     fn ended(&self, address: Address, kind: VersionKind) -> Option<SeenBy> {
-        Some(if kind != VALUE && self.0.contains(&address) { SeenBy::Nobody } else { SeenBy::Current })
+        let may_go = kind != VALUE && self.0.contains(&address);
+        Some(if may_go { SeenBy::Nobody } else { SeenBy::Current })
     }
 }
 
@@ -54,34 +63,36 @@ impl Pair {
         }
     }
 
-    /// Pushes some keys of a shape.
+    /// Pushes `count` random keys of a shape, drawn from about `variety` distinct keys. A fifth of the
+    /// versions are tombstones, and another fifth have a deadline.
     pub(super) fn push_random(&mut self, random: &mut Random, shape: Shape, count: usize, variety: usize) {
-        let keys: Vec<_> = (0..count)
-            .map(|_| {
-                let kind = match random.index(5) {
-                    0 => VersionKind::Tombstone,
-                    1 => VersionKind::Value { deadline: Some(crate::Timestamp(random.bits())) },
-                    _ => VALUE,
-                };
-                (shape.key(random, variety), kind)
-            })
-            .collect();
+        let mut keys = Vec::new();
+        for _ in 0..count {
+            let kind = match random.index(5) {
+                0 => VersionKind::Tombstone,
+                1 => VersionKind::Value { deadline: Some(crate::Timestamp(random.bits())) },
+                _ => VALUE,
+            };
+            keys.push((shape.key(random, variety), kind));
+        }
         self.push(&keys);
     }
 
-    /// Moves a version and removes its old entry.
+    /// Moves a version and removes its old entry, as compaction does. Version 0 is the newest of its key.
     pub(super) fn relocate(&mut self, key: &[u8], version: usize) {
-        let from = self.keys[key][version].0;
+        let (from, kind) = self.keys[key][version];
         let to = self.log.append(key);
-        let is_there = self.runs.relocate([(key, from, to)], &self.log) == 1;
-        assert!(is_there || self.may_go.0.contains(&from), "a version that is there was not found");
-        if self.may_go.0.contains(&from) {
+        let was_found = self.runs.relocate([(key, from, to)], &self.log) == 1;
+        let may_be_dropped = self.may_go.0.contains(&from);
+        assert!(was_found || may_be_dropped, "a version that is there was not found");
+        if may_be_dropped {
             self.may_go.0.insert(to);
         }
-        self.keys.get_mut(key).unwrap()[version].0 = to;
+        self.keys.get_mut(key).unwrap()[version] = (to, kind);
         self.log.remove(from);
     }
 
+    /// Runs one merge. Returns whether it found work.
     pub(super) fn maintain(&self, effort: Effort) -> bool {
         self.runs.maintain(&self.log, &self.may_go, effort)
     }
@@ -91,7 +102,7 @@ impl Pair {
         self.keys.keys().nth(random.index(self.keys.len())).unwrap().clone()
     }
 
-    /// Compares everything.
+    /// Compares full scans in both directions with the map.
     pub(super) fn check(&self) {
         for direction in [Direction::Forward, Direction::Backward] {
             self.check_range(Bound::Unbounded, Bound::Unbounded, direction);
@@ -101,40 +112,31 @@ impl Pair {
     /// Compares lookups of present and absent keys, and ranges that start and end at or near such keys.
     pub(super) fn check_at_random(&self, random: &mut Random, shape: Shape, variety: usize, rounds: usize) {
         for _ in 0..rounds {
-            let mut ends = [Vec::new(), Vec::new()];
-            for end in &mut ends {
-                *end = if random.index(2) == 0 { self.some_key(random) } else { shape.key(random, variety) };
-                match random.index(4) {
-                    0 => end.push(0),
-                    1 => drop(end.pop()),
-                    _ => {}
-                }
+            let lower = &self.random_probe(random, shape, variety);
+            let upper = &self.random_probe(random, shape, variety);
+            for key in [lower, upper] {
+                let found = self.runs.versions(key, &self.log);
+                self.compare(key, &found, self.keys.get(key).map_or(&[], Vec::as_slice));
             }
-            for end in &ends {
-                let found = self.runs.versions(end, &self.log);
-                self.compare(end, &found, self.keys.get(end).map_or(&[], Vec::as_slice));
-            }
-            let [lower, upper] = &ends;
             let direction = if random.index(2) == 0 { Direction::Forward } else { Direction::Backward };
             self.check_range(bound(random, lower), bound(random, upper), direction);
         }
     }
 
-    /// Compares what a cursor shows with the map.
+    /// A key of the map or a new key of the shape. Half of the time, it is made one byte longer or shorter.
+    fn random_probe(&self, random: &mut Random, shape: Shape, variety: usize) -> Vec<u8> {
+        let mut key = if random.index(2) == 0 { self.some_key(random) } else { shape.key(random, variety) };
+        match random.index(4) {
+            0 => key.push(0),
+            1 => key.truncate(key.len().saturating_sub(1)),
+            _ => {}
+        }
+        key
+    }
+
+    /// Compares a scan of a range with the map.
     pub(super) fn check_range(&self, lower: Bound<&[u8]>, upper: Bound<&[u8]>, direction: Direction) {
-        let is_within = |key: &[u8]| {
-            let above = match lower {
-                Bound::Included(lower) => key >= lower,
-                Bound::Excluded(lower) => key > lower,
-                Bound::Unbounded => true,
-            };
-            let below = match upper {
-                Bound::Included(upper) => key <= upper,
-                Bound::Excluded(upper) => key < upper,
-                Bound::Unbounded => true,
-            };
-            above && below
-        };
+        let is_within = |key: &[u8]| RangeBounds::<[u8]>::contains(&(lower, upper), key);
         let mut expected: Vec<_> = self.keys.iter().filter(|(key, _)| is_within(key)).collect();
         if direction == Direction::Backward {
             expected.reverse();
@@ -142,13 +144,15 @@ impl Pair {
         let shown = self.shown(lower, upper, direction);
         let mut shown = shown.iter().peekable();
         for (key, versions) in expected {
-            let rows = shown.next_if(|(shown, _)| shown == key).map_or(&[][..], |(_, rows)| rows);
+            // The scan lacks a key if merges have dropped all its versions.
+            let rows = shown.next_if(|(shown_key, _)| shown_key == key).map_or(&[][..], |(_, rows)| rows);
             self.compare(key, rows, versions);
         }
         assert_eq!(shown.next(), None, "a key that is not there, or not in its place");
     }
 
-    /// The versions that a cursor returns, by key.
+    /// The versions that a cursor returns, by key. Also checks the cursor's other ways to read the same
+    /// records.
     pub(super) fn shown(
         &self,
         lower: Bound<&[u8]>,
@@ -160,6 +164,7 @@ impl Pair {
         let mut decoders = Vec::new();
         while let Some(row) = cursor.next(&self.runs, &self.log).unwrap() {
             let key = self.log.key_at(row.address).expect("the entry is there");
+            // The run itself knows the key and the kind, unless the key is long.
             if let Some((stored, kind)) = cursor.record(&row, &mut decoders) {
                 assert_eq!(stored, key);
                 assert!(self.keys[&key].contains(&(row.address, kind)));
@@ -172,6 +177,8 @@ impl Pair {
                 _ => shown.push((key, vec![row.address])),
             }
         }
+
+        // The fast path must return the newest version of each key. It is read in steps of seven keys.
         let mut cursor = self.runs.cursor(None, &self.log, (lower, upper), direction);
         let mut newest = Vec::new();
         while cursor.fill(&self.runs, &self.log, 7, &mut newest) == Filled::More {}
@@ -181,13 +188,14 @@ impl Pair {
 
     /// Compares the returned versions with the model. Only versions that a merge may drop can be missing.
     fn compare(&self, key: &[u8], shown: &[Address], expected: &[(Address, VersionKind)]) {
-        let stays = |address: &Address| !self.may_go.0.contains(address) || shown.contains(address);
-        let expected = Vec::from_iter(expected.iter().map(|(address, _)| *address).filter(stays));
+        let is_expected = |address: &Address| !self.may_go.0.contains(address) || shown.contains(address);
+        let expected = Vec::from_iter(expected.iter().map(|(address, _)| *address).filter(is_expected));
         let key = String::from_utf8_lossy(&key[..key.len().min(100)]);
         assert_eq!(shown, expected, "versions of {key:?}");
     }
 }
 
+/// A random bound at this key, or no bound.
 fn bound<'a>(random: &mut Random, key: &'a [u8]) -> Bound<&'a [u8]> {
     match random.index(5) {
         0 => Bound::Unbounded,
