@@ -4,8 +4,6 @@
 //! An array needs checksums if it lies in a file, where it can be corrupted. It may be *mapped* from a
 //! checkpoint, or *spilled* into a temporary file to save memory. This file has the checks that compactions,
 //! checkpoints and the verification of a store call. Each kind of array is verified at these times:
-//! checkpoint, or *spilled* into a temporary file to save memory. The table shows when each kind of array is
-//! verified. This file has the checks that compactions, checkpoints and the verification of a store call.
 //!
 //! - A group of pages of the hash index: at each copy into memory or into a checkpoint.
 //! - A mapped or spilled run: around each merge and full compaction, and after its copy into a checkpoint.
