@@ -1,5 +1,19 @@
 //! A segment in memory: the map of its file, its counters, and the record of its verified parts.
 //!
+//! A *segment* is one file of a store. The segment table holds a `Segment` for each file in use. Readers,
+//! the log writer and compaction share it. There are four kinds:
+//!
+//! | kind | contents |
+//! | --- | --- |
+//! | log | frames, in the order in which they were written |
+//! | compacted | frames of entries that a compaction has copied, in key order |
+//! | stream | one value, to which entries in other segments refer |
+//! | linked | a hard link to a file of a record log, with values to which entries in log segments refer |
+//!
+//! The *published end* is the offset up to which readers may use the file. The *head* of an entry is the part
+//! before its value, including the key. A segment is *covered* if the open took its description from a
+//! checkpoint instead of reading its frames.
+//!
 //! [`verified_keys`] and [`verified_values`] track the verified keys and values. [`frame_starts`] is a sparse
 //! index of the frames. [`preload`] fills a cold page cache. [`dictionary`] expands compressed values.
 //!
@@ -37,15 +51,20 @@ use crate::format::segment_header::{self, SegmentKind};
 use crate::format::{CHUNK_BYTES, UNIT, align_up};
 use crate::numbers::{LogOffset, SegmentId};
 
+/// `Segment::head_at` first tries to decode a head from this many bytes.
+const SHORT_HEAD_BYTES: u64 = 128;
+
 /// A segment of an open store.
 #[derive(Debug)]
 pub(crate) struct Segment {
     pub(crate) id: SegmentId,
     pub(crate) kind: SegmentKind,
     pub(crate) path: PathBuf,
+    /// A random number that salts the checksums of the frames, so that a frame is valid only in this file.
     pub(crate) nonce: Nonce,
+    /// The position of this file's first byte in the whole log.
     pub(crate) base: LogOffset,
-    /// The published end of its contents; later the sealed length.
+    /// The published end. In a sealed segment, which takes no more frames, this is the final length.
     end: AtomicU64,
     // Relaxed in the counters below: they protect no other memory, and reads use them only for estimates.
     // Checkpoints, backups and compactions get exact values through their locks.
@@ -54,20 +73,23 @@ pub(crate) struct Segment {
     /// In a compacted segment: bytes of tombstones that no reader needs, but that hide older entries in other
     /// segments.
     hiding_bytes: AtomicU64,
-    /// Bytes of its streams that no reader needs.
+    /// Bytes of the stream segments to which this segment refers, and which no reader needs any more.
     pub(crate) dead_stream_bytes: AtomicU64,
-    /// Set in a stream segment that a compaction could not read.
+    /// Set in a stream segment whose value a compaction tried to copy into its output, and could not read.
     pub(crate) packing_has_failed: AtomicBool,
     /// The highest commit sequence in the segment.
     last_sequence: AtomicU64,
     /// The stream and linked segments to which entries in this segment refer.
     streams: Mutex<BTreeSet<SegmentId>>,
-    /// The end of its last value in a linked segment. A segment refers to one linked segment at most.
+    /// The offset in the linked segment at which the last value of this segment's entries ends. A segment
+    /// refers to one linked segment at most.
     linked_end: AtomicU64,
     /// The linked segment that is removed together with this one.
     linked: OnceLock<Arc<Segment>>,
-    /// The length and checksum of the value, in a stream segment. A compacted one has the length of its dictionary.
+    /// In a stream segment, the length of the value. In a compacted segment, a number that tells where the
+    /// copies of its dictionary lie, or 0 if it has no dictionary.
     pub(crate) payload_length: u64,
+    /// In a stream segment, the checksum of the value.
     pub(crate) payload_checksum: u32,
     /// While the lease can be upgraded, a commit may still refer to the stream segment.
     lease: Weak<()>,
@@ -75,13 +97,15 @@ pub(crate) struct Segment {
     slot: OnceLock<u32>,
     /// The source of `frame_starts` and `page_sums`, if a checkpoint covers the segment.
     sections: Option<SegmentSections>,
+    /// The offsets of some frames. Loaded at the first use.
     frame_starts: OnceLock<FrameStarts>,
+    /// The checksums of the pages, which checkpoints store. Loaded at the first use.
     page_sums: OnceLock<Mutex<PageSums>>,
     /// Tracks which frames are verified. `None` if all frames were read at open or written since.
     verified_keys: Option<VerifiedKeys>,
     preload: SegmentPreload,
     verified_values: VerifiedValues,
-    /// A verified copy, from its first use on.
+    /// A verified copy of the compression dictionary. Loaded at the first use.
     dictionary: OnceLock<Box<[u8]>>,
     map: Mapping,
 }
@@ -93,7 +117,9 @@ enum Mapping {
     Kept(StoreMap),
     OnDemand {
         disk: Arc<dyn Disk>,
+        /// The number of bytes that were written to the file.
         length: u64,
+        /// The last map, which further readers share for as long as any reader holds it.
         map: Mutex<WeakStoreMap>,
     },
     /// The store was closed.
@@ -123,6 +149,10 @@ impl Segment {
         verified_values: VerifiedValues,
         map: Mapping,
     ) -> Self {
+        let mapped_bytes = match &map {
+            Mapping::Kept(kept_map) => kept_map.length(),
+            Mapping::OnDemand { .. } | Mapping::Released => 0,
+        };
         Self {
             id: record.id,
             kind: record.kind,
@@ -146,15 +176,16 @@ impl Segment {
             frame_starts: OnceLock::new(),
             page_sums: OnceLock::new(),
             verified_keys: None,
-            preload: SegmentPreload::new(if let Mapping::Kept(map) = &map { map.length() } else { 0 }),
+            preload: SegmentPreload::new(mapped_bytes),
             verified_values,
             dictionary: OnceLock::new(),
             map,
         }
     }
 
-    /// Adds the facts from a checkpoint.
-    pub(crate) fn with_checkpoint(self, covered: &CoveredSegment, parts: SegmentSections) -> Self {
+    /// Makes this a covered segment. It takes its counters and its slot from the checkpoint, and its keys
+    /// count as unverified up to the covered end.
+    pub(crate) fn with_checkpoint(self, covered: &CoveredSegment, sections: SegmentSections) -> Self {
         // Relaxed: no other thread has the segment yet.
         self.end.fetch_max(covered.end, Ordering::Relaxed);
         self.live_bytes.store(covered.live_bytes.cast_signed(), Ordering::Relaxed);
@@ -165,10 +196,10 @@ impl Segment {
         }
         self.linked_end.store(covered.linked_end.into(), Ordering::Relaxed);
         self.set_slot(covered.slot);
-        Self { verified_keys: Some(VerifiedKeys::new(covered.end)), sections: Some(parts), ..self }
+        Self { verified_keys: Some(VerifiedKeys::new(covered.end)), sections: Some(sections), ..self }
     }
 
-    /// A copy of this segment with a longer map.
+    /// A copy of this segment with a longer map, for an open that continues to append to the file.
     pub(crate) fn remapped(&self, map: StoreMap) -> Self {
         Self {
             frame_starts: self.frame_starts().copy().into(),
@@ -213,21 +244,21 @@ impl Segment {
         }
     }
 
-    /// The map of the segment.
+    /// The map of the segment. Maps a stream segment, unless another reader holds its map already.
     pub(crate) fn map(&self) -> Result<StoreMap> {
         match &self.map {
             Mapping::Kept(map) => Ok(map.clone()),
             Mapping::Released => {
                 Err(Error::new(ErrorKind::Closed, format!("the store of {} was closed", self.path.display())))
             }
-            Mapping::OnDemand { disk, length, map } => {
-                let mut cached = map.lock().unwrap_or_else(PoisonError::into_inner);
-                if let Some(map) = cached.upgrade() {
-                    return Ok(map);
+            Mapping::OnDemand { disk, length, map: last_map } => {
+                let mut last_map = last_map.lock().unwrap_or_else(PoisonError::into_inner);
+                if let Some(shared_map) = last_map.upgrade() {
+                    return Ok(shared_map);
                 }
-                let mapped = self.map_stream(&**disk, *length)?;
-                *cached = mapped.downgrade();
-                Ok(mapped)
+                let new_map = self.map_stream(&**disk, *length)?;
+                *last_map = new_map.downgrade();
+                Ok(new_map)
             }
         }
     }
@@ -235,7 +266,7 @@ impl Segment {
     /// Maps the file of a stream segment, to which `length` bytes were written.
     fn map_stream(&self, disk: &dyn Disk, length: u64) -> Result<StoreMap> {
         let failed = |e: io::Error| match e.kind() {
-            // The file was durable before an entry referred to it.
+            // The file was durable before an entry referred to it, so no crash explains its absence.
             io::ErrorKind::NotFound => Error::damaged(&self.path, 0, "the file is missing"),
             _ => Error::io("map", &self.path, &e),
         };
@@ -274,7 +305,7 @@ impl Segment {
         self.verified_keys.is_some()
     }
 
-    /// The frames that must be verified before use.
+    /// The record of the verified keys; `None` if the segment is not covered, so that all keys are verified.
     pub(super) fn verified_keys(&self) -> Option<&VerifiedKeys> {
         self.verified_keys.as_ref()
     }
@@ -284,7 +315,7 @@ impl Segment {
         self.slot.get().copied()
     }
 
-    /// The slot in the segment table.
+    /// The slot in the segment table. Panics if the segment has no slot yet.
     pub(crate) fn slot(&self) -> u32 {
         *self.slot.get().expect("a segment is in the table before an entry in it is named")
     }
@@ -295,36 +326,44 @@ impl Segment {
         debug_assert_eq!(*assigned, slot, "a segment moved in the table");
     }
 
-    /// The remembered starts of frames.
+    /// The sparse index of the frames. A covered segment loads it from the checkpoint at the first call, or
+    /// rebuilds it if that part of the checkpoint is unreadable.
     pub(crate) fn frame_starts(&self) -> &FrameStarts {
         self.frame_starts.get_or_init(|| {
             let Some(sections) = &self.sections else { return FrameStarts::default() };
-            sections.starts().map_or_else(|| self.find_frame_starts(sections.end), FrameStarts::of)
+            match sections.starts() {
+                Some(starts) => FrameStarts::of(starts),
+                None => self.find_frame_starts(sections.end),
+            }
         })
     }
 
-    /// Walks the headers up to `end`. A damaged header ends the walk; the reads that need it report it.
+    /// Builds the sparse index from the frame headers up to `end`. A damaged header ends the walk without an
+    /// error, because the reads that need this header report the damage.
     fn find_frame_starts(&self, end: u64) -> FrameStarts {
         let starts = FrameStarts::default();
-        let mut at = segment_header::LENGTH;
         let Some(map) = self.kept_map() else { return starts };
         let mut frames = FrameReader::up_to(self, map, UNIT, end);
-        while let Ok(Some((header, _))) = frames.header(at) {
-            starts.note(at);
-            at += header.frame_length();
+        let mut offset = segment_header::LENGTH;
+        while let Ok(Some((header, _))) = frames.header(offset) {
+            starts.note(offset);
+            offset += header.frame_length();
         }
         starts
     }
 
-    /// The memory of its frame starts, its checksums, its dictionary, and the record of its verified values.
+    /// The heap bytes of the frame starts, the page checksums, the dictionary, and the record of the verified
+    /// values. A part that is not loaded counts as 0, and this call does not load it.
     pub(crate) fn memory_bytes(&self) -> u64 {
-        self.verified_values.memory_bytes()
-            + self.dictionary.get().map_or(0, |bytes| bytes.len() as u64)
-            + self.frame_starts.get().map_or(0, FrameStarts::memory_bytes)
-            + self.page_sums.get().map_or(0, |_| self.page_sums().memory_bytes())
+        let value_bitmaps = self.verified_values.memory_bytes();
+        let dictionary = self.dictionary.get().map_or(0, |bytes| bytes.len() as u64);
+        let frame_starts = self.frame_starts.get().map_or(0, FrameStarts::memory_bytes);
+        let page_sums = if self.page_sums.get().is_some() { self.page_sums().memory_bytes() } else { 0 };
+        value_bitmaps + dictionary + frame_starts + page_sums
     }
 
-    /// The checksums of its pages. Without them, reads verify whole frames.
+    /// Locks the checksums of the pages. A covered segment loads them from the checkpoint at the first call.
+    /// If they are unreadable, the list stays empty, and reads verify whole frames instead of pages.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn page_sums(&self) -> MutexGuard<'_, PageSums> {
         let load =
@@ -347,11 +386,12 @@ impl Segment {
         self.end.load(Ordering::Acquire)
     }
 
-    /// Publishes the bytes before `end`, and has each completed extent mapped.
+    /// Publishes the bytes before `end`. If that completes an *extent*, an aligned part of 2 MiB, this wakes
+    /// the warm-up task, which maps the pages of the extent before readers need them.
     pub(crate) fn set_end(&self, end: u64) {
-        let before = self.end();
+        let old_end = self.end();
         self.end.store(end, Ordering::Release);
-        if end / EXTENT_BYTES > before / EXTENT_BYTES {
+        if end / EXTENT_BYTES > old_end / EXTENT_BYTES {
             self.preload.wake_helper();
         }
     }
@@ -382,6 +422,7 @@ impl Segment {
         self.hiding_bytes.load(Ordering::Relaxed)
     }
 
+    /// The highest commit sequence in the segment.
     pub(crate) fn last_sequence(&self) -> u64 {
         self.last_sequence.load(Ordering::Relaxed)
     }
@@ -400,12 +441,14 @@ impl Segment {
         self.linked_end.fetch_max(end, Ordering::Relaxed);
     }
 
-    /// The end of its last value in a linked segment; 0 if it has none.
+    /// The offset in the linked segment at which the last value of this segment's entries ends; 0 if no
+    /// entry has its value there.
     pub(crate) fn linked_end(&self) -> u64 {
         self.linked_end.load(Ordering::Relaxed)
     }
 
-    /// Counts a linked segment as a part of this one, which is the last to refer to it.
+    /// Makes this segment the owner of `linked`, whose length then counts in `Self::disk_bytes`. The owner
+    /// must be the last segment that refers to `linked`.
     pub(crate) fn adopt(&self, linked: &Arc<Self>) {
         self.linked.get_or_init(|| Arc::clone(linked));
     }
@@ -415,15 +458,16 @@ impl Segment {
         self.linked.get()
     }
 
-    /// The bytes that a compaction of this segment removes.
+    /// The length of this segment and of the linked segment that it owns. A compaction removes both files.
     pub(crate) fn disk_bytes(&self) -> u64 {
         self.end() + self.linked().map_or(0, |linked| linked.end())
     }
 
-    /// The bytes that a compaction of this segment either copies or frees.
+    /// The bytes that a compaction of this segment either copies or frees. The header and the dictionary do
+    /// not count, but the dead streams do.
     pub(crate) fn input_bytes(&self) -> u64 {
-        let entry_bytes =
-            (self.disk_bytes() - segment_header::LENGTH).saturating_sub(self.dictionary_bytes());
+        let bytes_after_header = self.disk_bytes() - segment_header::LENGTH;
+        let entry_bytes = bytes_after_header.saturating_sub(self.dictionary_bytes());
         entry_bytes + self.dead_stream_bytes.load(Ordering::Relaxed)
     }
 
@@ -449,11 +493,13 @@ impl Segment {
         offset: u64,
         alignment: u64,
     ) -> Option<(EntryHead<'m>, Layout)> {
-        // Not to the end of the map: the writer may be changing the bytes after the published end.
-        let left = self.end().checked_sub(offset)?;
-        let decode =
-            |bytes: u64| EntryHead::decode(map.slice(offset, bytes.min(left))?, offset, alignment).ok();
-        // Most heads are short, and some maps copy every slice.
-        decode(128).or_else(|| decode(HEAD_BYTES_MAX))
+        // The slice stops at the published end, because the writer may be changing the bytes after it.
+        let published_bytes = self.end().checked_sub(offset)?;
+        let decode_within = |bytes_max: u64| {
+            let bytes = map.slice(offset, bytes_max.min(published_bytes))?;
+            EntryHead::decode(bytes, offset, alignment).ok()
+        };
+        // A short slice is tried first, because most heads are short, and some maps copy every slice.
+        decode_within(SHORT_HEAD_BYTES).or_else(|| decode_within(HEAD_BYTES_MAX))
     }
 }

@@ -1,7 +1,16 @@
-//! The segments of an open store, by id and by the slot to which addresses refer. Readers need no lock.
+//! The segments of an open store, by id and by slot.
 //!
-//! Invariant: a slot is reused only after 2^20 other segments. So an address that was read a moment ago never
-//! refers to a different segment.
+//! The indexes find an entry by its *address*, which consists of a *slot* and an offset. A slot is a number
+//! of 20 bits that stands for one segment. This table assigns the slots, and leads from a slot to its
+//! segment.
+//!
+//! - A `Table` is an immutable list of the segments at one moment.
+//! - The `SegmentTable` holds the current list. A change copies the list, edits the copy, and publishes it
+//!   atomically. So readers need no lock.
+//! - A `CachedTable` keeps one list for a series of reads, and tells when that list is out of date.
+//!
+//! Invariant: slots are assigned in a cycle, so a slot is reused only after 2^20 other segments. An address
+//! that was read a moment ago therefore never refers to a different segment.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,7 +25,8 @@ use crate::format::address::SLOTS;
 use crate::format::segment_header::SegmentKind;
 use crate::numbers::SegmentId;
 
-/// Fewer bytes of streams in a segment justify neither a new segment nor a compaction.
+/// A *stream* is a value in a file of its own. If the streams of a segment have fewer bytes than this
+/// together, they justify neither a new segment nor a compaction.
 pub(crate) const STREAM_BYTES_MIN: u64 = 4 << 20;
 
 /// The segments at one moment.
@@ -49,8 +59,12 @@ impl Table {
 
     /// Whether the segments, without streams, take at most half of the memory that the process may use.
     pub(crate) fn fits_in_memory(&self) -> bool {
-        let mut mapped = self.all().filter(|segment| segment.kind != SegmentKind::Stream);
-        mapped.try_fold(memory_limit() / 2, |left, segment| left.checked_sub(segment.end())).is_some()
+        let mut bytes_left = memory_limit() / 2;
+        for segment in self.all().filter(|segment| segment.kind != SegmentKind::Stream) {
+            let Some(remainder) = bytes_left.checked_sub(segment.end()) else { return false };
+            bytes_left = remainder;
+        }
+        true
     }
 
     /// The length of the streams to which a segment refers.
@@ -59,17 +73,19 @@ impl Table {
         referred.filter(|file| file.kind == SegmentKind::Stream).map(|stream| stream.end()).sum()
     }
 
-    /// The linked segment to which a segment refers.
+    /// The linked segment to which a segment refers. A *linked* segment is a hard link to a file of a record
+    /// log, which holds values of the store.
     pub(crate) fn linked_by(&self, segment: &Segment) -> Option<&Arc<Segment>> {
         let mut referred = segment.streams().into_iter().filter_map(|id| self.by_id.get(&id));
         referred.find(|referred| referred.kind == SegmentKind::Linked)
     }
 
-    /// Assigns each linked segment to the last log segment that refers to it. There are several if a recovery
-    /// has written frames again.
+    /// Makes the last log segment that refers to a linked segment its owner. An open calls this. Several log
+    /// segments refer to the same linked segment if a recovery has written frames again.
     pub(crate) fn assign_linked(&self) {
         let referring = self.logs.iter().filter(|log| log.linked_end() > 0);
         let mut last_referrers = BTreeMap::new();
+        // The oldest log segment comes first, so a later referrer replaces an earlier one.
         for log in referring {
             if let Some(linked) = self.linked_by(log) {
                 last_referrers.insert(linked.id, (log, linked));
@@ -80,10 +96,11 @@ impl Table {
         }
     }
 
+    /// Adds a segment and gives it a slot. It replaces any segment with the same id.
     fn insert(&mut self, segment: Arc<Segment>) {
         let slot = match self.by_id.get(&segment.id) {
             // The same file with a longer map keeps its slot.
-            Some(before) => before.slot(),
+            Some(replaced) => replaced.slot(),
             // After an open from a checkpoint, a segment keeps the slot that the addresses in the checkpoint
             // refer to.
             None => segment.known_slot().unwrap_or_else(|| self.take_slot()),
@@ -103,6 +120,7 @@ impl Table {
         self.by_id.insert(segment.id, segment);
     }
 
+    /// Assigns the first free slot from `next_slot` on, and wraps around after the last slot.
     fn take_slot(&mut self) -> u32 {
         let slots = usize::try_from(SLOTS).expect("20 bits");
         assert!(self.by_id.len() < slots, "a store has at most 2^20 segments");
@@ -130,9 +148,10 @@ pub(crate) struct SegmentTable {
     changes: AtomicU64,
     /// Held while a new table is built.
     changing: Mutex<()>,
-    /// The length of the mapped segments at the last change.
+    /// The length of the mapped segments at the last change. The process adds these up over all its stores,
+    /// to decide whether they fit into memory together.
     bytes: StoreBytes,
-    /// Fires when a segment has extents to load or to map.
+    /// Wakes the warm-up task, when a segment has pages to load into the page cache or to map.
     pub(crate) warm_up_is_due: Arc<Trigger>,
 }
 
@@ -149,7 +168,8 @@ impl SegmentTable {
         self.current.load_full()
     }
 
-    /// A number that grows with each change of the segments. Read it before the table.
+    /// A number that grows with each change of the segments. A caller that keeps a table must read this
+    /// number first, or it could take an old table for the current one.
     #[inline]
     pub(crate) fn changes(&self) -> u64 {
         self.changes.load(Ordering::Acquire)
@@ -178,7 +198,8 @@ impl SegmentTable {
         u32::try_from(self.current.load().next_slot).expect("20 bits")
     }
 
-    /// Continues to assign slots from this one on, so that addresses from an earlier table lead to nothing.
+    /// Continues to assign slots from `slot` on. An open calls this with the number from its checkpoint, so
+    /// that stale addresses in the checkpoint do not lead to new segments.
     pub(crate) fn set_next_slot(&self, slot: u32) {
         let _changing = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
         let mut table = Table::clone(&self.current.load());
@@ -186,7 +207,8 @@ impl SegmentTable {
         self.current.store(Arc::new(table));
     }
 
-    /// Gives up the maps of all segments. Values that were read keep theirs.
+    /// Replaces all segments by copies without a map, for a closed store. A value that a caller still holds
+    /// keeps its own map alive.
     pub(crate) fn release(&self) {
         self.change(self.all().iter().map(|segment| Arc::new(segment.released())), &[]);
     }
@@ -217,6 +239,7 @@ impl SegmentTable {
 pub(crate) struct CachedTable<'t> {
     source: &'t SegmentTable,
     table: Arc<Table>,
+    /// The number of changes of `source`, as read just before `table` was taken.
     changes: u64,
 }
 

@@ -1,15 +1,20 @@
-//! Appends frames to the active segment, syncs them, starts a new segment when it is full, and closes the
+//! Appends frames to the log, syncs them, starts a new segment when the active one is full, and closes the
 //! log.
 //!
-//! A group takes four steps: [`LogWriter::reserve`], [`LogWriter::begin`], [`LogWriter::write`] and
-//! [`LogWriter::sync`]. A full disk shows in the first step, before a byte is written. Only the group leader
-//! uses the writer.
+//! One thread at a time uses the writer. In a store, that is the *group leader*, which writes the commits of
+//! all waiting callers as one group. A group takes four steps:
 //!
-//! Frames are written with `pwrite`, never through the map. A write through a map cannot report a full disk,
-//! and a simulated disk cannot see it.
+//! 1. [`LogWriter::reserve`] allocates the space. A full disk shows here, before a byte is written.
+//! 2. [`LogWriter::begin`] returns a buffer, into which the caller encodes the frames.
+//! 3. [`LogWriter::write`] writes them with `pwrite`, never through the map. A write through a map cannot
+//!    report a full disk, and a simulated disk cannot see it.
+//! 4. [`LogWriter::sync`] makes them durable, if the caller needs that. It raises the *durable watermark*,
+//!    the last frame that is known to be synced.
 //!
-//! The writer leaves a full segment to the [sealer](super::sealing::sealer), and goes on without a sync. If the disk has little
-//! space, the writer seals the segment itself, so that a full disk refuses a commit before it is written.
+//! To *roll* is to continue in a new segment. To *seal* the old segment is to sync it and to record its final
+//! length in the catalog. The writer usually leaves that to the [sealer](super::sealing::sealer), and goes on
+//! without a sync. If the disk has little space, the writer seals the segment itself, so that a full disk
+//! refuses a commit before it is written.
 //!
 //! The segment after a full one gets all its blocks at once, if segments have at least 64 MiB and 32 more fit
 //! on the disk. Any other segment grows by a quarter each time, so that a small store stays small.
@@ -60,13 +65,16 @@ pub(crate) struct LogContext {
     pub(crate) segments: Arc<SegmentTable>,
     // Relaxed: the counter alone makes each id unique, and the segment table publishes the segment.
     pub(crate) next_segment: Arc<AtomicU64>,
+    /// The *disk reserve*: blocks that are kept for deletes and compactions, so that a full disk can be
+    /// emptied.
     pub(crate) reserve: Arc<Reserve>,
     pub(crate) sealer: Arc<Sealer>,
 }
 
 impl LogContext {
-    /// Whether the streams of a segment count as a whole segment. It must then end, because a later commit in it
-    /// would keep them on the disk for its own retention.
+    /// Whether the streams of `segment`, the values in files of their own, are as long as a whole segment.
+    /// The log must then roll. Otherwise a later commit in `segment` would keep these streams on the disk for
+    /// as long as that commit is retained.
     pub(crate) fn streams_fill(&self, segment: &Segment) -> bool {
         self.segments.now().stream_bytes(segment)
             >= self.reserve.ordinary().segment_bytes.max(STREAM_BYTES_MIN)
@@ -114,6 +122,7 @@ impl WriteFailure {
 pub(crate) struct LogWriter {
     pub(crate) context: LogContext,
     pub(crate) active: ActiveSegment,
+    /// Each frame records this number. A recovery starts a new epoch, to tell new frames from stale ones.
     pub(crate) epoch: u32,
     /// The last assigned frame number, the last commit, the greatest time, the last durable frame, and the
     /// retention watermark.
@@ -124,28 +133,32 @@ pub(crate) struct LogWriter {
     pub(crate) syncs: u64,
     /// Reused buffers for the next group.
     pub(crate) buffers: Buffers,
-    /// The nonces of the segments of record logs that a store has tried to link since its open.
+    /// A store can hard-link a segment of a record log instead of copying values from it. These are the
+    /// nonces of the segments that it has tried to link since its open, so that it links none twice.
     pub(crate) link_attempts: BTreeSet<Nonce>,
-    /// `None` unless other processes can read this log.
+    /// The shared file through which other processes follow this log; `None` unless they can read it.
     pub(crate) head: Option<Arc<Head>>,
 }
 
 impl LogWriter {
-    /// Refuses a group whose entries would not all have an address, even in a new segment.
+    /// Refuses a group that is too long even for an empty segment, because an address can express only
+    /// offsets below `OFFSET_END`.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn check_group_fits(&self, bytes: u64, entries: u64) -> Result<(), WriteFailure> {
         // Recovery reserves one more alignment for each entry that it writes again.
-        let bytes = PAGE_BYTES + bytes + entries * self.context.identity.alignment.bytes();
-        if bytes <= OFFSET_END {
+        let padded_bytes = PAGE_BYTES + bytes + entries * self.context.identity.alignment.bytes();
+        if padded_bytes <= OFFSET_END {
             return Ok(());
         }
         let text = format!(
-            "the commit may take {bytes} bytes of log with its padding, and the limit is {OFFSET_END}; nothing was written"
+            "the commit may take {padded_bytes} bytes of log with its padding, and the limit is \
+             {OFFSET_END}; nothing was written"
         );
         Err(WriteFailure::Refused(Error::new(ErrorKind::InvalidInput, text)))
     }
 
-    /// Ensures space for `bytes` in the active segment. Continues in a new segment if there is too little.
+    /// Ensures space for `bytes` at the end of the log. Tries the cheapest way first: the allocated space, a
+    /// longer file, a roll without a sync, and finally a roll that seals the segment at once.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn reserve(&mut self, bytes: u64, purpose: WritePurpose) -> Result<(), WriteFailure> {
         if self.has_space(bytes, purpose) {
@@ -166,13 +179,19 @@ impl LogWriter {
         self.may_fill(purpose) && self.active.tail + bytes <= self.active.capacity.min(OFFSET_END)
     }
 
+    /// Whether a write with this purpose may go into the active segment.
     fn may_fill(&self, purpose: WritePurpose) -> bool {
-        (!self.active.reserved || purpose > WritePurpose::Ordinary)
-            && (!self.active.is_full || purpose == WritePurpose::Maintenance)
+        match purpose {
+            // A `reserved` segment has blocks from the disk reserve, which ordinary writes must not use. A
+            // segment `is_full` when its streams fill it; see `LogContext::streams_fill`.
+            WritePurpose::Ordinary => !self.active.reserved && !self.active.is_full,
+            WritePurpose::Delete => !self.active.is_full,
+            WritePurpose::Maintenance => true,
+        }
     }
 
-    /// Extends the file of the active segment. Returns `false` if it has its greatest length or the disk is
-    /// full.
+    /// Extends the file of the active segment, so that `bytes` more fit. Returns `false` if the file would
+    /// exceed its greatest length, or if the disk has too little space.
     fn grow(&mut self, bytes: u64, purpose: WritePurpose) -> Result<bool, WriteFailure> {
         let ActiveSegment { file, segment, capacity, tail, longest, .. } = &mut self.active;
         let end = *tail + bytes;
@@ -181,7 +200,7 @@ impl LogWriter {
         }
         let LogContext { reserve, sealer, .. } = &self.context;
         if sealer.sealing == Sealing::InBackground && reserve.has_plenty(bytes) {
-            // The task lets the reserve grow, which takes a sync.
+            // The disk reserve must grow with the store. That takes a sync, so the sealer task does it.
             sealer.is_due.fire();
         } else if !reserve.may_grow(purpose, bytes, end) {
             return Ok(false);
@@ -194,7 +213,8 @@ impl LogWriter {
         Ok(true)
     }
 
-    /// The header of the next frame. Assigns the frame number.
+    /// The header of the next frame. Assigns the frame number, and advances the state of the log as if the
+    /// frame were written.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn next_header(
         &mut self,
@@ -235,11 +255,15 @@ impl LogWriter {
         let used_reserve =
             written.map_err(|e| WriteFailure::Fatal(Error::io("write to", &self.active.segment.path, &e)))?;
         self.active.reserved |= used_reserve;
+        // Page checksums serve only checkpoints, which a record log does not write.
         if self.context.identity.log_kind() == LogKind::Commits {
             frames.sum_pages(&mut self.active.segment.page_sums());
         }
         let LogContext { sealer, environment, .. } = &self.context;
-        sealer.throttle.charge(&*environment.clock, frames.position() - self.active.tail);
+        let written_bytes = frames.position() - self.active.tail;
+        sealer.throttle.charge(&*environment.clock, written_bytes);
+        // The file of the next segment is requested when this segment is half full, so that it is ready in
+        // time.
         let passes_middle = self.active.passes_middle(frames.position());
         self.active.advance(frames.position(), sealer.sealing);
         if passes_middle {
@@ -250,12 +274,14 @@ impl LogWriter {
         Ok(())
     }
 
-    /// A segment that grows with its contents begins with few blocks, so only a whole one is worth preparing.
+    /// Asks a task to allocate the file of the next segment in advance. That pays only for a file that gets
+    /// all its blocks at once; a growing file begins with few blocks.
     #[cold]
     fn request_next_file(&self) {
         let LogContext { reserve, sealer, .. } = &self.context;
         if sealer.sealing != Sealing::AtOnce && reserve.affords_whole_segment() {
-            sealer.next_file.request(Lengths::whole(0, reserve.ordinary().segment_bytes).first);
+            let lengths = Lengths::whole(0, reserve.ordinary().segment_bytes);
+            sealer.next_file.request(lengths.first);
         }
     }
 
@@ -273,7 +299,8 @@ impl LogWriter {
         }
     }
 
-    /// Makes the catalog list the active segment. That can be refused on a full disk, unlike the rest of a sync.
+    /// Seals the segments that still wait for the sealer, so that the catalog lists the active segment. A
+    /// full disk can refuse this step, unlike the rest of a sync.
     pub(crate) fn seal_full_segments(&self) -> Result<(), WriteFailure> {
         inject!(NewerBug::SyncSkipsFullSegments, return Ok(()));
         self.context.seal_before(self.active.segment.id)
@@ -285,6 +312,7 @@ impl LogWriter {
         if self.state.durable_watermark == self.state.last_frame {
             return Ok(());
         }
+        // Zeros in the next blocks of the file make the following syncs shorter.
         self.active.fill_ahead()?;
         self.sync_file()
     }
@@ -306,7 +334,7 @@ impl LogWriter {
     /// accepts writes and syncs of such a file, but no open would find them.
     pub(crate) fn check_not_removed(&self) -> Result<(), WriteFailure> {
         let path = &self.active.segment.path;
-        // Some file systems count no links, so the name decides.
+        // Some file systems count no links, so a file counts as removed only if its name is gone too.
         let check = || {
             if self.active.file.is_unlinked()? && self.context.environment.disk.kind(path)?.is_none() {
                 return Err(io::Error::new(
@@ -338,7 +366,7 @@ impl LogWriter {
         catalog.next_segment = SegmentId(self.context.next_segment.load(Ordering::Relaxed));
     }
 
-    /// Seals the active segment and continues in a new one with space for `bytes`.
+    /// Seals the active segment at once, and continues in a new segment with space for `bytes`.
     pub(crate) fn roll(&mut self, bytes: u64, purpose: WritePurpose) -> Result<(), WriteFailure> {
         self.context.cancel_next_file();
         self.context.seal_full_segments()?;
@@ -346,13 +374,18 @@ impl LogWriter {
         reserve.run(purpose, bytes, |budget| self.roll_with_budget(budget, bytes))
     }
 
-    /// Continues in a new segment with space for `bytes`, and leaves the seal to the sealer. Returns `false` if only
-    /// [`Self::roll`] can do that.
+    /// Continues in a new segment with space for `bytes`, and leaves the seal to the sealer. Returns `false`
+    /// if only [`Self::roll`] can do that.
     fn roll_without_sync(&mut self, bytes: u64) -> Result<bool, WriteFailure> {
         let context = &self.context;
-        // Recovery ends the log at an unlisted segment without frames.
+        // Recovery ends the log at an empty segment that the catalog does not list. So an empty segment must
+        // not wait for the sealer while its successor takes frames.
         let is_empty = self.active.tail == segment_header::LENGTH;
-        if context.sealer.sealing == Sealing::AtOnce || is_empty || !context.reserve.has_plenty(bytes) {
+        if context.sealer.sealing == Sealing::AtOnce || is_empty {
+            return Ok(false);
+        }
+        // On a disk with little space, a later seal could fail.
+        if !context.reserve.has_plenty(bytes) {
             return Ok(false);
         }
         context.limit_backlog()?;
@@ -364,18 +397,15 @@ impl LogWriter {
             first_frame: self.state.last_frame.next(),
             lengths: self.next_lengths(budget, bytes),
         };
-        let store_id = context.identity.store_id;
-        let path = context.dir.join(names::segment(plan.id, plan.kind));
-        let disk = &*context.environment.disk;
-        let prepared = context.sealer.next_file.take(disk, &context.dir, &path, plan.lengths.first);
-        let creation = prepared.map_or(Creation::Unsynced, Creation::Prepared);
-        let new = match create_whole_segment(&context.environment, &context.dir, store_id, &plan, creation) {
+        let new = match create_without_sync(context, &plan) {
             Ok(new) => new,
-            // The free bytes do not show a quota.
+            // The free bytes do not show a quota, so the disk may be full after all.
             Err(error) if error.kind() == ErrorKind::DiskFull => return Ok(false),
             Err(error) => return Err(WriteFailure::Refused(error)),
         };
-        // A writer that is ahead of the disk may also fill half a segment before the next file is ready.
+
+        // If earlier segments still wait for their seal, the writer is ahead of the disk. It may then fill
+        // half a segment before the next file is ready, so it requests that file right after this roll.
         let is_ahead_of_disk = context.has_full_segments();
         let sealed = self.sealed();
         let successor = new.record.clone();
@@ -395,17 +425,22 @@ impl LogWriter {
         Ok(true)
     }
 
+    /// The file lengths of the next segment, which must have space for `bytes`.
     fn next_lengths(&self, budget: SpaceBudget, bytes: u64) -> Lengths {
-        // A log that has filled one segment will fill the next, so that one never has to grow.
-        let is_busy =
-            self.active.tail + bytes > self.active.longest && self.active.tail > self.active.longest / 2;
-        if is_busy && self.context.reserve.affords_whole_segment() {
+        // A log that has filled one segment will probably fill the next, so the next gets all its blocks at
+        // once.
+        let overflows = self.active.tail + bytes > self.active.longest;
+        let is_over_half_full = self.active.tail > self.active.longest / 2;
+        let has_filled_segment = overflows && is_over_half_full;
+        if has_filled_segment && self.context.reserve.affords_whole_segment() {
             Lengths::whole(bytes, budget.segment_bytes)
         } else {
             budget.lengths(bytes)
         }
     }
 
+    /// One attempt of [`Self::roll`]. Creates the new file and syncs the old one. Then one update of the
+    /// catalog seals the old segment and lists the new one.
     fn roll_with_budget(&mut self, budget: SpaceBudget, bytes: u64) -> Result<(), WriteFailure> {
         let lengths = self.next_lengths(budget, bytes);
         let new = new_log_segment(&self.context, self.tail(), self.state.last_frame.next(), lengths)?;
@@ -417,6 +452,7 @@ impl LogWriter {
             catalog.seal_log(sealed, new.record.clone());
         });
         if let Err(failure) = listed {
+            // After a fatal failure, a copy of the catalog may list the new file, so the file must stay.
             if matches!(failure, WriteFailure::Refused(_)) {
                 discard(&self.context.environment.disk, &self.context.dir.join(segment_name(&new)));
             }
@@ -428,7 +464,8 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Recovery treats a sealed segment as acknowledged, and later syncs cover only the new file.
+    /// Syncs the active segment before its seal. Recovery takes a sealed segment for durable, and later syncs
+    /// cover only the new file.
     fn sync_before_sealing(&mut self) -> Result<(), WriteFailure> {
         inject!(Bug::RollWithoutSync, return Ok(()));
         inject!(Bug::SealedBeforeSynced, return Ok(()));
@@ -453,6 +490,7 @@ impl LogWriter {
         self.write(frames)
     }
 
+    /// Appends and syncs the sync marker of a close.
     fn append_final_marker(&mut self, now: impl Fn() -> Timestamp) -> Result<(), WriteFailure> {
         inject!(Bug::LostMark, return Ok(()));
         match self.append_sync_marker(now()) {
@@ -472,19 +510,31 @@ impl LogWriter {
         let end = self.active.tail;
         self.active.trim()?;
         self.active.sync()?;
-        let closed = |catalog: &mut Catalog| {
+        let record_close = |catalog: &mut Catalog| {
             self.record_state(catalog);
             catalog.time = catalog.time.max(now());
             inject!(Bug::LostMark, catalog.durable_watermark = FrameNumber(0));
             catalog.closed = true;
             catalog.active_end = end;
         };
-        self.context.reserve.run_with_reserve(|_| self.context.catalog.update(closed))
+        self.context.reserve.run_with_reserve(|_| self.context.catalog.update(record_close))
     }
 }
 
 fn segment_name(new: &NewSegment) -> String {
     names::segment(new.record.id, new.record.kind)
+}
+
+/// Creates the segment of `plan` without a sync. Uses the file that a task has allocated in advance, if that
+/// file is ready and has the planned length.
+fn create_without_sync(context: &LogContext, plan: &SegmentPlan) -> Result<NewSegment, Error> {
+    let path = context.dir.join(names::segment(plan.id, plan.kind));
+    let disk = &*context.environment.disk;
+    let creation = match context.sealer.next_file.take(disk, &context.dir, &path, plan.lengths.first) {
+        Some(file) => Creation::Prepared(file),
+        None => Creation::Unsynced,
+    };
+    create_whole_segment(&context.environment, &context.dir, context.identity.store_id, plan, creation)
 }
 
 /// Creates the file of a log segment. The catalog does not list it yet.
