@@ -1,7 +1,17 @@
-//! Reports the reads of a segment to its [`Preload`]. Readers load the extents that they need, and a helper in
-//! `maintenance` loads the others.
+//! Brings a segment into the page cache in long reads, once readers have missed enough of its pages.
 //!
-//! Invariant: nothing after the published end is loaded, because a huge page there would slow down short appends.
+//! A page fault reads only 4 KiB. A *preload* reads the file in *extents*, aligned parts of 2 MiB:
+//!
+//! 1. Readers report the pages that they are about to read, and [`Preload`] counts the misses. Two kinds of
+//!    reads count: the first read of a page that the open has left unverified because a checkpoint covers it,
+//!    and a *cold* read of a page that is missing from the page cache.
+//! 2. Enough misses begin a preload. The reader then wakes the *helper*, which is the warm-up task in
+//!    `maintenance/warm_up.rs`.
+//! 3. Each reader loads the extent that it needs, and the helper loads the others. One preload loads each
+//!    extent at most once.
+//!
+//! Invariant: nothing after the published end is loaded, because a huge page there would slow down short
+//! appends.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,13 +23,15 @@ use crate::env::{EXTENT_BYTES, Preload, Trigger, if_reading_from_disk};
 /// The preloads of one segment.
 #[derive(Debug)]
 pub(super) struct SegmentPreload {
+    /// Counts the misses, and tracks the extents that the current preload has yet to load.
     rounds: Preload,
     /// Whether first reads count as misses. Relaxed, because the open sets it before any read.
     counts_first_reads: AtomicBool,
-    /// [`Segment::has_short_values`] at the first read.
+    /// The cached result of [`Segment::has_short_values`], for the first reads.
     had_short_values: OnceLock<bool>,
-    /// Whether a round has begun that the helper has not seen.
+    /// Whether a preload has begun that the helper has not seen yet.
     is_in_demand: AtomicBool,
+    /// Wakes the helper. It is set when the segment enters the segment table.
     helper: OnceLock<Arc<Trigger>>,
 }
 
@@ -47,7 +59,8 @@ impl Segment {
         self.preload.helper.get_or_init(|| Arc::clone(helper));
     }
 
-    /// Lets the first reads after an open begin a preload, even if their pages are cached.
+    /// Lets the first reads after an open begin a preload, even if their pages are cached. This affects only
+    /// a segment that the open took from a checkpoint.
     pub(crate) fn allow_preload(&self) {
         self.preload.counts_first_reads.store(self.is_covered(), Ordering::Relaxed);
     }
@@ -59,8 +72,10 @@ impl Segment {
             && *self.preload.had_short_values.get_or_init(|| self.has_short_values())
     }
 
-    /// Long values need no preload: a lookup of their keys needs few pages, and a read of such a value requests all
-    /// its pages itself.
+    /// Whether the segment is worth a preload. Long values need none: a lookup of their keys needs few pages,
+    /// and a read of such a value requests all its pages itself.
+    ///
+    /// The inner pages of a long value have no checksum, so dense page checksums indicate short values.
     fn has_short_values(&self) -> bool {
         self.page_sums().are_dense()
     }
@@ -68,8 +83,11 @@ impl Segment {
     /// Notes that the page at `offset` is about to be read for the first time since the open.
     #[cold]
     pub(super) fn before_first_read(&self, offset: u64) {
-        if self.expects_preload() && self.preload.rounds.count_first_read(self.end()) {
-            self.call_helper();
+        if self.expects_preload() {
+            let begins_preload = self.preload.rounds.count_first_read(self.end());
+            if begins_preload {
+                self.call_helper();
+            }
         }
         self.preload_extent(offset);
     }
@@ -77,12 +95,15 @@ impl Segment {
     /// Notes that a thread which has read from a disk lately is about to read the page at `offset`.
     #[cold]
     pub(crate) fn before_cold_read(&self, offset: u64) {
-        // `before_first_read` counts this read.
+        // While first reads count, `before_first_read` handles the part that the checkpoint covers.
         if offset < self.covered_end() && self.expects_preload() {
             return;
         }
-        let Some(byte) = self.kept_map().and_then(|map| map.addresses(offset..offset + 1)) else { return };
-        if self.preload.rounds.count_read(byte.start, self.end(), || self.has_short_values()) {
+        let Some(map) = self.kept_map() else { return };
+        let Some(addresses) = map.addresses(offset..offset + 1) else { return };
+        let is_worthwhile = || self.has_short_values();
+        let begins_preload = self.preload.rounds.count_read(addresses.start, self.end(), is_worthwhile);
+        if begins_preload {
             self.call_helper();
         }
         self.preload_extent(offset);
@@ -94,17 +115,21 @@ impl Segment {
         if_reading_from_disk(move || self.before_cold_read(offset));
     }
 
+    /// Asks the helper to complete the preload that has just begun.
     fn call_helper(&self) {
-        // The reader loads a single extent itself.
+        // A segment of a single extent needs no helper, because the reader loads that extent itself.
         if self.end() > EXTENT_BYTES {
             self.preload.is_in_demand.store(true, Ordering::SeqCst);
             self.preload.wake_helper();
         }
     }
 
-    /// Whether a preload has begun since the last call.
+    /// Returns whether a preload waits for the helper, and clears that request. The helper calls this.
     pub(crate) fn take_demand(&self) -> bool {
-        self.is_in_demand() && self.preload.is_in_demand.swap(false, Ordering::SeqCst)
+        if !self.is_in_demand() {
+            return false;
+        }
+        self.preload.is_in_demand.swap(false, Ordering::SeqCst)
     }
 
     /// Whether a preload waits for the helper.
@@ -121,7 +146,8 @@ impl Segment {
         }
     }
 
-    /// Maps a segment that was just written, because a write maps no page.
+    /// Maps the pages of a segment that was just written. A write fills the page cache but maps no page, and
+    /// the system evicts unmapped pages first.
     pub(crate) fn keep_in_memory(&self) {
         if let Some(map) = self.kept_map() {
             map.keep_in_memory(self.end());

@@ -1,16 +1,23 @@
 //! Verifies keys at their first read, in a segment that the open took from a checkpoint.
 //!
-//! An open does not read the frames that a checkpoint covers. The first read of an entry compares its pages
-//! with the checksums in the checkpoint. If a page has no checksum or a different one, the read verifies the
-//! frames that overlap the page.
+//! An open does not read the frames that a checkpoint covers. So a reader must verify the *head* of an entry,
+//! the part before the value that includes the key, before it trusts the head:
+//!
+//! 1. A head after the covered part is valid. The open has read its frame, or the frame was written since.
+//! 2. A head is valid if a bitmap says that its pages were verified before.
+//! 3. Otherwise the reader compares these pages with their checksums in the checkpoint.
+//! 4. If a page has no checksum or a different one, the reader verifies the frames that overlap the first
+//!    page of the head. The head is valid if its own frame is.
+//!
+//! `Segment::verify_key` runs all steps. A caller that decodes the head itself calls
+//! `Segment::verified_end` before it reads the head, and `Segment::verify_head` afterwards.
 //!
 //! If a key turns out to be damaged, the engine does not guess it. A range returns an error for every key
 //! that it could have been. Runs whose order depends on that key are no longer merged, and a page of the hash
 //! index that depends on its hash is not split.
 //!
 //! Invariant: the head and the key of an entry are used only after their pages or their frame were verified.
-//! A damaged frame fails again at every read. Frames that the open read, and frames written since, count as
-//! verified.
+//! A damaged frame fails again at every read.
 
 use std::ops::Range;
 
@@ -21,6 +28,11 @@ use crate::format::{UNIT, checksum};
 use crate::log::checkpoint::page_sums::{PAGE, page_start};
 use crate::log::frame_reader::{FrameReader, FrameStatus, VerifyDepth};
 use crate::planted::{Bug, planted};
+
+/// The offset of the first frame in a segment. No address refers to anything before it.
+const SEGMENT_START: u64 = crate::format::segment_header::LENGTH;
+/// A frame must be longer than this to be requested from the disk as a whole.
+const LONG_FRAME_BYTES: u64 = 4 * PAGE;
 
 /// The pages of a segment whose keys are verified.
 #[derive(Debug)]
@@ -39,10 +51,13 @@ impl VerifiedKeys {
         Self { end, heads: Bitmap::new(end, PAGE), frames: Bitmap::new(end, PAGE) }
     }
 
-    /// Notes that all frames from `start` to `end` are valid.
-    fn note(&self, start: u64, end: u64) {
-        let last = if end >= self.end { self.end.div_ceil(PAGE) } else { end / PAGE };
-        for page in start.div_ceil(PAGE)..last {
+    /// Notes that all frames from `start` to `end` are valid, and marks the pages that lie wholly between
+    /// them.
+    fn note_valid_frames(&self, start: u64, end: u64) {
+        // A page in which the covered part ends counts as whole, because the rest of it needs no
+        // verification.
+        let end_page = if end >= self.end { self.end.div_ceil(PAGE) } else { end / PAGE };
+        for page in start.div_ceil(PAGE)..end_page {
             self.heads.insert(page * PAGE);
             self.frames.insert(page * PAGE);
         }
@@ -57,19 +72,24 @@ impl Segment {
             return true;
         }
         let verified_end = self.verified_end(offset);
+        // The fixed part of a head gives the length of the whole head. If the fixed part does not decode,
+        // only its own pages are verified.
         let fixed_part = self.kept_map().and_then(|map| map.slice(offset, Plain::BYTES));
         let head_length = fixed_part.and_then(|bytes| EntryHead::head_length_of(bytes).ok());
-        self.verify_head(offset..offset + head_length.unwrap_or(Plain::BYTES), verified_end, alignment)
+        let head_end = offset + head_length.unwrap_or(Plain::BYTES);
+        self.verify_head(offset..head_end, verified_end, alignment)
     }
 
-    /// Must be called before the head at `offset` is read. Returns how far heads and keys are known to be
-    /// valid from there on.
+    /// The offset up to which heads are known to be valid, from `offset` on. Returns `offset` itself if its
+    /// page is not verified yet.
+    ///
+    /// Call this before reading the head at `offset`, because it reports a first read to the preload.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn verified_end(&self, offset: u64) -> u64 {
-        let Some(verified_keys) = self.verified_keys().filter(|verified_keys| offset < verified_keys.end)
-        else {
+        let Some(verified_keys) = self.verified_keys() else { return u64::MAX };
+        if offset >= verified_keys.end {
             return u64::MAX;
-        };
+        }
         if verified_keys.heads.contains(offset) {
             return (offset / PAGE + 1) * PAGE;
         }
@@ -77,26 +97,31 @@ impl Segment {
         offset
     }
 
-    /// [`Self::verify_key`] for a caller that has read the length of the head. The first page proves that
-    /// length. `verified_end` is the result of [`Self::verified_end`].
+    /// Whether the head that lies at the offsets `head` is valid. `verified_end` is the result of
+    /// [`Self::verified_end`].
+    ///
+    /// The caller has read the length of the head from unverified bytes. That is safe, because these bytes
+    /// are at the start of the head, and this call verifies them too.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn verify_head(&self, head: Range<u64>, verified_end: u64, alignment: u64) -> bool {
-        head.end <= verified_end
-            || self
-                .verified_keys()
-                .is_none_or(|verified_keys| self.verify_head_pages(verified_keys, head, alignment))
+        if head.end <= verified_end {
+            return true;
+        }
+        let Some(verified_keys) = self.verified_keys() else { return true };
+        self.verify_head_pages(verified_keys, head, alignment)
     }
 
     /// Whether all heads and keys in the frame around `offset` are valid.
     pub(crate) fn verify_frame(&self, offset: u64, alignment: u64) -> bool {
-        self.verified_keys().is_none_or(|verified_keys| {
-            offset >= verified_keys.end
-                || verified_keys.frames.contains(offset)
-                || self.verify_frames_at(verified_keys, offset, alignment)
-        })
+        let Some(verified_keys) = self.verified_keys() else { return true };
+        if offset >= verified_keys.end || verified_keys.frames.contains(offset) {
+            return true;
+        }
+        self.verify_frames_at(verified_keys, offset, alignment)
     }
 
-    /// Verifies pages before their first read. If a page fails here, that read verifies its frames.
+    /// Verifies the pages in `bytes` in advance, for a preload. A page that fails stays unverified, so its
+    /// first read verifies its frames.
     pub(crate) fn verify_pages(&self, bytes: Range<u64>) {
         let Some(verified_keys) = self.verified_keys() else { return };
         for page in bytes.start / PAGE..bytes.end / PAGE {
@@ -106,14 +131,22 @@ impl Segment {
         }
     }
 
+    /// Verifies a head by the checksums of its pages, or by its frame if one of the pages fails.
     #[cold]
     fn verify_head_pages(&self, verified_keys: &VerifiedKeys, head: Range<u64>, alignment: u64) -> bool {
-        let is_valid =
-            |page| verified_keys.heads.contains(page * PAGE) || self.verify_page(verified_keys, page);
-        let mut pages = head.start / PAGE..head.end.div_ceil(PAGE);
-        pages.all(is_valid) || self.verify_frame(head.start, alignment)
+        for page in head.start / PAGE..head.end.div_ceil(PAGE) {
+            if verified_keys.heads.contains(page * PAGE) {
+                continue;
+            }
+            if !self.verify_page(verified_keys, page) {
+                return self.verify_frame(head.start, alignment);
+            }
+        }
+        true
     }
 
+    /// Compares the page with the number `page` with its checksum, and marks the page if they match. Returns
+    /// `false` also for a page that has no checksum, or that the checkpoint covers only in part.
     fn verify_page(&self, verified_keys: &VerifiedKeys, page: u64) -> bool {
         let start = page_start(page);
         let end = (page + 1) * PAGE;
@@ -139,47 +172,52 @@ impl Segment {
         let Some(map) = self.kept_map() else { return false };
         let end = verified_keys.end.min(map.length());
         let mut frames = FrameReader::up_to(self, map, alignment, end);
-        let page = offset / PAGE * PAGE;
-        // Frames that end before the page are skipped.
-        let mut at = self.frame_starts().before(page);
-        // The start of the unbroken series of valid frames that ends at `at`.
+        let page_begin = offset / PAGE * PAGE;
+        let page_end = end.min(page_begin + PAGE);
+        // The walk begins at a remembered frame start, which may lie before the page.
+        let mut frame_start = self.frame_starts().before(page_begin);
+        // The start of the unbroken series of valid frames that ends at `frame_start`.
         let mut valid_from = None;
-        let mut is_valid = false;
-        while at < end && at < page + PAGE {
-            // A frame with a damaged header reaches to the next valid header. The search stops at the end of
-            // the page, because frames after it prove nothing about this one and may no longer exist.
-            let Ok(Some((header, _))) = frames.header(at) else {
-                frames.end = end.min(page + PAGE);
-                let found = frames.find_header(at + UNIT);
-                at = match found {
-                    Ok(Some((next, _))) => next,
-                    _ => frames.end,
+        let mut is_offset_valid = false;
+        while frame_start < page_end {
+            let Ok(Some((header, _))) = frames.header(frame_start) else {
+                // A frame with a damaged header reaches to the next valid header. The search stops at the end
+                // of the page, because frames after it prove nothing about this page and may no longer exist.
+                frames.end = page_end;
+                frame_start = match frames.find_header(frame_start + UNIT) {
+                    Ok(Some((next_start, _))) => next_start,
+                    _ => page_end,
                 };
-                valid_from = None;
                 frames.end = end;
+                valid_from = None;
                 continue;
             };
-            let next = at + header.frame_length();
-            if next > page {
-                if header.frame_length() > 4 * PAGE && header.body_length < u64::from(header.entries) * PAGE {
-                    // Every page has a key. One request replaces a page fault for each.
-                    map.fetch(at, header.frame_length());
-                }
-                let is_frame_valid = matches!(
-                    frames.verify(at, VerifyDepth::Keys),
-                    Ok(FrameStatus::Valid(_) | FrameStatus::BadPayloads(..))
-                );
-                valid_from = if is_frame_valid { valid_from.or(Some(at)) } else { None };
-                is_valid |= is_frame_valid && (at..next).contains(&offset);
+            let frame_end = frame_start + header.frame_length();
+            if frame_end <= page_begin {
+                frame_start = frame_end;
+                continue;
             }
-            at = next;
+
+            // If the entries are shorter than a page on average, the verification reads about every page of
+            // the frame. One request then replaces a page fault for each.
+            let has_short_entries = header.body_length < u64::from(header.entries) * PAGE;
+            if header.frame_length() > LONG_FRAME_BYTES && has_short_entries {
+                map.fetch(frame_start, header.frame_length());
+            }
+            let status = frames.verify(frame_start, VerifyDepth::Keys);
+            if matches!(status, Ok(FrameStatus::Valid(_) | FrameStatus::BadPayloads(..))) {
+                valid_from = valid_from.or(Some(frame_start));
+                is_offset_valid |= (frame_start..frame_end).contains(&offset);
+            } else {
+                valid_from = None;
+            }
+            frame_start = frame_end;
         }
-        if let Some(start) = valid_from {
-            verified_keys.note(if start <= SEGMENT_START { 0 } else { start }, at);
+        if let Some(first_valid) = valid_from {
+            // The header of the segment counts as valid too. Otherwise the first page could never be marked.
+            let start = if first_valid <= SEGMENT_START { 0 } else { first_valid };
+            verified_keys.note_valid_frames(start, frame_start);
         }
-        is_valid
+        is_offset_valid
     }
 }
-
-/// The offset of the first frame in a segment. No address refers to anything before it.
-const SEGMENT_START: u64 = crate::format::segment_header::LENGTH;

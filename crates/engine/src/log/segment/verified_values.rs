@@ -1,11 +1,16 @@
-//! Tracks which parts of a segment have been verified since it was opened: one bit for each position at which
-//! a value or the header of a frame can start.
+//! Remembers which values of a segment were verified since the open, so that only the first read of a value
+//! has to compute its checksum.
 //!
-//! Long values have a bitmap of their own, with an eighth of the bits. It stays in the processor's cache, and
-//! first reads take fewer page faults for it.
+//! A *part* is the unit of verification: an entry from its start to the end of its value, or one chunk of a
+//! long value. A `Bitmap` divides the segment into *granules* of equal length, with one bit for each. A
+//! part uses the bit of the granule in which it starts. For example, with granules of 16 bytes, the part at
+//! offset 200 uses bit 12.
 //!
-//! Invariant: two parts never share a bit, because each bitmap takes only parts that are as long as its
-//! granule.
+//! Parts of 128 bytes or more have a bitmap of their own, with an eighth of the bits. That bitmap stays in
+//! the processor's cache, and first reads take fewer page faults for it. A third bitmap tracks frame headers.
+//!
+//! Invariant: two parts never share a bit, because each bitmap takes only parts that are at least as long as
+//! its granule.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,20 +21,25 @@ use crate::format::frame;
 
 /// The length of the shortest entry, with its padding.
 pub(crate) const SHORT_BYTES: u64 = 16;
+/// A part of at least this length uses the bitmap for long parts.
 const LONG_BYTES: u64 = 128;
+/// The number of bits in a word of a bitmap.
+const WORD_BITS: u64 = 64;
 
 /// The verified parts of a segment.
 #[derive(Debug)]
 pub(crate) struct VerifiedValues {
+    /// The verified parts of at least `LONG_BYTES`.
     long: Bitmap,
+    /// The verified parts that are shorter.
     short: Bitmap,
-    /// The headers of frames.
+    /// The verified frame headers.
     pub(in crate::log) headers: Bitmap,
 }
 
 impl VerifiedValues {
-    /// Nothing is verified in a segment of `length` bytes whose values are at least `granule` bytes apart, a
-    /// power of two.
+    /// An empty record for a segment of `length` bytes. Its parts must start at least `granule` bytes apart,
+    /// and `granule` must be a power of two.
     pub(crate) fn new(length: u64, granule: u64) -> Self {
         Self {
             long: Bitmap::new(length, granule.max(LONG_BYTES)),
@@ -54,8 +64,10 @@ impl VerifiedValues {
         let bitmap = self.bitmap_of(&part);
         bitmap.words.get_or_init(|| zeroed_words(bitmap.count));
         if let Some(word) = bitmap.word(part.start) {
-            // A locked instruction would wait for the reads of a range. A race only repeats a verification.
-            word.store(word.load(Ordering::Relaxed) | bitmap.bit(part.start), Ordering::Relaxed);
+            // This avoids `fetch_or`, because a locked instruction would wait for the pending memory reads of
+            // a range scan. A race may lose a bit, which only repeats a verification.
+            let bits = word.load(Ordering::Relaxed) | bitmap.bit(part.start);
+            word.store(bits, Ordering::Relaxed);
         }
     }
 
@@ -66,14 +78,16 @@ impl VerifiedValues {
         self.short.prefetch(offset);
     }
 
-    /// Heap bytes, including untouched ones.
+    /// The heap bytes of the allocated bitmaps, including their pages in which no bit was set yet.
     pub(crate) fn memory_bytes(&self) -> u64 {
         let bitmaps = [&self.long, &self.short, &self.headers];
-        bitmaps.iter().filter_map(|bitmap| bitmap.words.get()).map(|words| size_of_val(&**words) as u64).sum()
+        let allocated = bitmaps.iter().filter_map(|bitmap| bitmap.words.get());
+        allocated.map(|words| size_of_val(&**words) as u64).sum()
     }
 }
 
-/// A bitmap by offset in one piece of memory, so that a test is a single load.
+/// One bit for each granule of a segment. The bits lie in one piece of memory, so that a test is a single
+/// load.
 #[derive(Debug)]
 pub(in crate::log) struct Bitmap {
     /// The base-2 logarithm of the bytes per bit.
@@ -86,9 +100,10 @@ pub(in crate::log) struct Bitmap {
 }
 
 impl Bitmap {
+    /// An empty bitmap for the offsets up to `length`, with one bit for each `granule` bytes.
     pub(super) fn new(length: u64, granule: u64) -> Self {
-        let count =
-            usize::try_from((length / granule + 1).div_ceil(64)).expect("a segment is mapped as a whole");
+        let bits = length / granule + 1;
+        let count = usize::try_from(bits.div_ceil(WORD_BITS)).expect("a segment is mapped as a whole");
         Self { granule_log2: granule.ilog2(), count, words: OnceLock::new() }
     }
 
@@ -112,14 +127,19 @@ impl Bitmap {
         }
     }
 
+    /// The word that holds the bit of `offset`; `None` before the first insert, and beyond the bitmap.
     #[cfg_attr(optimized, inline(always))]
     fn word(&self, offset: u64) -> Option<&AtomicU64> {
-        self.words.get()?.get(usize::try_from((offset >> self.granule_log2) / 64).ok()?)
+        let words = self.words.get()?;
+        let granule_number = offset >> self.granule_log2;
+        words.get(usize::try_from(granule_number / WORD_BITS).ok()?)
     }
 
+    /// The mask that selects the bit of `offset` in its word.
     #[cfg_attr(optimized, inline(always))]
     fn bit(&self, offset: u64) -> u64 {
-        1 << ((offset >> self.granule_log2) % 64)
+        let granule_number = offset >> self.granule_log2;
+        1 << (granule_number % WORD_BITS)
     }
 }
 
@@ -131,10 +151,11 @@ mod tests {
 
     #[test]
     fn f03_a_verified_entry_proves_nothing_about_its_neighbours_of_any_length() {
+        // The lengths lie on both sides of `LONG_BYTES`. The starts take every position in a long granule.
         let lengths = || Plain::BYTES..160;
+        let length_pairs = || lengths().flat_map(|first| lengths().map(move |next| (first, next)));
         for start in (128..256).step_by(8) {
-            for (length, next_length) in lengths().flat_map(|first| lengths().map(move |next| (first, next)))
-            {
+            for (length, next_length) in length_pairs() {
                 let next = align_up(start + length, UNIT);
                 let verified_values = VerifiedValues::new(1024, SHORT_BYTES);
                 verified_values.insert(start..start + length);
@@ -148,8 +169,10 @@ mod tests {
     #[test]
     fn long_values_take_one_bit_for_128_bytes() {
         let verified_values = VerifiedValues::new(1 << 20, SHORT_BYTES);
+        // A part of 132 bytes is long, so this allocates only the bitmap for long parts.
         verified_values.insert((1 << 20) - 136..(1 << 20) - 4);
         assert!(!verified_values.contains(1 << 40..(1 << 40) + 200), "past the end");
+        // 1 MiB needs 8,192 bits, which are 1 KiB. The offset at the very end takes one more word.
         assert_eq!(verified_values.memory_bytes(), (1 << 10) + 8);
     }
 }
