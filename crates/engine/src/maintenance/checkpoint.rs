@@ -1,18 +1,20 @@
-//! Writes checkpoints of the indexes, so that an open reads only newer frames.
+//! Decides when to write a checkpoint, and writes it.
 //!
-//! A store writes a checkpoint at close, after a requested compaction or a sort, when its log has grown
-//! enough, and when it is idle.
-//! Commits wait only while the index is frozen. That is quick, because runs are immutable and the
-//! hash index saves the old contents of a slot before it changes the slot.
+//! A *checkpoint* is a file with both indexes. It *covers* the log up to some frame, so an open replays only
+//! the newer frames. A store writes one at close, after a requested compaction or a sort, when its log has
+//! grown enough, and when it is idle. The steps are:
 //!
-//! An idle writer renews its checkpoint if a close would write one, so that new readers replay nothing. It
-//! waits two seconds, or one second for each time that the uncovered log fits into the checkpoint. So a large
-//! store with rare writes does not keep rewriting its indexes. A disk with little free space gets no renewal.
+//! 1. Freeze the index between two groups of commits. Commits wait only for this step. It is quick, because
+//!    runs are immutable, and the hash index saves the old contents of a slot before it changes the slot.
+//! 2. Write the frozen index to a temporary file, and then verify the source of the copy.
+//! 3. Sync the covered frames and the file, and give the file its name.
+//! 4. Commit the [pending compactions](super::pending) to the catalog. These have replaced their inputs only
+//!    in memory, because the previous checkpoint still needs those *obsolete* segments.
+//! 5. Thaw the index, and remove the previous checkpoint.
 //!
 //! Invariants:
-//! - A checkpoint describes the state between two groups of commits.
-//! - The file gets its name only when it and all frames that it covers are durable. Then the catalog commits
-//!   the [pending compactions](super::pending), and only then is the previous checkpoint removed.
+//! - The file gets its name only when it and all frames that it covers are durable.
+//! - The previous checkpoint is removed only after the catalog has committed the pending compactions.
 //! - No compaction runs meanwhile, because the checkpoint contains addresses.
 //! - Every part of the index that comes from a file is verified at its copy.
 //! - A failure changes nothing, and [`Stats`](crate::Stats) reports it.
@@ -41,14 +43,21 @@ use crate::numbers::LogOffset;
 use crate::planted::{Bug, planted};
 
 /// At close, after a compaction and in an idle store, a checkpoint is written if an open would have to read
-/// at least this fraction of `Options::checkpoint_bytes`.
+/// at least `Options::checkpoint_bytes` divided by this number.
 const OPPORTUNE_DIVISOR: u64 = 256;
 /// In an idle store and at close, a checkpoint is also written when the ordered index has shrunk to half, if
 /// the last checkpoint had at least this many versions.
 const SHRINK_RECORDS_MIN: u64 = 1 << 15;
-/// A checkpoint is due when the obsolete segments take this many times the log that may follow a checkpoint.
-/// The inputs of a busy store are about half garbage, so both limits are reached at about the same time.
+/// The *interval* is the growth of the log after which a checkpoint is due. A checkpoint is also due when the
+/// obsolete segments take this many intervals. The inputs of a busy store's compactions are about half
+/// garbage, so both limits are reached at about the same time.
 const OBSOLETE_FACTOR: u64 = 2;
+/// The value of `Options::checkpoint_bytes` that turns automatic checkpoints off.
+const NEVER: u64 = u64::MAX;
+/// A store must be idle for at least this long before it renews its checkpoint.
+const RENEWAL_SECONDS_MIN: u64 = 2;
+/// The `shape` of a section that is not a run. The shape of a run begins with the number of its records.
+const NO_SHAPE: [u64; 3] = [0; 3];
 
 /// The state of an open store's checkpoints.
 #[derive(Debug, Default)]
@@ -60,10 +69,12 @@ pub(crate) struct Checkpoints {
 struct CheckpointState {
     /// The checkpoint that the next open would use.
     current: Option<Summary>,
-    /// The checkpoint that was last written or found.
+    /// The checkpoint that was last written or found, even if it is no longer usable.
     last: Option<Summary>,
-    /// The current checkpoint, if this store wrote it and has not mapped its runs yet.
+    /// The path of the current checkpoint, if this store wrote it and has yet to replace the large runs in
+    /// memory by maps of that file.
     unmapped: Option<PathBuf>,
+    /// The error of the last attempt to write or read a checkpoint, if it failed.
     failure: Option<Error>,
     /// The damage that reads have found in the current checkpoint, if the open has loaded that checkpoint.
     damage: Option<Arc<OnceLock<Error>>>,
@@ -81,16 +92,19 @@ struct Summary {
 
 /// The frozen state that a checkpoint records.
 struct Frozen {
+    /// The header of the file.
     head: Head,
     image: FrozenIndex,
     /// The segments with frames, each with its entry for the table of the checkpoint.
     segments: Vec<(CoveredSegment, Arc<Segment>)>,
+    /// The end of the log at the freeze.
     tail: LogOffset,
 }
 
 /// What a close of the store does to a checkpoint that is being written.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum OnClose {
+    /// The close cancels the checkpoint.
     Stop,
     /// The close itself writes the checkpoint.
     Continue,
@@ -105,6 +119,7 @@ impl Checkpoints {
     ) -> Self {
         let current = found.and_then(|file| {
             let (segment, offset) = file.head.end;
+            // The shape of a run begins with the number of its records.
             let records = file.table.sections.iter().map(|section| section.shape[0]).sum();
             let tail = segments.get(segment)?.log_offset(offset);
             Some(Summary { bytes: file.length(), tail, records })
@@ -120,6 +135,7 @@ impl Checkpoints {
         }
     }
 
+    /// Locks the state, and first applies any damage that reads have found in the current checkpoint.
     fn state(&self) -> MutexGuard<'_, CheckpointState> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         // A damaged checkpoint counts as missing, so that the store writes a new one.
@@ -136,17 +152,19 @@ impl Checkpoints {
         self.state().current.map(|current| (current.bytes, current.tail))
     }
 
-    /// The path of the current checkpoint, until [`Self::set_mapped`].
+    /// The path of the current checkpoint, if this store wrote it and has not called [`Self::set_mapped`]
+    /// since.
     pub(super) fn unmapped(&self) -> Option<PathBuf> {
         let state = self.state();
-        state.current.and_then(|_| state.unmapped.clone())
+        if state.current.is_some() { state.unmapped.clone() } else { None }
     }
 
+    /// Notes that the index has mapped the runs of the current checkpoint.
     pub(super) fn set_mapped(&self) {
         self.state().unmapped = None;
     }
 
-    /// The last checkpoint, even if it is no longer usable.
+    /// The last checkpoint, even if it is no longer usable. All numbers are 0 if there was none.
     fn last_written(&self) -> Summary {
         self.state().last.unwrap_or(Summary { bytes: 0, tail: LogOffset(0), records: 0 })
     }
@@ -161,7 +179,7 @@ impl Maintenance {
     /// How many bytes of the log an open would have to read.
     pub(crate) fn uncovered_bytes(&self, tail: LogOffset) -> u64 {
         match self.checkpoints.current() {
-            Some((_, covered)) => tail.0.saturating_sub(covered.0),
+            Some((_, covered_tail)) => tail.0.saturating_sub(covered_tail.0),
             None => {
                 let segments = self.state.log.segments.all();
                 segments.iter().filter(|segment| segment.kind.has_frames()).map(|segment| segment.end()).sum()
@@ -181,44 +199,54 @@ impl Maintenance {
         let checkpoint_bytes = self.state.options.checkpoint_bytes;
         let interval = checkpoint_bytes.max(last.bytes).max(1);
         let is_idle = limit == GarbageLimit::Idle;
-        if self.obsolete_bytes.load(Ordering::Relaxed) / OBSOLETE_FACTOR >= interval
-            || (is_idle && self.has_pending())
-        {
+        let has_much_obsolete = self.obsolete_bytes.load(Ordering::Relaxed) / OBSOLETE_FACTOR >= interval;
+        if has_much_obsolete || (is_idle && self.has_pending()) {
             return true;
         }
         let has_grown = tail.0.saturating_sub(last.tail.0) >= interval;
         let is_missing = self.checkpoints.current().is_none();
         if self.needs_history() {
-            // An attempt to write a checkpoint then only removes the current checkpoint.
+            // Compaction waits for an undo, and can go on only if the next open replays the whole log. The
+            // attempt to write a checkpoint then removes the current one instead, so it is due while one
+            // exists.
             return !is_missing;
         }
-        if checkpoint_bytes == u64::MAX {
+        if checkpoint_bytes == NEVER {
             return false;
         }
-        let shortens_replay = (has_grown || (is_idle && is_missing)) && self.checkpoint_pays(tail);
-        shortens_replay || (is_idle && !is_missing && self.index_has_shrunk())
+        let needs_newer = has_grown || (is_idle && is_missing);
+        if needs_newer && self.checkpoint_pays(tail) {
+            return true;
+        }
+        let may_replace = is_idle && !is_missing;
+        may_replace && self.index_has_shrunk()
     }
 
-    /// The idle time after which a new checkpoint should spare other processes the replay of the log; `None` if
-    /// none is needed. The store waits two seconds, or a second for each time that the uncovered log fits into
-    /// the checkpoint. So a large store with rare writes does not keep rewriting its indexes.
+    /// The idle time after which the store should renew its checkpoint, so that other processes that open the
+    /// store replay nothing. `None` if no renewal pays, or if the disk has little free space.
+    ///
+    /// The store waits a second for each time that the uncovered log fits into the checkpoint, and at least
+    /// two. So a large store with rare writes does not keep rewriting its indexes.
     pub(super) fn renewal_delay(&self) -> Option<Duration> {
-        let (bytes, _) = self.checkpoints.current()?;
+        let (file_bytes, _) = self.checkpoints.current()?;
         let tail = self.state.published.tail();
-        let seconds = bytes.checked_div(self.uncovered_bytes(tail))?.max(2);
-        (self.checkpoint_pays(tail) && self.may_defer(0)).then(|| Duration::from_secs(seconds))
+        let seconds = file_bytes.checked_div(self.uncovered_bytes(tail))?.max(RENEWAL_SECONDS_MIN);
+        // `may_defer` tests that the disk has ample space, including that for another checkpoint.
+        let should_renew = self.checkpoint_pays(tail) && self.may_defer(0);
+        should_renew.then(|| Duration::from_secs(seconds))
     }
 
     /// Whether the next open would read an index that is much larger than necessary.
     fn index_has_shrunk(&self) -> bool {
-        let last = self.checkpoints.last_written().records;
-        last >= SHRINK_RECORDS_MIN && self.state.index.current_records() < last / 2
+        let saved_records = self.checkpoints.last_written().records;
+        saved_records >= SHRINK_RECORDS_MIN && self.state.index.current_records() < saved_records / 2
     }
 
     /// Whether a checkpoint would shorten the next open enough. See [`OPPORTUNE_DIVISOR`].
     fn checkpoint_pays(&self, tail: LogOffset) -> bool {
-        let wanted = self.state.options.checkpoint_bytes;
-        wanted < u64::MAX && self.uncovered_bytes(tail) >= (wanted / OPPORTUNE_DIVISOR).max(1)
+        let checkpoint_bytes = self.state.options.checkpoint_bytes;
+        let uncovered_bytes_min = (checkpoint_bytes / OPPORTUNE_DIVISOR).max(1);
+        checkpoint_bytes != NEVER && self.uncovered_bytes(tail) >= uncovered_bytes_min
     }
 
     /// Writes a checkpoint of the current state.
@@ -232,10 +260,12 @@ impl Maintenance {
         let state = &self.state;
         state.lifecycle.check_writable()?;
         state.verify_checkpoint()?;
+        // If the next open must replay the whole log, this call removes the checkpoint, and none is written.
         if self.forgo_checkpoint() {
             return Ok(());
         }
-        // A busy store leaves this merge to the merger task, because compactions would wait for it.
+        // `move_history` merges the runs if many of their records are dead, so that the file omits those. A
+        // busy store leaves this merge to the merger task, because compactions would wait for it here.
         if limit == GarbageLimit::Idle {
             state.index.move_history(state.view());
         }
@@ -252,38 +282,42 @@ impl Maintenance {
     /// Writes a checkpoint while the store is being closed, if that pays. The whole log is durable.
     pub(crate) fn checkpoint_at_close(&self, writer: &LogWriter) {
         let state = &self.state;
-        if state.options.checkpoint_bytes == u64::MAX {
+        if state.options.checkpoint_bytes == NEVER {
             return;
         }
-        // Otherwise the next open would find recently dead versions among the present ones.
+        // Without this merge, the next open would find recently dead versions among the present ones.
         state.index.move_history(state.view());
-        if self.has_pending() || self.checkpoint_pays(writer.tail()) || self.index_has_shrunk() {
-            state.checkpoint_verified.get_or_init(|| state.index.verify_checkpoint());
-            if let Some(loss) = state.lifecycle.poisoned.get() {
-                self.checkpoints.state().failure = Some(loss.clone());
-                return;
-            }
-            // The next open does not need the versions that only older views see.
-            state.end_history();
-            state.index.collect(state.oldest_snapshot(), &mut |version| state.count_dead(version));
-            // The store can be closed properly without a checkpoint, and the next open then undoes the pending
-            // compactions. The statistics report the failure.
-            drop(self.write_and_record(self.freeze(writer), OnClose::Continue, || Ok(())));
+        let is_due = self.has_pending() || self.checkpoint_pays(writer.tail()) || self.index_has_shrunk();
+        if !is_due {
+            return;
         }
+        // Parts of the index may still lie unverified in the checkpoint that the open loaded.
+        state.checkpoint_verified.get_or_init(|| state.index.verify_checkpoint());
+        if let Some(cause) = state.lifecycle.poisoned.get() {
+            self.checkpoints.state().failure = Some(cause.clone());
+            return;
+        }
+        // The next open does not need the versions that only older views see.
+        state.end_history();
+        state.index.collect(state.oldest_snapshot(), &mut |version| state.count_dead(version));
+        // The store can be closed properly without a checkpoint, and the next open then undoes the pending
+        // compactions. The statistics report the failure.
+        let log_is_synced = || Ok(());
+        drop(self.write_and_record(self.freeze(writer), OnClose::Continue, log_is_synced));
     }
 
     /// Removes the checkpoints after the catalog has dropped some of their segments.
     pub(super) fn remove_unusable_checkpoints(&self) {
         self.checkpoints.state().current = None;
-        // The file only takes space, and the disk may be full. If it cannot be removed now, the next
-        // checkpoint does it.
+        // An unusable file only takes space, and the disk may be full. If the removal fails, the next
+        // checkpoint tries again.
         if let Err(error) = self.remove_checkpoints(None) {
             self.checkpoints.state().failure = Some(error);
         }
     }
 
-    /// Writes a checkpoint after a requested compaction, if there is none and it pays. The statistics report a
-    /// failure.
+    /// Writes a checkpoint after a requested compaction, if there is none and it pays. The statistics report
+    /// a failure.
     pub(super) fn checkpoint_after_compaction(&self) {
         if self.checkpoints.current().is_none() && self.checkpoint_pays(self.state.published.tail()) {
             drop(self.checkpoint_locked(GarbageLimit::Idle));
@@ -295,46 +329,31 @@ impl Maintenance {
         let image = self.state.index.freeze();
         let mut segments = self.state.log.segments.all();
         segments.retain(|segment| segment.kind.has_frames());
-        let covered = |segment: Arc<Segment>| {
-            let is_active = segment.id == writer.active.segment.id;
-            let slot = usize::try_from(segment.slot()).expect("20 bits");
-            let waiting = image.waiting_bytes.get(slot).copied().unwrap_or(0);
-            let covered = CoveredSegment {
-                id: segment.id,
-                nonce: segment.nonce,
-                slot: segment.slot(),
-                end: if is_active { writer.active.tail } else { segment.end() },
-                live_bytes: segment.live_bytes().saturating_sub(waiting),
-                hiding_bytes: segment.hiding_bytes(),
-                last_sequence: segment.last_sequence(),
-                starts: u32::try_from(segment.frame_starts().all().len()).expect("one in 4 KiB"),
-                streams: segment.streams().into_iter().collect(),
-                linked_end: u32::try_from(segment.linked_end()).expect("an entry has 32 bits for it"),
-            };
-            (covered, segment)
-        };
-        let state = writer.state;
+        let log_state = writer.state;
         let head = Head {
             generation: self.state.log.catalog.written_generation(),
-            frame: state.last_frame,
-            sequence: state.last_sequence,
+            frame: log_state.last_frame,
+            sequence: log_state.last_sequence,
             // At least the time up to which the index has counted expiries. Otherwise the next open would
             // count them twice.
-            time: state.time.max(self.state.time.now()),
+            time: log_state.time.max(self.state.time.now()),
             epoch: writer.epoch,
-            retention_watermark: state.retention_watermark,
+            retention_watermark: log_state.retention_watermark,
             end: (writer.active.segment.id, writer.active.tail),
-            durable_watermark: state.last_frame,
+            // The log is synced up to this frame before the file gets its name.
+            durable_watermark: log_state.last_frame,
             slots: image.slots(),
             live: image.live_keys.live,
             next_slot: self.state.log.segments.next_slot(),
             ..Head::new(self.state.log.identity.store_id, writer.context.take_segment_id())
         };
-        let segments = segments.into_iter().map(covered).collect();
+        let described = |segment: Arc<Segment>| (describe_segment(&segment, writer, &image), segment);
+        let segments = segments.into_iter().map(described).collect();
         Frozen { head, image, segments, tail: writer.tail() }
     }
 
-    /// Writes a frozen state and records the result. `sync_log` must make the frames that the state covers durable.
+    /// Writes a frozen state and records the result. `sync_log` must make the frames that the state covers
+    /// durable.
     fn write_and_record(
         &self,
         frozen: Frozen,
@@ -343,23 +362,27 @@ impl Maintenance {
     ) -> Result<()> {
         let written = self.write_checkpoint(&frozen, on_close, sync_log);
         self.state.index.thaw();
-        let recorded = written.and_then(|(path, bytes)| {
-            let current = Some(Summary { bytes, tail: frozen.tail, records: frozen.image.records() });
-            *self.checkpoints.state() = CheckpointState {
-                current,
-                last: current,
-                unmapped: Some(path.clone()),
-                failure: None,
-                damage: None,
-            };
-            self.remove_checkpoints(Some(&path))
-        });
-        if let Err(error) = &recorded
+        let result = written.and_then(|(path, bytes)| self.make_current(path, bytes, &frozen));
+        // A checkpoint that the close has cancelled is no failure to report.
+        if let Err(error) = &result
             && error.kind() != ErrorKind::Closed
         {
             self.checkpoints.state().failure = Some(error.clone());
         }
-        recorded
+        result
+    }
+
+    /// Records the new file at `path`, of length `bytes`, as the current checkpoint, and removes all others.
+    fn make_current(&self, path: PathBuf, bytes: u64, frozen: &Frozen) -> Result<()> {
+        let current = Some(Summary { bytes, tail: frozen.tail, records: frozen.image.records() });
+        *self.checkpoints.state() = CheckpointState {
+            current,
+            last: current,
+            unmapped: Some(path.clone()),
+            failure: None,
+            damage: None,
+        };
+        self.remove_checkpoints(Some(&path))
     }
 
     /// Writes the file, and commits the pending compactions. Returns the path and the length of the file.
@@ -384,7 +407,8 @@ impl Maintenance {
         if self.has_pending()
             && let Err(failure) = self.commit_catalog(|_| {})
         {
-            // After a partial failure, either checkpoint may fit the catalog that the next open finds.
+            // A refusal has left the catalog unchanged, so the new file is useless. After a fatal failure,
+            // the next open may find either catalog, so both checkpoints must stay.
             if matches!(failure, WriteFailure::Refused(_)) {
                 discard(disk, &path);
             }
@@ -409,8 +433,8 @@ impl Maintenance {
         Ok(length)
     }
 
-    /// Fails on a full disk. A checkpoint only shortens the next open, so it must not take the last space from puts or
-    /// from the reserve.
+    /// Fails on a full disk. A checkpoint only shortens the next open, so it must not take the last space
+    /// from puts or from the reserve.
     fn check_space_for_puts(&self) -> Result<()> {
         let reserve = &self.state.log.reserve;
         if reserve.disk_space().is_full {
@@ -419,14 +443,18 @@ impl Maintenance {
         Ok(())
     }
 
-    /// Verifies the arrays after their copy, so that damage during the copy counts too.
+    /// Verifies the arrays of the index that were copied into the file. This comes after the copy, so that it
+    /// also finds damage that arrived during the copy.
     fn verify_sources(&self, image: &FrozenIndex) -> Result<()> {
         if !image.is_intact() {
             self.state.scratch.report_damage();
         }
+        // This call also fails after the report above.
         self.state.index.verify_garbage()
     }
 
+    /// Writes all sections of the file: the hash index, the runs of the ordered index, the smaller lists of
+    /// the index, and the sections about the segments.
     fn write_sections(
         &self,
         frozen: &Frozen,
@@ -439,78 +467,118 @@ impl Maintenance {
             if is_closing { Err(state.lifecycle.closed_error()) } else { Ok(()) }
         };
         let Frozen { image, segments, .. } = frozen;
-        writer.begin(SectionKind::Slots, [0; 3]);
+
+        writer.begin(SectionKind::Slots, NO_SHAPE);
         for group in 0..image.groups() {
             check_closing()?;
             writer.chunk(|out| state.index.take_group(group, out))?;
         }
-        let runs = [
+
+        let runs_by_kind = [
             (SectionKind::KeyRun, &image.keys),
             (SectionKind::HashRun, &image.hashes),
             (SectionKind::SystemRun, &image.system),
             (SectionKind::NamedRun, &image.named),
             (SectionKind::NamedHashRun, &image.named_hashes),
         ];
-        for (kind, runs) in runs {
+        for (kind, runs) in runs_by_kind {
             for run in runs.iter() {
                 writer.begin(kind, [run.len() as u64, 0, 0]);
                 run.write(|bytes| check_closing().and_then(|()| writer.put(bytes)))?;
                 writer.end_chunk()?;
             }
         }
-        writer.tuples(SectionKind::Deadlines, image.live_keys.deadlines())?;
-        writer.tuples(SectionKind::KeyCounts, image.live_keys.counts())?;
-        writer.tuples(SectionKind::Sizes, image.live_keys.sizes.encode())?;
-        let buckets = image.buckets.iter().flat_map(|entry| {
-            let (sequence, ordinal) = entry.rank;
-            [[entry.hash, entry.address.get()], [sequence.0, u64::from(ordinal)]]
-        });
-        writer.tuples(SectionKind::Collisions, buckets)?;
-        let tombstones = image.tombstones.iter().map(|(hash, address)| [*hash, address.get()]);
-        writer.tuples(SectionKind::Tombstones, tombstones)?;
-        if !image.ranges.is_empty() {
-            let ranges = image.ranges.iter().map(|(sequence, number)| [sequence.0, u64::from(*number)]);
-            writer.tuples(SectionKind::HidingRanges, ranges)?;
-        }
-        writer.begin(SectionKind::PageSums, [0; 3]);
-        for (covered, segment) in segments {
-            let sums = segment.page_sums().encode(covered.end);
-            writer.put(&sums)?;
-        }
-        writer.end_chunk()?;
-        writer.begin(SectionKind::FrameStarts, [0; 3]);
-        for (covered, segment) in segments {
-            let count = usize::try_from(covered.starts).expect("it was counted in memory");
-            for start in segment.frame_starts().all().iter().take(count) {
-                writer.put(&start.to_le_bytes())?;
-            }
-            writer.table.segments.push(covered.clone());
-        }
-        writer.end_chunk()
+
+        write_index_lists(image, writer)?;
+        write_segment_sections(segments, writer)
     }
 
     /// Removes all checkpoints but `kept`.
     pub(crate) fn remove_checkpoints(&self, kept: Option<&PathBuf>) -> Result<()> {
         let disk = &*self.state.environment.disk;
         for (_, path) in checkpoint::reader::list(disk, &self.state.dir)? {
-            if Some(&path) != kept {
-                match disk.remove_file(&path) {
-                    Err(e) if e.kind() != std::io::ErrorKind::NotFound => {
-                        return Err(Error::io("remove", &path, &e));
-                    }
-                    _ => {}
-                }
+            if Some(&path) == kept {
+                continue;
+            }
+            if let Err(e) = disk.remove_file(&path)
+                && e.kind() != std::io::ErrorKind::NotFound
+            {
+                return Err(Error::io("remove", &path, &e));
             }
         }
         Ok(())
     }
 }
 
-/// The head with the number of slots that were written, which an open checks. The index counts too many after
-/// the log has replaced a group, because the replacement omits dead keys.
+/// The entry of a segment in the table of a checkpoint.
+fn describe_segment(segment: &Segment, writer: &LogWriter, image: &FrozenIndex) -> CoveredSegment {
+    let is_active = segment.id == writer.active.segment.id;
+    let slot = usize::try_from(segment.slot()).expect("20 bits");
+    // These bytes are live only for the older views that are in use, and the next open has no such view.
+    let bytes_for_old_views = image.waiting_bytes.get(slot).copied().unwrap_or(0);
+    CoveredSegment {
+        id: segment.id,
+        nonce: segment.nonce,
+        slot: segment.slot(),
+        end: if is_active { writer.active.tail } else { segment.end() },
+        live_bytes: segment.live_bytes().saturating_sub(bytes_for_old_views),
+        hiding_bytes: segment.hiding_bytes(),
+        last_sequence: segment.last_sequence(),
+        starts: u32::try_from(segment.frame_starts().all().len()).expect("one in 4 KiB"),
+        streams: segment.streams().into_iter().collect(),
+        linked_end: u32::try_from(segment.linked_end()).expect("an entry has 32 bits for it"),
+    }
+}
+
+/// Writes the sections that consist of tuples of words: the deadlines, counts and sizes of the live keys, the
+/// keys with colliding hashes, the tombstones, and the range tombstones.
+fn write_index_lists(image: &FrozenIndex, writer: &mut CheckpointWriter) -> Result<()> {
+    writer.tuples(SectionKind::Deadlines, image.live_keys.deadlines())?;
+    writer.tuples(SectionKind::KeyCounts, image.live_keys.counts())?;
+    writer.tuples(SectionKind::Sizes, image.live_keys.sizes.encode())?;
+    let buckets = image.buckets.iter().flat_map(|entry| {
+        let (sequence, ordinal) = entry.rank;
+        [[entry.hash, entry.address.get()], [sequence.0, u64::from(ordinal)]]
+    });
+    writer.tuples(SectionKind::Collisions, buckets)?;
+    let tombstones = image.tombstones.iter().map(|(hash, address)| [*hash, address.get()]);
+    writer.tuples(SectionKind::Tombstones, tombstones)?;
+    if !image.ranges.is_empty() {
+        let ranges = image.ranges.iter().map(|(sequence, number)| [sequence.0, u64::from(*number)]);
+        writer.tuples(SectionKind::HidingRanges, ranges)?;
+    }
+    Ok(())
+}
+
+/// Writes the page checksums and the frame starts of the segments, and adds the segments to the table.
+fn write_segment_sections(
+    segments: &[(CoveredSegment, Arc<Segment>)],
+    writer: &mut CheckpointWriter,
+) -> Result<()> {
+    writer.begin(SectionKind::PageSums, NO_SHAPE);
+    for (covered, segment) in segments {
+        let sums = segment.page_sums().encode(covered.end);
+        writer.put(&sums)?;
+    }
+    writer.end_chunk()?;
+
+    writer.begin(SectionKind::FrameStarts, NO_SHAPE);
+    for (covered, segment) in segments {
+        // Commits may have added starts since the freeze, and the checkpoint does not cover those.
+        let count = usize::try_from(covered.starts).expect("it was counted in memory");
+        for start in segment.frame_starts().all().iter().take(count) {
+            writer.put(&start.to_le_bytes())?;
+        }
+        writer.table.segments.push(covered.clone());
+    }
+    writer.end_chunk()
+}
+
+/// A copy of `head` that counts the hash index entries that were really written, because an open checks this
+/// number. The index's own count can be too high: a part that was rebuilt from the log omits dead keys.
 fn with_written_slots(head: &Head, table: &Table) -> Head {
     let (state, len) = head.slots;
-    let slots = table.sections.iter().find(|section| section.kind == SectionKind::Slots);
-    let written = slots.and_then(|slots| TableHeader { state, len }.entries_in(slots.length));
-    Head { slots: (state, written.unwrap_or(len)), ..head.clone() }
+    let section = table.sections.iter().find(|section| section.kind == SectionKind::Slots);
+    let written_len = section.and_then(|section| TableHeader { state, len }.entries_in(section.length));
+    Head { slots: (state, written_len.unwrap_or(len)), ..head.clone() }
 }

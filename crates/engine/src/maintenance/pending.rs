@@ -1,28 +1,25 @@
 //! Keeps compactions pending until the next checkpoint, so that a crash finds a usable checkpoint.
 //!
-//! A checkpoint holds addresses, so it fits only a catalog that still lists its segments. A *pending*
-//! compaction has replaced its inputs in memory only. The catalog on disk still lists these *obsolete*
-//! segments. The next checkpoint covers the outputs, and one catalog generation then *commits* all pending
-//! compactions. A crash before that undoes them: the open removes their outputs like those of any
-//! interrupted compaction.
+//! A checkpoint is a saved copy of the indexes. It holds addresses, so it fits only a catalog that still
+//! lists its segments. An open cannot adapt it to the outputs of a compaction: the keys of the removed
+//! entries are gone, so the open cannot tell which parts of the index belong to them. A compaction therefore
+//! reaches the disk in two steps:
 //!
-//! A checkpoint is due when the obsolete segments take twice the interval between checkpoints. The store
-//! checks this after each compaction, so the inputs of one compaction may exceed that bound. A pause in the
-//! writes, `Store::compact`, a sort and a close commit at once.
+//! 1. The compaction replaces its inputs in memory only, and is then *pending*. The catalog on disk still
+//!    lists the inputs, which are *obsolete*. A crash undoes the compaction: the open removes its outputs.
+//! 2. The next checkpoint covers the outputs. One catalog generation then *commits* all pending compactions,
+//!    and the obsolete segments are removed.
 //!
-//! A compaction stays pending only while the free space exceeds the obsolete segments, a checkpoint and
-//! sixteen segments together. With less space, or after a failed background checkpoint, the store commits
-//! without a checkpoint. An open then reads the whole log, until the next checkpoint is written.
-//!
-//! An open cannot repair the old checkpoint from the outputs. The keys of the removed entries are gone, so
-//! the open cannot tell which slots and counts belong to dropped keys.
+//! A checkpoint is due when the obsolete segments take twice the bytes that the log may grow between two
+//! checkpoints. The store checks this after each compaction, so the inputs of one compaction may exceed that
+//! bound. A pause in the writes, `Store::compact`, a sort and a close commit at once.
 //!
 //! Invariants:
 //! - A file stays for as long as the catalog on disk lists it.
 //! - No commit in the log relies on a pending compaction. So [`super::sweep`] keeps the range tombstones that
 //!   obsolete segments need.
 //! - Space comes first. If the disk has little of it, or a checkpoint fails, the store commits without a
-//!   checkpoint. That costs only time at the next open.
+//!   checkpoint. An open then reads the whole log, until the next checkpoint is written.
 //!
 //! The compaction lock guards every change of the pending compactions.
 
@@ -36,7 +33,8 @@ use crate::format::names;
 use crate::log::reserve::SEGMENTS_LEFT;
 use crate::log::writer::WriteFailure;
 
-/// What became of a checkpoint. A failed checkpoint costs only time at the next open, so some callers ignore it.
+/// What became of a checkpoint. A failed checkpoint costs only time at the next open, so some callers ignore
+/// it.
 #[derive(Debug)]
 pub(super) enum CheckpointOutcome {
     NotDue,
@@ -50,16 +48,19 @@ impl Maintenance {
         !self.state.log.catalog.obsolete().is_empty()
     }
 
-    /// Whether compactions can stay pending with `more_bytes` of further obsolete segments. There must be a
-    /// checkpoint to preserve. The disk must have space for as many obsolete bytes again, for the next
-    /// checkpoint, and for the writes that arrive until the next check.
+    /// Whether compactions can stay pending if `more_bytes` of further segments become obsolete. There must
+    /// be a checkpoint to preserve, and the disk must have ample space.
     pub(super) fn may_defer(&self, more_bytes: u64) -> bool {
         let state = &self.state;
-        let Some((checkpoint_bytes, _)) = self.checkpoints.current() else { return false };
+        let Some((checkpoint_file_bytes, _)) = self.checkpoints.current() else { return false };
+        // The disk needs space for as many obsolete bytes again, for the next checkpoint, and for the writes
+        // that arrive until the next check.
         let obsolete_bytes = self.obsolete_bytes.load(Ordering::Relaxed) + more_bytes;
-        let needed = obsolete_bytes + checkpoint_bytes + SEGMENTS_LEFT * state.options.segment_bytes;
-        state.options.checkpoint_bytes < u64::MAX
-            && state.log.reserve.free_bytes().is_none_or(|free| free >= needed)
+        let bytes_for_writes = SEGMENTS_LEFT * state.options.segment_bytes;
+        let needed = obsolete_bytes + checkpoint_file_bytes + bytes_for_writes;
+        // `u64::MAX` turns automatic checkpoints off.
+        let writes_checkpoints = state.options.checkpoint_bytes < u64::MAX;
+        writes_checkpoints && state.log.reserve.free_bytes().is_none_or(|free| free >= needed)
     }
 
     /// Writes a catalog generation with `change` and all pending compactions, and removes the obsolete
@@ -74,7 +75,8 @@ impl Maintenance {
         Ok(())
     }
 
-    /// Commits the pending compactions, and gives up the checkpoint for their space.
+    /// Commits any pending compactions, which frees the space of the obsolete segments. Removes the
+    /// checkpoint, because it needs those segments.
     pub(super) fn commit_without_checkpoint(&self) -> Result<()> {
         if self.has_pending() {
             self.state.lifecycle.check_writable()?;
@@ -93,24 +95,27 @@ impl Maintenance {
         Ok(())
     }
 
-    /// Writes a checkpoint, and commits the pending compactions even if the checkpoint fails. An error means that they
-    /// could not be committed.
+    /// Writes a checkpoint, and commits the pending compactions even if the checkpoint fails. Returns an
+    /// error only if the compactions could not be committed.
     fn commit_with_checkpoint(&self, limit: GarbageLimit) -> Result<CheckpointOutcome> {
         let outcome = match self.checkpoint_locked(limit) {
             Ok(()) => CheckpointOutcome::Written,
-            // The close commits the pending compactions.
+            // The store is being closed, and the close commits the pending compactions.
             Err(error) if error.kind() == ErrorKind::Closed => return Ok(CheckpointOutcome::Failed(error)),
+            // The store can no longer write, so the compactions stay pending.
             Err(error) if self.has_pending() && self.state.lifecycle.check_writable().is_err() => {
                 return Err(error);
             }
             Err(error) => CheckpointOutcome::Failed(error),
         };
+        // A written checkpoint has committed the compactions already, and this call then does nothing.
         self.commit_without_checkpoint()?;
         Ok(outcome)
     }
 
-    /// Frees the obsolete segments if the disk needs their space, and writes a checkpoint if one is due. An error means
-    /// that the pending compactions could not be committed. The caller must hold the compaction lock.
+    /// Frees the obsolete segments if the disk needs their space, and writes a checkpoint if one is due. An
+    /// error means that the pending compactions could not be committed. The caller must hold the compaction
+    /// lock.
     pub(super) fn checkpoint_if_due_locked(&self, limit: GarbageLimit) -> Result<CheckpointOutcome> {
         let had_pending = self.has_pending();
         if had_pending && !self.may_defer(0) {
@@ -121,15 +126,16 @@ impl Maintenance {
         } else {
             CheckpointOutcome::NotDue
         };
+        // The obsolete segments are gone, so the range tombstones that only they needed can go too.
         if had_pending && !self.has_pending() {
             self.state.background_errors.record("removing range tombstones", self.retire_ranges());
         }
         Ok(outcome)
     }
 
-    /// Takes the compaction lock and runs [`Self::checkpoint_if_due_locked`], but reports a failed checkpoint as
-    /// an error too. Returns `false`, without taking the lock, if no compaction is pending and no checkpoint is
-    /// due.
+    /// Takes the compaction lock and runs [`Self::checkpoint_if_due_locked`], but reports a failed checkpoint
+    /// as an error too. Returns `false`, without taking the lock, if no compaction is pending and no
+    /// checkpoint is due.
     pub(super) fn checkpoint_if_due(&self, limit: GarbageLimit) -> Result<bool> {
         if !self.has_pending() && !self.checkpoint_is_due(limit) {
             return Ok(false);

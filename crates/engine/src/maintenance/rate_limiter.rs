@@ -1,11 +1,15 @@
-//! Limits the speed of background work, and reports its progress.
+//! Limits the speed of long maintenance work, reports its progress, and stops it on request.
 //!
-//! The work runs in time slices with pauses of the same length, so it uses about half a processor at most.
-//! Compaction skips the pauses if garbage accumulates too fast.
+//! A task such as a compaction calls `RateLimiter::step` after each small piece of work. After every 16 KiB
+//! of work, the limiter does three things:
 //!
-//! A compaction holds index locks for a few entries at a time, and a helper thread syncs its output in steps.
-//! It needs 32 bytes of memory for each entry that it keeps, 16 for each entry that it has moved, and about 6
-//! for each entry in its log inputs.
+//! 1. It reports the progress, if the caller has given a callback. The callback may cancel the work.
+//! 2. It fails if the store is being closed.
+//! 3. It pauses if the current *slice*, the work since the last pause, has lasted at least 2 ms. The pause is
+//!    as long as the slice, so the task uses about half a processor at most.
+//!
+//! Work for which a caller waits never pauses. A compaction also skips the pauses if garbage accumulates too
+//! fast.
 //!
 //! Invariant: during a pause, the thread holds no lock except the compaction lock.
 
@@ -18,9 +22,9 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::progress::{OnProgress, Wait};
 use crate::state::store_state::StoreState;
 
-/// The length of a slice in nanoseconds.
+/// The least length of a slice in nanoseconds.
 const SLICE_NS: u64 = 2_000_000;
-/// The longest pause. A longer slice has mostly waited for the disk.
+/// The longest pause. A longer slice has mostly waited for the disk, and has used little processor time.
 const PAUSE_NS_MAX: u64 = 250_000_000;
 /// The clock is read after this many bytes of work, about ten times per slice.
 const CLOCK_READ_BYTES: u64 = 16 << 10;
@@ -28,8 +32,9 @@ const CLOCK_READ_BYTES: u64 = 16 << 10;
 /// The rate limiter of one task.
 pub(crate) struct RateLimiter<'a> {
     state: &'a StoreState,
-    /// `None`: no pauses.
+    /// Sleeps for a pause, and returns `false` if the task must stop. `None` if the limiter never pauses.
     wait: Option<&'a Wait<'a>>,
+    /// Receives the progress, and can cancel the work.
     progress: Option<RefCell<&'a mut OnProgress<'a>>>,
     /// Whether pauses are skipped.
     skips_pauses: Cell<bool>,
@@ -64,7 +69,7 @@ impl<'a> RateLimiter<'a> {
         Self { progress: Some(RefCell::new(progress)), ..Self::new(state, None) }
     }
 
-    /// Whether a caller waits for the work.
+    /// Whether the limiter was made without pauses, as it is for work for which a caller waits.
     pub(super) fn never_pauses(&self) -> bool {
         self.wait.is_none()
     }
@@ -81,48 +86,56 @@ impl<'a> RateLimiter<'a> {
     ///
     /// When the store is being closed, or the progress callback stops the work.
     pub(super) fn step(&self, bytes: u64) -> Result<()> {
-        if self.is_due(bytes) { self.check_cancelled() } else { Ok(()) }
+        let is_check_due = self.count_work(bytes);
+        if is_check_due { self.check_cancelled() } else { Ok(()) }
     }
 
     /// Reports the progress and pauses if that is due. Fails if the work must stop.
     pub(super) fn check_cancelled(&self) -> Result<()> {
-        if let Some(progress) = &self.progress
-            && (progress.borrow_mut())(self.state.counters.compaction_progress()).is_break()
-        {
-            return Err(Error::new(
-                ErrorKind::Cancelled,
-                "the compaction was cancelled; nothing has changed",
-            ));
+        if let Some(on_progress) = &self.progress {
+            let answer = (on_progress.borrow_mut())(self.state.counters.compaction_progress());
+            if answer.is_break() {
+                return Err(Error::new(
+                    ErrorKind::Cancelled,
+                    "the compaction was cancelled; nothing has changed",
+                ));
+            }
         }
-        if self.state.lifecycle.closing.load(Ordering::Acquire) || !self.pause() {
+        if self.state.lifecycle.closing.load(Ordering::Acquire) {
             return Err(self.state.lifecycle.closed_error());
         }
-        Ok(())
+        let continues = self.pause_if_due();
+        if continues { Ok(()) } else { Err(self.state.lifecycle.closed_error()) }
     }
 
-    /// Counts `bytes` of work that can no longer be stopped, and pauses if the slice is over.
+    /// Counts `bytes` of work that can no longer be stopped, and pauses if the slice is over. While the store
+    /// is being closed, the work goes on without pauses.
     pub(super) fn step_uncancellable(&self, bytes: u64) {
-        if self.is_due(bytes) && !self.state.lifecycle.closing.load(Ordering::Acquire) {
-            self.pause();
+        let is_check_due = self.count_work(bytes);
+        if is_check_due && !self.state.lifecycle.closing.load(Ordering::Acquire) {
+            self.pause_if_due();
         }
     }
 
     /// Counts `bytes` of work, and returns whether it is time to read the clock.
-    fn is_due(&self, bytes: u64) -> bool {
+    fn count_work(&self, bytes: u64) -> bool {
         let unchecked = self.unchecked_bytes.get() + bytes;
-        self.unchecked_bytes.set(if unchecked < CLOCK_READ_BYTES { unchecked } else { 0 });
-        unchecked >= CLOCK_READ_BYTES
+        let is_check_due = unchecked >= CLOCK_READ_BYTES;
+        self.unchecked_bytes.set(if is_check_due { 0 } else { unchecked });
+        is_check_due
     }
 
-    /// Waits as long as the slice lasted, if it is over. Returns `false` when it is time to stop.
-    fn pause(&self) -> bool {
+    /// If the slice is over, waits as long as it has lasted, and begins the next slice. Returns `false` if
+    /// the task must stop.
+    fn pause_if_due(&self) -> bool {
         let Some(wait) = self.wait else { return true };
         let clock = &self.state.environment.clock;
-        let worked = clock.monotonic_ns().saturating_sub(self.slice_start_ns.get());
-        if worked < SLICE_NS {
+        let worked_ns = clock.monotonic_ns().saturating_sub(self.slice_start_ns.get());
+        if worked_ns < SLICE_NS {
             return true;
         }
-        let continues = self.skips_pauses.get() || wait(Duration::from_nanos(worked.min(PAUSE_NS_MAX)));
+        let pause = Duration::from_nanos(worked_ns.min(PAUSE_NS_MAX));
+        let continues = if self.skips_pauses.get() { true } else { wait(pause) };
         self.slice_start_ns.set(clock.monotonic_ns());
         continues
     }
@@ -150,6 +163,9 @@ mod tests {
             true
         };
         let limiter = RateLimiter::new(&store.locked().state, Some(&wait));
+
+        // After 1 ms the slice is not over. After 2 ms more, it has lasted 3 ms. The next slice lasts 12 s,
+        // and gets only the longest pause, 250 ms.
         for millis in [1, 2, 12_000] {
             clock.advance(millis * 1_000_000);
             limiter.step(CLOCK_READ_BYTES).unwrap();
