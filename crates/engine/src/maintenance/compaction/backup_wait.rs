@@ -1,9 +1,16 @@
 //! Lets a requested compaction wait for a continuous backup.
 //!
-//! A backup [holds](crate::state::log_holds) the last segment that it has seen, even if it has all its commits. So the
-//! compaction first seals that segment, and the next round then moves the hold.
+//! A continuous backup copies the new part of the log in *rounds*. It [holds](crate::state::log_holds) the
+//! last log segment that it has seen, even if it has copied all commits there. No compaction may take that
+//! segment or a later one. So before a requested compaction begins, it does this:
 //!
-//! Invariant: a requested compaction takes the commits that had left the batch log before it, or reports their segments.
+//! 1. It seals the active segment, so that the backup can move its hold to a new segment.
+//! 2. It lists the log segments that it wants to take. These have no commit in the *batch log*, the retained
+//!    end of the log.
+//! 3. It waits up to half a minute, until a round has moved the hold past these segments.
+//!
+//! Invariant: a requested compaction takes the commits that had left the batch log before it, or reports
+//! their segments.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,14 +22,15 @@ use crate::log::segment::Segment;
 use crate::maintenance::rate_limiter::RateLimiter;
 use crate::maintenance::tasks::Maintenance;
 
+/// The time between two checks of the hold.
 const PAUSE: Duration = Duration::from_millis(20);
-/// The pauses add up to half a minute. A remote backup needs two rounds, because each reports the progress of the round
-/// before.
+/// The pauses add up to half a minute. A remote backup needs two rounds, because each round reports the
+/// progress of the round before.
 const PAUSES_MAX: u32 = 1500;
 
 impl Maintenance {
-    /// Returns the number of segments that a backup still keeps from the compaction. The caller must not hold the
-    /// compaction lock, because a round may need it.
+    /// Waits for a backup to release the log, and returns the number of segments that it still keeps from the
+    /// compaction. The caller must not hold the compaction lock, because a round of the backup may need it.
     pub(super) fn wait_for_backup(&self, limiter: &RateLimiter<'_>) -> Result<u64> {
         let state = &self.state;
         if self.count_held(state.log.segments.held().logs()) == 0 {
@@ -30,7 +38,13 @@ impl Maintenance {
         }
         let logs = self.seal_unretained()?;
         for _ in 0..PAUSES_MAX {
-            if self.count_held(&logs) == 0 || !state.environment.background || !state.expects_backup_round() {
+            if self.count_held(&logs) == 0 {
+                break;
+            }
+            // Only a store with background threads waits, and only if the next round is likely within
+            // seconds.
+            let is_wait_useful = state.environment.background && state.expects_backup_round();
+            if !is_wait_useful {
                 break;
             }
             limiter.check_cancelled()?;
@@ -39,8 +53,8 @@ impl Maintenance {
         Ok(self.count_held(&logs))
     }
 
-    /// Seals the active segment if possible. Returns the sealed log segments up to the last one whose commits
-    /// have all left the batch log.
+    /// Seals the active segment if it has no retained commit. Returns the log segments to wait for: the
+    /// sealed ones without a retained commit, up to the last one that has any commit.
     fn seal_unretained(&self) -> Result<Vec<Arc<Segment>>> {
         let state = &self.state;
         let _compacting = state.exclude_compaction();
@@ -50,16 +64,21 @@ impl Maintenance {
         let mut logs = table.logs().to_vec();
         let _active = logs.pop();
         logs.retain(|log| log.last_sequence() < state.batches.oldest_or_next().0);
-        // Each prune and each roll writes frames of its own. They must not make the next attempt fail again.
+
+        // Drop the segments at the end that have no commit. Each prune of the batch log and each roll writes
+        // frames of its own, so a repeated compaction would otherwise find a held segment every time.
         let search = CommitSearch::new(table);
         while let Some(last) = logs.last() {
-            match search.next_from(last.id, segment_header::LENGTH) {
-                Ok(Some(commit)) if commit.segment == last.id => break,
-                Ok(_) => logs.pop(),
+            let has_commit = match search.next_from(last.id, segment_header::LENGTH) {
+                Ok(next_commit) => next_commit.is_some_and(|commit| commit.segment == last.id),
                 // The compaction reports the damage.
                 Err(error) if error.kind() == ErrorKind::Damaged => break,
                 Err(error) => return Err(error),
             };
+            if has_commit {
+                break;
+            }
+            logs.pop();
         }
         Ok(logs)
     }

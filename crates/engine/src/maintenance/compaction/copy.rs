@@ -1,4 +1,13 @@
-//! Copies one entry for a compaction.
+//! Reads one entry from the inputs of a compaction, in the form that its output needs.
+//!
+//! The copy gets the *provenance* of the entry: the commit that wrote it, and its key revision. In the log,
+//! the frame around an entry supplies these facts, but the copy will lie in another frame. There are two
+//! paths:
+//!
+//! - `short_copy` is the fast path for a short, intact value. It borrows the bytes from the map of the
+//!   input.
+//! - `Maintenance::owned_copy` takes everything else: long values, values in other files, and tombstones.
+//!   Only this path reports damage.
 //!
 //! Invariant: the value is verified during the copy, even if an earlier read has verified it, because the
 //! copy may get a new checksum.
@@ -21,8 +30,9 @@ use crate::options::VerifyReads;
 /// A verified entry for the output.
 #[derive(Debug)]
 pub(super) enum EntryCopy<'s> {
-    /// A head with its commit, and a short value as it is stored.
+    /// The head of the entry with its provenance, and a short value as it is stored, so perhaps compressed.
     Short(EntryHead<'s>, &'s [u8]),
+    /// Any other entry.
     Owned(OwnedEntry),
 }
 
@@ -33,8 +43,10 @@ impl From<OwnedEntry> for EntryCopy<'_> {
 }
 
 impl Maintenance {
-    /// Copies the entry at `address`, or with `as_tombstone` only its key. An entry whose subject is not the
-    /// `expected` one counts as damaged. Adds the segment of a damaged entry to `damaged`.
+    /// Copies the entry at `address`. With `as_tombstone`, the copy is a tombstone for its key.
+    ///
+    /// `expected` is the *subject*, the key or key hash, under which the index lists the entry. An entry with
+    /// a different subject counts as damaged. The segment of a damaged entry is added to `damaged`.
     #[inline]
     pub(super) fn copy_entry<'s>(
         &self,
@@ -60,6 +72,7 @@ impl Maintenance {
         }
     }
 
+    /// The general path of `Self::copy_entry`.
     fn owned_copy(
         &self,
         source: &Source,
@@ -67,19 +80,20 @@ impl Maintenance {
         as_tombstone: bool,
         expected: Option<Subject<'_>>,
     ) -> Result<OwnedEntry> {
-        let unreadable = || unreadable(&source.segment.path, address);
-        let (head, _) = source.head_at(address).ok_or_else(unreadable)?;
+        let damage = || unreadable(&source.segment.path, address);
+        let (head, _) = source.head_at(address).ok_or_else(damage)?;
         if expected.is_some_and(|subject| subject != head.subject) {
-            return Err(unreadable());
+            return Err(damage());
         }
         let Provenance { moved, revision } =
-            source.provenance_of(address.offset(), &head).ok_or_else(unreadable)?;
+            source.provenance_of(address.offset(), &head).ok_or_else(damage)?;
         if as_tombstone || head.is_tombstone() {
             return Ok(OwnedEntry::moved_tombstone(head.subject.into(), moved));
         }
         let subject = OwnedSubject::from(head.subject);
         let mut payload = self.state.stored_in(&source.segment, address.offset(), &subject)?;
         let value = if payload.segment.kind == SegmentKind::Stream {
+            // The value has a file of its own, which stays. The copy only refers to that file.
             let segment = payload.segment.id;
             let length = payload.length;
             let checksum = payload.checksum;
@@ -104,7 +118,8 @@ fn unreadable(path: &Path, address: Address) -> Error {
     Error::damaged(path, address.offset(), "the frame of an entry cannot be read any more")
 }
 
-/// The fast path: the head with its commit and the stored value, if that is short and matches its checksum.
+/// The fast path: the head of the entry with its provenance, and the stored value. `None` unless the value
+/// lies in the entry, is short, and matches its checksum.
 #[inline]
 pub(super) fn short_copy(source: &Source, address: Address) -> Option<(EntryHead<'_>, &[u8])> {
     let (mut head, layout) = source.head_at(address)?;
@@ -115,7 +130,10 @@ pub(super) fn short_copy(source: &Source, address: Address) -> Option<(EntryHead
     if length >= LONG_BYTES as u64 {
         return None;
     }
-    let value = map.slice(layout.payload, length).filter(|value| checksum::plain(value) == checksum)?;
+    let value = map.slice(layout.payload, length)?;
+    if checksum::plain(value) != checksum {
+        return None;
+    }
     let Provenance { moved, revision } = source.provenance_of(address.offset(), &head)?;
     head.moved = Some(moved);
     head.revision = Some(revision);

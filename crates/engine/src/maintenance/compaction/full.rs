@@ -1,8 +1,15 @@
-//! A full compaction: walks the index for the entries to keep.
+//! Runs a full compaction, which finds the entries to keep by walking the whole index in key order.
 //!
-//! In key order, each entry costs several cache misses. So if the store fits into memory, up to eight threads
-//! verify the inputs and read neighbouring ranges of keys into buffers. The caller writes the buffers in
-//! order. Background compactions use one thread.
+//! 1. It reads and verifies the frames of all input segments.
+//! 2. If it has to skip damaged segments, it collects the tombstones that must stay. The skipped segments may
+//!    hold older entries of deleted keys, which would otherwise come back.
+//! 3. It walks the ordered index, and copies each needed version that lies in an input. The tombstones of
+//!    step 2 are merged in by key.
+//! 4. It verifies the inputs and the index again, and checks that it has omitted no live entry.
+//!
+//! In key order, each entry costs several cache misses. So if a caller waits for the compaction and the store
+//! fits into memory, up to eight threads share the reading. These *helpers* verify the inputs, and read
+//! neighbouring ranges of keys into buffers. The calling thread writes the buffers in order.
 //!
 //! Invariant: the output does not depend on the number of threads. Helpers only read, and the caller writes.
 
@@ -13,13 +20,13 @@ use std::sync::Arc;
 use super::key_range::KeyRange;
 use super::output::{Origin, Output};
 use super::rewrite::CompactReport;
-use super::source::{Source, Sources, frames_of, header_at, note_damage};
+use super::source::{Source, Sources, frames_of, note_damage, verified_header};
 use crate::error::{Error, Result};
-use crate::format::entry::Moved;
+use crate::format::entry::{EntryHead, Layout, Moved};
 use crate::format::keyspace::Bounds;
 use crate::format::segment_header;
 use crate::format::space::Space;
-use crate::index::{IndexKey, KeyBuffer, Version};
+use crate::index::{IndexKey, KeyBuffer, Version, View};
 use crate::log::frame_entry::OwnedEntry;
 use crate::log::segment::Segment;
 use crate::maintenance::rate_limiter::RateLimiter;
@@ -29,12 +36,17 @@ use crate::planted::{Bug, planted};
 
 /// Helpers take ranges of about this many versions.
 const RANGE_VERSIONS: u64 = if cfg!(test) { 16 } else { 1024 };
-/// Helpers read this many ranges or segments before the caller continues.
-pub(super) const ROUND: usize = 16;
+/// A smaller index is not worth the start of helpers.
+const HELPED_VERSIONS_MIN: u64 = 4 * RANGE_VERSIONS;
+/// Helpers read this many ranges or segments in one *round*, before the caller continues.
+pub(super) const ITEMS_PER_ROUND: usize = 16;
+/// The rate limiter's cost for a version that lies outside the inputs.
+const SKIP_COST_BYTES: u64 = 16;
 
-/// The entries that hide older ones, by subject. Compaction keeps them only if it skips segments.
+/// The tombstones that the output needs, in the order of the index: by the kind of key, and then by key.
 type Tombstones = BTreeMap<(Space, Vec<u8>), Tombstone>;
 
+/// A tombstone that must hide the older entries of its key in skipped segments.
 struct Tombstone {
     /// The hash of the key in the index.
     hash: u64,
@@ -42,21 +54,41 @@ struct Tombstone {
     moved: Moved,
 }
 
-/// The rate limiter's cost for a key that is not moved.
-const SKIP_COST_BYTES: u64 = 16;
+/// An input segment in a round.
+struct InputRead<'s> {
+    segment: &'s Arc<Segment>,
+    /// The result of reading the segment; `None` if no helper has read it.
+    result: Option<Result<Source>>,
+}
+
+/// Writes the buffered ranges of keys to the output, and merges the tombstones in.
+struct RangeWriter<'a, 'o, 'l> {
+    maintenance: &'a Maintenance,
+    sources: &'a Sources,
+    /// The tombstones that are not written yet.
+    tombstones: &'a mut Tombstones,
+    output: &'a mut Output<'o>,
+    damaged: &'a mut BTreeSet<SegmentId>,
+    limiter: &'a RateLimiter<'l>,
+    oldest_snapshot: View,
+    /// The size that the copied versions had in the inputs.
+    copied_bytes: u64,
+}
 
 impl Maintenance {
-    /// Runs a full compaction: `inputs` must include every compacted segment that is not damaged.
+    /// Runs a full compaction: `inputs` must include every compacted segment that is not damaged. If the walk
+    /// would cost a disk read for each entry, this sorts the segments instead.
     pub(super) fn compact_inputs(
         &self,
         inputs: &[Arc<Segment>],
         damaged: &mut BTreeSet<SegmentId>,
         limiter: &RateLimiter<'_>,
     ) -> Result<CompactReport> {
-        // The choice of the method and the walk both read the runs.
+        // The choice of the method and the walk both rely on the runs of the ordered index.
         self.state.index.verify_runs()?;
         if damaged.is_empty() && self.sort_is_faster(inputs) {
-            return self.sort(inputs, self.has_other_compacted(inputs), damaged, limiter);
+            let keeps_tombstones = self.has_other_compacted(inputs);
+            return self.sort(inputs, keeps_tombstones, damaged, limiter);
         }
         self.report_start(inputs);
         let sources = self.read_sources(inputs, damaged, limiter)?;
@@ -67,6 +99,8 @@ impl Maintenance {
             let copied_bytes = self.write_indexed(&sources, &mut tombstones, output, damaged, limiter)?;
             self.verify_inputs(&sources, damaged, limiter)?;
             self.state.index.verify_runs()?;
+            // The two numbers may differ for harmless reasons, such as commits during the copy. But a wrong
+            // index would show here too, so each omitted entry is then checked.
             if copied_bytes != live_bytes {
                 output.finish()?;
                 self.verify_omissions(&sources, output, limiter)?;
@@ -75,14 +109,15 @@ impl Maintenance {
         })
     }
 
-    /// Whether other threads help. Background work must leave the processors to others, and reading ahead needs
-    /// memory.
+    /// Whether other threads help. Background work must leave the processors to others, and reading ahead
+    /// needs memory.
     pub(super) fn uses_helpers(&self, limiter: &RateLimiter<'_>) -> bool {
         limiter.never_pauses()
-            && self.state.index.current_records() >= 4 * RANGE_VERSIONS
+            && self.state.index.current_records() >= HELPED_VERSIONS_MIN
             && self.state.log.segments.now().fits_in_memory()
     }
 
+    /// Reads and verifies all inputs. Adds an input in which it finds damage to `damaged`.
     fn read_sources(
         &self,
         inputs: &[Arc<Segment>],
@@ -91,16 +126,19 @@ impl Maintenance {
     ) -> Result<Sources> {
         let state = &*self.state;
         let mut sources = Sources::default();
-        for round in inputs.chunks(ROUND) {
-            let mut round = Vec::from_iter(round.iter().map(|segment| (segment, None)));
+        for round in inputs.chunks(ITEMS_PER_ROUND) {
+            let mut reads = Vec::from_iter(round.iter().map(|segment| InputRead { segment, result: None }));
             if self.uses_helpers(limiter) {
-                limiter.step(round.iter().map(|(segment, _)| segment.end()).sum())?;
-                state.environment.helpers().each_mut(&mut round, |(segment, read)| {
-                    *read = Some(Source::read(state, segment, &RateLimiter::new(state, None), None));
+                // Threads cannot share the limiter. So the round is counted in advance, and each helper gets
+                // a limiter of its own, without pauses.
+                limiter.step(round.iter().map(|segment| segment.end()).sum())?;
+                state.environment.helpers().each_mut(&mut reads, |read| {
+                    let own_limiter = RateLimiter::new(state, None);
+                    read.result = Some(Source::read(state, read.segment, &own_limiter, None));
                 });
             }
-            for (segment, read) in round {
-                match read.unwrap_or_else(|| Source::read(state, segment, limiter, None)) {
+            for InputRead { segment, result } in reads {
+                match result.unwrap_or_else(|| Source::read(state, segment, limiter, None)) {
                     Ok(source) => sources.insert(source),
                     Err(error) => {
                         note_damage(&error, segment.id, damaged);
@@ -112,103 +150,70 @@ impl Maintenance {
         Ok(sources)
     }
 
-    /// Ascending ranges that hold each key of a space once.
+    /// Divides the keys of a space into ascending ranges of about `RANGE_VERSIONS` versions. Each key lies
+    /// in exactly one range.
     fn divide(&self, space: Space) -> Vec<Bounds> {
         let index = &self.state.index;
         let all = (Bound::Unbounded, Bound::Unbounded);
         let parts = usize::try_from(index.count_about(space, all) / RANGE_VERSIONS + 1)
             .expect("it was counted in memory");
         let dividers = index.dividers(space, all, parts);
+        // The dividers `a` and `b` give the ranges `..a`, `a..b` and `b..`.
         let lowers = [Bound::Unbounded].into_iter().chain(dividers.iter().cloned().map(Bound::Included));
         let uppers = dividers.iter().cloned().map(Bound::Excluded).chain([Bound::Unbounded]);
         lowers.zip(uppers).collect()
     }
 
-    /// Copies every version in the inputs that the index holds, in key order. Returns their size in the inputs.
+    /// Copies every version in the inputs that the index holds, in key order. Returns their size in the
+    /// inputs.
     fn write_indexed(
         &self,
-        inputs: &Sources,
+        sources: &Sources,
         tombstones: &mut Tombstones,
         output: &mut Output<'_>,
         damaged: &mut BTreeSet<SegmentId>,
         limiter: &RateLimiter<'_>,
     ) -> Result<u64> {
         let state = &self.state;
-        let mut copied_bytes = 0;
-        // All pages use the same view: the oldest snapshot at the last garbage collection.
+        // All ranges use the same view: the oldest snapshot at the last garbage collection.
         let oldest_snapshot = state.index.oldest_snapshot();
         let divides = damaged.is_empty() && self.uses_helpers(limiter);
-        let mut write = |space: Space, range: &KeyRange| -> Result<()> {
-            let mut next_copy = range.copies();
-            for (key, versions) in range.page.keys() {
-                self.write_tombstones_before(Some((space, key)), tombstones, output, limiter)?;
-                let is_dropped =
-                    state.namespaces.is_unreachable(space.keyspace(key), oldest_snapshot.sequence);
-                for (age, &Version { address, bytes, .. }) in versions.iter().enumerate() {
-                    let subject = space.subject(key);
-                    // The buffer must advance for each version, even for one that is not kept.
-                    let buffered = next_copy(subject);
-                    if is_dropped || (age > 0 && planted(Bug::CompactionDropsPinned)) {
-                        continue;
-                    }
-                    let copy = match buffered {
-                        Some(copy) => copy,
-                        None if inputs.of(address).is_none() => {
-                            limiter.step(SKIP_COST_BYTES)?;
-                            continue;
-                        }
-                        None => self.copy_entry(address, false, Some(subject), inputs, damaged)?,
-                    };
-                    output.add(copy, Origin::Indexed(address), limiter)?;
-                    copied_bytes += bytes;
-                }
-            }
-            Ok(())
+        let mut writer = RangeWriter {
+            maintenance: self,
+            sources,
+            tombstones,
+            output,
+            damaged,
+            limiter,
+            oldest_snapshot,
+            copied_bytes: 0,
         };
-        let mut ranges: [KeyRange; ROUND] = Default::default();
+        // All rounds reuse these buffers.
+        let mut all_ranges: [KeyRange; ITEMS_PER_ROUND] = Default::default();
         for space in Space::ALL {
-            let fill = |range: &mut KeyRange| range.fill(state, space, inputs, oldest_snapshot);
-            let all = if divides { self.divide(space) } else { vec![(Bound::Unbounded, Bound::Unbounded)] };
-            for round in all.chunks(ROUND) {
-                let ranges = &mut ranges[..round.len()];
+            let fill = |range: &mut KeyRange| range.fill(state, space, sources, oldest_snapshot);
+            let all_bounds =
+                if divides { self.divide(space) } else { vec![(Bound::Unbounded, Bound::Unbounded)] };
+            for round in all_bounds.chunks(ITEMS_PER_ROUND) {
+                let ranges = &mut all_ranges[..round.len()];
                 for (range, bounds) in ranges.iter_mut().zip(round) {
                     range.seek(bounds.clone());
                 }
                 // The helpers fill the first buffer of each range, and this thread fills any further ones.
+                // `fill` leaves a filled buffer as it is, and returns `false` at the end of the range.
                 state.environment.helpers().each_mut(ranges, |range| {
                     fill(range);
                 });
                 for range in ranges {
                     while fill(range) {
-                        write(space, range)?;
+                        writer.write_buffer(space, range)?;
                         range.clear();
                     }
                 }
             }
         }
-        self.write_tombstones_before(None, tombstones, output, limiter)?;
-        Ok(copied_bytes)
-    }
-
-    /// Writes the tombstones up to and including the key `limit`, or all of them without a limit.
-    fn write_tombstones_before(
-        &self,
-        limit: Option<(Space, &[u8])>,
-        tombstones: &mut Tombstones,
-        output: &mut Output<'_>,
-        limiter: &RateLimiter<'_>,
-    ) -> Result<()> {
-        while let Some(first) = tombstones.first_entry() {
-            let (space, key) = first.key();
-            if limit.is_some_and(|limit| (*space, key.as_slice()) > limit) {
-                break;
-            }
-            let ((space, key), Tombstone { moved, .. }) = first.remove_entry();
-            let subject = space.owned_subject(&key);
-            let owned = OwnedEntry::moved_tombstone(subject, moved);
-            output.add(owned.into(), Origin::Untracked, limiter)?;
-        }
-        Ok(())
+        writer.write_tombstones_through(None)?;
+        Ok(writer.copied_bytes)
     }
 
     /// The tombstones that must stay because they may hide older entries in skipped segments. For each
@@ -219,6 +224,7 @@ impl Maintenance {
         damaged: &mut BTreeSet<SegmentId>,
     ) -> Result<Tombstones> {
         let state = &self.state;
+        // Every key in the inputs is a candidate at first.
         let mut tombstones = Tombstones::new();
         for segment in inputs {
             if let Err(error) = self.note_newest(segment, &mut tombstones) {
@@ -227,7 +233,7 @@ impl Maintenance {
             }
         }
         // If the oldest snapshot sees a version of the key, compaction keeps that version. It hides the older
-        // entries from all views, so the key needs no tombstone.
+        // entries from all views, so the key needs no tombstone. Neither does a key of a dropped namespace.
         let view = state.index.oldest_snapshot();
         tombstones.retain(|(space, key), Tombstone { hash, .. }| match space {
             Space::System => state.index.get_system(key, *hash).is_none(),
@@ -237,30 +243,85 @@ impl Maintenance {
         Ok(tombstones)
     }
 
-    /// Adds the newest entry of each key in a segment to `tombstones`, unless they have a newer one.
+    /// Adds each key of `segment` to `tombstones`, with the commit of its newest entry so far.
     fn note_newest(&self, segment: &Segment, tombstones: &mut Tombstones) -> Result<()> {
         let map = segment.map()?;
         let mut frames = frames_of(&self.state, segment, &map);
         let io = |e| Error::io("read", &segment.path, &e);
         let mut offset = segment_header::LENGTH;
         while offset < segment.end() {
-            let header = header_at(&mut frames, segment, offset, drop)?;
-            frames
-                .entries(offset, &header, &mut |head, _| {
-                    let mut key_buffer = KeyBuffer::default();
-                    let IndexKey { space, key, hash } = IndexKey::of(head.subject, &mut key_buffer);
-                    let moved = head.moved.unwrap_or(Moved {
-                        sequence: header.rank_of(head.subject),
-                        time: Some(header.time),
-                        ordinal: 0,
-                    });
-                    let newest = tombstones.entry((space, key.to_vec())).or_insert(Tombstone { hash, moved });
-                    if newest.moved.sequence < moved.sequence {
-                        *newest = Tombstone { hash, moved };
-                    }
-                })
-                .map_err(io)?;
+            let header = verified_header(&mut frames, segment, offset, |_start| {})?;
+            let mut note_entry = |head: &EntryHead<'_>, _: &Layout| {
+                let mut key_buffer = KeyBuffer::default();
+                let IndexKey { space, key, hash } = IndexKey::of(head.subject, &mut key_buffer);
+                // An entry that no compaction has moved belongs to the commit of its frame.
+                let moved = head.moved.unwrap_or(Moved {
+                    sequence: header.rank_of(head.subject),
+                    time: Some(header.time),
+                    ordinal: 0,
+                });
+                let newest = tombstones.entry((space, key.to_vec())).or_insert(Tombstone { hash, moved });
+                if newest.moved.sequence < moved.sequence {
+                    *newest = Tombstone { hash, moved };
+                }
+            };
+            frames.entries(offset, &header, &mut note_entry).map_err(io)?;
             offset += header.frame_length();
+        }
+        Ok(())
+    }
+}
+
+impl RangeWriter<'_, '_, '_> {
+    /// Copies the versions in the buffer of `range`, as far as they lie in the inputs.
+    fn write_buffer(&mut self, space: Space, range: &KeyRange) -> Result<()> {
+        let maintenance = self.maintenance;
+        let sources = self.sources;
+        let namespaces = &maintenance.state.namespaces;
+        let mut next_copy = range.copies();
+        for (key, versions) in range.page.keys() {
+            self.write_tombstones_through(Some((space, key)))?;
+            // The key may belong to a dropped namespace that no view can see any more.
+            let is_dropped = namespaces.is_unreachable(space.keyspace(key), self.oldest_snapshot.sequence);
+            // The newest version has the age 0.
+            for (age, &Version { address, bytes, .. }) in versions.iter().enumerate() {
+                let subject = space.subject(key);
+                // The buffer must advance for each version, even for one that is not kept.
+                let buffered = next_copy(subject);
+                if is_dropped || (age > 0 && planted(Bug::CompactionDropsPinned)) {
+                    continue;
+                }
+                let copy = match buffered {
+                    Some(copy) => copy,
+                    // The version lies outside the inputs, and stays where it is.
+                    None if sources.of(address).is_none() => {
+                        self.limiter.step(SKIP_COST_BYTES)?;
+                        continue;
+                    }
+                    // The buffer takes only short, intact values.
+                    None => {
+                        let as_tombstone = false;
+                        maintenance.copy_entry(address, as_tombstone, Some(subject), sources, self.damaged)?
+                    }
+                };
+                self.output.add(copy, Origin::Indexed(address), self.limiter)?;
+                self.copied_bytes += bytes;
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the tombstones up to and including `last_key`, or all of them if that is `None`.
+    fn write_tombstones_through(&mut self, last_key: Option<(Space, &[u8])>) -> Result<()> {
+        while let Some(first) = self.tombstones.first_entry() {
+            let (space, key) = first.key();
+            if last_key.is_some_and(|last_key| (*space, key.as_slice()) > last_key) {
+                break;
+            }
+            let ((space, key), Tombstone { moved, .. }) = first.remove_entry();
+            let subject = space.owned_subject(&key);
+            let entry = OwnedEntry::moved_tombstone(subject, moved);
+            self.output.add(entry.into(), Origin::Untracked, self.limiter)?;
         }
         Ok(())
     }

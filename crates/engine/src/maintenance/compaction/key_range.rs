@@ -1,10 +1,18 @@
-//! Reads the entries of one range of keys for a full compaction.
+//! Reads the entries of one range of keys into a buffer, for a full compaction.
 //!
-//! Entries lie in commit order, so reading them in key order mostly waits for memory. Several threads therefore
-//! read neighbouring ranges into buffers, and the compaction writes one buffer after the other.
+//! Entries lie in commit order, so reading them in key order mostly waits for memory. Several threads
+//! therefore read neighbouring ranges into buffers, and the compaction writes one buffer after the other.
+//!
+//! The compaction calls `KeyRange::seek` once for a range, and then repeats three steps until the range
+//! ends:
+//!
+//! 1. `KeyRange::fill` takes the next keys and their versions from the index. It copies the value and the
+//!    *head* of each version, which is the rest of its entry.
+//! 2. `KeyRange::copies` hands these copies out in the same order.
+//! 3. `KeyRange::clear` empties the buffer.
 //!
 //! Invariant: a buffer holds only verified values. It leaves long values, tombstones and damage to
-//! `Maintenance::copy_entry`, so reading it cannot fail.
+//! `Maintenance::copy_entry`, so filling it cannot fail.
 
 use super::copy::{EntryCopy, short_copy};
 use super::source::Sources;
@@ -14,14 +22,16 @@ use crate::format::space::Space;
 use crate::index::{Version, VersionsPage, View};
 use crate::state::store_state::StoreState;
 
-/// The number of keys to fetch from the index at a time. Their entries stay in the cache until they are copied.
+/// The number of keys to fetch from the index at a time. Their entries stay in the cache until they are
+/// copied.
 const PAGE_KEYS: usize = if cfg!(test) { 3 } else { 128 };
-/// A buffer takes no further page after entries of this many bytes.
+/// A buffer fetches no further keys once its entries have this many bytes.
 const BUFFER_BYTES: u64 = if cfg!(test) { 2 << 10 } else { 512 << 10 };
 
 /// A range of keys, with a buffer of its next versions.
 #[derive(Debug, Default)]
 pub(super) struct KeyRange {
+    /// The buffered keys with the addresses of their versions, and the position in the range.
     pub(super) page: VersionsPage,
     /// One element for each version of the page; `None` if the buffer has no copy of that version.
     heads: Vec<Option<BufferedHead>>,
@@ -29,9 +39,10 @@ pub(super) struct KeyRange {
     values: Vec<u8>,
 }
 
+/// The head of a copied version, and the length of its value in `KeyRange::values`.
 #[derive(Clone, Copy, Debug)]
 struct BufferedHead {
-    /// Its subject is empty, because the page has the key.
+    /// The key in this head, its `subject`, is empty, because the page has the key.
     head: EntryHead<'static>,
     value_bytes: usize,
 }
@@ -43,7 +54,8 @@ impl KeyRange {
         self.page.seek(range);
     }
 
-    /// Fills the buffer if it is empty. Returns `false` at the end of the range.
+    /// Fills the buffer if it is empty, with the versions that `oldest_snapshot` or a later view needs.
+    /// Returns whether the buffer has any version; `false` means that the range has ended.
     pub(super) fn fill(
         &mut self,
         state: &StoreState,
@@ -57,37 +69,44 @@ impl KeyRange {
         }
         let mut bytes = 0;
         let mut keys_done = 0;
-        while bytes < BUFFER_BYTES && state.index.next_versions(space, page, PAGE_KEYS, oldest_snapshot) {
-            inputs.load_provenance(page.versions()[heads.len()..].iter().map(|version| version.address));
+        while bytes < BUFFER_BYTES {
+            // This call appends to the page, so the keys of the earlier turns must be skipped below.
+            let has_new_keys = state.index.next_versions(space, page, PAGE_KEYS, oldest_snapshot);
+            if !has_new_keys {
+                break;
+            }
+            // Prefetch the tables that give the commits of the new versions.
+            let new_versions = &page.versions()[heads.len()..];
+            inputs.load_provenance(new_versions.iter().map(|version| version.address));
             for (key, versions) in page.keys().skip(keys_done) {
                 keys_done += 1;
                 heads.reserve(versions.len());
                 for version in versions {
                     bytes += version.bytes + size_of::<EntryHead<'_>>() as u64;
-                    // A single key may have any number of versions.
+                    // A single key may have any number of versions, so the buffer needs a hard limit too.
                     let fits = bytes < 2 * BUFFER_BYTES;
-                    heads.push(if fits {
-                        buffer_copy(inputs, version, space.subject(key), values)
-                    } else {
-                        None
-                    });
+                    let head =
+                        if fits { buffer_copy(inputs, version, space.subject(key), values) } else { None };
+                    heads.push(head);
                 }
             }
         }
         !heads.is_empty()
     }
 
-    /// Returns a function that takes the subject of each version in turn, and gives its copy if the buffer has one.
+    /// Returns a function to call once for each version of the page, in order, with the key of that version.
+    /// The function gives the copy of the version, or `None` if the buffer has no copy of it.
     pub(super) fn copies<'r>(&'r self) -> impl FnMut(Subject<'r>) -> Option<EntryCopy<'r>> {
         let mut heads = self.heads.iter();
         let mut values = &self.values[..];
         move |subject| {
-            let BufferedHead { head, value_bytes } = (*heads.next()?)?;
-            Some(EntryCopy::Short(EntryHead { subject, ..head }, values.split_off(..value_bytes)?))
+            let Some(&Some(BufferedHead { head, value_bytes })) = heads.next() else { return None };
+            let value = values.split_off(..value_bytes)?;
+            Some(EntryCopy::Short(EntryHead { subject, ..head }, value))
         }
     }
 
-    /// Empties the buffer.
+    /// Empties the buffer, and keeps the position in the range.
     pub(super) fn clear(&mut self) {
         self.page.clear();
         self.heads.clear();
@@ -95,8 +114,8 @@ impl KeyRange {
     }
 }
 
-/// Appends the value of a version to `values`, and returns its head. Returns `None` unless the version is a short,
-/// intact entry of `subject` in the inputs.
+/// Appends the value of a version to `values`, and returns its head. Returns `None` unless the version is a
+/// short, intact entry of `subject` in the inputs.
 #[inline]
 fn buffer_copy(
     inputs: &Sources,
@@ -104,12 +123,14 @@ fn buffer_copy(
     subject: Subject<'_>,
     values: &mut Vec<u8>,
 ) -> Option<BufferedHead> {
-    let (head, value) = short_copy(inputs.of(version.address)?, version.address)?;
+    let source = inputs.of(version.address)?;
+    let (head, value) = short_copy(source, version.address)?;
     if !version.is_readable() || head.subject != subject {
         return None;
     }
     values.extend_from_slice(value);
+    // Without its key, the head no longer borrows from the segment.
     let EntryHead { place, deadline, moved, revision, .. } = head;
-    let head = EntryHead { subject: Subject::Key(b""), place, deadline, moved, revision };
-    Some(BufferedHead { head, value_bytes: value.len() })
+    let keyless_head = EntryHead { subject: Subject::Key(b""), place, deadline, moved, revision };
+    Some(BufferedHead { head: keyless_head, value_bytes: value.len() })
 }

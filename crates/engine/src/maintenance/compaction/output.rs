@@ -1,4 +1,15 @@
-//! Writes the output of a compaction: new segments of moved entries, in key order.
+//! Writes the output of a compaction: new segments with the copied entries, in key order.
+//!
+//! 1. The compaction calls `Output::add` for each entry, in key order. That call gives the entry its final
+//!    form, for example by compressing its value, and appends it to the *pending* entries in memory.
+//! 2. When the pending entries reach `FRAME_BYTES`, they are written as one frame. Each entry then has its
+//!    new position, which goes into the list `moved` together with its old address.
+//! 3. When a segment is full, it is *sealed*: truncated to its contents, and synced. `files` begins and
+//!    seals the segments.
+//! 4. [`Output::finish`] writes the last frame, and seals the last segment.
+//!
+//! The *swap* then replaces the inputs by these segments, and updates the index from `moved`. After a
+//! failure, the compaction calls `Output::discard` instead.
 //!
 //! Invariant: after [`Output::finish`], every segment is sealed and durable. The catalog lists none of them
 //! before the swap, so the next open removes the output of an interrupted compaction.
@@ -24,7 +35,7 @@ use crate::log::checkpoint::page_sums::PageSums;
 use crate::log::create::{NewSegment, discard};
 use crate::log::feature_flags::Feature;
 use crate::log::frame_entry::FrameEntry;
-use crate::log::frame_writer::{Buffers, FrameWriter};
+use crate::log::frame_writer::{Buffers, EntryPosition, FrameWriter};
 use crate::log::segment::Segment;
 use crate::log::writer::{LogContext, WriteFailure};
 use crate::maintenance::rate_limiter::RateLimiter;
@@ -41,10 +52,11 @@ const FRAME_BYTES: u64 = 48 << 10;
 #[derive(Clone, Copy, Debug, bytemuck::Pod, bytemuck::Zeroable)]
 #[repr(C)]
 pub(super) struct MovedEntry {
+    /// The old address.
     from: u64,
-    /// The position of the new segment in the output.
+    /// The position of the new segment in `Output::segments`.
     segment: u32,
-    /// The offset in that segment, in units of [`UNIT`] bytes, and [`TOMBSTONE_BIT`].
+    /// The offset in that segment, in units of [`UNIT`] bytes. The highest bit is [`TOMBSTONE_BIT`].
     start: u32,
 }
 
@@ -55,7 +67,7 @@ pub(super) enum Origin {
     Indexed(Address),
     /// The index does not need the entry at this address. A tombstone replaces it, to hide older entries.
     Tombstone(Address),
-    /// A tombstone whose old address no longer matters.
+    /// A tombstone that hides older entries, and that has no old address to update in the index.
     Untracked,
 }
 
@@ -68,6 +80,7 @@ impl MovedEntry {
         Address::new(self.from)
     }
 
+    /// Whether the entry has the origin [`Origin::Tombstone`].
     pub(super) fn as_tombstone(self) -> bool {
         self.start & TOMBSTONE_BIT != 0
     }
@@ -90,50 +103,57 @@ impl MovedEntry {
 pub(super) struct Output<'a> {
     committer: &'a Committer,
     context: &'a LogContext,
+    /// The epoch of the log, which each frame header records.
     epoch: u32,
+    /// The log offset that the next segment records as its beginning.
     base: LogOffset,
-    /// Whether the output may use the disk reserve. It must fit as a whole, or the reserve would be spent in
-    /// vain.
+    /// Whether the output may use the disk reserve, the blocks that are kept for work that frees space. It
+    /// may only if it fits as a whole, or the reserve would be spent in vain.
     may_use_reserve: bool,
-    /// About the bytes of all entries.
+    /// The estimated bytes of all entries.
     expected_bytes: u64,
     /// The greatest length of a segment, unless a frame needs more.
     segment_bytes: u64,
     /// Whether the store fits into memory, so that the output should stay there.
     stays_in_memory: bool,
-    /// Whether entries are packed.
-    packs: bool,
-    /// Whether the values of [short streams](super::short_streams) are copied.
+    /// Whether the heads of entries may use their short form, which the format calls "packed". That form
+    /// omits the time of the commit.
+    uses_short_heads: bool,
+    /// Whether the values of [short streams](super::short_streams) are copied from their files into the
+    /// entries.
     pub(super) packs_streams: bool,
     /// Whether plain values are compressed.
     compresses: bool,
-    /// `None` in the runs of a sort, which keep each value as it is stored in its input.
+    /// Chooses the compression dictionary of each segment. `None` if the output needs none, and in the
+    /// temporary runs of a sort, which keep each value as it is stored in its input.
     pub(super) dictionaries: Option<Dictionaries<'a>>,
     /// The finished segments.
     pub(super) segments: Vec<(SegmentRecord, Arc<Segment>)>,
     /// The copied entries and their new addresses.
     pub(super) moved: SpillVec<MovedEntry>,
-    /// The number of copied entries that the report of the compaction counts: it omits the store's own unlisted
-    /// entries.
+    /// The number of entries that the report of the compaction counts. It omits the tombstones with the
+    /// origin `Origin::Untracked`, and the store's own unlisted system entries: its settings and receipts.
     pub(super) reported_entries: u64,
     /// Stream segments that copied entries refer to.
     pub(super) streams: BTreeSet<SegmentId>,
+    /// The segment that is being written. It begins with its first frame of entries.
     current: Option<OpenSegment>,
     /// The entries of the next frame.
     pending: Vec<Pending>,
-    /// The encoded heads of the pending entries, each with its value. The padding follows from the position of
-    /// the frame.
+    /// The encoded heads of the pending entries, each followed by its value. The padding is added later,
+    /// because it depends on the position of the frame.
     encoded: Vec<u8>,
     /// The most bytes that the pending entries can take in their frame.
     pending_bytes: u64,
-    /// The last commit of the pending entries.
+    /// The highest commit sequence among the pending entries.
     pending_sequence: Sequence,
     /// The streams that the pending entries refer to.
     pending_streams: Vec<SegmentId>,
+    /// Memory that each frame reuses.
     buffers: Buffers,
 }
 
-/// An entry of the next frame.
+/// An entry of the next frame, with the lengths of its two parts in `Output::encoded`.
 #[derive(Debug)]
 struct Pending {
     head_bytes: usize,
@@ -144,27 +164,35 @@ struct Pending {
 /// The segment being written.
 #[derive(Debug)]
 struct OpenSegment {
+    /// The file, its map, and its record for the catalog.
     new: NewSegment,
-    /// Gets the file huge pages, if it will stay in memory.
+    /// Writes the file in aligned steps, so that the system can cache it in huge pages. `None` unless the
+    /// output will stay in memory.
     aligned: Option<AlignedWriter>,
+    /// The offset of the next frame.
     end: u64,
+    /// The number of the last written frame.
     frame: FrameNumber,
+    /// The offsets of all written frames.
     frame_starts: Vec<u64>,
     page_sums: PageSums,
+    /// The highest commit sequence among the written entries.
     last_sequence: Sequence,
+    /// The stream segments that the written entries refer to.
     streams: BTreeSet<SegmentId>,
-    /// The bytes of tombstones that the index does not refer to.
+    /// The bytes of the tombstones that no reader needs, and that only hide older entries in other segments.
     hiding_bytes: u64,
 }
 
 impl<'a> Output<'a> {
-    /// An output for about `bytes` of entries.
+    /// An output for about `bytes` of entries. Enables the features of the file format that it will use.
     pub(super) fn new(committer: &'a Committer, base: LogOffset, bytes: u64) -> Result<Self> {
         let state = &committer.state;
         let context = committer.context.as_ref().ok_or_else(|| state.lifecycle.closed_error())?;
-        let packs = if state.log.feature_flags.is_enabled(Feature::PackedEntries) {
+        let uses_short_heads = if state.log.feature_flags.is_enabled(Feature::PackedEntries) {
             true
         } else if bytes == 0 {
+            // An output without live entries is no reason to change the format of the store.
             false
         } else {
             planted(NewerBug::PackingNotAnnounced) || enable_feature(committer, Feature::PackedEntries)?
@@ -175,8 +203,10 @@ impl<'a> Output<'a> {
             enable_feature(committer, Feature::CompressedValues)?
         };
         let mut segment_bytes = context.reserve.ordinary().segment_bytes;
-        if segment_bytes < state.options.segment_bytes && bytes <= 2 * segment_bytes {
-            // On a small disk, the copy of one segment must not end in a second file: each file wastes a part of a page.
+        let are_segments_shortened = segment_bytes < state.options.segment_bytes;
+        if are_segments_shortened && bytes <= 2 * segment_bytes {
+            // A small disk has shorter segments than the options say. There, the copy of one segment must not
+            // spill into a second file, because each file wastes a part of a page.
             segment_bytes = segment_bytes.max(bytes) + 2 * FRAME_BYTES;
         }
         Ok(Self {
@@ -187,7 +217,7 @@ impl<'a> Output<'a> {
             epoch: state.log.catalog.current().epoch,
             base,
             stays_in_memory: state.log.segments.now().fits_in_memory(),
-            packs,
+            uses_short_heads,
             packs_streams: false,
             compresses,
             dictionaries: None,
@@ -206,18 +236,20 @@ impl<'a> Output<'a> {
         })
     }
 
-    /// An output for a run of a sort. Only the merge compresses.
+    /// An output for a temporary run of a sort. It compresses nothing, because the merge of the runs does
+    /// that.
     pub(super) fn for_run(committer: &'a Committer, base: LogOffset, bytes: u64) -> Result<Self> {
         Ok(Self { compresses: false, ..Self::new(committer, base, bytes)? })
     }
 
-    /// Gives each segment one of these dictionaries.
+    /// Lets `dictionaries` choose a dictionary for each segment. Makes the segments long enough for that.
     pub(super) fn use_dictionaries(&mut self, dictionaries: Dictionaries<'a>, inputs: &[Arc<Segment>]) {
         self.segment_bytes = self.segment_bytes.max(SEGMENT_BYTES_MIN);
         if let [input] = inputs
             && input.dictionary_bytes() > 0
         {
-            // A second dictionary could take all the space that this step frees on a full disk.
+            // The copy of a single input should fit into one segment. On a full disk, a second segment with
+            // its own dictionary could take all the space that this compaction frees.
             self.segment_bytes = self.segment_bytes.max(input.end() + FRAME_BYTES);
         }
         self.dictionaries = Some(dictionaries);
@@ -229,7 +261,7 @@ impl<'a> Output<'a> {
         self.moved = SpillVec::with_capacity(count, &self.committer.state.scratch);
     }
 
-    /// Adds a copy of an entry.
+    /// Brings the copy of an entry into its final form, and adds it to the next frame.
     #[inline]
     pub(super) fn add(
         &mut self,
@@ -241,81 +273,98 @@ impl<'a> Output<'a> {
             EntryCopy::Short(head, value) => (*head, *value),
             EntryCopy::Owned(owned) => (owned.entry().head(), owned.entry().inline_value()),
         };
-        let stream =
+
+        // The value of a short stream moves into the entry.
+        let packed_stream =
             if self.packs_streams { short_streams::packed(&self.committer.state, &head) } else { None };
-        if let Some((place, bytes)) = &stream {
+        if let Some((place, stream_value)) = &packed_stream {
             head.place = *place;
-            value = bytes;
+            value = stream_value;
         }
-        let is_of_a_commit = !matches!(head.subject, Subject::System(_));
+
+        // `EntryHead::encode` chooses the short form only for a head without a time.
         if let Some(moved) = &mut head.moved {
-            moved.time = if self.packs { None } else { Some(moved.time.unwrap_or_default()) };
+            moved.time = if self.uses_short_heads { None } else { Some(moved.time.unwrap_or_default()) };
         }
         if self.dictionaries.is_some() {
             self.prepare_segment(head.subject, value)?;
         }
-        if is_of_a_commit && let Some(moved) = head.moved {
+        // A system entry records the number of its frame in place of a commit sequence.
+        let is_user_entry = !matches!(head.subject, Subject::System(_));
+        if is_user_entry && let Some(moved) = head.moved {
             self.pending_sequence = self.pending_sequence.max(moved.sequence);
         }
+
+        // A compressed value may need the dictionary of its new segment, and a plain value may be compressed.
         let recoded = match (head.place, origin, &mut self.dictionaries) {
             (Place::Compressed { .. }, Origin::Indexed(from), Some(dictionaries)) => {
                 dictionaries.recode(value, from)?
             }
-            (Place::Inline { .. }, ..) if self.compresses && is_of_a_commit => {
-                compress(self.encoder(), value)
-            }
+            (Place::Inline { .. }, ..) if self.compresses && is_user_entry => compress(self.encoder(), value),
             _ => None,
         };
         if let Some((place, stored)) = &recoded {
             head.place = *place;
             value = stored;
         }
-        let bytes = self.push(&head, value, origin)?;
-        limiter.step(bytes)
+
+        let entry_bytes = self.push(&head, value, origin)?;
+        limiter.step(entry_bytes)
     }
 
-    /// The dictionary that the pending entries use.
+    /// The encoder with the dictionary of the current segment; `None` if that segment has no dictionary.
     fn encoder(&self) -> Option<&Encoder> {
         self.dictionaries.as_ref()?.encoder.as_ref()
     }
 
-    /// Chooses the next dictionary if this entry begins a segment. That must be known before its value is compressed.
-    fn prepare_segment(&mut self, subject: Subject<'_>, value: &[u8]) -> Result<()> {
+    /// The most bytes that an entry with this subject and this stored value can take in a frame.
+    #[inline]
+    fn entry_bytes_max(&self, subject: Subject<'_>, value: &[u8]) -> u64 {
         let entry = FrameEntry { subject, ..FrameEntry::plain(b"", value) };
-        // A short value may lose its compression.
-        let bytes = entry.bytes_max(self.committer.state.log.identity.alignment.bytes())
-            + *DICTIONARY_LENGTHS.end() as u64;
-        let start = self
-            .current
-            .as_ref()
-            .map_or(segment_header::LENGTH + self.dictionary_bytes(), |current| current.end);
+        entry.bytes_max(self.committer.state.log.identity.alignment.bytes())
+    }
+
+    /// Decides whether this entry begins a new segment. If so, finishes the current segment, and chooses the
+    /// dictionary of the next. This must happen before the value is compressed with that dictionary.
+    fn prepare_segment(&mut self, subject: Subject<'_>, value: &[u8]) -> Result<()> {
+        // A short value may lose its compression, and grow up to the greatest length that uses a dictionary.
+        let entry_bytes = self.entry_bytes_max(subject, value) + *DICTIONARY_LENGTHS.end() as u64;
+        // A segment has one copy of its dictionary before the first frame of entries, and one after the last.
+        let frame_start = match &self.current {
+            Some(current) => current.end,
+            None => segment_header::LENGTH + self.dictionary_bytes(),
+        };
+        let frame_end = frame_start + frame::LENGTH + self.pending_bytes + entry_bytes;
         let has_begun = self.current.is_some() || !self.pending.is_empty();
-        let end = start + frame::LENGTH + self.pending_bytes + bytes + self.dictionary_bytes();
-        if has_begun && end <= self.segment_bytes {
+        if has_begun && frame_end + self.dictionary_bytes() <= self.segment_bytes {
             return Ok(());
         }
+
         self.finish()?;
         let Some(dictionaries) = &mut self.dictionaries else { return Ok(()) };
-        dictionaries.encoder = match dictionaries.choose(subject, self.segment_bytes) {
-            Some(encoder) if enable_feature(self.committer, Feature::Dictionaries)? => Some(encoder),
-            _ => None,
-        };
+        let chosen = dictionaries.choose(subject, self.segment_bytes);
+        let is_allowed =
+            if chosen.is_some() { enable_feature(self.committer, Feature::Dictionaries)? } else { false };
+        dictionaries.encoder = if is_allowed { chosen } else { None };
         Ok(())
     }
 
-    /// The length of one copy of the dictionary.
+    /// The length of one copy of the current segment's dictionary; 0 if it has none.
     fn dictionary_bytes(&self) -> u64 {
         self.encoder().map_or(0, |_| dictionary::COPY_LENGTH)
     }
 
-    /// Adds an entry to the next frame, and writes that frame if it is full. Returns the most bytes of the entry.
+    /// Adds an entry to the next frame, and writes that frame if it is full. Returns the most bytes that the
+    /// entry can take.
     #[inline]
     fn push(&mut self, head: &EntryHead<'_>, value: &[u8], origin: Origin) -> Result<u64> {
         if let Place::External { segment, .. } = head.place {
             self.pending_streams.push(segment);
         }
         let is_unlisted = matches!(head.subject, Subject::System(key) if is_unlisted(key));
-        self.reported_entries += u64::from(origin != Origin::Untracked && !is_unlisted);
+        if origin != Origin::Untracked && !is_unlisted {
+            self.reported_entries += 1;
+        }
         let start = self.encoded.len();
         head.encode(&mut self.encoded);
         self.pending.push(Pending {
@@ -323,10 +372,10 @@ impl<'a> Output<'a> {
             value_bytes: value.len(),
             origin,
         });
-        let entry = FrameEntry { subject: head.subject, ..FrameEntry::plain(b"", value) };
-        let bytes = entry.bytes_max(self.committer.state.log.identity.alignment.bytes());
+        let bytes = self.entry_bytes_max(head.subject, value);
         self.pending_bytes += bytes;
         if self.pending_bytes >= FRAME_BYTES {
+            // The value is written from where it lies, so a long value is never copied into `encoded`.
             self.write_frame(value)?;
         } else {
             self.encoded.extend_from_slice(value);
@@ -334,19 +383,20 @@ impl<'a> Output<'a> {
         Ok(bytes)
     }
 
-    /// Writes the pending entries, and seals the last segment.
+    /// Writes the pending entries, and seals the current segment. A later entry would begin a new segment.
     pub(super) fn finish(&mut self) -> Result<()> {
         if !self.pending.is_empty() {
             self.write_frame(&[])?;
         }
-        // A sort keeps many finished outputs.
+        // Free the buffers, because a sort keeps many finished outputs.
         self.pending = Vec::new();
         self.encoded = Vec::new();
         self.buffers = Buffers::default();
         self.seal()
     }
 
-    /// Brings back the pages that the system has evicted since they were written.
+    /// Brings back the pages that the system has evicted since they were written, if the output should stay
+    /// in memory.
     pub(super) fn warm_up(&self) {
         if self.stays_in_memory {
             for (_, segment) in &self.segments {
@@ -370,11 +420,13 @@ impl<'a> Output<'a> {
         self.committer.state.dir.join(names::segment(record.id, record.kind))
     }
 
-    /// Makes sure that the current segment has space for the pending frame, and begins a segment if necessary.
+    /// Makes sure that the current segment has space for the pending frame, and begins a segment if
+    /// necessary.
     fn make_space_for_frame(&mut self) -> Result<()> {
         // The last copy of the dictionary must fit after any frame.
         let needed = frame::LENGTH + self.pending_bytes + self.dictionary_bytes();
-        if !self.make_space(needed)? {
+        let fits = self.make_space(needed)?;
+        if !fits {
             self.seal()?;
         }
         if self.current.is_none() {
@@ -384,55 +436,55 @@ impl<'a> Output<'a> {
         Ok(())
     }
 
-    /// Writes the pending entries as one frame, and records their new addresses. `last_value` is the value of the last
-    /// entry, if `encoded` lacks it. So a long value is never copied.
+    /// Writes the pending entries as one frame, and records their new addresses. `last_value` is the value of
+    /// the last entry, if `encoded` lacks it.
     fn write_frame(&mut self, last_value: &[u8]) -> Result<()> {
         self.make_space_for_frame()?;
         let mut current = self.current.take().expect("a segment has begun");
         let alignment = self.committer.state.log.identity.alignment.bytes();
         let buffers = std::mem::take(&mut self.buffers);
         let mut frames = FrameWriter::with_buffers(buffers, current.new.record.nonce, alignment, current.end);
+
+        // Add the facts about the new frame to the segment.
         current.frame = current.frame.next();
         current.frame_starts.push(current.end);
         let header = self.header(current.frame);
-        let number =
+        let segment_number =
             u32::try_from(self.segments.len()).map_err(|_| self.committer.state.lifecycle.closed_error())?;
         self.pending_bytes = 0;
         current.streams.extend(self.pending_streams.drain(..));
         current.last_sequence = current.last_sequence.max(std::mem::take(&mut self.pending_sequence));
-        let mut places = Vec::with_capacity(self.pending.len());
-        let mut rest = &self.encoded[..];
+
+        // Cut `encoded` into the head and the value of each entry, and build the frame from these pieces.
+        let mut positions = Vec::with_capacity(self.pending.len());
+        let mut unread = &self.encoded[..];
         let entries = self.pending.iter().map(|entry| {
-            let head = rest.split_off(..entry.head_bytes).expect("every head is encoded");
-            (head, rest.split_off(..entry.value_bytes).unwrap_or(last_value))
+            let head = unread.split_off(..entry.head_bytes).expect("every head is encoded");
+            let value = unread.split_off(..entry.value_bytes).unwrap_or(last_value);
+            (head, value)
         });
-        frames.frame_of_encoded(header, entries, |position| places.push(position));
+        frames.frame_of_encoded(header, entries, |position| positions.push(position));
         frames.sum_pages(&mut current.page_sums);
+
+        // An error is returned only at the end, when `current` is back in place and `discard` can find its
+        // file.
         let written = match &mut current.aligned {
             Some(aligned) => frames.pieces().try_for_each(|bytes| aligned.append(&*current.new.file, bytes)),
             None => frames.write_to(&*current.new.file),
         };
-        for (&Pending { origin, .. }, place) in self.pending.iter().zip(places) {
-            let mut flag = 0;
-            if !matches!(origin, Origin::Indexed(_)) {
-                flag = TOMBSTONE_BIT;
-                current.hiding_bytes += place.end - place.start;
-            }
-            if let Origin::Indexed(from) | Origin::Tombstone(from) = origin {
-                let start = u32::try_from(place.start / UNIT).expect("an address has 28 bits for it");
-                self.moved.push(MovedEntry { from: from.get(), segment: number, start: start | flag });
-            }
-        }
+        current.hiding_bytes += record_moves(&self.pending, &positions, segment_number, &mut self.moved);
         self.committer.state.counters.compaction_wrote(frames.position() - current.end);
         current.end = frames.position();
         self.buffers = frames.into_buffers();
         self.pending.clear();
         self.encoded.clear();
-        let written = written.map_err(|e| Error::io("write to", &self.path(&current.new.record), &e));
+        let result = written.map_err(|e| Error::io("write to", &self.path(&current.new.record), &e));
         self.current = Some(current);
-        written
+        result
     }
 
+    /// The header of a frame of moved entries, before its entries are counted. Such a frame belongs to no
+    /// commit.
     fn header(&self, number: FrameNumber) -> FrameHeader {
         FrameHeader {
             kind: FrameKind::Moved,
@@ -448,8 +500,32 @@ impl<'a> Output<'a> {
     }
 }
 
-/// Enables a feature. Returns `false` if the disk is too full for that, so that the compaction can still free
-/// space.
+/// Adds the entries of a frame to `moved`, if they have an old address. `positions` are their positions in
+/// the output segment with the number `segment`. Returns the bytes of the tombstones that only hide older
+/// entries.
+fn record_moves(
+    entries: &[Pending],
+    positions: &[EntryPosition],
+    segment: u32,
+    moved: &mut SpillVec<MovedEntry>,
+) -> u64 {
+    let mut hiding_bytes = 0;
+    for (entry, position) in entries.iter().zip(positions) {
+        let only_hides = !matches!(entry.origin, Origin::Indexed(_));
+        if only_hides {
+            hiding_bytes += position.end - position.start;
+        }
+        if let Origin::Indexed(from) | Origin::Tombstone(from) = entry.origin {
+            let units = u32::try_from(position.start / UNIT).expect("an address has 28 bits for it");
+            let start = if only_hides { units | TOMBSTONE_BIT } else { units };
+            moved.push(MovedEntry { from: from.get(), segment, start });
+        }
+    }
+    hiding_bytes
+}
+
+/// Enables a feature of the file format, which must be recorded on disk before its first use. Returns `false`
+/// if the disk is too full for that, so that the compaction can still free space without the feature.
 fn enable_feature(committer: &Committer, feature: Feature) -> Result<bool> {
     let state = &committer.state;
     if state.log.feature_flags.is_enabled(feature) {

@@ -1,5 +1,18 @@
 //! Decides when a compaction is due, and picks its input segments.
 //!
+//! The bytes of a segment are of three kinds. *Live* bytes belong to entries that a reader can still reach.
+//! *Hiding* bytes belong to tombstones that stay only to hide older entries in other segments. All other
+//! bytes are *dead*. Dead and hiding bytes are the *garbage*.
+//!
+//! 1. `Maintenance::inputs` lists the segments that any compaction may take.
+//! 2. `Maintenance::garbage` adds up their garbage. A compaction is due when that exceeds a
+//!    `GarbageLimit`, or when too many nearly empty log segments have piled up.
+//! 3. `Maintenance::choose` picks the segments with the largest share of dead bytes, up to about one segment
+//!    of live data. The compaction calls it again after each such part.
+//!
+//! A commit is *retained* while watches and programs may still read it by its sequence. The *retention
+//! watermark* is the oldest retained commit.
+//!
 //! Invariant: the picked log segments are a prefix of the log. They are sealed, and lie wholly below the
 //! retention watermark. Recovery and `verify` detect a missing segment by a gap in the frames, so a damaged
 //! log segment holds back all later ones.
@@ -21,9 +34,13 @@ use crate::state::retention::SHORT_DIVISOR;
 
 /// A compaction merges short compacted segments once there are this many.
 const SHORT_SEGMENTS_MIN: usize = 4;
-/// A store tolerates this many short log segments, and more for each long one that would have to move first.
+/// A store tolerates this many nearly empty log segments. Each open after a kill may leave one.
 const SHORT_LOGS_MAX: usize = 16;
+/// A store tolerates this many more for each other log segment, which a compaction might have to copy first.
 const SHORT_LOGS_PER_LONG: usize = 4;
+/// Garbage that the last compaction could not free must grow by a segment's length divided by this number
+/// before the next compaction is due.
+const NEW_GARBAGE_DIVISOR: u64 = 64;
 
 /// How much garbage a store tolerates before it compacts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +54,8 @@ pub(crate) enum GarbageLimit {
 }
 
 impl GarbageLimit {
-    /// The tolerated bytes of garbage in a store with `live` bytes.
+    /// The tolerated bytes of garbage in a store with `live` bytes. Unless space is scarce, a small store
+    /// tolerates at least a fraction of a segment.
     fn bytes(self, live: u64, segment_bytes: u64) -> u64 {
         match self {
             Self::Busy => (live / 2).max(segment_bytes / 8),
@@ -46,7 +64,7 @@ impl GarbageLimit {
         }
     }
 
-    /// The least garbage for which a segment of this length is compacted: a quarter during writes, and
+    /// The least dead bytes for which a segment of length `bytes` is compacted: a quarter during writes, and
     /// less otherwise. So data that does not change stays in place.
     fn dead_bytes_min(self, bytes: u64) -> u64 {
         match self {
@@ -64,17 +82,20 @@ pub(crate) struct Garbage {
     dead_bytes: u64,
     /// Tombstones that hide older entries. Only a full compaction drops them.
     hiding_bytes: u64,
-    /// The number of short log segments, if they are too many.
+    /// The number of nearly empty log segments if they are too many, and otherwise 0.
     surplus_files: u64,
+    /// The configured length of a segment.
     segment_bytes: u64,
 }
 
 impl Garbage {
-    /// The bytes that no reader needs. A surplus file counts like the longest short segment.
+    /// The bytes that no reader needs. Each surplus file adds the length below which a segment counts as
+    /// nearly empty.
     pub(crate) fn bytes(&self) -> u64 {
         self.dead_bytes + self.hiding_bytes + self.surplus_files * (self.segment_bytes / SHORT_DIVISOR)
     }
 
+    /// Whether the store has more garbage than `limit` tolerates, or too many nearly empty log segments.
     pub(crate) fn exceeds(&self, limit: GarbageLimit) -> bool {
         self.surplus_files > 0 || self.bytes() > limit.bytes(self.live_bytes, self.segment_bytes)
     }
@@ -90,7 +111,9 @@ impl Garbage {
 /// Garbage that the last compaction under a limit could not free does not start another compaction.
 #[derive(Debug, Default)]
 pub(crate) struct CompactionState {
+    /// The garbage that remained after the last compaction for a busy store; 0 if it was within that limit.
     unfreed_busy: u64,
+    /// The garbage that remained after the last compaction for an idle store; 0 if it was within that limit.
     unfreed_idle: u64,
     /// The state of sorting.
     pub(super) sorts: SortState,
@@ -104,9 +127,10 @@ impl CompactionState {
         }
     }
 
-    /// Records the garbage that remains after a compaction.
+    /// Records the garbage that remains after a compaction under `limit`. A requested compaction has no
+    /// limit. Its result counts for both a busy and an idle store, as does the result under `Scarce`.
     pub(super) fn record_unfreed(&mut self, garbage: Garbage, limit: Option<GarbageLimit>) {
-        let unfreed = |of| if garbage.exceeds(of) { garbage.bytes() } else { 0 };
+        let unfreed = |tolerated| if garbage.exceeds(tolerated) { garbage.bytes() } else { 0 };
         if limit != Some(GarbageLimit::Idle) {
             self.unfreed_busy = unfreed(GarbageLimit::Busy);
         }
@@ -120,8 +144,9 @@ impl CompactionState {
 /// The next compaction step.
 #[derive(Debug)]
 pub(super) enum Choice {
+    /// No compaction pays.
     Nothing,
-    /// The log has to begin a new segment first.
+    /// The best inputs include the active segment, so the log has to begin a new segment first.
     Roll,
     /// A partial compaction of these segments.
     Part(Vec<Arc<Segment>>),
@@ -132,26 +157,51 @@ pub(super) enum Choice {
 /// The size of some segments together.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sizes {
+    /// The bytes that a compaction either copies or frees.
     pub(super) total_bytes: u64,
     pub(super) live_bytes: u64,
 }
 
-/// Segments that can only be compacted together.
+/// Segments that can only be compacted together: one compacted segment, or a prefix of the log.
 struct Candidate {
     segments: Vec<Arc<Segment>>,
-    bytes: u64,
-    dead: u64,
+    /// The bytes that a compaction either copies or frees.
+    total_bytes: u64,
+    dead_bytes: u64,
+}
+
+impl Candidate {
+    fn new(segments: Vec<Arc<Segment>>) -> Self {
+        let total_bytes: u64 = segments.iter().map(|segment| segment.input_bytes()).sum();
+        let kept_bytes: u64 =
+            segments.iter().map(|segment| segment.live_bytes() + segment.hiding_bytes()).sum();
+        Self { segments, total_bytes, dead_bytes: total_bytes.saturating_sub(kept_bytes) }
+    }
+
+    /// Whether the share of dead bytes is worth a compaction under `limit`.
+    fn pays(&self, limit: GarbageLimit) -> bool {
+        self.dead_bytes > 0 && self.dead_bytes >= limit.dead_bytes_min(self.total_bytes)
+    }
+
+    /// Compares two candidates by their share of dead bytes. Cross-multiplication avoids a division.
+    fn compare_dead_share(&self, other: &Self) -> std::cmp::Ordering {
+        let own_share = u128::from(self.dead_bytes) * u128::from(other.total_bytes);
+        let other_share = u128::from(other.dead_bytes) * u128::from(self.total_bytes);
+        own_share.cmp(&other_share)
+    }
 }
 
 impl Maintenance {
-    /// Whether there is enough garbage for a compaction.
+    /// Whether there is enough garbage for a compaction. Returns `false` while another thread holds the
+    /// compaction lock.
     pub(crate) fn compaction_is_due(&self, limit: GarbageLimit) -> bool {
         let Ok(_compacting) = self.state.compaction_lock.try_lock() else { return false };
         let compaction_state = self.compaction_state();
         self.release_old_versions();
         let garbage = self.garbage();
-        garbage.exceeds(limit)
-            && garbage.bytes() > compaction_state.unfreed_bytes(limit) + self.state.options.segment_bytes / 64
+        let new_bytes_min = self.state.options.segment_bytes / NEW_GARBAGE_DIVISOR;
+        let has_new_garbage = garbage.bytes() > compaction_state.unfreed_bytes(limit) + new_bytes_min;
+        garbage.exceeds(limit) && has_new_garbage
     }
 
     /// Releases the data that only time has made obsolete: commits that have left the retention, expired
@@ -180,31 +230,35 @@ impl Maintenance {
         }
     }
 
-    /// The number of short log segments among `segments` if they are too many, and otherwise 0.
+    /// The number of nearly empty log segments among `segments` if they are too many, and otherwise 0.
     pub(crate) fn surplus_files(&self, segments: &[Arc<Segment>]) -> u64 {
         let logs = || segments.iter().filter(|segment| segment.kind == SegmentKind::Log);
-        let short = logs().filter(|log| self.state.is_short(log)).count();
-        let tolerated = SHORT_LOGS_MAX + SHORT_LOGS_PER_LONG * (logs().count() - short);
-        if short > tolerated { short as u64 } else { 0 }
+        let short_logs = logs().filter(|log| self.state.is_short(log)).count();
+        let long_logs = logs().count() - short_logs;
+        let tolerated = SHORT_LOGS_MAX + SHORT_LOGS_PER_LONG * long_logs;
+        if short_logs > tolerated { short_logs as u64 } else { 0 }
     }
 
-    /// The oldest log segments and the short compacted ones, up to one segment of live data.
+    /// Chooses a part that reduces the number of files: the oldest log segments, and then the nearly empty
+    /// compacted ones, up to one segment of live data.
     fn choose_for_fewer_files(&self, mut inputs: Vec<Arc<Segment>>) -> Choice {
         inputs.retain(|segment| segment.kind == SegmentKind::Log || self.state.is_short(segment));
+        // The log segments come first. The sort is stable, so they stay in the order of the log.
         inputs.sort_by_key(|segment| segment.kind != SegmentKind::Log);
         let count = count_fitting(&inputs, self.state.options.segment_bytes, Segment::live_bytes).max(1);
         inputs.truncate(count);
         Choice::Part(inputs)
     }
 
-    /// The active segment, if it has no retained commit and all earlier log segments are in `inputs`.
+    /// The active segment, if it could be compacted once it is sealed. It must have frames but no retained
+    /// commit, and all earlier log segments must be in `inputs`.
     pub(super) fn compactable_active(&self, inputs: &[Arc<Segment>]) -> Option<Arc<Segment>> {
         let table = self.state.log.segments.held();
-        let (last, sealed) = table.logs().split_last()?;
-        let before = inputs.iter().filter(|segment| segment.kind == SegmentKind::Log).count();
-        let is_unretained = last.last_sequence() < self.state.batches.oldest_or_next().0;
-        (is_unretained && before == sealed.len() && last.end() > segment_header::LENGTH)
-            .then(|| Arc::clone(last))
+        let (active, earlier_logs) = table.logs().split_last()?;
+        let continues_inputs = count_logs(inputs) == earlier_logs.len();
+        let is_unretained = active.last_sequence() < self.state.batches.oldest_or_next().0;
+        let has_frames = active.end() > segment_header::LENGTH;
+        if is_unretained && continues_inputs && has_frames { Some(Arc::clone(active)) } else { None }
     }
 
     /// Chooses the next compaction, so that the garbage falls to `limit` or below.
@@ -219,50 +273,54 @@ impl Maintenance {
             return Choice::Nothing;
         }
         if garbage.hiding_bytes > garbage.dead_bytes {
+            // A full compaction drops these tombstones only if it skips no segment.
             return if damaged.is_empty() { Choice::Whole } else { Choice::Nothing };
         }
-        let inputs = self.inputs(damaged);
-        if self.surplus_files(&inputs) > 0 {
-            return self.choose_for_fewer_files(inputs);
+        let available = self.inputs(damaged);
+        if self.surplus_files(&available) > 0 {
+            return self.choose_for_fewer_files(available);
         }
-        let active = self.compactable_active(&inputs);
-        let (logs, compacted): (Vec<_>, Vec<_>) =
-            inputs.into_iter().partition(|segment| segment.kind == SegmentKind::Log);
-        let sealed = logs.len();
-        let mut candidates: Vec<Candidate> =
-            compacted.iter().map(|segment| candidate(vec![Arc::clone(segment)])).collect();
-        candidates.extend(best_prefix(logs.into_iter().chain(active).collect()));
-        candidates.retain(|candidate| {
-            candidate.dead > 0 && candidate.dead >= limit.dead_bytes_min(candidate.bytes)
-        });
-        candidates.sort_by(|one, other| compare_dead_share(other, one));
-        let mut inputs: Vec<Arc<Segment>> = Vec::new();
-        let mut live = 0;
+
+        let active = self.compactable_active(&available);
+        let (mut logs, compacted): (Vec<_>, Vec<_>) =
+            available.into_iter().partition(|segment| segment.kind == SegmentKind::Log);
+        let sealed_logs = logs.len();
+        logs.extend(active);
+        let candidates = rank_candidates(&compacted, &logs, limit);
+        let mut inputs = self.take_one_part(candidates);
+        if inputs.is_empty() {
+            return Choice::Nothing;
+        }
+        let includes_active = count_logs(&inputs) > sealed_logs;
+        if includes_active {
+            return Choice::Roll;
+        }
+        self.add_short_segments(&mut inputs, compacted);
+        Choice::Part(inputs)
+    }
+
+    /// The first segments of the candidates, up to one segment's worth of live data, because compaction sorts
+    /// the kept entries in memory. The very first segment is taken whatever its size.
+    fn take_one_part(&self, candidates: Vec<Candidate>) -> Vec<Arc<Segment>> {
+        let mut inputs = Vec::new();
+        let mut live_bytes = 0;
         for segment in candidates.into_iter().flat_map(|candidate| candidate.segments) {
-            live += segment.live_bytes();
-            // Take one segment's worth of live data at a time, because compaction sorts the kept entries in
-            // memory.
-            if !inputs.is_empty() && live > self.state.options.segment_bytes {
+            live_bytes += segment.live_bytes();
+            if !inputs.is_empty() && live_bytes > self.state.options.segment_bytes {
                 break;
             }
             inputs.push(segment);
         }
-        let logs = inputs.iter().filter(|segment| segment.kind == SegmentKind::Log).count();
-        if inputs.is_empty() {
-            Choice::Nothing
-        } else if logs > sealed {
-            Choice::Roll
-        } else {
-            self.add_short_segments(&mut inputs, compacted);
-            Choice::Part(inputs)
-        }
+        inputs
     }
 
-    /// Adds the shortest of `compacted` to `inputs`. A compaction of hot data leaves a short file without dead
-    /// bytes, and those would pile up. The extra copy takes at most half of the bytes that `inputs` free.
+    /// Adds the shortest of `compacted` to `inputs`, if enough of them fit. A compaction of hot data leaves a
+    /// short file without dead bytes, and such files would pile up.
     fn add_short_segments(&self, inputs: &mut Vec<Arc<Segment>>, mut compacted: Vec<Arc<Segment>>) {
-        let Candidate { bytes, dead, .. } = candidate(inputs.clone());
-        let budget = (dead / 2).min(self.state.options.segment_bytes.saturating_sub(bytes - dead));
+        // The extra copy must fit into the same output segment, and may take half of the freed bytes.
+        let Candidate { total_bytes, dead_bytes, .. } = Candidate::new(inputs.clone());
+        let space_in_output = self.state.options.segment_bytes.saturating_sub(total_bytes - dead_bytes);
+        let budget = (dead_bytes / 2).min(space_in_output);
         compacted.retain(|segment| inputs.iter().all(|input| input.id != segment.id));
         compacted.sort_by_key(|segment| segment.disk_bytes());
         compacted.truncate(count_fitting(&compacted, budget, Segment::disk_bytes));
@@ -291,7 +349,9 @@ impl Maintenance {
         }
     }
 
-    /// Whether a full compaction would change anything. Even one deleted entry counts, because it may be a secret.
+    /// Whether a full compaction would change anything. It would if there is a log segment, any garbage, a
+    /// dictionary whose copies need a rewrite, or a short stream whose file can be freed. Even one deleted
+    /// entry counts, because it may be a secret.
     pub(super) fn is_worthwhile(&self, inputs: &[Arc<Segment>]) -> bool {
         inputs.iter().any(|segment| segment.kind == SegmentKind::Log)
             || inputs.iter().any(|segment| garbage_bytes(segment) + segment.hiding_bytes() > 0)
@@ -299,24 +359,32 @@ impl Maintenance {
             || self.packable_bytes(inputs) > 0
     }
 
-    /// Seals the full segments, and the active one if it has no retained commit, so that they can be compacted.
+    /// Seals the full segments, and the active one if it has no retained commit, so that they can be
+    /// compacted.
     pub(super) fn roll_if_compactable(&self) -> Result<()> {
         self.committer.seal_full_segments()?;
         let retention_watermark = self.state.batches.oldest_or_next();
-        // Each roll causes a sync marker. So the retries of a failed compaction would use up the reserve, page by page.
+        // Each roll causes a sync marker in the new segment, which would be the reason for the next roll. On
+        // a full disk, the retries of a failed compaction would thus use up the reserve, page by page. So an
+        // active segment of one page stays there, unless it refers to streams.
         let kept_bytes = if self.state.log.reserve.disk_space().is_full { PAGE_BYTES } else { 0 };
         self.committer.with_log_writer(|writer| {
-            let compactable = writer.state.last_sequence < retention_watermark
-                && writer.active.tail > segment_header::LENGTH
-                && (writer.active.tail > kept_bytes || !writer.active.segment.streams().is_empty());
-            if compactable { writer.roll(0, WritePurpose::Maintenance) } else { Ok(()) }
+            let is_unretained = writer.state.last_sequence < retention_watermark;
+            let has_frames = writer.active.tail > segment_header::LENGTH;
+            if !is_unretained || !has_frames {
+                return Ok(());
+            }
+            let pays = writer.active.tail > kept_bytes || !writer.active.segment.streams().is_empty();
+            // The new segment needs space for no particular write.
+            if pays { writer.roll(0, WritePurpose::Maintenance) } else { Ok(()) }
         })
     }
 
-    /// The segments to compact: compacted ones, and the oldest log segments without a retained commit. Every rewrite
-    /// chooses among these.
+    /// The segments that a compaction or a sort may take, ascending by id: the compacted segments, and the
+    /// oldest log segments without a retained commit. Leaves out the `damaged` ones.
     pub(super) fn inputs(&self, damaged: &BTreeSet<SegmentId>) -> Vec<Arc<Segment>> {
         let state = &self.state;
+        // A compaction would drop entries that the undo of a range delete may still need.
         if state.waits_for_undo() {
             return Vec::new();
         }
@@ -354,12 +422,13 @@ impl Maintenance {
         let mut logs = self.inputs(&BTreeSet::new());
         logs.retain(|segment| segment.kind == SegmentKind::Log);
         let is_damaged = |segment: &Arc<Segment>| damaged.contains(&segment.id);
-        let later = logs.iter().skip_while(|segment| !is_damaged(segment));
-        later.filter(|segment| !is_damaged(segment)).count() as u64
+        let from_first_damage = logs.iter().skip_while(|segment| !is_damaged(segment));
+        from_first_damage.filter(|segment| !is_damaged(segment)).count() as u64
     }
 }
 
-/// How many of the first segments have at most `bytes_max` together, if each counts as `bytes_of` says.
+/// The length of the longest prefix of `segments` that has at most `bytes_max` in all. `bytes_of` gives the
+/// size of one segment.
 pub(super) fn count_fitting<'s>(
     segments: impl IntoIterator<Item = &'s Arc<Segment>>,
     bytes_max: u64,
@@ -377,20 +446,22 @@ pub(super) fn count_fitting<'s>(
     count
 }
 
-fn candidate(segments: Vec<Arc<Segment>>) -> Candidate {
-    let bytes: u64 = segments.iter().map(|segment| segment.input_bytes()).sum();
-    let kept: u64 = segments.iter().map(|segment| segment.live_bytes() + segment.hiding_bytes()).sum();
-    Candidate { segments, bytes, dead: bytes.saturating_sub(kept) }
+fn count_logs(segments: &[Arc<Segment>]) -> usize {
+    segments.iter().filter(|segment| segment.kind == SegmentKind::Log).count()
 }
 
-/// Compares two candidates by their share of dead bytes.
-fn compare_dead_share(one: &Candidate, other: &Candidate) -> std::cmp::Ordering {
-    let cross = |dead: u64, bytes: u64| u128::from(dead) * u128::from(bytes);
-    cross(one.dead, other.bytes).cmp(&cross(other.dead, one.bytes))
+/// The candidates that are worth a compaction under `limit`, with the largest share of dead bytes first.
+fn rank_candidates(compacted: &[Arc<Segment>], logs: &[Arc<Segment>], limit: GarbageLimit) -> Vec<Candidate> {
+    let mut candidates: Vec<Candidate> =
+        compacted.iter().map(|segment| Candidate::new(vec![Arc::clone(segment)])).collect();
+    candidates.extend(best_prefix(logs));
+    candidates.retain(|candidate| candidate.pays(limit));
+    candidates.sort_by(|left, right| right.compare_dead_share(left));
+    candidates
 }
 
 /// The prefix of the log with the largest share of dead bytes. The longest one wins a tie.
-fn best_prefix(logs: Vec<Arc<Segment>>) -> Option<Candidate> {
-    let prefixes = (1..=logs.len()).map(|count| candidate(logs[..count].to_vec()));
-    prefixes.max_by(compare_dead_share)
+fn best_prefix(logs: &[Arc<Segment>]) -> Option<Candidate> {
+    let prefixes = (1..=logs.len()).map(|count| Candidate::new(logs[..count].to_vec()));
+    prefixes.max_by(Candidate::compare_dead_share)
 }

@@ -1,8 +1,19 @@
 //! Runs a compaction from start to end.
 //!
-//! A full compaction takes every segment without a retained commit, and walks the index for the entries to
-//! keep. A partial compaction takes the segments that the picker chooses, and scans them. If the disk has no
-//! space for the copy, both continue [in steps](super::stepwise).
+//! A compaction copies the entries that are still needed from its *inputs*, a set of segments, into new
+//! segments, and then removes the inputs. It never takes a segment with a *retained* commit, which watches
+//! and programs may still read by its sequence. There are two kinds:
+//!
+//! - A *full* compaction takes every segment that it may take, and walks the index for the entries to keep.
+//!   `Store::compact` requests it, through `Maintenance::compact`.
+//! - A *partial* compaction, or *part*, takes the segments that the picker chooses, and scans them.
+//!   Background work runs one part after another, through `Maintenance::compact_garbage`.
+//!
+//! Both kinds end in `Maintenance::write`, which fills the output and swaps it for the inputs. If the disk
+//! has no space for the copy, both continue [in steps](super::stepwise).
+//!
+//! Many functions take a set `damaged`. A function that finds damage in an input adds that segment to the
+//! set, and fails. The caller sees that the set has grown, and tries again without the segment.
 //!
 //! Invariants:
 //! - Compaction keeps every version that the index holds in the inputs, so no view in use loses data.
@@ -26,7 +37,7 @@ use crate::maintenance::tasks::Maintenance;
 use crate::numbers::SegmentId;
 use crate::progress::Wait;
 
-/// The number of scanned entries whose cache misses overlap.
+/// This many entries are prefetched together before their copy, so that their cache misses overlap.
 const PREFETCH_ENTRIES: usize = 16;
 
 /// The result of a compaction.
@@ -50,6 +61,7 @@ pub struct CompactReport {
 }
 
 impl CompactReport {
+    /// Adds the work of one part. The two counts of skipped segments stay as they are.
     pub(super) fn add(&mut self, part: &Self) {
         self.segments_before += part.segments_before;
         self.segments_after += part.segments_after;
@@ -60,20 +72,22 @@ impl CompactReport {
 }
 
 impl Maintenance {
-    /// Compacts everything that is not retained.
+    /// Runs a full compaction that the user has requested.
     pub(crate) fn compact(&self, limiter: &RateLimiter<'_>) -> Result<CompactReport> {
         self.state.lifecycle.check_writable()?;
+        // A requested compaction puts space first, so earlier range deletes can no longer be undone.
         self.give_up_undo()?;
         self.sweep_receipts();
-        let held_segments = self.wait_for_backup(limiter)?;
+        let held_for_backup = self.wait_for_backup(limiter)?;
         let mut report = self.run_exclusively(None, || self.compact_whole(limiter))?;
         if report.damaged_segments == 0 {
-            report.held_back_segments = held_segments;
+            report.held_back_segments = held_for_backup;
         }
         Ok(report)
     }
 
-    /// Compacts the most profitable segments until the garbage is within `limit`.
+    /// Compacts the most profitable segments until the garbage is within `limit`. The work pauses with
+    /// `wait`, or never if that is `None`.
     pub(crate) fn compact_garbage(
         &self,
         limit: GarbageLimit,
@@ -82,8 +96,8 @@ impl Maintenance {
         self.compact_garbage_until(limit, wait, &|| false)
     }
 
-    /// Compacts like [`Self::compact_garbage`], but asks `must_yield` after each part. If that returns `true`,
-    /// the finished parts stay, and the result is [`ErrorKind::Cancelled`].
+    /// Compacts like [`Self::compact_garbage`], but asks `must_yield` after each part. If that returns
+    /// `true`, the finished parts stay, and the result is [`ErrorKind::Cancelled`].
     pub(crate) fn compact_garbage_until(
         &self,
         limit: GarbageLimit,
@@ -95,8 +109,8 @@ impl Maintenance {
         })
     }
 
-    /// Runs `work` under the compaction lock, with the steps that precede and follow every compaction. `limit` is
-    /// `None` for a compaction that the user has requested.
+    /// Runs `work` under the compaction lock, with the steps that precede and follow every compaction.
+    /// `limit` is `None` for a compaction that the user has requested.
     fn run_exclusively(
         &self,
         limit: Option<GarbageLimit>,
@@ -106,35 +120,49 @@ impl Maintenance {
         state.lifecycle.check_writable()?;
         let _compacting = state.exclude_compaction();
         let mut compaction_state = self.compaction_state();
+        // The store may have been closed or poisoned during the wait for the lock.
         state.lifecycle.check_writable()?;
+        // A damaged part of a checkpoint's hash index is rebuilt from the segments, so the index must be in
+        // memory before any of them is removed.
         state.copy_hash_index()?;
+        // These three steps turn the entries that no view needs into garbage, so that `work` can free them.
         self.release_old_versions();
         self.sweep_namespaces();
         self.sweep_ranges();
+
         let result = work();
+
+        // A deleted key may be a secret, so a requested compaction erases it from the index too. Otherwise
+        // the next checkpoint would save the key with the runs of the ordered index.
         let is_requested = limit.is_none();
-        // A checkpoint has the keys of the runs, and a deleted key may be a secret.
-        let erases = is_requested && result.is_ok();
-        if erases {
+        let erases_keys = is_requested && result.is_ok();
+        if erases_keys {
             state.index.drop_invisible();
         }
+        // `commit_pending` replaces the checkpoint only if a compaction is pending.
         let keeps_checkpoint = !self.has_pending() && self.checkpoints.current().is_some();
         state.counters.compaction_ended();
-        // Only a busy store keeps compactions pending, so that many of them share a checkpoint.
+        // Only a busy store keeps compactions pending, that is, swapped in memory alone. Many of them then
+        // share one checkpoint.
         let committed = if limit == Some(GarbageLimit::Busy) { Ok(()) } else { self.commit_pending() };
         let result = result.and_then(|report| committed.map(|()| report));
-        // Refill the reserve in any case: a success has freed space, and a failure has removed its output.
+
+        // Refill the disk reserve in any case: a success has freed space, and a failure has removed its
+        // output.
         if let Some(context) = &self.committer.context {
             context.reserve.replenish();
         }
         if result.is_ok() {
             compaction_state.record_unfreed(self.garbage(), limit);
-            // A remaining range tombstone costs a lookup at open, and a later compaction tries again.
+            // A failure here is harmless: a remaining range tombstone costs a lookup at open, and a later
+            // compaction tries again.
             state.background_errors.record("removing range tombstones", self.retire_ranges());
         }
-        if erases && keeps_checkpoint {
-            // The checkpoint may have keys that an earlier compaction removed. The statistics report a failure.
-            if self.checkpoint_locked(GarbageLimit::Idle).is_err() {
+        if erases_keys && keeps_checkpoint {
+            // The old checkpoint may have keys that an earlier compaction removed, so it must be replaced or
+            // removed. The statistics report a failure.
+            let replaced = self.checkpoint_locked(GarbageLimit::Idle);
+            if replaced.is_err() {
                 self.remove_unusable_checkpoints();
             }
         }
@@ -144,6 +172,7 @@ impl Maintenance {
         result
     }
 
+    /// Runs a full compaction: at once if the disk has space for the copy, and otherwise in steps.
     fn compact_whole(&self, limiter: &RateLimiter<'_>) -> Result<CompactReport> {
         self.roll_if_compactable()?;
         let mut damaged = BTreeSet::new();
@@ -158,7 +187,8 @@ impl Maintenance {
         })
     }
 
-    /// Copies all inputs together. Returns `None` if the disk is too full for that.
+    /// Copies all inputs together. Returns `None` if the disk is too full for that, so that the caller must
+    /// compact in steps.
     fn compact_at_once(
         &self,
         damaged: &mut BTreeSet<SegmentId>,
@@ -166,12 +196,13 @@ impl Maintenance {
     ) -> Result<Option<CompactReport>> {
         loop {
             let inputs = self.inputs(damaged);
-            if !self.is_worthwhile(&inputs)
-                && self.compressible_segments(&inputs, &mut Savings::new(), limiter)?.is_empty()
-            {
-                // While puts are refused, less garbage is worth the work.
-                let is_full = self.state.log.reserve.disk_space().is_full;
-                return Ok((!is_full).then(CompactReport::default));
+            let has_work = self.is_worthwhile(&inputs)
+                || !self.compressible_segments(&inputs, &mut Savings::new(), limiter)?.is_empty();
+            if !has_work {
+                // While a full disk refuses puts, less garbage is worth the work, so the steps get their
+                // turn.
+                let is_disk_full = self.state.log.reserve.disk_space().is_full;
+                return Ok(if is_disk_full { None } else { Some(CompactReport::default()) });
             }
             if !self.has_space_for_copy(&inputs) {
                 return Ok(None);
@@ -186,7 +217,8 @@ impl Maintenance {
         }
     }
 
-    /// Runs the compactions that the picker chooses, until the garbage is within `limit` or they free nothing more.
+    /// Runs the compactions that the picker chooses, until the garbage is within `limit` or they free nothing
+    /// more.
     fn compact_parts(
         &self,
         limit: GarbageLimit,
@@ -195,6 +227,7 @@ impl Maintenance {
     ) -> Result<CompactReport> {
         let mut damaged = BTreeSet::new();
         let mut report = CompactReport::default();
+        // Whether the log has begun a new segment since the last part, so that the old one could be an input.
         let mut has_rolled = false;
         loop {
             let choice = self.choose(limit, &damaged);
@@ -206,27 +239,30 @@ impl Maintenance {
                     report.add(&self.compact_whole(limiter)?);
                     break;
                 }
-                // A new retained commit keeps the active segment from being compacted.
-                Choice::Roll if has_rolled && !self.state.log.reserve.disk_space().is_full => break,
-                // On a full disk a short active segment stays, and must not hold back the others.
-                Choice::Roll if has_rolled => {
-                    report.add(&self.compact_whole(limiter)?);
-                    break;
-                }
-                Choice::Roll => {
+                Choice::Roll if !has_rolled => {
                     self.roll_if_compactable()?;
                     has_rolled = true;
                     continue;
                 }
+                // The roll has not helped. Usually a new retained commit keeps the active segment from being
+                // compacted. But on a full disk a short active segment is not rolled at all, and it must not
+                // hold back the other segments.
+                Choice::Roll => {
+                    if self.state.log.reserve.disk_space().is_full {
+                        report.add(&self.compact_whole(limiter)?);
+                    }
+                    break;
+                }
             };
             has_rolled = false;
+
             let damaged_before = damaged.len();
             let result = if self.has_space_for_copy(&inputs) {
                 self.compact_part(&inputs, &mut damaged, limiter)
             } else {
                 Err(self.state.log.reserve.no_space("the copy would fill the disk"))
             };
-            // The maps of the inputs keep their blocks.
+            // A removed file keeps its disk blocks while it is mapped, so release the maps of the inputs.
             drop(inputs);
             match result {
                 Ok(part) => {
@@ -237,6 +273,7 @@ impl Maintenance {
                 }
                 // The next choice skips the damaged segment.
                 Err(_) if damaged.len() > damaged_before => {}
+                // The inputs of pending compactions still take space. Free it, and choose again.
                 Err(error) if error.kind() == ErrorKind::DiskFull && self.has_pending() => {
                     self.commit_without_checkpoint()?;
                 }
@@ -247,7 +284,9 @@ impl Maintenance {
                 }
                 Err(error) => return Err(error),
             }
-            // Under constant writes this loop may never end. The statistics report a failed checkpoint.
+
+            // Under constant writes this loop may never end, so it writes the checkpoints itself. The
+            // statistics report a failed checkpoint.
             self.checkpoint_if_due_locked(GarbageLimit::Busy)?;
             if must_yield() {
                 return Err(Error::new(ErrorKind::Cancelled, "the compaction has yielded to other stores"));
@@ -264,23 +303,24 @@ impl Maintenance {
         damaged: &mut BTreeSet<SegmentId>,
         limiter: &RateLimiter<'_>,
     ) -> Result<CompactReport> {
-        let tombstones = TombstoneRule {
+        let tombstone_rule = TombstoneRule {
+            // A compacted segment outside the inputs may hold older entries of the deleted keys.
             keeps_tombstones: self.has_other_compacted(inputs),
             oldest_snapshot: self.state.index.oldest_snapshot(),
         };
-        self.compact_part_with(inputs, tombstones, damaged, limiter)
+        self.compact_part_with(inputs, tombstone_rule, damaged, limiter)
     }
 
     /// Compacts only these segments, with the caller's rule for the tombstones that stay.
     pub(super) fn compact_part_with(
         &self,
         inputs: &[Arc<Segment>],
-        tombstones: TombstoneRule,
+        tombstone_rule: TombstoneRule,
         damaged: &mut BTreeSet<SegmentId>,
         limiter: &RateLimiter<'_>,
     ) -> Result<CompactReport> {
         self.report_start(inputs);
-        let scan = Scan::read(&self.state, inputs, tombstones, limiter, damaged)?;
+        let scan = Scan::read(&self.state, inputs, tombstone_rule, limiter, damaged)?;
         self.write(inputs, Some(&scan), damaged, limiter, |output, damaged| {
             self.write_kept(&scan, output, damaged, limiter)
         })
@@ -300,23 +340,36 @@ impl Maintenance {
         let reader = self.state.index.reader();
         while remaining.peek().is_some() {
             chunk.extend(remaining.by_ref().take(PREFETCH_ENTRIES));
+            // Prefetch the entries of the chunk, and the tables that give their commits.
             for kept in &chunk {
                 reader.reach(kept.address);
             }
             scan.sources.load_provenance(chunk.iter().map(|kept| kept.address));
             for kept in chunk.drain(..) {
-                let copy = self.copy_entry(kept.address, kept.as_tombstone, None, &scan.sources, damaged)?;
+                // The scan keeps no keys with which the entry could be compared.
+                let expected_subject = None;
+                let copy = self.copy_entry(
+                    kept.address,
+                    kept.as_tombstone,
+                    expected_subject,
+                    &scan.sources,
+                    damaged,
+                )?;
                 output.add(copy, kept.origin(), limiter)?;
             }
         }
+        // The copy has verified only the values. The keys may have been damaged since the scan.
         if scan.len() > 0 {
             self.verify_inputs(&scan.sources, damaged, limiter)?;
         }
         Ok(())
     }
 
-    /// Creates an output, lets `fill` write the entries, and swaps it for the inputs. A `scan` of them spares
-    /// the dictionaries a pass over the whole index.
+    /// Creates an output, lets `fill` write the entries, and swaps the output for the inputs. After a
+    /// failure, it removes the output.
+    ///
+    /// The compression dictionaries take their samples from `scan`. Without a scan of the inputs, they need a
+    /// pass over the whole index.
     pub(super) fn write(
         &self,
         inputs: &[Arc<Segment>],
@@ -327,6 +380,7 @@ impl Maintenance {
     ) -> Result<CompactReport> {
         let base = inputs.iter().map(|segment| segment.base).min().unwrap_or_default();
         let live_bytes = self.sizes(inputs).live_bytes;
+        // The output also takes the values of short streams, which have a file each in the inputs.
         let stream_bytes = self.packable_bytes(inputs);
         let mut output = Output::new(&self.committer, base, live_bytes + stream_bytes)?;
         output.packs_streams = stream_bytes > 0;
@@ -336,7 +390,9 @@ impl Maintenance {
         let written = fill(&mut output, damaged).and_then(|()| output.finish());
         if let Err(error) = written {
             output.discard();
-            damaged.extend(output.dictionaries.and_then(|dictionaries| dictionaries.damaged));
+            // The cause may be a compressed value that could not be expanded.
+            let unexpandable_input = output.dictionaries.and_then(|dictionaries| dictionaries.damaged);
+            damaged.extend(unexpandable_input);
             return Err(error);
         }
         self.swap(inputs, output, damaged, limiter)

@@ -1,8 +1,14 @@
-//! Finds the cold segments that a dictionary would shrink, so that an idle store compresses itself.
+//! Finds the segments that a compression dictionary would shrink, so that an idle store compresses itself.
 //!
-//! An idle store tries 64 values of each cold segment. It sorts the segments that would shrink by an eighth,
-//! counting their new dictionaries, once that saves a 32nd of the store. It also rewrites a segment whose
-//! copies are adjacent, or one of them damaged. Both happen without `auto_sort` too.
+//! Commits compress each value alone. Only a compaction can give a segment a dictionary, which its short
+//! values share. The callers pass the *cold* segments, which a compaction may take, and rewrite the chosen
+//! ones:
+//!
+//! 1. About 64 sampled values of each segment give an estimate of its *saving*.
+//! 2. The *gain* of a segment is its saving, less its share of the new dictionaries.
+//! 3. A segment is chosen if its gain exceeds an eighth of its live bytes. A log segment must also pay for
+//!    the copy of the log segments before it.
+//! 4. The choice stands only if all chosen segments together save a 32nd of the store.
 //!
 //! Invariant: the chosen log segments are a prefix of the log.
 
@@ -20,11 +26,11 @@ use crate::maintenance::rate_limiter::RateLimiter;
 use crate::maintenance::tasks::Maintenance;
 use crate::numbers::SegmentId;
 
-/// The sampled entries of each segment.
+/// The number of sampled entries of each segment.
 const SAMPLES: u64 = 64;
-/// A rewrite pays if it saves this fraction of its segments.
+/// A rewrite pays if it gains more than the live bytes of its segments divided by this number.
 const SEGMENT_DIVISOR: u64 = 8;
-/// A rewrite must also save this fraction of the store, because a checkpoint follows.
+/// A rewrite must also save the live bytes of the store divided by this number, because a checkpoint follows.
 const STORE_DIVISOR: u64 = 32;
 /// A smaller saving might be an error of the estimate.
 const SAVED_BYTES_MIN: u64 = 3 * dictionary::LENGTH;
@@ -32,15 +38,18 @@ const SAVED_BYTES_MIN: u64 = 3 * dictionary::LENGTH;
 /// The estimates so far, so that segments which do not shrink are sampled only once.
 pub(super) type Savings = BTreeMap<SegmentId, Saving>;
 
-/// The bytes that a dictionary saves in a segment of this length.
+/// The estimate for one segment.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Saving {
+    /// The bytes that a dictionary would save.
     bytes: u64,
+    /// The length of the segment at the time of the estimate.
     segment_bytes: u64,
 }
 
 impl Maintenance {
-    /// Whether dictionaries would shrink the store, once its commits have left the batch log.
+    /// Whether dictionaries would shrink the store. This includes the segments that a compaction may not take
+    /// yet, because their commits are still retained.
     pub(crate) fn would_shrink(&self) -> Result<bool> {
         let _compacting = self.state.exclude_compaction();
         let mut segments = self.state.log.segments.all();
@@ -49,7 +58,8 @@ impl Maintenance {
         Ok(!self.compressible_segments(&segments, &mut Savings::new(), &limiter)?.is_empty())
     }
 
-    /// The segments among `cold` that are worth a rewrite with dictionaries; often none.
+    /// The segments among `cold` that are worth a rewrite with dictionaries; often none. `savings` keeps the
+    /// estimates from one call to the next.
     pub(super) fn compressible_segments(
         &self,
         cold: &[Arc<Segment>],
@@ -58,69 +68,83 @@ impl Maintenance {
     ) -> Result<Vec<Arc<Segment>>> {
         let options = &self.state.options;
         let saved_min = SAVED_BYTES_MIN.max(self.state.live_bytes() / STORE_DIVISOR);
-        if self.state.compression == Compression::None
-            || options.segment_bytes < SAVED_BYTES_MIN
-            || self.sizes(cold).live_bytes < saved_min
-        {
+        let can_compress =
+            self.state.compression != Compression::None && options.segment_bytes >= SAVED_BYTES_MIN;
+        if !can_compress || self.sizes(cold).live_bytes < saved_min {
             return Ok(Vec::new());
         }
+
         self.estimate_savings(cold, savings, limiter)?;
-        let saved = |segment: &Arc<Segment>| savings[&segment.id].bytes.min(segment.live_bytes());
-        // Each new segment must pay for its dictionary. Otherwise it gets none, and would be chosen again.
+        let saving_of = |segment: &Arc<Segment>| savings[&segment.id].bytes.min(segment.live_bytes());
+        // Each new segment must pay for its dictionary. Otherwise it gets none, and would be chosen again. So
+        // an input is charged in proportion to the part of an output segment that it will fill.
         let output_bytes = self.state.log.reserve.ordinary().segment_bytes.max(SEGMENT_BYTES_MIN);
-        let gain = |segment: &Arc<Segment>| {
-            let saved = saved(segment);
-            let shrunk_bytes = segment.live_bytes().saturating_sub(saved);
-            saved.saturating_sub(shrunk_bytes * DICTIONARY_COST_BYTES / output_bytes)
+        let gain_of = |segment: &Arc<Segment>| {
+            let saved_bytes = saving_of(segment);
+            let shrunk_bytes = segment.live_bytes().saturating_sub(saved_bytes);
+            let dictionary_share = shrunk_bytes * DICTIONARY_COST_BYTES / output_bytes;
+            saved_bytes.saturating_sub(dictionary_share)
         };
+
+        // Each compacted segment is judged alone.
         let (logs, mut chosen): (Vec<_>, Vec<_>) =
             cold.iter().cloned().partition(|segment| segment.kind == SegmentKind::Log);
-        chosen.retain(|segment| gain(segment) > segment.live_bytes() / SEGMENT_DIVISOR);
-        // A log segment must also pay for the ones before it.
-        let mut waiting = Vec::new();
-        let mut waiting_bytes = 0;
-        let mut saved_bytes = 0;
+        chosen.retain(|segment| gain_of(segment) > segment.live_bytes() / SEGMENT_DIVISOR);
+
+        // Log segments can only be taken from the oldest on. So they gather in a group, until the gain of the
+        // group pays for all of its segments. The segments after the last such group stay.
+        let mut group = Vec::new();
+        let mut group_bytes = 0;
+        let mut group_gain = 0;
         for segment in logs {
-            waiting_bytes += segment.live_bytes();
-            saved_bytes += gain(&segment);
-            waiting.push(segment);
-            if saved_bytes > waiting_bytes / SEGMENT_DIVISOR {
-                chosen.append(&mut waiting);
-                waiting_bytes = 0;
-                saved_bytes = 0;
+            group_bytes += segment.live_bytes();
+            group_gain += gain_of(&segment);
+            group.push(segment);
+            if group_gain > group_bytes / SEGMENT_DIVISOR {
+                chosen.append(&mut group);
+                group_bytes = 0;
+                group_gain = 0;
             }
         }
-        Ok(if chosen.iter().map(saved).sum::<u64>() >= saved_min { chosen } else { Vec::new() })
+
+        let total_saving: u64 = chosen.iter().map(saving_of).sum();
+        Ok(if total_saving >= saved_min { chosen } else { Vec::new() })
     }
 
-    /// Leaves an estimate for exactly these segments in `savings`.
+    /// Leaves an estimate for exactly these segments in `savings`. Samples only the segments without a valid
+    /// one.
     fn estimate_savings(
         &self,
         segments: &[Arc<Segment>],
         savings: &mut Savings,
         limiter: &RateLimiter<'_>,
     ) -> Result<()> {
-        let known = std::mem::take(savings);
-        let mut unknown = Vec::new();
+        let old_savings = std::mem::take(savings);
+        let mut to_sample = Vec::new();
         for segment in segments {
-            // The active segment grows.
-            if let Some(saving) =
-                known.get(&segment.id).filter(|saving| saving.segment_bytes == segment.end())
-            {
-                savings.insert(segment.id, *saving);
-            } else {
-                unknown.push(Arc::clone(segment));
+            // An estimate for the active segment is valid only until that segment grows.
+            match old_savings.get(&segment.id) {
+                Some(saving) if saving.segment_bytes == segment.end() => {
+                    savings.insert(segment.id, *saving);
+                }
+                _ => to_sample.push(Arc::clone(segment)),
             }
         }
-        if unknown.is_empty() {
+        if to_sample.is_empty() {
             return Ok(());
         }
-        let sample = sample(&self.state, &unknown, None, SAMPLES, limiter)?;
-        let parts = sample.chunk_by(|one, next| one.address.segment_slot() == next.address.segment_slot());
+
+        // The sample is ordered by address, so the entries of one segment are adjacent. An address names its
+        // segment by a slot.
+        let entries = sample(&self.state, &to_sample, None, SAMPLES, limiter)?;
+        let parts = entries.chunk_by(|one, next| one.address.segment_slot() == next.address.segment_slot());
         let by_slot = BTreeMap::from_iter(parts.map(|part| (part[0].address.segment_slot(), part)));
-        for segment in unknown {
-            let part = by_slot.get(&(segment.slot() as usize));
-            let bytes = part.map_or(0, |part| Trial::run(&self.state, part, None).first_saved_bytes());
+        for segment in to_sample {
+            let bytes = match by_slot.get(&(segment.slot() as usize)) {
+                // Only the values that have no dictionary yet count.
+                Some(part) => Trial::run(&self.state, part, None).first_saved_bytes(),
+                None => 0,
+            };
             savings.insert(segment.id, Saving { bytes, segment_bytes: segment.end() });
             limiter.step(dictionary::LENGTH)?;
         }

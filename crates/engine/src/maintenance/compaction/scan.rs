@@ -1,14 +1,20 @@
-//! Finds the entries that a partial compaction must keep. The scan reads only the inputs, so other segments
-//! cost nothing.
+//! Finds the entries that a partial compaction must keep. The scan reads only the input segments, so other
+//! segments cost nothing.
 //!
-//! A partial compaction scans its inputs, not the index. It keeps a tombstone or an expired entry while a
-//! compacted segment outside its inputs may hold an older entry of the key. Otherwise the next open would
-//! bring that entry back. `Stats::hiding_bytes` counts these bytes. When they exceed the other garbage, one
-//! compaction of all segments removes them.
+//! `Scan::read` visits each entry of the inputs, and decides:
 //!
-//! Invariants: the scan finds every version that the index holds in an input. A tombstone or an expired entry
-//! may hide an older entry in a compacted segment outside the inputs. The scan also finds the newest such
-//! entry of each key. Compaction keeps it as a tombstone until that segment is removed.
+//! 1. If the index still needs the entry, as the newest version or for an older view, the entry is kept.
+//! 2. Otherwise, a tombstone or an expired entry may still *hide* an older entry of its key, which the next
+//!    open would bring back. That older entry may lie in a compacted segment outside the inputs, or this
+//!    compaction may have kept it for a snapshot. The hiding entry is then kept as a tombstone.
+//! 3. Any other entry is dropped.
+//!
+//! It then sorts the kept entries by key. `Stats::hiding_bytes` counts the tombstones of case 2. When they
+//! exceed the other garbage, one compaction of all segments removes them.
+//!
+//! Invariants: the scan finds every version that the index holds in an input. For each key that needs hiding,
+//! it also finds the newest hiding entry. Compaction keeps that entry as a tombstone while the older one may
+//! exist.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -31,9 +37,12 @@ use crate::state::store_state::StoreState;
 /// This many entries are looked up together, so that they share a lock and their cache misses overlap.
 const LOOKUP_BATCH: usize = 32;
 
+/// The most bytes of a varint of 64 bits.
+const VARINT_BYTES_MAX: u32 = 10;
+
 /// An entry to be kept.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Kept {
+pub(super) struct KeptEntry {
     /// After the sort: whether the previous entry has the same key.
     is_same_key: bool,
     pub(super) address: Address,
@@ -41,41 +50,46 @@ pub(super) struct Kept {
     pub(super) as_tombstone: bool,
 }
 
-impl Kept {
+impl KeptEntry {
     pub(super) fn origin(self) -> Origin {
         if self.as_tombstone { Origin::Tombstone(self.address) } else { Origin::Indexed(self.address) }
     }
 }
 
-impl Item for Kept {
+/// The sorter stores an entry as one number: the address, and `as_tombstone` in an additional lowest bit.
+impl Item for KeptEntry {
     fn rank(&self) -> impl Ord + use<> {
         self.address
     }
 
     fn encode(&self, out: &mut Vec<u8>) {
-        put_varint(out, self.address.get() << 1 | u64::from(self.as_tombstone));
+        put_varint(out, (self.address.get() << 1) | u64::from(self.as_tombstone));
     }
 
     fn decode(bytes: &mut &[u8]) -> Option<Self> {
-        let bits = take_varint(bytes, 10)?;
-        Some(Self { is_same_key: false, address: Address::checked(bits >> 1)?, as_tombstone: bits & 1 == 1 })
+        let bits = take_varint(bytes, VARINT_BYTES_MAX)?;
+        let address = Address::checked(bits >> 1)?;
+        Some(Self { is_same_key: false, address, as_tombstone: bits & 1 == 1 })
     }
 }
 
-/// Sorts entries of one space by key.
-fn sort(state: &StoreState, entries: &mut Vec<Kept>) {
-    const STAYS: &str = "only this compaction removes its inputs";
+/// Sorts entries of one space by key, and sets their `is_same_key`. The sorter may use temporary files, so
+/// the caller must check `state.scratch` for damage afterwards.
+fn sort(state: &StoreState, entries: &mut Vec<KeptEntry>) {
+    const INPUT_STAYS: &str = "only this compaction removes its inputs";
     let mut sorter = Sorter::new(0, &state.scratch);
     for kept in entries.drain(..) {
-        state.index.show(kept.address, |entry| sorter.push(entry.key, kept)).expect(STAYS);
+        state.index.show(kept.address, |entry| sorter.push(entry.key, kept)).expect(INPUT_STAYS);
     }
-    let mut previous: Option<Vec<u8>> = None;
+    let mut previous_key: Option<Vec<u8>> = None;
     let Ok(()) = sorter.finish().merge::<Infallible>(
-        // Only a damaged file of the sorter gives a wrong address, and the caller checks for that.
+        // The merge asks here for the keys that were too long to copy. Only a damaged file of the sorter can
+        // give a wrong address.
         |kept| Ok(state.index.show(kept.address, |entry| entry.key.to_vec())),
+        // The merge delivers the entries here, in order.
         |key, kept| {
-            entries.push(Kept { is_same_key: previous.as_deref() == Some(key), ..kept });
-            key.clone_into(previous.get_or_insert_default());
+            entries.push(KeptEntry { is_same_key: previous_key.as_deref() == Some(key), ..kept });
+            key.clone_into(previous_key.get_or_insert_default());
             Ok(())
         },
     );
@@ -84,8 +98,10 @@ fn sort(state: &StoreState, entries: &mut Vec<Kept>) {
 /// The entries to keep from the inputs, in key order.
 #[derive(Debug)]
 pub(super) struct Scan {
+    /// The inputs, from which the entries are copied.
     pub(super) sources: Sources,
-    kept: BTreeMap<Space, Vec<Kept>>,
+    /// The entries of each *space*, which is one kind of key in the index.
+    kept: BTreeMap<Space, Vec<KeptEntry>>,
 }
 
 /// Decides which tombstones and expired entries a scan keeps.
@@ -100,33 +116,70 @@ pub(super) struct TombstoneRule {
 /// Visits the entries of the inputs, and decides which to keep.
 struct Scanner<'a> {
     state: &'a StoreState,
-    /// Whether segments outside the inputs may have older entries.
+    /// The two parts of the `TombstoneRule`.
     keeps_tombstones: bool,
     oldest_snapshot: View,
+    /// The input that is being read.
     segment: Arc<Segment>,
-    /// Entries that are not known to be the newest of their keys.
-    pending: Vec<(Space, Kept)>,
-    /// The key hashes and addresses of the pending entries.
+    /// The entries that wait for their lookup in the index. Here `as_tombstone` is conditional: the entry
+    /// stays as a tombstone if the index turns out not to need it.
+    pending: Vec<(Space, KeptEntry)>,
+    /// The key hashes and addresses of the pending entries, in the same order.
     pending_addresses: Vec<(u64, Address)>,
-    kept: BTreeMap<Space, Vec<Kept>>,
+    kept: BTreeMap<Space, Vec<KeptEntry>>,
 }
 
 impl Scanner<'_> {
-    fn keep(&mut self, space: Space, kept: Kept) {
-        self.kept.entry(space).or_default().push(kept);
-    }
-
-    /// Keeps each pending entry that a view may still see, or that hides older entries.
+    /// Looks the pending entries up. Keeps each one that a view may still see, or that hides older entries.
     fn resolve_pending(&mut self) {
         let mut pending = self.pending.drain(..);
+        // The index calls the closure once for each address, in order.
         self.state.index.check_needed(&self.pending_addresses, |is_needed| {
-            if let Some((space, kept)) = pending.next()
-                && (is_needed || kept.as_tombstone)
-            {
-                self.kept.entry(space).or_default().push(Kept { as_tombstone: !is_needed, ..kept });
+            let Some((space, entry)) = pending.next() else { return };
+            if is_needed || entry.as_tombstone {
+                self.kept.entry(space).or_default().push(KeptEntry { as_tombstone: !is_needed, ..entry });
             }
         });
         self.pending_addresses.clear();
+    }
+
+    /// Whether an entry must stay as a tombstone even if the index does not need it.
+    #[inline]
+    fn must_hide_older(
+        &self,
+        head: &EntryHead<'_>,
+        offset: u64,
+        space: Space,
+        key: &[u8],
+        hash: u64,
+    ) -> bool {
+        // The time is read now: the entry may have expired and left the index since the scan began.
+        let is_deleted =
+            head.is_tombstone() || head.deadline.is_some_and(|deadline| deadline <= self.state.time.now());
+        if !is_deleted {
+            return false;
+        }
+
+        // An entry that is newer than the oldest snapshot always stays. The scan may have kept an older
+        // version for a view that has ended since then.
+        let commit_position = match head.moved {
+            Some(moved) => CommitPosition::Sequence(moved.sequence),
+            None => CommitPosition::Offset(self.segment.log_offset(offset)),
+        };
+        if space.is_versioned() && !self.oldest_snapshot.includes(commit_position) {
+            return true;
+        }
+        if !self.keeps_tombstones {
+            return false;
+        }
+
+        // If the oldest snapshot sees a live version of the key, compaction keeps that version. It hides the
+        // older entries from all views, so the key needs no tombstone.
+        let index = &self.state.index;
+        match space {
+            Space::System => index.get_system(key, hash).is_none(),
+            _ => index.find(space, key, hash, self.oldest_snapshot).is_none(),
+        }
     }
 }
 
@@ -134,34 +187,19 @@ impl Visitor for Scanner<'_> {
     fn entry(&mut self, head: &EntryHead<'_>, layout: &Layout) {
         let mut key_buffer = KeyBuffer::default();
         let IndexKey { space, key, hash } = IndexKey::of(head.subject, &mut key_buffer);
-        let kept =
-            Kept { is_same_key: false, address: self.segment.address(layout.start), as_tombstone: false };
-        let index = &self.state.index;
-        // Values without a deadline hide nothing, so they are looked up together later.
+        let address = self.segment.address(layout.start);
+        let entry = KeptEntry { is_same_key: false, address, as_tombstone: false };
+        // An entry that may hide older ones is kept at once if it is the newest version of its key. Values
+        // without a deadline hide nothing, so they all wait for the lookup in a batch.
         let may_hide = head.is_tombstone() || head.deadline.is_some();
-        if may_hide && index.is_newest(space, key, hash, kept.address) {
-            return self.keep(space, kept);
+        if may_hide && self.state.index.is_newest(space, key, hash, address) {
+            self.kept.entry(space).or_default().push(entry);
+            return;
         }
-        // The time is read now: the entry may have expired and left the index since the scan began.
-        let is_deleted =
-            head.is_tombstone() || head.deadline.is_some_and(|deadline| deadline <= self.state.time.now());
-        // Compaction keeps the version that the oldest view in use sees. That version hides older ones from
-        // all views.
-        let is_absent = || match space {
-            Space::System => index.get_system(key, hash).is_none(),
-            space => index.find(space, key, hash, self.oldest_snapshot).is_none(),
-        };
-        // An older version may have been kept for a view that has ended since the scan began.
-        let commit_position = match head.moved {
-            Some(moved) => CommitPosition::Sequence(moved.sequence),
-            None => CommitPosition::Offset(self.segment.log_offset(layout.start)),
-        };
-        let is_recent = space.is_versioned() && !self.oldest_snapshot.includes(commit_position);
-        let as_tombstone = is_deleted
-            && (is_recent || (self.keeps_tombstones && is_absent()))
-            && !planted(Bug::PartLosesTombstones);
-        self.pending.push((space, Kept { as_tombstone, ..kept }));
-        self.pending_addresses.push((hash, kept.address));
+        let as_tombstone =
+            self.must_hide_older(head, layout.start, space, key, hash) && !planted(Bug::PartLosesTombstones);
+        self.pending.push((space, KeptEntry { as_tombstone, ..entry }));
+        self.pending_addresses.push((hash, address));
         if self.pending.len() == LOOKUP_BATCH {
             self.resolve_pending();
         }
@@ -173,13 +211,16 @@ impl Scan {
     pub(super) fn read(
         state: &StoreState,
         inputs: &[Arc<Segment>],
-        TombstoneRule { keeps_tombstones, oldest_snapshot }: TombstoneRule,
+        rule: TombstoneRule,
         limiter: &RateLimiter<'_>,
         damaged: &mut BTreeSet<SegmentId>,
     ) -> Result<Self> {
         let Some(first) = inputs.first() else { return Err(state.lifecycle.closed_error()) };
+        let TombstoneRule { keeps_tombstones, oldest_snapshot } = rule;
+        // Let the index drop the versions that no view needs, and prepare it for lookups by address.
         state.index.collect(oldest_snapshot, &mut |version| state.count_dead(version));
         state.index.expect_moves(inputs.iter().map(|segment| segment.slot()));
+
         let mut scanner = Scanner {
             state,
             keeps_tombstones,
@@ -201,6 +242,7 @@ impl Scan {
             }
         }
         scanner.resolve_pending();
+
         let mut kept = scanner.kept;
         for entries in kept.values_mut() {
             sort(state, entries);
@@ -214,19 +256,20 @@ impl Scan {
         self.kept.values().map(Vec::len).sum()
     }
 
-    /// The entries to keep, in key order. Among entries that only hide others, returns the newest of each
-    /// key.
-    pub(super) fn kept(&self) -> impl Iterator<Item = Kept> {
-        let versions = self.kept.values().flat_map(|kept| kept.chunk_by(|_, next| next.is_same_key));
-        versions.flat_map(|versions| {
+    /// The entries to keep, in key order. If several entries of a key stay only as tombstones, this returns
+    /// only the newest of those, which is enough to hide all older entries.
+    pub(super) fn kept(&self) -> impl Iterator<Item = KeptEntry> {
+        let by_key = self.kept.values().flat_map(|entries| entries.chunk_by(|_, next| next.is_same_key));
+        by_key.flat_map(|versions| {
             let tombstones = versions.iter().filter(|kept| kept.as_tombstone);
-            let newest = tombstones.max_by_key(|kept| self.rank(kept.address)).map(|kept| kept.address);
+            let newest =
+                tombstones.max_by_key(|kept| self.commit_order(kept.address)).map(|kept| kept.address);
             versions.iter().filter(move |kept| !kept.as_tombstone || newest == Some(kept.address)).copied()
         })
     }
 
     /// The position of an entry in commit order: its commit, and its ordinal in that commit.
-    fn rank(&self, address: Address) -> Option<(Sequence, u32)> {
+    fn commit_order(&self, address: Address) -> Option<(Sequence, u32)> {
         let source = self.sources.of(address)?;
         let (head, _) = source.head_at(address)?;
         let provenance = source.provenance_of(address.offset(), &head)?;

@@ -1,24 +1,32 @@
 //! Puts cold segments into key order with an external merge sort.
 //!
-//! Entries lie in commit order, so after a load in random order a range scan reads one page per row. A sort
-//! compacts each segment into a sorted run, and merges all runs into the output. Both steps read the disk
-//! sequentially, and need the page cache for only one segment. An idle store also sorts the segments that
-//! [a dictionary would shrink](super::savings), those with a fragile one, and those with
-//! [short streams](super::short_streams).
+//! Entries lie in commit order, so after a load in random order a range scan reads one page per row. A *sort*
+//! is a compaction that restores key order. It takes only *cold* segments, which are those that any
+//! compaction may take: their commits are no longer retained. It has two steps:
 //!
-//! Other compactions and checkpoints wait meanwhile. Afterwards, ranges read ahead in each sorted sequence,
-//! in both directions. The hash index may leave little memory to the page cache, so the merge keeps the
-//! current frame of each file on the heap.
+//! 1. It compacts each input segment into a *run*, a temporary output in key order.
+//! 2. It merges all runs into the real output, which replaces the inputs.
 //!
-//! A sort writes its entries twice, into at most half of the free disk. If that is too little, it sorts the
-//! segments in equal parts, one after the other. A part has a minimum size, so a store stays unsorted if less
-//! than half of its size is free. A budget bounds all sorts of an open store, in proportion to the bytes that
-//! it held at the open or has appended since. Each sort also writes a checkpoint and changes the index files.
+//! Both steps read the disk sequentially, and need the page cache for only one segment. One or two segments
+//! are compacted directly, without runs. Other compactions and checkpoints wait meanwhile.
+//!
+//! A store with few writes calls `Maintenance::sort_if_due`. That function also uses a sort to rewrite the
+//! segments that [a dictionary would shrink](super::savings), those with a *fragile* dictionary, which one
+//! more damaged spot could destroy, and those with [short streams](super::short_streams). A full compaction
+//! uses a sort if memory is short.
+//!
+//! Two limits apply to `sort_if_due`:
+//!
+//! - A sort writes its entries twice, into at most half of the free disk. If that is too little, it sorts the
+//!   segments in equal parts, one after the other. A part has a minimum size, so a store stays unsorted if
+//!   less than half of its size is free.
+//! - A budget bounds all sorts of an open store, in proportion to the bytes that it held at the open or has
+//!   appended since. The checkpoint that follows a sort is not charged to it.
 //!
 //! Invariants:
 //! - The runs never enter the catalog, so the next open removes the runs that a crash leaves.
 //! - The output replaces the inputs like the output of any compaction.
-//! - Every attempt is charged in advance to the budget of [`WRITE_BUDGET`].
+//! - Every attempt of `sort_if_due` is charged in advance to the budget of [`WRITE_BUDGET`].
 
 use std::cmp::Reverse;
 use std::collections::binary_heap::PeekMut;
@@ -45,38 +53,45 @@ use crate::progress::Wait;
 const WRITE_BUDGET: u64 = 4;
 /// Up to this many segments are sorted in one step, without runs.
 const DIRECT_SEGMENTS: usize = 2;
-/// The active segment is examined again after each of this many parts.
+/// The active segment is examined again whenever it has grown by a segment's length divided by this number.
 const CHECKS_PER_SEGMENT: u64 = 64;
 
 /// The sorts of an open store so far.
 #[derive(Debug, Default)]
 pub(super) struct SortState {
     /// The cold segments at the last check, and their rough lengths. Nothing is due until they change.
-    seen: Vec<(SegmentId, u64)>,
+    last_checked: Vec<(SegmentId, u64)>,
+    /// The estimates of what a dictionary would save in each cold segment.
     savings: Savings,
     /// The live bytes from before the open, estimated at the first check.
     inherited_bytes: Option<u64>,
+    /// The part of the budget that is used up.
     spent_bytes: u64,
+    /// The segments in which a sort has found damage. Later sorts skip them.
     damaged: BTreeSet<SegmentId>,
 }
 
-/// The bytes that a sort of these inputs writes.
+/// The bytes that a sort of these inputs writes: the live entries, and the tombstones that hide older ones.
 fn write_cost(inputs: &[Arc<Segment>]) -> u64 {
     let copies = if inputs.len() > DIRECT_SEGMENTS { 2 } else { 1 };
     copies * inputs.iter().map(|input| input.live_bytes() + input.hiding_bytes()).sum::<u64>()
 }
 
 /// How many inputs to sort first if a sort may write `bytes_max`. The parts are of equal size, because a
-/// small remainder would stay unsorted.
+/// small remainder would stay unsorted. For example, if 9 of 10 inputs fit, the first part has 5.
 fn first_part(inputs: &[Arc<Segment>], bytes_max: u64) -> usize {
-    let fitting =
-        (0..=inputs.len()).rev().find(|count| write_cost(&inputs[..*count]) <= bytes_max).unwrap_or(0);
-    if fitting == 0 { 0 } else { inputs.len().div_ceil(inputs.len().div_ceil(fitting)) }
+    let fits = |count: &usize| write_cost(&inputs[..*count]) <= bytes_max;
+    let count_max = (0..=inputs.len()).rev().find(fits).unwrap_or(0);
+    if count_max == 0 {
+        return 0;
+    }
+    let parts = inputs.len().div_ceil(count_max);
+    inputs.len().div_ceil(parts)
 }
 
 impl Maintenance {
-    /// Sorts the cold segments that make ranges slow or need a dictionary, if there are enough of them. Returns
-    /// whether it has attempted a sort.
+    /// Sorts the cold segments that make ranges slow or need a dictionary, if there are enough of them.
+    /// Returns whether it has attempted a sort.
     pub(crate) fn sort_if_due(&self, wait: Option<&Wait<'_>>) -> Result<bool> {
         let state = &self.state;
         if !state.options.auto_compact {
@@ -90,16 +105,19 @@ impl Maintenance {
         let sorts = &mut compaction_state.sorts;
         let limiter = RateLimiter::new(state, wait);
         let Some(inputs) = self.choose_sort(sorts, &limiter)? else { return Ok(false) };
+
         let damaged_before = sorts.damaged.len();
         // Segments outside the inputs may hold older entries.
         let keeps_tombstones = true;
+        // The hash index must be in memory before any segment is removed, as for every compaction.
         let sorted = state
             .copy_hash_index()
             .and_then(|()| self.sort(&inputs, keeps_tombstones, &mut sorts.damaged, &limiter));
         state.counters.compaction_ended();
-        let sorted = sorted.and_then(|_| self.commit_pending());
+        let committed = sorted.and_then(|_report| self.commit_pending());
         state.log.reserve.replenish();
-        match sorted {
+
+        match committed {
             Ok(()) => {
                 state.background_errors.record("removing range tombstones", self.retire_ranges());
                 self.checkpoint_after_compaction();
@@ -107,14 +125,16 @@ impl Maintenance {
             // The next sort skips the damaged segment.
             Err(_) if sorts.damaged.len() > damaged_before => {}
             Err(error) => {
-                sorts.seen.clear();
+                // Let the next check try again, even if no segment changes.
+                sorts.last_checked.clear();
                 return Err(error);
             }
         }
         Ok(true)
     }
 
-    /// Chooses the inputs of a sort that the budget and the disk allow, and charges the budget.
+    /// Chooses the inputs of a sort that the budget and the disk allow, and charges the budget. Returns
+    /// `None` if no sort is due.
     fn choose_sort(
         &self,
         sorts: &mut SortState,
@@ -126,59 +146,92 @@ impl Maintenance {
         let active =
             if state.compression == Compression::None { None } else { self.compactable_active(&sealed) };
         let cold = Vec::from_iter(sealed.iter().chain(&active).cloned());
-        let part_bytes = state.options.segment_bytes / CHECKS_PER_SEGMENT;
-        let mut seen = Vec::from_iter(cold.iter().map(|segment| (segment.id, segment.end() / part_bytes)));
-        if seen == sorts.seen {
+        let length_step = state.options.segment_bytes / CHECKS_PER_SEGMENT;
+        let mut checked =
+            Vec::from_iter(cold.iter().map(|segment| (segment.id, segment.end() / length_step)));
+        if checked == sorts.last_checked {
             return Ok(None);
         }
         let appended = state.counters.appended(state.published.tail());
         let inherited = *sorts.inherited_bytes.get_or_insert(state.live_bytes().saturating_sub(appended));
-        // A sort is not worth a full disk, so the runs and the output may take half of the free space.
-        let fitting = |inputs: &[Arc<Segment>]| {
-            state.log.reserve.free_bytes().map_or(inputs.len(), |free| first_part(inputs, free / 2))
-        };
-        let mut inputs = self.compressible_segments(&cold, &mut sorts.savings, limiter)?;
+
+        // The other reasons for a rewrite come before the order of the keys.
+        let mut inputs = self.choose_rewrite(&cold, &sealed, &mut sorts.savings, limiter)?;
+        if let Some(active) = active
+            && inputs.last().is_some_and(|last| last.id == active.id)
+        {
+            // Only a sealed segment can be sorted.
+            self.roll_if_compactable()?;
+            let is_held_back = self.inputs(&sorts.damaged).iter().all(|input| input.id != active.id);
+            if is_held_back {
+                // A new commit or a backup holds the segment. It is the last element of both lists. Without
+                // it in `checked`, its release counts as a change.
+                inputs.pop();
+                checked.pop();
+            }
+        }
+        sorts.last_checked = checked;
+        if inputs.is_empty() && state.options.auto_sort {
+            inputs = self.unsorted_segments(sealed, |chosen| self.count_fitting_disk(chosen));
+        }
+
+        let cost = write_cost(&inputs);
+        if inputs.is_empty() || sorts.spent_bytes + cost > WRITE_BUDGET * (inherited + appended) {
+            return Ok(None);
+        }
+        sorts.spent_bytes += cost;
+        Ok(Some(inputs))
+    }
+
+    /// The segments to rewrite for the first of these reasons that applies: a dictionary would shrink them,
+    /// their dictionary is fragile, or they have short streams. `sealed` is `cold` without the active
+    /// segment.
+    fn choose_rewrite(
+        &self,
+        cold: &[Arc<Segment>],
+        sealed: &[Arc<Segment>],
+        savings: &mut Savings,
+        limiter: &RateLimiter<'_>,
+    ) -> Result<Vec<Arc<Segment>>> {
+        let mut inputs = self.compressible_segments(cold, savings, limiter)?;
         if inputs.is_empty() {
             inputs.extend(sealed.iter().filter(|segment| segment.has_fragile_dictionary()).cloned());
         }
         if inputs.is_empty() {
-            inputs = self.choose_for_packing(&sealed);
+            inputs = self.choose_for_packing(sealed);
         }
         if !inputs.is_empty() {
-            inputs.truncate(fitting(&inputs));
+            inputs.truncate(self.count_fitting_disk(&inputs));
         }
-        if let Some(active) = active.filter(|active| inputs.last().is_some_and(|last| last.id == active.id)) {
-            self.roll_if_compactable()?;
-            // A new commit or a backup may hold the segment back. Its release then counts as a change.
-            if self.inputs(&sorts.damaged).iter().all(|input| input.id != active.id) {
-                inputs.pop();
-                seen.pop();
-            }
+        Ok(inputs)
+    }
+
+    /// How many of the first `inputs` to sort now. A sort is not worth a full disk, so the runs and the
+    /// output may take half of the free space.
+    fn count_fitting_disk(&self, inputs: &[Arc<Segment>]) -> usize {
+        match self.state.log.reserve.free_bytes() {
+            Some(free) => first_part(inputs, free / 2),
+            None => inputs.len(),
         }
-        sorts.seen = seen;
-        if inputs.is_empty() && state.options.auto_sort {
-            inputs = self.unsorted_segments(sealed, fitting);
-        }
-        let write_cost = write_cost(&inputs);
-        if inputs.is_empty() || sorts.spent_bytes + write_cost > WRITE_BUDGET * (inherited + appended) {
-            return Ok(None);
-        }
-        sorts.spent_bytes += write_cost;
-        Ok(Some(inputs))
     }
 
     /// Whether a full compaction should use a sort, and the disk has space for that. Otherwise it reads all
     /// entries in key order, which costs one disk read per entry if memory is short.
     pub(super) fn sort_is_faster(&self, inputs: &[Arc<Segment>]) -> bool {
         let state = &self.state;
+        // The index has files in `scratch` if it has outgrown its own memory limit.
         let is_memory_short = !state.log.segments.now().fits_in_memory() || state.scratch.file_bytes() > 0;
-        is_memory_short
-            && state.log.reserve.free_bytes().is_none_or(|free| write_cost(inputs) <= free - free / 4)
-            && self.has_poor_locality()
+        if !is_memory_short {
+            return false;
+        }
+        // A quarter of the free space stays for the writes that arrive meanwhile.
+        let has_space =
+            state.log.reserve.free_bytes().is_none_or(|free| write_cost(inputs) <= free - free / 4);
+        has_space && self.has_poor_locality()
     }
 
-    /// Sorts the inputs. With `keeps_tombstones`, it keeps the tombstones that may hide entries in other
-    /// segments.
+    /// Sorts the inputs, and replaces them by the result. With `keeps_tombstones`, the runs keep the
+    /// tombstones that may hide entries in other segments. A sort without runs decides that by itself.
     pub(super) fn sort(
         &self,
         inputs: &[Arc<Segment>],
@@ -190,6 +243,7 @@ impl Maintenance {
             return self.compact_part(inputs, damaged, limiter);
         }
         let Sizes { total_bytes, live_bytes } = self.sizes(inputs);
+        // Each entry is written twice: to a run, and to the output.
         self.state.counters.compaction_began(total_bytes, 2 * live_bytes);
         self.write(inputs, None, damaged, limiter, |output, damaged| {
             let mut runs = Vec::new();
@@ -203,8 +257,8 @@ impl Maintenance {
         })
     }
 
-    /// Writes each input as a sorted run. After an error, `runs` has the unfinished run too, so that the caller can
-    /// discard it.
+    /// Writes each input as a sorted run. After an error, `runs` has the unfinished run too, so that the
+    /// caller can discard it.
     fn write_runs<'c>(
         &'c self,
         inputs: &[Arc<Segment>],
@@ -214,19 +268,20 @@ impl Maintenance {
         limiter: &RateLimiter<'_>,
     ) -> Result<()> {
         let state = &self.state;
-        // The entries of an input are read in random order, so it has to fit into the page cache that the
-        // index leaves. Otherwise each entry costs a read of the disk.
+        // The entries of an input are read in random order, so the whole input has to be in the page cache.
+        // Otherwise each entry costs a read of the disk. If memory is short, the loop therefore loads each
+        // input explicitly, and afterwards offers its pages for eviction.
         let is_memory_short = !state.log.segments.now().fits_in_memory();
         // All runs use the same view: a tombstone must stay if an earlier run has kept an older version of
         // its key.
-        let tombstones = TombstoneRule { keeps_tombstones, oldest_snapshot: state.index.oldest_snapshot() };
+        let rule = TombstoneRule { keeps_tombstones, oldest_snapshot: state.index.oldest_snapshot() };
         state.index.expect_moves(inputs.iter().map(|segment| segment.slot()));
         for input in inputs {
             let part = std::slice::from_ref(input);
-            let scan = Scan::read(state, part, tombstones, limiter, damaged)?;
+            let scan = Scan::read(state, part, rule, limiter, damaged)?;
             let map = if is_memory_short { input.kept_map() } else { None };
             if let Some(map) = map {
-                // The scan may have displaced its own first pages.
+                // The end of the scan may have pushed the first pages of the input out of the cache.
                 map.fetch(0, input.end());
             }
             let mut run = Output::for_run(&self.committer, input.base, self.sizes(part).live_bytes)?;
@@ -248,22 +303,25 @@ impl Maintenance {
         limiter: &RateLimiter<'_>,
     ) -> Result<()> {
         output.expect_entries(runs.iter().map(|run| run.moved.len()).sum());
-        let mut runs: Vec<_> = runs.iter().map(|run| SortedRun::new(&self.state, run)).collect();
-        let mut heads = BinaryHeap::new();
-        for (number, run) in runs.iter_mut().enumerate() {
+        let mut readers: Vec<_> = runs.iter().map(|run| SortedRun::new(&self.state, run)).collect();
+        // An element has the kind of the key (its space), the key, and the number of its run.
+        let mut heap = BinaryHeap::new();
+        for (number, reader) in readers.iter_mut().enumerate() {
             let mut key = Vec::new();
-            if let Some(space) = run.advance(&mut key)? {
-                heads.push(Reverse((space, key, number)));
+            if let Some(space) = reader.advance(&mut key)? {
+                heap.push(Reverse((space, key, number)));
             }
         }
-        while let Some(mut least) = heads.peek_mut() {
+        while let Some(mut least) = heap.peek_mut() {
             let Reverse((space, key, number)) = &mut *least;
-            let (owned, origin) = runs[*number].take();
+            let (owned, origin) = readers[*number].take();
             if !(planted(NewerBug::SortLosesTombstones) && matches!(origin, Origin::Tombstone(_))) {
                 output.add(owned.into(), origin, limiter)?;
             }
-            match runs[*number].advance(key)? {
-                Some(next) => *space = next,
+            // The element takes the next key of its run in place. The heap restores its order when `least` is
+            // dropped.
+            match readers[*number].advance(key)? {
+                Some(next_space) => *space = next_space,
                 None => drop(PeekMut::pop(least)),
             }
         }

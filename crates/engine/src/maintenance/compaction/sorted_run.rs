@@ -1,7 +1,14 @@
 //! Reads a run of a sort back, entry by entry.
 //!
-//! A merge reads all runs in turn, so each run copies its current frame to the heap. Otherwise the page cache
-//! could evict the frame between two turns, and read it again and again.
+//! A sort first writes each input segment as a *run*, a temporary compaction output in key order. It then
+//! merges all runs, with one `SortedRun` for each. The merge calls `SortedRun::advance` to learn the next
+//! key of a run, and `SortedRun::take` when that key is the least.
+//!
+//! The reader follows the run's list of moved entries. For each entry, that list has its position in the run,
+//! and its old address in the input, which the final output needs.
+//!
+//! The merge reads all runs in turn, so each reader copies its current frame to the heap. Otherwise the page
+//! cache could evict the frame between two turns, and read it again and again.
 //!
 //! Invariant: an entry is returned only after its frame and its value were verified, because the copy gets
 //! new checksums.
@@ -27,7 +34,7 @@ const FETCH_ENTRIES: usize = 512;
 /// A longer frame is not copied. It consists mostly of one value, which is read in one turn.
 const COPIED_BYTES_MAX: u64 = 128 << 10;
 
-/// A position in a finished output.
+/// A reader of one run.
 #[derive(Debug)]
 pub(super) struct SortedRun<'a> {
     state: &'a StoreState,
@@ -35,17 +42,20 @@ pub(super) struct SortedRun<'a> {
     /// The entries after the current frame.
     later: &'a [MovedEntry],
     frame: Option<Frame>,
+    /// The entry that `advance` has reached, until `take` removes it.
     current: Option<(OwnedEntry, Origin)>,
 }
 
 /// A verified frame.
 #[derive(Debug)]
 struct Frame {
+    /// A copy of the frame, or for a long frame the map of its whole segment.
     bytes: StoreMap,
     /// The offset in the segment at which `bytes` begin.
     base: u64,
     /// The offset in the segment at which the frame ends.
     end: u64,
+    /// The entries of the frame that were not read yet.
     entries: std::vec::IntoIter<MovedEntry>,
 }
 
@@ -54,12 +64,13 @@ fn damaged(segment: &Segment, offset: u64) -> Error {
 }
 
 impl<'a> SortedRun<'a> {
-    /// The position before the first entry. Every entry of `run` must have an origin with an address.
+    /// A reader before the first entry. The list of moved entries must have all entries of `run`, so none may
+    /// have the origin `Origin::Untracked`.
     pub(super) fn new(state: &'a StoreState, run: &'a Output<'a>) -> Self {
         Self { state, run, later: &run.moved, frame: None, current: None }
     }
 
-    /// Goes to the next entry, writes its key to `key`, and returns its space; `None` at the end.
+    /// Goes to the next entry, writes its key to `key`, and returns the kind of that key; `None` at the end.
     pub(super) fn advance(&mut self, key: &mut Vec<u8>) -> Result<Option<Space>> {
         if self.frame.as_ref().is_none_or(|frame| frame.entries.len() == 0) {
             self.frame = self.next_frame()?;
@@ -67,20 +78,23 @@ impl<'a> SortedRun<'a> {
         let Some(Frame { bytes, base, end, entries }) = &mut self.frame else { return Ok(None) };
         let entry = entries.next().expect("a frame of a run has entries");
         let (segment, offset) = entry.new_position(self.run);
-        let (head, layout) = bytes
-            .slice(offset - *base, HEAD_BYTES_MAX.min(*end - offset))
-            .and_then(|head| EntryHead::decode(head, offset, self.state.log.identity.alignment.bytes()).ok())
-            .ok_or_else(|| damaged(segment, offset))?;
+
+        let alignment = self.state.log.identity.alignment.bytes();
+        let head_bytes = bytes.slice(offset - *base, HEAD_BYTES_MAX.min(*end - offset));
+        let decoded = head_bytes.and_then(|encoded| EntryHead::decode(encoded, offset, alignment).ok());
+        let (head, layout) = decoded.ok_or_else(|| damaged(segment, offset))?;
         let mut key_buffer = KeyBuffer::default();
-        let (space, name) = IndexKey::encode(head.subject, &mut key_buffer);
-        name.clone_into(key);
+        let (space, index_key) = IndexKey::encode(head.subject, &mut key_buffer);
+        index_key.clone_into(key);
+
         let origin = if entry.as_tombstone() {
             Origin::Tombstone(entry.from())
         } else {
             Origin::Indexed(entry.from())
         };
-        let layout = Layout { payload: layout.payload - *base, ..layout };
-        self.current = Some((owned_entry_of(&head, &layout, bytes), origin));
+        // The layout has offsets in the segment, but the value is read from `bytes`.
+        let layout_in_bytes = Layout { payload: layout.payload - *base, ..layout };
+        self.current = Some((owned_entry_of(&head, &layout_in_bytes, bytes), origin));
         Ok(Some(space))
     }
 
@@ -89,26 +103,34 @@ impl<'a> SortedRun<'a> {
         self.current.take().expect("each entry is taken once")
     }
 
+    /// Verifies and loads the next frame, and takes its entries from `later`. Returns `None` at the end of
+    /// the run.
     fn next_frame(&mut self) -> Result<Option<Frame>> {
-        // The list may be in a file, where a page fault would read far more than one turn needs.
-        will_read_now(bytemuck::cast_slice(&self.later[..self.later.len().min(FETCH_ENTRIES)]));
+        // The list may be in a file, where a page fault would read far more than one turn needs. So ask for
+        // exactly the next part.
+        let next_entries = &self.later[..self.later.len().min(FETCH_ENTRIES)];
+        will_read_now(bytemuck::cast_slice(next_entries));
+
         let Some(first) = self.later.first() else { return Ok(None) };
         let (segment, offset) = first.new_position(self.run);
+        // The first entry directly follows the header of its frame.
         let start = offset - frame::LENGTH;
-        let damaged = || damaged(segment, offset);
-        let map = segment.kept_map().ok_or_else(damaged)?;
+        let unreadable = || damaged(segment, offset);
+        let map = segment.kept_map().ok_or_else(unreadable)?;
         map.fetch(start, FETCH_BYTES);
         let status = frames_of(self.state, segment, map).verify(start, VerifyDepth::Payloads);
         let FrameStatus::Valid(header) = status.map_err(|e| Error::io("read", &segment.path, &e))? else {
-            return Err(damaged());
+            return Err(unreadable());
         };
+
         let length = header.frame_length();
         let (bytes, base) = if length <= COPIED_BYTES_MAX {
-            (StoreMap::of_heap(map.slice(start, length).ok_or_else(damaged)?.to_vec()), start)
+            let copy = map.slice(start, length).ok_or_else(unreadable)?.to_vec();
+            (StoreMap::of_heap(copy), start)
         } else {
             (map.clone(), 0)
         };
-        let entries = self.later.split_off(..header.entries as usize).ok_or_else(damaged)?;
+        let entries = self.later.split_off(..header.entries as usize).ok_or_else(unreadable)?;
         Ok(Some(Frame { bytes, base, end: start + length, entries: Vec::from(entries).into_iter() }))
     }
 }
