@@ -1,4 +1,13 @@
-//! Begins, extends and seals the files of an output.
+//! Begins, extends and seals the segment files that a compaction writes.
+//!
+//! An `Output` writes one segment at a time, its `current` one:
+//!
+//! 1. `begin_at_full_length` creates the file, and `write_dictionary` writes the first copy of its
+//!    compression dictionary, if it has one.
+//! 2. Before each frame of entries, `make_space` allocates further blocks. So a full disk shows before the
+//!    write.
+//! 3. `seal` writes the second copy of the dictionary, truncates the unused end, and syncs the file. The
+//!    segment then joins the finished ones.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,17 +25,20 @@ use crate::log::writer::{LogContext, WriteFailure};
 use crate::numbers::{FrameNumber, Sequence};
 
 impl Output<'_> {
-    /// Writes the first or the last frame of a segment, if its values use a dictionary.
+    /// Appends a frame with a copy of the dictionary, as the first or the last frame of the current segment.
+    /// Does nothing without a dictionary, or without a current segment.
     pub(super) fn write_dictionary(&mut self) -> Result<()> {
         let (Some(encoder), Some(current)) = (self.encoder(), &self.current) else { return Ok(()) };
         let path = self.path(&current.new.record);
         let header = self.header(current.frame.next());
         let frame = dictionary::encode(header, encoder.dictionary(), current.new.record.nonce, current.end);
+
         let current = self.current.as_mut().expect("a segment has begun");
         let written = match &mut current.aligned {
             Some(aligned) => aligned.append(&*current.new.file, &frame),
             None => current.new.file.write_all_at(&frame, current.end),
         };
+        // This value tells readers that the segment has a copy of its dictionary at each end.
         current.new.record.payload_length = dictionary::RECORDED_LENGTH;
         current.frame = header.number;
         current.frame_starts.push(current.end);
@@ -36,38 +48,44 @@ impl Output<'_> {
         written.map_err(|e| Error::io("write to", &path, &e))
     }
 
-    /// Extends the current segment by `bytes` if necessary. Returns `false` if they need a new segment.
+    /// Allocates blocks for `bytes` more in the current segment, if there is one. Returns `false` if the
+    /// segment would exceed its greatest length, which is the length of its map.
     pub(super) fn make_space(&mut self, bytes: u64) -> Result<bool> {
         let Some(current) = &mut self.current else { return Ok(true) };
-        let new = &mut current.new;
+        let segment = &mut current.new;
         let end = current.end + bytes;
-        if end <= new.capacity || end > new.map.length() {
-            return Ok(end <= new.capacity);
+        if end <= segment.capacity {
+            return Ok(true);
         }
-        let path = self.context.dir.join(names::segment(new.record.id, new.record.kind));
-        let longer = || {
-            let grown = grow(&*new.file, new.capacity, end, new.map.length());
+        if end > segment.map.length() {
+            return Ok(false);
+        }
+        let path = self.context.dir.join(names::segment(segment.record.id, segment.record.kind));
+        let extend_file = || {
+            let grown = grow(&*segment.file, segment.capacity, end, segment.map.length());
             grown.map_err(|e| WriteFailure::Refused(Error::io("reserve space in", &path, &e)))
         };
-        new.capacity = allocate(self.context, self.may_use_reserve, longer)?;
+        segment.capacity = allocate(self.context, self.may_use_reserve, extend_file)?;
         Ok(true)
     }
 
     /// Begins a segment with space for at least `bytes`.
     ///
-    /// On Windows a mapped file cannot grow, and on a tight disk it starts short. Each further file would need another
-    /// dictionary. So a segment with a dictionary asks for all its space at once.
+    /// On Windows a mapped file cannot grow, and on a tight disk it starts short. Each further file would
+    /// need another dictionary. So there, a segment with a dictionary first asks for all its space at once.
     pub(super) fn begin_at_full_length(&self, bytes: u64) -> Result<OpenSegment> {
+        // Only the Windows disk cannot truncate mapped files.
         if self.encoder().is_none() || self.context.environment.disk.truncates_mapped_files() {
             return self.begin(bytes);
         }
-        let full = (bytes + self.expected_bytes).min(self.segment_bytes);
-        match self.begin(bytes.max(full)) {
+        let full_bytes = (bytes + self.expected_bytes).min(self.segment_bytes);
+        match self.begin(bytes.max(full_bytes)) {
             Err(error) if error.kind() == ErrorKind::DiskFull => self.begin(bytes),
-            begun => begun,
+            result => result,
         }
     }
 
+    /// Creates the file of a compacted segment with space for at least `bytes`.
     fn begin(&self, bytes: u64) -> Result<OpenSegment> {
         let id = self.context.take_segment_id();
         let lengths = Lengths::growing(bytes, self.segment_bytes);
@@ -79,11 +97,11 @@ impl Output<'_> {
             lengths,
         };
         let state = &self.committer.state;
-        let make = || {
+        let create = || {
             create_segment(&state.environment, &state.dir, state.log.identity.store_id, &plan)
                 .map_err(WriteFailure::Refused)
         };
-        let new = allocate(self.context, self.may_use_reserve, make)?;
+        let new = allocate(self.context, self.may_use_reserve, create)?;
         Ok(OpenSegment {
             new,
             aligned: self.stays_in_memory.then(|| AlignedWriter::new(segment_header::LENGTH)),
@@ -97,7 +115,8 @@ impl Output<'_> {
         })
     }
 
-    /// Makes the current segment complete and durable.
+    /// Makes the current segment complete and durable, and adds it to the finished segments. Does nothing
+    /// without a current segment.
     pub(super) fn seal(&mut self) -> Result<()> {
         self.write_dictionary()?;
         let Some(current) = &mut self.current else { return Ok(()) };
@@ -109,9 +128,16 @@ impl Output<'_> {
         let io = |e| Error::io("sync", &path, &e);
         current.new.trim(current.end).map_err(io)?;
         current.new.file.sync_whole().map_err(io)?;
+        // Only a synced segment leaves `self.current`, so that `discard` finds the file after an error above.
         let Some(current) = self.current.take() else {
             return Err(Error::new(ErrorKind::Io, "no segment to seal"));
         };
+        self.add_finished(current);
+        Ok(())
+    }
+
+    /// Turns a synced file into a `Segment` that readers can use, and adds it to the finished segments.
+    fn add_finished(&mut self, current: OpenSegment) {
         let sealed =
             Sealed { length: current.end, last_frame: current.frame, last_sequence: current.last_sequence };
         let record = SegmentRecord { sealed: Some(sealed), ..current.new.record };
@@ -126,17 +152,17 @@ impl Output<'_> {
         segment.count_hiding(current.hiding_bytes);
         segment.advise_random();
         if self.stays_in_memory {
-            // The system evicts unmapped pages first, and the swap may be minutes away.
+            // The system evicts unmapped pages first, and the compaction may need minutes until it is done.
             segment.keep_in_memory();
         }
         self.base = segment.log_offset(current.end);
         self.streams.extend(current.streams);
         self.segments.push((record, Arc::new(segment)));
-        Ok(())
     }
 }
 
-/// Runs `work`, which takes blocks for the output.
+/// Runs `work`, which takes disk blocks for the output. With `may_use_reserve`, a full disk makes the store
+/// release blocks that it has kept for compactions, and repeat `work`.
 fn allocate<T>(
     context: &LogContext,
     may_use_reserve: bool,
