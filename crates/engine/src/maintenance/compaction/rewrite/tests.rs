@@ -1,4 +1,8 @@
 //! Tests that partial compactions leave other segments in place, and that no deleted entry in them returns.
+//!
+//! Most tests begin with `Store::compact`, a full compaction, which puts the first keys into *cold* compacted
+//! segments. They then write more, and call `compact_parts` for the partial compactions that an idle store
+//! would run in the background. The stores retain no commits, so every sealed segment can be compacted.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +18,7 @@ use crate::write::batch::{Batch, Expiry};
 const STORE: &str = "/store";
 const SEGMENT_BYTES: u64 = 64 << 10;
 
+/// The options of a store on a simulated disk, without threads or automatic compaction, and its clock.
 struct Fixture {
     options: Options,
     clock: SimClock,
@@ -36,7 +41,7 @@ fn key(number: u32) -> String {
     format!("key {number:05}")
 }
 
-/// Puts keys whose numbers are in a range, ten to a commit.
+/// Puts the keys with these numbers, ten to a commit. Each value consists of 400 copies of `value`.
 fn fill(store: &Store, numbers: std::ops::Range<u32>, value: u8) {
     for first in numbers.clone().step_by(10) {
         let mut batch = Batch::new();
@@ -53,20 +58,21 @@ fn delete(store: &Store, numbers: std::ops::Range<u32>) {
     }
 }
 
-/// Checks the contents of the store with gets, a forward scan and a backward scan.
-fn check(store: &Store, expected: &dyn Fn(u32) -> Option<u8>, numbers: u32) {
+/// Checks the contents of the store with gets, a forward scan and a backward scan. For each key number below
+/// `key_count`, `expected` gives the byte of its value, or `None` if the key must be absent.
+fn check(store: &Store, expected: &dyn Fn(u32) -> Option<u8>, key_count: u32) {
     let rows: Vec<(String, u8)> =
-        (0..numbers).filter_map(|number| Some((key(number), expected(number)?))).collect();
-    for number in 0..numbers {
+        (0..key_count).filter_map(|number| Some((key(number), expected(number)?))).collect();
+    for number in 0..key_count {
         let value = store.get(key(number)).unwrap();
         assert_eq!(value.as_deref().map(|value| value[0]), expected(number), "{}", key(number));
     }
-    let row = |row: crate::Result<(bytes::Bytes, crate::Value)>| {
+    let key_and_byte = |row: crate::Result<(bytes::Bytes, crate::Value)>| {
         let (key, value) = row.unwrap();
         (String::from_utf8(key.to_vec()).unwrap(), value[0])
     };
-    assert_eq!(store.range::<&[u8]>(..).map(row).collect::<Vec<_>>(), rows);
-    let mut backward: Vec<_> = store.range::<&[u8]>(..).rev().map(row).collect();
+    assert_eq!(store.range::<&[u8]>(..).map(key_and_byte).collect::<Vec<_>>(), rows);
+    let mut backward: Vec<_> = store.range::<&[u8]>(..).rev().map(key_and_byte).collect();
     backward.reverse();
     assert_eq!(backward, rows);
     assert_eq!(store.len(), rows.len() as u64);
@@ -77,6 +83,13 @@ fn compacted_ids(store: &Store) -> Vec<u64> {
     all.iter().filter(|segment| segment.kind == SegmentKind::Compacted).map(|segment| segment.id.0).collect()
 }
 
+/// The bytes of the tombstones that stay only to hide older entries in other segments.
+fn hiding_bytes(store: &Store) -> u64 {
+    let segments = store.locked().state.log.segments.all();
+    segments.iter().map(|segment| segment.hiding_bytes()).sum()
+}
+
+/// The size of the store on the disk, without the blocks that it reserves for a full disk.
 fn written_bytes(store: &Store) -> u64 {
     let stats = store.stats();
     stats.disk_bytes - stats.reserve_bytes
@@ -88,6 +101,7 @@ fn seal(store: &Store) {
     store.locked().state.log.reserve.replenish();
 }
 
+/// Runs partial compactions until the garbage is within the limit of an idle store.
 fn compact_parts(store: &Store) -> crate::CompactReport {
     store.locked().maintenance.compact_garbage(GarbageLimit::Idle, None).unwrap()
 }
@@ -100,6 +114,8 @@ fn cold_segments_are_not_rewritten() {
     store.compact().unwrap();
     let cold = compacted_ids(&store);
     assert!(cold.len() > 4, "{} segments", cold.len());
+
+    // Overwrite 300 other keys again and again, and compact whenever that is due.
     let mut moved = 0;
     let mut written = 0;
     for round in 0..40 {
@@ -110,17 +126,20 @@ fn cold_segments_are_not_rewritten() {
             moved += compact_parts(&store).bytes_after;
         }
     }
-    let now = compacted_ids(&store);
-    assert!(cold.iter().all(|id| now.contains(id)), "of {cold:?} only {now:?} is left");
+
+    // The cold segments are still there, little was copied, and yet the garbage is gone.
+    let remaining = compacted_ids(&store);
+    assert!(cold.iter().all(|id| remaining.contains(id)), "of {cold:?} only {remaining:?} is left");
     assert!(moved < written / 4, "{moved} bytes were moved for {written} bytes of writes");
     let live = store.stats().live_bytes;
     let disk = written_bytes(&store);
     assert!(disk < live * 5 / 4, "{disk} bytes for {live}");
+    // The last round wrote the byte 39.
     check(&store, &|number| Some(if number < 3000 { 1 } else { 39 }), 3300);
 }
 
-/// The older entries of deleted keys lie in segments that are not compacted: without the tombstones they would come back, in
-/// ranges at once and in lookups after opening.
+/// The older entries of the deleted keys lie in cold segments, which the compaction does not take. Without
+/// the tombstones, these entries would come back: in ranges at once, and in lookups after the next open.
 #[test]
 fn f11_deleted_keys_stay_deleted_when_only_the_segments_of_their_tombstones_are_compacted() {
     let Fixture { options, .. } = fixture();
@@ -128,10 +147,12 @@ fn f11_deleted_keys_stay_deleted_when_only_the_segments_of_their_tombstones_are_
     fill(&store, 0..3000, 1);
     store.compact().unwrap();
     let cold = compacted_ids(&store);
-    // A few in each cold segment, so that none of those is worth a compaction.
+
+    // Delete 60 keys: only a few in each cold segment, so that none of those is worth a compaction.
     for number in (0..3000).step_by(50) {
         delete(&store, number..number + 1);
     }
+    // Fill the log with garbage, so that a partial compaction takes the log segments with the tombstones.
     for value in 0..20 {
         fill(&store, 3000..3200, value);
     }
@@ -140,12 +161,14 @@ fn f11_deleted_keys_stay_deleted_when_only_the_segments_of_their_tombstones_are_
         Choice::Roll | Choice::Part(_)
     ));
     compact_parts(&store);
-    let now = compacted_ids(&store);
-    assert!(cold.iter().all(|id| now.contains(id)), "of {cold:?} only {now:?} is left");
+    let remaining = compacted_ids(&store);
+    assert!(cold.iter().all(|id| remaining.contains(id)), "of {cold:?} only {remaining:?} is left");
     assert!(store.locked().state.log.segments.now().logs().len() <= 2, "the log was compacted");
-    let hiding: u64 =
-        store.locked().state.log.segments.all().iter().map(|segment| segment.hiding_bytes()).sum();
+    // Each of the 60 tombstones takes at least 24 bytes.
+    let hiding = hiding_bytes(&store);
     assert!(hiding >= 60 * 24, "{hiding} bytes of tombstones are kept");
+
+    // The keys stay deleted: at once, after the index has merged its runs, and after a new open.
     let expected = |number: u32| match number {
         3000.. => Some(19),
         _ if number.is_multiple_of(50) => None,
@@ -157,11 +180,9 @@ fn f11_deleted_keys_stay_deleted_when_only_the_segments_of_their_tombstones_are_
     store.close().unwrap();
     let store = options.open(STORE).unwrap();
     check(&store, &expected, 3200);
-    assert_eq!(
-        store.locked().state.log.segments.all().iter().map(|segment| segment.hiding_bytes()).sum::<u64>(),
-        hiding
-    );
-    // They can be put again, and deleted once more.
+    assert_eq!(hiding_bytes(&store), hiding);
+
+    // The deleted key 0 can be put again, and a new delete beside it holds too.
     fill(&store, 0..10, 2);
     delete(&store, 1..2);
     fill(&store, 3000..3200, 19);
@@ -172,12 +193,10 @@ fn f11_deleted_keys_stay_deleted_when_only_the_segments_of_their_tombstones_are_
         _ => expected(number),
     };
     check(&store, &expected, 3200);
+
     // A full compaction leaves nothing to hide.
     store.compact().unwrap();
-    assert_eq!(
-        store.locked().state.log.segments.all().iter().map(|segment| segment.hiding_bytes()).sum::<u64>(),
-        0
-    );
+    assert_eq!(hiding_bytes(&store), 0);
     check(&store, &expected, 3200);
     store.close().unwrap();
     check(&options.open(STORE).unwrap(), &expected, 3200);
@@ -189,6 +208,8 @@ fn f11_f17_expired_keys_stay_expired_and_their_space_comes_back_by_itself() {
     let store = options.open(STORE).unwrap();
     fill(&store, 0..2000, 1);
     store.compact().unwrap();
+
+    // Put values that expire after ten seconds: 50 replace cold entries, and 400 have new keys.
     for number in (0..2000).step_by(40).chain(2000..2400) {
         let mut batch = Batch::new();
         batch.put_expiring(key(number), vec![2; 400], Expiry::After(Duration::from_secs(10)));
@@ -197,10 +218,14 @@ fn f11_f17_expired_keys_stay_expired_and_their_space_comes_back_by_itself() {
     seal(&store);
     let before = store.disk_bytes();
     assert!(!store.locked().maintenance.compaction_is_due(GarbageLimit::Idle));
+
+    // Eleven seconds later, the expiry alone makes a compaction due. It frees at least 350 of the values.
     clock.advance(11_000_000_000);
     assert!(store.locked().maintenance.compaction_is_due(GarbageLimit::Idle));
     compact_parts(&store);
     assert!(store.disk_bytes() < before - 350 * 400, "{} bytes instead of {before}", store.disk_bytes());
+
+    // The replaced cold entries do not come back, not even after a new open.
     let expected = |number: u32| (number < 2000 && !number.is_multiple_of(40)).then_some(1);
     check(&store, &expected, 2400);
     store.close().unwrap();
@@ -215,6 +240,8 @@ fn f12_what_a_snapshot_sees_is_kept_by_compactions_of_parts() {
     store.compact().unwrap();
     fill(&store, 0..300, 2);
     let snapshot = store.snapshot().unwrap();
+
+    // Overwrite and delete the keys that the snapshot sees, with compactions in between.
     for value in 3..10 {
         fill(&store, 0..300, value);
         delete(&store, 0..50);
@@ -225,6 +252,8 @@ fn f12_what_a_snapshot_sees_is_kept_by_compactions_of_parts() {
         assert_eq!(snapshot.get(key(number)).unwrap().unwrap()[0], expected, "{}", key(number));
     }
     assert_eq!(snapshot.range::<&[u8]>(..).count(), 1000);
+
+    // Once the snapshot has ended, a compaction frees the versions that only it has needed.
     drop(snapshot);
     let expected = |number: u32| match number {
         0..50 => None,
@@ -245,6 +274,8 @@ fn live_bytes_stay_true_over_many_compactions_of_parts() {
     let Fixture { options, .. } = fixture();
     let store = options.open(STORE).unwrap();
     fill(&store, 0..1500, 0);
+    // Each round overwrites 100 keys at another position, and deletes 20 of them. Every third compaction runs
+    // beside a snapshot.
     for round in 1..30_u8 {
         let from = u32::from(round) * 37 % 1400;
         fill(&store, from..from + 100, round);
@@ -254,20 +285,23 @@ fn live_bytes_stay_true_over_many_compactions_of_parts() {
         drop(snapshot);
     }
     compact_parts(&store);
+
+    // A new open must arrive at the same counts.
     let counted = store.stats();
     store.close().unwrap();
     let fresh = options.open(STORE).unwrap().stats();
     assert_eq!((counted.live_bytes, counted.keys), (fresh.live_bytes, fresh.keys));
 }
 
-/// A store without garbage once grew by a third, because each moved entry took 32 bytes more.
+/// A moved entry has to record its commit. That must take no additional space, whatever the lengths of the
+/// key and the value.
 #[test]
 fn compaction_does_not_make_a_store_larger() {
     for (key_bytes, value_bytes) in [(4, 0), (16, 64), (20, 104), (300, 8), (12, 5000)] {
         let store = fixture().options.segment_bytes(4 << 20).open(STORE).unwrap();
         for commit in 0..30 {
             let mut batch = Batch::new();
-            // The last commits overwrite the first ones.
+            // The 600 puts go to 590 keys in a scattered order, so the last ten overwrite the first ten.
             for number in (commit * 20..).take(20) {
                 batch.put(format!("{:0key_bytes$}", number * 7 % 590), vec![1; value_bytes]);
             }
@@ -281,12 +315,19 @@ fn compaction_does_not_make_a_store_larger() {
     }
 }
 
-/// A compaction copied a deleted value for a snapshot. The snapshot ended before the compaction came to the
-/// tombstone, which was then left out, and the next open without a checkpoint found the value again.
+/// A compaction copies a deleted value for a snapshot, and the snapshot ends before the compaction reaches
+/// the tombstone. The tombstone must stay all the same, or the next open without a checkpoint finds the value
+/// again.
 #[cfg(feature = "sim")]
 #[test]
 fn f11_f12_a_key_stays_deleted_when_its_last_reader_leaves_during_a_compaction() {
-    let comes_back = |is_whole: bool| {
+    enum Kind {
+        Partial,
+        Full,
+    }
+
+    // Returns whether the deleted key exists again after the compaction and a new open.
+    let comes_back = |kind: Kind| {
         let options = fixture().options.checkpoint_bytes(u64::MAX);
         let store = options.open(STORE).unwrap();
         fill(&store, 0..200, 1);
@@ -294,30 +335,38 @@ fn f11_f12_a_key_stays_deleted_when_its_last_reader_leaves_during_a_compaction()
         delete(&store, 0..1);
         let maintenance = &store.locked().maintenance;
         maintenance.roll_if_compactable().unwrap();
-        let mut leave = |_| {
+
+        // The first report of progress ends the snapshot, in the middle of the compaction.
+        let mut end_snapshot = |_| {
             drop(snapshot.take());
             maintenance.release_old_versions();
             std::ops::ControlFlow::Continue(())
         };
-        let compact =
-            if is_whole { super::Maintenance::compact_inputs } else { super::Maintenance::compact_part };
+        let compact = match kind {
+            Kind::Full => super::Maintenance::compact_inputs,
+            Kind::Partial => super::Maintenance::compact_part,
+        };
         let mut damaged = std::collections::BTreeSet::new();
         compact(
             maintenance,
             &maintenance.inputs(&damaged),
             &mut damaged,
-            &super::RateLimiter::with_progress(&maintenance.state, &mut leave),
+            &super::RateLimiter::with_progress(&maintenance.state, &mut end_snapshot),
         )
         .unwrap();
         store.close().unwrap();
         options.open(STORE).unwrap().contains_key(key(0)).unwrap()
     };
-    assert!(!comes_back(false) && !comes_back(true));
+    assert!(!comes_back(Kind::Partial));
+    assert!(!comes_back(Kind::Full));
+
+    // With a planted bug that drops the tombstone, the key must come back. That proves the setup.
     let without_tombstone =
-        crate::planted::with(crate::planted::Bug::PartLosesTombstones, || comes_back(false));
+        crate::planted::with(crate::planted::Bug::PartLosesTombstones, || comes_back(Kind::Partial));
     assert!(without_tombstone, "the snapshot did not end between the value and its tombstone");
 }
 
+/// This store allows threads, so helper threads read ranges of keys into buffers for the compaction.
 #[test]
 fn f11_f12_a_full_compaction_with_helpers_moves_each_needed_version_once() {
     let options = Options::new().segment_bytes(SEGMENT_BYTES).retention(Retention::Commits(0));
@@ -327,8 +376,10 @@ fn f11_f12_a_full_compaction_with_helpers_moves_each_needed_version_once() {
     let snapshot = store.snapshot().unwrap();
     fill(&store, 100..300, 2);
     delete(&store, 250..350);
-    // This value bypasses the buffers and ends its frame.
+    // This value is too long for the buffers, and so long that it ends its frame in the output.
     store.put(key(400), vec![3; 60_000]).unwrap();
+
+    // The snapshot sees 550 values. After it came 200 values, 100 tombstones and the long value.
     assert_eq!(store.compact().unwrap().entries, 550 + 200 + 100 + 1);
     let expected = |number| match number {
         0..50 | 250..350 => None,
