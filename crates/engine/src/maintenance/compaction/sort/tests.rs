@@ -1,4 +1,8 @@
 //! Tests when a store sorts, which order results, and how much a sort writes.
+//!
+//! A sort writes each input segment as a temporary *run* in key order, and then merges the runs. So it writes
+//! each entry twice. The stores here have no threads; `Store::maintain` runs a sort if one is due. The
+//! statistics count each sort as one compaction.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -7,6 +11,8 @@ use crate::env::Environment;
 use crate::maintenance::rate_limiter::RateLimiter;
 use crate::{Alignment, Batch, Compression, Durability, Options, Retention, Store};
 
+/// Short segments, and no retained commits, so that a few thousand rows give many segments that can be
+/// sorted.
 fn options() -> Options {
     Options::new()
         .environment(Environment { background: false, ..Environment::real() })
@@ -15,10 +21,12 @@ fn options() -> Options {
         .durability(Durability::Os)
 }
 
+/// Maps consecutive numbers to numbers in a random order.
 fn mixed(number: u64) -> u64 {
     crate::key_hash(&number.to_le_bytes())
 }
 
+/// Puts a row for each number, 50 to a commit. `order` turns the number into the end of its key.
 fn load(store: &Store, numbers: Range<u64>, order: fn(u64) -> u64, value_bytes: usize) {
     for first in numbers.step_by(50) {
         let mut batch = Batch::new();
@@ -29,16 +37,16 @@ fn load(store: &Store, numbers: Range<u64>, order: fn(u64) -> u64, value_bytes: 
     }
 }
 
-/// The mean number of pages that a range of 256 keys reads.
+/// The mean number of pages that a range of 256 keys reads, from a sample of about 64 ranges.
 fn pages(store: &Store) -> usize {
     let mut ranges = 0;
-    let mut pages = 0;
+    let mut total_pages = 0;
     store.locked().state.index.sample_ranges(64, 256, &mut |addresses| {
+        let page_ids = addresses.iter().map(|address| (address.segment_slot(), address.offset() / 4096));
         ranges += 1;
-        pages +=
-            addresses.iter().map(|at| (at.segment_slot(), at.offset() / 4096)).collect::<BTreeSet<_>>().len();
+        total_pages += page_ids.collect::<BTreeSet<_>>().len();
     });
-    pages / ranges
+    total_pages / ranges
 }
 
 #[test]
@@ -50,6 +58,8 @@ fn a_load_in_random_order_is_sorted_once() {
     let rows = || store.iter().chain(named.iter()).collect::<Result<Vec<_>, _>>().unwrap();
     let before = rows();
     let unsorted = pages(&store);
+
+    // Repeated maintenance must cause only one sort.
     for _ in 0..3 {
         store.maintain().unwrap();
     }
@@ -58,6 +68,8 @@ fn a_load_in_random_order_is_sorted_once() {
     assert!(stats.compaction_written_bytes <= 2 * stats.written_bytes, "{stats:?}");
     assert!(pages(&store) <= 14 && unsorted > 20, "from {unsorted} pages to {}", pages(&store));
     assert!(before == rows());
+
+    // The directory has no segment file that the store does not use.
     let files = store.locked().state.environment.disk.list(&store.locked().state.dir).unwrap();
     let segments = files.iter().filter_map(|name| crate::format::names::parse_segment(name.to_str()?));
     assert_eq!(segments.count() as u64, stats.segments, "the runs are gone");
@@ -66,6 +78,7 @@ fn a_load_in_random_order_is_sorted_once() {
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux for unnamed files")]
 fn a_requested_compaction_sorts_if_memory_is_short_and_leaves_the_same_bytes() {
+    // Returns how often the compaction has written each live byte, and the rows after a new open.
     let compact = |index_memory_bytes| {
         let dir = tempfile::tempdir().unwrap();
         let options = options().index_memory_bytes(index_memory_bytes).checkpoint_bytes(u64::MAX);
@@ -75,13 +88,17 @@ fn a_requested_compaction_sorts_if_memory_is_short_and_leaves_the_same_bytes() {
         for number in 4000..5000 {
             store.delete(format!("a/long/path/{:020}", mixed(number))).unwrap();
         }
+
         let report = store.compact().unwrap();
         let stats = store.stats();
         assert_eq!((report.entries, stats.hiding_bytes), (4000, 0));
         store.close().unwrap();
         let rows = options.open(dir.path()).unwrap().iter().collect::<Result<Vec<_>, _>>().unwrap();
-        (stats.compaction_written_bytes / report.bytes_after.min(stats.live_bytes), rows)
+        let copies = stats.compaction_written_bytes / report.bytes_after.min(stats.live_bytes);
+        (copies, rows)
     };
+
+    // With enough memory, the compaction copies directly. Without memory for the index, it sorts with runs.
     let (once, expected) = compact(u64::MAX);
     let (twice, rows) = compact(0);
     assert_eq!((once, twice, rows.len()), (1, 2, 4000));
@@ -97,16 +114,19 @@ fn a_sort_keeps_values_and_commits_of_very_different_lengths() {
         let mut keys = Vec::new();
         let mut batch = Batch::new();
         for number in 0..12_000_u64 {
+            // Three values are longer than the longest frame that a merge copies. The others are short.
             let length = if number % 4000 == 1234 { 140_000 } else { mixed(!number) % 120 };
-            keys.push(mixed(number).to_be_bytes());
-            batch.put(
-                mixed(number).to_be_bytes(),
-                Vec::from_iter((0..length).map(|at| (number ^ at).to_le_bytes()[0])),
-            );
+            let key = mixed(number).to_be_bytes();
+            let value = Vec::from_iter((0..length).map(|at| (number ^ at).to_le_bytes()[0]));
+            keys.push(key);
+            batch.put(key, value);
+            // Of each thousand rows, the first 50 get a commit each, and the others share four commits.
             if number % 1000 < 50 || number % 250 == 249 {
                 store.commit(std::mem::take(&mut batch)).unwrap();
             }
         }
+
+        // The sort must preserve the value of each key, its last commit, and the commit that created it.
         let facts = |key| {
             let info = store.entry_info(key).unwrap().unwrap();
             (store.get(key).unwrap().unwrap().to_vec(), info.sequence, info.created)
@@ -127,11 +147,16 @@ fn nothing_is_sorted_that_is_in_order_long_retained_or_not_wanted() {
         store.maintain().unwrap();
         store.stats().compactions > 0
     };
+    // Short rows in random order are sorted. Each case below has one reason not to sort.
     assert!(is_sorted(options(), 3000, mixed, 64));
+    // The keys ascend, or descend.
     assert!(!is_sorted(options(), 3000, |number| number, 64));
     assert!(!is_sorted(options(), 3000, |number| !number, 64));
+    // The values are longer than a page.
     assert!(!is_sorted(options(), 600, mixed, 5000));
+    // The commits are retained.
     assert!(!is_sorted(options().retention(Retention::All), 3000, mixed, 64));
+    // An option forbids the sort.
     assert!(!is_sorted(options().auto_sort(false), 3000, mixed, 64));
     assert!(!is_sorted(options().auto_compact(false), 3000, mixed, 64));
 }
@@ -143,6 +168,7 @@ fn a_growing_store_stays_in_order_within_the_budget() {
         load(&store, first..first + 500, mixed, 64);
         store.maintain().unwrap();
         let stats = store.stats();
+        // The budget of all sorts is four times the written bytes.
         assert!(stats.compaction_written_bytes <= 4 * stats.written_bytes, "{stats:?}");
         assert!(pages(&store) <= 64, "{} pages after {first} rows", pages(&store));
     }
@@ -150,43 +176,48 @@ fn a_growing_store_stays_in_order_within_the_budget() {
 
 #[test]
 fn f09_a_sort_takes_half_of_the_free_disk_at_most_and_works_in_parts_for_that() {
-    for (tenths, parts) in [(13, 0..=0), (20, 3..=7), (30, 2..=3), (60, 1..=1)] {
+    // Each case has the size of the disk in tenths of the store's size, and the expected number of sorts.
+    for (tenths, expected_sorts) in [(13, 0..=0), (20, 3..=7), (30, 2..=3), (60, 1..=1)] {
         let disk = crate::env::sim::SimDisk::new(1);
         let environment =
             Environment { disk: std::sync::Arc::new(disk.clone()), background: false, ..Environment::real() };
         let store = options().environment(environment).open("/store").unwrap();
         // With few differing digits, the checkpoint fits on the smallest disk too.
         load(&store, 0..20_000, |number| mixed(number) % 1_000_000_000, 64);
-        let rows = || store.iter().collect::<Result<Vec<_>, _>>().unwrap().into_iter().map(|(key, _)| key);
-        let before = Vec::from_iter(rows());
+        let keys = || store.iter().collect::<Result<Vec<_>, _>>().unwrap().into_iter().map(|(key, _)| key);
+        let before = Vec::from_iter(keys());
         let unsorted = pages(&store);
         // A store without threads has no sealer task.
         store.locked().maintenance.committer.seal_full_segments().unwrap();
         store.locked().state.log.reserve.replenish();
         disk.set_capacity(Some(store.disk_bytes() * tenths / 10));
+
         for _ in 0..10 {
             let free = store.locked().state.log.reserve.free_bytes().unwrap();
-            let written = store.stats().compaction_written_bytes;
+            let written_before = store.stats().compaction_written_bytes;
             store.maintain().unwrap();
-            // Frame headers come on top of the entries.
-            assert!(store.stats().compaction_written_bytes - written <= free * 52 / 100, "{tenths}");
+            // The limit is 52 % instead of half, because frame headers come on top of the entries.
+            let written = store.stats().compaction_written_bytes - written_before;
+            assert!(written <= free * 52 / 100, "{tenths}");
         }
+
+        // If the store has sorted at all, only the active log segment is left, and ranges read fewer pages.
         let sorts = store.stats().compactions;
         let pages = pages(&store);
-        assert!(parts.contains(&sorts), "{sorts} sorts in {tenths} tenths");
+        assert!(expected_sorts.contains(&sorts), "{sorts} sorts in {tenths} tenths");
         let logs = store.locked().state.log.segments.now().logs().len();
-        assert!(
-            sorts == 0 || logs == 1 && pages < unsorted,
-            "{tenths}: {logs} logs, {pages} of {unsorted} pages"
-        );
-        assert!(rows().eq(before));
+        let is_sorted = logs == 1 && pages < unsorted;
+        assert!(sorts == 0 || is_sorted, "{tenths}: {logs} logs, {pages} of {unsorted} pages");
+        assert!(keys().eq(before));
     }
 }
 
 /// The runs hold the values as their inputs stored them, so the merge must find the dictionary of each input.
-/// Its four kinds of rows alternate, and the new dictionary needs all of them.
+/// Each of the four inputs has one kind of row. In key order the kinds alternate, so the new dictionary needs
+/// all of them.
 #[test]
 fn a_sort_with_runs_merges_inputs_with_different_dictionaries() {
+    // A value has 50 random words that all rows of its kind share, and then its own number.
     let value = |number: u64| {
         let words = (0..50).map(|word| mixed(number % 4 * 50 + word)).chain([number]);
         Vec::from_iter(words.flat_map(u64::to_le_bytes))
@@ -195,6 +226,7 @@ fn a_sort_with_runs_merges_inputs_with_different_dictionaries() {
         let dir = tempfile::tempdir().unwrap();
         let options = options().segment_bytes(1 << 20).auto_sort(false);
         let store = options.clone().compression(Compression::Lz4).open(dir.path()).unwrap();
+        // After each commit, maintenance rewrites its rows into a segment with a dictionary.
         for first in 0..4 {
             let mut batch = Batch::new();
             for number in (first..2400_u64).step_by(4) {
@@ -205,6 +237,7 @@ fn a_sort_with_runs_merges_inputs_with_different_dictionaries() {
         }
         store.close().unwrap();
 
+        // Sort the four segments, while only a snapshot still needs the upper half of the rows.
         let store = options.clone().compression(compression).open(dir.path()).unwrap();
         let snapshot = store.snapshot().unwrap();
         store.delete_range(1200_u64.to_be_bytes()..).unwrap();
@@ -215,10 +248,13 @@ fn a_sort_with_runs_merges_inputs_with_different_dictionaries() {
             assert_eq!(inputs.iter().filter(|input| input.dictionary_bytes() > 0).count(), 4);
             locked.state.copy_hash_index().unwrap();
             let limiter = RateLimiter::new(&locked.state, None);
-            let report = locked.maintenance.sort(&inputs, true, &mut BTreeSet::new(), &limiter).unwrap();
+            let keeps_tombstones = true;
+            let report =
+                locked.maintenance.sort(&inputs, keeps_tombstones, &mut BTreeSet::new(), &limiter).unwrap();
             locked.maintenance.commit_pending().unwrap();
             report
         };
+
         assert!(report.bytes_after < report.bytes_before, "{report:?}");
         assert!(snapshot.iter().map(|row| row.unwrap().1.to_vec()).eq((0..2400).map(value)));
         store.close().unwrap();
