@@ -1,7 +1,7 @@
 """Measures the bytes, requests and time of a store in a bucket. The first argument is the path of `pentad`.
 
 With `--bill` after it, the script measures the monthly bill of servers instead.
-The example `bare_slatedb` of the same build does the same work without Pentad.
+The program `bare_slatedb` of `bench/bucket`, which must lie beside PENTAD, does the same work without Pentad.
 The bucket is a SeaweedFS on this machine, behind a proxy that counts and delays requests.
 """
 
@@ -24,7 +24,7 @@ from pathlib import Path
 
 ROWS, ROW_BYTES, OVERWRITES = 1_000_000, 110, 20_000
 PENTAD = str(Path(sys.argv[1]).resolve())
-BARE = str(Path(PENTAD).parent / "examples" / "bare_slatedb")
+BARE = str(Path(PENTAD).parent / "bare_slatedb")
 SOCKETS = [socket.create_server(("127.0.0.1", 0)) for _ in range(10)]
 *WEED_PORTS, PROXY, REDIS = (it.getsockname()[1] for it in SOCKETS)
 FILER, S3 = WEED_PORTS[4], WEED_PORTS[6]

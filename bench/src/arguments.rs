@@ -77,7 +77,7 @@ pub(crate) struct RunArguments {
     /// Only these engines, in any order; Pentad is added, because everything is compared with it
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     pub(crate) engines: Vec<EngineKind>,
-    /// Only these workloads: W1 to W10, mixed, ycsb, large, documents, records
+    /// Only these workloads: W1, W2, W3, W5, W8, mixed, large, documents, records
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     pub(crate) workloads: Vec<String>,
     /// Only these sizes

@@ -105,7 +105,7 @@ mod tests {
 
     #[test]
     fn a_store_that_reads_other_bytes_ends_the_run_even_where_its_figure_is_not_asked_for() {
-        for (workloads, rows) in [(["W3".to_owned()], 4), (["W4".to_owned()], 0)] {
+        for (workloads, rows) in [(["W3".to_owned()], 4), (["W5".to_owned()], 0)] {
             let (mut collector, mut results) = (Collector::new("v100", &workloads), Results::default());
             let mut add = |kind, sum| {
                 let mut outcome = Outcome::default();

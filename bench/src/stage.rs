@@ -32,12 +32,9 @@ pub(crate) fn perform(arguments: &StageArguments) -> Result<()> {
         durable: arguments.stage == Stage::Durable,
         retention_off: matches!(
             arguments.stage,
-            Stage::Overwrite
-                | Stage::Short
+            Stage::Short
                 | Stage::Records
                 | Stage::Mixed
-                | Stage::YcsbLoad
-                | Stage::Ycsb
                 | Stage::LargeLoad
                 | Stage::LargeFill
                 | Stage::LargeRead

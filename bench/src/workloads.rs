@@ -9,7 +9,6 @@ mod mixed;
 mod records;
 mod short;
 mod stages;
-mod ycsb;
 
 pub(crate) use basic::raw_puts::Kind as RawKind;
 #[cfg(feature = "cluster")]

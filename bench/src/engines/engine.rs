@@ -3,7 +3,7 @@
 //! Invariant: an adapter does what a careful user of the store would write, no more. It keeps no cache of its own, and it
 //! sums up every byte that it reads.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use crate::data::{DataSet, Sum};
 use crate::error::Result;
@@ -85,26 +85,12 @@ pub(crate) trait Engine: Sized + Send + Sync {
     fn lacks(_ability: Ability) -> Option<&'static str> {
         None
     }
-
-    /// Of the bytes on the disk, those that are not entries but a way to find them, for stores that keep these apart.
-    fn index_bytes(_directory: &Path) -> Result<Option<u64>> {
-        Ok(None)
-    }
 }
 
 /// The read handle of one thread.
 pub(crate) trait Reader {
     /// Adds the value of `key` to `sum`; false when there is none.
     fn get(&mut self, key: &[u8], sum: &mut Sum) -> Result<bool>;
-
-    /// Adds the values of all `keys` to `sum`, in their order; gives how many there were.
-    fn get_many(&mut self, keys: &[&[u8]], sum: &mut Sum) -> Result<u64> {
-        let mut found = 0;
-        for key in keys {
-            found += u64::from(self.get(key, sum)?);
-        }
-        Ok(found)
-    }
 
     /// Adds keys and values of at most `rows_max` rows to `sum`, beginning with `from` or the outermost; gives how many
     /// there were.

@@ -1,30 +1,27 @@
 //! The bare limit: the speed of a log with a table over it, and nothing else, on this hardware.
 //!
 //! Entries are appended with `pwrite` to a file that is mapped once, as far as it may ever grow. A table of 8-byte slots,
-//! sized for the data, finds them; keys are compared. There is no checksum, no order while loading (all is sorted at the sync
-//! at the end, or at the first range), no compaction, and nothing is durable before `sync`. Opening reads the whole log.
-//! It is no store, but a mark on the wall.
+//! sized for the data, finds them; keys are compared. There is no checksum, no order and no compaction,
+//! and nothing is durable before `sync`. Opening reads the whole log. It is not a store: it only shows the limit.
 
-mod order;
 mod record;
 mod table;
 
 use std::fs::{File, OpenOptions};
-use std::ops::ControlFlow;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use pentad_engine::key_hash;
 
-use self::order::Order;
 use self::record::Record;
 use self::table::{Slot, Table};
 use super::{Ability, Direction, Engine, Place, Reader};
 use crate::data::Sum;
 use crate::error::{Error, Result};
-use crate::mapped::{Mapped, prefetch};
+use crate::mapped::Mapped;
 
+const NO_ORDER: &str = "the bare limit keeps no order";
 const NO_DURABLE_PUT: &str = "the raw rows are the limit of a durable put";
 
 /// The open log.
@@ -42,17 +39,12 @@ struct Writer {
     /// Where the log ends.
     tail: usize,
     buffer: Vec<u8>,
-    /// Gone as soon as anything is written.
-    order: Option<Arc<Order>>,
 }
 
-/// Reads the present; the order is that of the moment when a range first asked for it.
+/// Reads the present.
 #[derive(Debug)]
 pub(crate) struct LimitReader<'a> {
     limit: &'a Limit,
-    order: Option<Arc<Order>>,
-    hashes: Vec<u64>,
-    found: Vec<Option<Record<'a>>>,
 }
 
 impl Limit {
@@ -77,16 +69,6 @@ impl Limit {
                 Slot::Other => {}
             }
             slot = self.table.next(slot);
-        }
-    }
-
-    /// Fetches the entry that the first slot of a hash points to.
-    #[inline]
-    fn prefetch_entry(&self, hash: u64) {
-        if let Slot::Candidate(position) = self.table.look(self.table.first(hash), hash) {
-            let start = usize::try_from(position).expect("64-bit machine") * record::UNIT;
-            prefetch(self.log.bytes(), start);
-            prefetch(self.log.bytes(), start + 64);
         }
     }
 
@@ -120,22 +102,14 @@ impl Limit {
             at += record.length;
         }
         writer.tail = end;
-        writer.order = None;
         writer.buffer = buffer;
         Ok(())
-    }
-
-    fn order(&self) -> Arc<Order> {
-        let mut writer = self.writer();
-        let log = self.log.bytes();
-        let sorted = || Arc::new(Order::of(log, self.table.positions().collect()));
-        Arc::clone(writer.order.get_or_insert_with(sorted))
     }
 }
 
 impl Engine for Limit {
-    const SETTINGS: &'static str = "no store: a table of 8-byte slots over a mapped log; no checksums, order made at the \
-                                    sync, no compaction; a mark for what the design could reach";
+    const SETTINGS: &'static str = "no store: a table of 8-byte slots over a mapped log; no checksums, no order, \
+                                    no compaction; a mark for what the design could reach";
 
     type Reader<'a> = LimitReader<'a>;
 
@@ -174,7 +148,7 @@ impl Engine for Limit {
     }
 
     fn reader(&self) -> Result<Self::Reader<'_>> {
-        Ok(LimitReader { limit: self, order: None, hashes: Vec::new(), found: Vec::new() })
+        Ok(LimitReader { limit: self })
     }
 
     fn put_batch(&self, rows: &[(&[u8], &[u8])]) -> Result<()> {
@@ -186,12 +160,14 @@ impl Engine for Limit {
     }
 
     fn sync(&self) -> Result<()> {
-        self.order();
         self.file.sync_data().map_err(Error::file(&self.path))
     }
 
     fn lacks(ability: Ability) -> Option<&'static str> {
-        (ability == Ability::DurablePut).then_some(NO_DURABLE_PUT)
+        match ability {
+            Ability::Order => Some(NO_ORDER),
+            Ability::DurablePut => Some(NO_DURABLE_PUT),
+        }
     }
 }
 
@@ -202,34 +178,7 @@ impl Reader for LimitReader<'_> {
         Ok(record.map(|record| sum.add(record.value)).is_some())
     }
 
-    /// Three passes, so that the misses of one pass overlap: slots, entries, values.
-    fn get_many(&mut self, keys: &[&[u8]], sum: &mut Sum) -> Result<u64> {
-        let limit = self.limit;
-        self.hashes.clear();
-        self.hashes.extend(keys.iter().map(|key| key_hash(key)));
-        self.hashes.iter().for_each(|hash| limit.table.prefetch(*hash));
-        self.hashes.iter().for_each(|hash| limit.prefetch_entry(*hash));
-        self.found.clear();
-        self.found.extend(keys.iter().zip(&self.hashes).map(|(key, hash)| limit.find(key, *hash).1));
-        let values = self.found.iter().flatten().map(|record| record.value);
-        Ok(values.map(|value| sum.add(value)).count() as u64)
-    }
-
-    fn scan(
-        &mut self,
-        from: Option<&[u8]>,
-        direction: Direction,
-        rows_max: usize,
-        sum: &mut Sum,
-    ) -> Result<u64> {
-        let order = self.order.get_or_insert_with(|| self.limit.order());
-        let mut rows = 0;
-        order.walk(self.limit.log.bytes(), from, direction, rows_max, &mut |row| {
-            sum.add(row.key);
-            sum.add(row.value);
-            rows += 1;
-            ControlFlow::Continue(())
-        });
-        Ok(rows)
+    fn scan(&mut self, _: Option<&[u8]>, _: Direction, _: usize, _: &mut Sum) -> Result<u64> {
+        Err(Error::Engine { engine: "limit", doing: "reading a range", reason: NO_ORDER.to_owned() })
     }
 }

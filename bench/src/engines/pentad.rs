@@ -1,11 +1,9 @@
 //! Pentad through the blocking `Store` of `pentad-any`, with the settings of [the engine](super::pentad_engine).
 
-use std::path::Path;
-
 use pentad_any::{Batch, Bytes, LocalOptions, Options, Store};
 
 use super::pentad_engine::options;
-use super::{Direction, Engine, PentadEngine, Place, Reader};
+use super::{Direction, Engine, Place, Reader};
 use crate::data::Sum;
 use crate::error::{During, Result};
 
@@ -59,20 +57,11 @@ impl Engine for Pentad {
     fn compact(&mut self) -> Result<()> {
         self.store.compact().during(NAME, "compacting")
     }
-
-    fn index_bytes(directory: &Path) -> Result<Option<u64>> {
-        PentadEngine::index_bytes(directory)
-    }
 }
 
 impl Reader for &Store {
     fn get(&mut self, key: &[u8], sum: &mut Sum) -> Result<bool> {
         Ok(Store::get(self, key).during(NAME, "getting")?.map(|value| sum.add(&value)).is_some())
-    }
-
-    fn get_many(&mut self, keys: &[&[u8]], sum: &mut Sum) -> Result<u64> {
-        let values = Store::get_many(self, keys).during(NAME, "getting many")?;
-        Ok(values.iter().flatten().inspect(|value| sum.add(value)).count() as u64)
     }
 
     fn scan(

@@ -4,15 +4,13 @@
 //! with one `sync`; durable puts use the default, `Disk`. Where a workload overwrites, retention is off
 //! (`Retention::Commits(0)`), because the other stores keep no change log either.
 
-use std::fs;
 use std::ops::ControlFlow;
-use std::path::Path;
 
 use pentad_engine::{Batch, Compression, Durability, Options, Retention, Store};
 
 use super::{Direction, Engine, Place, Reader};
 use crate::data::Sum;
-use crate::error::{During, Error, Result};
+use crate::error::{During, Result};
 
 const NAME: &str = "engine";
 
@@ -85,39 +83,12 @@ impl Engine for PentadEngine {
     fn compact(&mut self) -> Result<()> {
         self.store.compact().map(drop).during(NAME, "compacting")
     }
-
-    fn index_bytes(directory: &Path) -> Result<Option<u64>> {
-        // Entries lie in segments, which are named after their kind. All other files count as index, except
-        // the metadata of the store and the reserve for a full disk.
-        const SEGMENTS: [&str; 3] = ["log", "compacted", "stream"];
-        const STORE: [&str; 5] = ["identity", "lock", "catalog", "reserve", "creating"];
-        let mut bytes = 0;
-        for entry in fs::read_dir(directory).map_err(Error::file(directory))? {
-            let path = entry.map_err(Error::file(directory))?.path();
-            let is_segment =
-                path.extension().is_some_and(|kind| SEGMENTS.iter().any(|segment| kind == *segment));
-            let describes = path.file_stem().is_some_and(|stem| STORE.iter().any(|name| stem == *name));
-            if !is_segment && !describes {
-                bytes += fs::symlink_metadata(&path).map_err(Error::file(&path))?.len();
-            }
-        }
-        Ok(Some(bytes))
-    }
 }
 
 impl Reader for PentadReader<'_> {
     fn get(&mut self, key: &[u8], sum: &mut Sum) -> Result<bool> {
         let found = self.store.with_value(key, |value| sum.add(value)).during(NAME, "getting")?;
         Ok(found.is_some())
-    }
-
-    fn get_many(&mut self, keys: &[&[u8]], sum: &mut Sum) -> Result<u64> {
-        let mut rows = 0;
-        let add = |value: Option<&[u8]>| {
-            rows += u64::from(value.map(|value| sum.add(value)).is_some());
-        };
-        self.store.with_values(keys, add).during(NAME, "getting many")?;
-        Ok(rows)
     }
 
     fn scan(

@@ -114,19 +114,6 @@ impl Reader for RocksDbReader<'_> {
         Ok(value.map(|value| sum.add(&value)).is_some())
     }
 
-    fn get_many(&mut self, keys: &[&[u8]], sum: &mut Sum) -> Result<u64> {
-        let family = self.database.cf_handle("default").ok_or("no default column family");
-        let family = family.during(NAME, "getting many")?;
-        let mut found = 0;
-        for value in self.database.batched_multi_get_cf(&family, keys, false) {
-            if let Some(value) = value.during(NAME, "getting many")? {
-                sum.add(&value);
-                found += 1;
-            }
-        }
-        Ok(found)
-    }
-
     fn scan(
         &mut self,
         from: Option<&[u8]>,

@@ -82,11 +82,6 @@ impl Reader for SimdRDriveReader<'_> {
         Ok(entry.map(|entry| sum.add(&entry)).is_some())
     }
 
-    fn get_many(&mut self, keys: &[&[u8]], sum: &mut Sum) -> Result<u64> {
-        let entries = self.store.batch_read(keys).during(NAME, "reading a batch")?;
-        Ok(entries.iter().flatten().map(|entry| sum.add(entry)).count() as u64)
-    }
-
     fn scan(&mut self, _: Option<&[u8]>, _: Direction, _: usize, _: &mut Sum) -> Result<u64> {
         Err(Error::Engine { engine: NAME, doing: "reading a range", reason: NO_ORDER.to_owned() })
     }

@@ -60,11 +60,6 @@ fn check<E: Engine>() {
         value.iter().for_each(|value| expected.add(value));
         assert_eq!((is_there, found), (value.is_some(), expected), "{}", key.escape_ascii());
     }
-    let wanted: Vec<&[u8]> = keys.iter().take(100).collect();
-    let (mut found, mut expected) = (Sum::default(), Sum::default());
-    let count = reader.get_many(&wanted, &mut found).unwrap();
-    wanted.iter().filter_map(|key| model.get(*key)).for_each(|value| expected.add(value));
-    assert_eq!((count, found), (90, expected));
 
     if E::lacks(Ability::Order).is_none() {
         let mut scan = |from, direction, rows| {

@@ -72,7 +72,7 @@ pub(crate) fn perform(arguments: &RunArguments) -> Result<()> {
                 }
                 let begun = Instant::now();
                 flush(scratch.path())?;
-                let limit = limit.as_ref().filter(|_| !matches!(stage, Stage::YcsbLoad | Stage::LargeFill));
+                let limit = limit.as_ref().filter(|_| *stage != Stage::LargeFill);
                 let outcome = match run_stage(*kind, *stage, *data, &directory, limit) {
                     Err(error @ Error::Child { .. }) if *stage == Stage::LargeLoad => {
                         let mut outcome = Outcome::default();
@@ -112,7 +112,7 @@ fn allowed_bytes(data: DataSet, part: u64, stages: &[Stage]) -> u64 {
     const PROGRAM_BYTES: u64 = 16 << 20;
     let values = data.entries() * data.value_bytes() as u64;
     let keys = data.logical_bytes().saturating_sub(values);
-    let holds_keys = stages.iter().any(|stage| !matches!(stage.store(), "ycsb" | "large"));
+    let holds_keys = stages.iter().any(|stage| stage.store() != "large");
     data.logical_bytes() / part + PROGRAM_BYTES + if holds_keys { 2 * keys } else { 0 }
 }
 

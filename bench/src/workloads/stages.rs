@@ -7,10 +7,8 @@ use std::time::Instant;
 
 use clap::ValueEnum;
 
-use super::basic::{
-    w01_load, w02_durable_puts, w03_get, w04_absent, w05_ranges, w06_overwrite, w07_get_many, w08_open,
-};
-use super::{documents, large, mixed, records, short, ycsb};
+use super::basic::{w01_load, w02_durable_puts, w03_get, w05_ranges, w08_open};
+use super::{documents, large, mixed, records, short};
 use crate::data::{DataSet, Size};
 use crate::engines::{Engine, Place};
 use crate::error::Result;
@@ -18,23 +16,8 @@ use crate::measure::warm;
 use crate::outcome::Outcome;
 
 /// The names that `--workloads` takes.
-pub(crate) const WORKLOADS: [&str; 15] = [
-    "W1",
-    "W2",
-    "W3",
-    "W4",
-    "W5",
-    "W6",
-    "W7",
-    "W8",
-    "W9",
-    "W10",
-    "mixed",
-    "ycsb",
-    "large",
-    "documents",
-    "records",
-];
+pub(crate) const WORKLOADS: [&str; 9] =
+    ["W1", "W2", "W3", "W5", "W8", "mixed", "large", "documents", "records"];
 
 /// The work of one process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -52,16 +35,10 @@ pub(crate) enum Stage {
     Kill,
     /// Opens it after that.
     OpenKilled,
-    /// Overwrites everything once.
-    Overwrite,
     /// Reads and writes from two threads.
     Mixed,
     /// Durable puts, in a store of their own.
     Durable,
-    /// Fills a store for YCSB.
-    YcsbLoad,
-    /// Runs YCSB A to F on it.
-    Ycsb,
     /// Loads a store that is larger than memory, for a limited time.
     LargeLoad,
     /// Adds the missing rows.
@@ -80,18 +57,15 @@ pub(crate) enum Stage {
 
 impl Stage {
     /// In the order in which they run.
-    pub(crate) const ALL: [Self; 17] = [
+    pub(crate) const ALL: [Self; 14] = [
         Self::Load,
         Self::Open,
         Self::Read,
         Self::ColdRead,
         Self::Kill,
         Self::OpenKilled,
-        Self::Overwrite,
         Self::Mixed,
         Self::Durable,
-        Self::YcsbLoad,
-        Self::Ycsb,
         Self::LargeLoad,
         Self::LargeFill,
         Self::LargeRead,
@@ -103,15 +77,13 @@ impl Stage {
     /// The workloads that it has figures of.
     fn workloads(self) -> &'static [&'static str] {
         match self {
-            Self::Load => &["W1", "W5", "W9", "W10"],
-            Self::Open | Self::OpenKilled => &["W8", "W10"],
-            Self::Read => &["W3", "W4", "W5", "W7"],
+            Self::Load => &["W1", "W5"],
+            Self::Open | Self::OpenKilled => &["W8"],
+            Self::Read => &["W3", "W5"],
             Self::ColdRead => &["W3"],
             Self::Kill => &["W8"],
-            Self::Overwrite => &["W6", "W9"],
             Self::Mixed => &["mixed"],
             Self::Durable => &["W2"],
-            Self::YcsbLoad | Self::Ycsb => &["ycsb"],
             Self::LargeLoad | Self::LargeFill | Self::LargeRead => &["large"],
             Self::Documents | Self::Compressed => &["documents"],
             Self::Records => &["records"],
@@ -123,7 +95,6 @@ impl Stage {
     pub(crate) fn store(self) -> &'static str {
         match self {
             Self::Durable => "durable",
-            Self::YcsbLoad | Self::Ycsb => "ycsb",
             Self::LargeLoad | Self::LargeFill | Self::LargeRead => "large",
             Self::Documents => "documents",
             Self::Compressed => "compressed",
@@ -170,16 +141,11 @@ impl Stage {
                 let begun = Instant::now();
                 let engine = E::open(place)?;
                 w03_get::run(&engine, place.data, begun.elapsed(), &mut outcome)?;
-                w04_absent::run(&engine, place.data, &mut outcome)?;
-                w07_get_many::run(&engine, place.data, &mut outcome)?;
                 w05_ranges::run(&engine, place.data, &mut outcome)?;
                 engine.close()?;
             }
-            Self::Overwrite => w06_overwrite::run::<E>(place, &mut outcome)?,
             Self::Mixed => mixed::run::<E>(place, &mut outcome)?,
             Self::Durable => w02_durable_puts::run::<E>(place, &mut outcome)?,
-            Self::YcsbLoad => ycsb::load::<E>(place)?,
-            Self::Ycsb => ycsb::run::<E>(place, &mut outcome)?,
             Self::LargeLoad => large::load::<E>(place, &mut outcome)?,
             Self::Documents | Self::Compressed => documents::run::<E>(place, &mut outcome)?,
             Self::Records => records::run::<E>(place, &mut outcome)?,

@@ -37,7 +37,7 @@ pub(crate) struct Arguments {
     /// pentad-any always runs
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     engines: Vec<String>,
-    /// Only these workloads, separated by commas: W1 to W10, mixed, ycsb, large, documents, records
+    /// Only these workloads, separated by commas: W1, W2, W3, W5, W8, mixed, large, documents, records
     #[arg(long, value_name = "NAMES")]
     workloads: Option<String>,
     /// Only these value sizes, separated by commas: v100, v8, v1k, v4k, v100-10m

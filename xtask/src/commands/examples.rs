@@ -1,7 +1,6 @@
-//! Builds every example, because newcomers copy them, and runs every one that needs no input.
+//! Builds every example, because newcomers copy them, and runs it.
 //!
-//! Each runs in an empty directory without standard input. An example that cannot run this way is listed in
-//! the manifest of its crate, `[package.metadata.examples] need-input = ["name"]`, and is only built.
+//! Each runs in an empty directory without standard input.
 
 use std::time::Duration;
 
@@ -19,14 +18,9 @@ const LIMIT: Duration = Duration::from_secs(120);
 /// Builds and runs the examples.
 pub(crate) fn check(workspace: &Workspace) -> Result<String> {
     let built = Scope::All.targets(workspace, &[&["--examples"]])?;
-    let (mut ran, mut only_built) = (0, 0);
+    let mut ran = 0;
     for package in workspace.members().workspace_packages() {
-        let need_input = need_input(package);
         for name in examples_of(package) {
-            if need_input.contains(&name) {
-                only_built += 1;
-                continue;
-            }
             let program = built.iter().find(|program| program.kind == Kind::Example && program.name == name);
             let program = program.ok_or(Error::MissingMetadata("program for an example"))?;
             let place = tempfile::tempdir().map_err(|source| Error::File {
@@ -37,18 +31,12 @@ pub(crate) fn check(workspace: &Workspace) -> Result<String> {
             ran += 1;
         }
     }
-    Ok(format!("{ran} run, {only_built} not run"))
+    Ok(format!("{ran} run"))
 }
 
 fn examples_of(package: &Package) -> impl Iterator<Item = &str> {
     let examples = package.targets.iter().filter(|target| target.is_kind(TargetKind::Example));
     examples.map(|target| target.name.as_str())
-}
-
-/// The examples that cannot run without input, according to the manifest.
-fn need_input(package: &Package) -> Vec<&str> {
-    let names = package.metadata.get("examples").and_then(|table| table.get("need-input"));
-    names.and_then(|names| names.as_array()).into_iter().flatten().filter_map(|name| name.as_str()).collect()
 }
 
 #[cfg(test)]

@@ -2,15 +2,12 @@
 
 use clap::Args;
 
-use crate::commands::build::{self, Scope};
+use crate::commands::build::Scope;
 use crate::commands::test;
 use crate::error::Result;
 use crate::programs::{Kind, Program};
 use crate::run::Task;
 use crate::workspace::Workspace;
-
-/// The load of `--measure` in MiB, and the bound on its memory.
-const MEASURED: [&str; 2] = ["2560", "256"];
 
 /// The options of `object`.
 #[derive(Debug, Args)]
@@ -18,18 +15,10 @@ pub(crate) struct Arguments {
     /// Leave out the tests that need a server
     #[arg(long)]
     quick: bool,
-    /// Instead, write and read 2.5 GiB at this new place, and fail above 256 MiB of memory
-    #[arg(long, value_name = "URL", conflicts_with = "quick")]
-    measure: Option<String>,
 }
 
-/// Runs the tests, or the measurement.
+/// Runs the tests.
 pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<String> {
-    if let Some(url) = &arguments.measure {
-        let measure = build::program(workspace, Kind::Example, "measure")?;
-        Task::program(measure.path, &[url, MEASURED[0], MEASURED[1]]).run()?;
-        return Ok(format!("the store stays at {url}"));
-    }
     let built = Scope::All.programs(workspace)?.into_iter().filter(|program| program.kind == Kind::Test);
     test::run(built.map(|program| test(&program, arguments.quick)).collect())
 }

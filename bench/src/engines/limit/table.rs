@@ -6,8 +6,6 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::mapped::prefetch;
-
 /// No entry, and the end of a search.
 const EMPTY: u64 = 0;
 const POSITION_BITS: u32 = 48;
@@ -45,12 +43,6 @@ impl Table {
         (slot + 1) & (self.slots.len() - 1)
     }
 
-    /// Fetches the slot where the search for a hash begins.
-    #[inline]
-    pub(super) fn prefetch(&self, hash: u64) {
-        prefetch(&self.slots, self.first(hash));
-    }
-
     /// Probes a slot.
     #[inline]
     pub(super) fn look(&self, slot: usize, hash: u64) -> Slot {
@@ -64,12 +56,6 @@ impl Table {
     /// Points a slot to an entry.
     pub(super) fn set(&self, slot: usize, hash: u64, position: u64) {
         self.slots[slot].store((tag(hash) << POSITION_BITS) | position, Ordering::Release);
-    }
-
-    /// The positions of all entries, in no order.
-    pub(super) fn positions(&self) -> impl Iterator<Item = u64> {
-        let words = self.slots.iter().map(|slot| slot.load(Ordering::Acquire));
-        words.filter(|word| *word != EMPTY).map(|word| word & ((1 << POSITION_BITS) - 1))
     }
 }
 

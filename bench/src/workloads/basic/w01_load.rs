@@ -1,11 +1,9 @@
 //! W1: an empty store is filled in batches of a thousand, with one sync at the end, which counts.
-//!
-//! This workload also measures the disk space (W9) and the memory (W10) of the loaded store.
 
-use super::{w05_ranges, w09_disk, w10_memory};
+use super::w05_ranges;
 use crate::engines::{Engine, Place};
 use crate::error::Result;
-use crate::measure::{Memory, Meter, wait_until_idle, warm};
+use crate::measure::{Meter, wait_until_idle, warm};
 use crate::outcome::Outcome;
 use crate::workloads::batches;
 
@@ -14,7 +12,6 @@ pub(crate) fn run<E: Engine>(place: &Place, outcome: &mut Outcome) -> Result<()>
     let order = data.load_order();
     let (keys, values) = (data.keys(order.iter().copied()), data.values());
 
-    let memory = Memory::watch()?;
     let engine = E::open(place)?;
     let meter = Meter::start()?;
     batches::put_all(&engine, &keys, |at| values.get(order[at], 0))?;
@@ -22,12 +19,9 @@ pub(crate) fn run<E: Engine>(place: &Place, outcome: &mut Outcome) -> Result<()>
     outcome.rate("W1", "load in batches of 1,000, one sync at the end", data.entries(), meter.stop()?, None);
 
     wait_until_idle()?;
-    w10_memory::loaded(memory, data.entries(), outcome)?;
     if data.memory_part.is_none() {
         warm(&place.directory)?;
     }
     w05_ranges::after_load(&engine, data, outcome)?;
-    engine.close()?;
-    let logical = keys.total_bytes() + data.entries() * data.value_bytes() as u64;
-    w09_disk::closed::<E>(place, "after the load", logical, outcome)
+    engine.close()
 }

@@ -6,7 +6,6 @@
 use std::thread;
 use std::time::Instant;
 
-use super::bare_group_commit::GroupCommit;
 use super::raw_puts::{Kind, RECORD_BYTES, RawFile};
 use super::w03_get;
 use crate::data::DataSet;
@@ -20,7 +19,6 @@ const THREADS: u64 = 8;
 
 const ONE: &str = "durable put, one thread";
 const EIGHT: &str = "durable puts, eight threads";
-const BARE: &str = "bare group commit, eight threads";
 
 /// How many puts: of one thread, and of each of the eight.
 fn puts(data: DataSet) -> (u64, u64) {
@@ -96,7 +94,7 @@ fn one_thread<E: Engine>(place: &Place, store: Option<&E>, puts: u64, outcome: &
     Ok(())
 }
 
-/// Eight threads with keys of their own, behind those of the single thread; then the same number of records without a store.
+/// Eight threads with keys of their own, behind those of the single thread.
 fn eight_threads<E: Engine>(
     place: &Place,
     store: Option<&E>,
@@ -105,7 +103,6 @@ fn eight_threads<E: Engine>(
     outcome: &mut Outcome,
 ) -> Result<()> {
     let (keys, values) = (place.data.keys(before..before + THREADS * each), place.data.values());
-    let mut rate = None;
     if let Some(engine) = store {
         let meter = Meter::start()?;
         let mut times = in_threads(each, &|at| {
@@ -115,23 +112,6 @@ fn eight_threads<E: Engine>(
         let spent = meter.stop()?;
         outcome.rate("W2", EIGHT, THREADS * each, spent, None);
         outcome.figure("W2", &format!("{EIGHT}, p99 of one"), Unit::Microseconds, times.quantile_us(990));
-        rate = Some(spent.wall);
-    }
-    let bare = GroupCommit::create(&place.directory, THREADS * each * RECORD_BYTES as u64)?;
-    let record = [0x5a; RECORD_BYTES];
-    let meter = Meter::start()?;
-    in_threads(each, &|_| bare.append(&record))?;
-    let spent = meter.stop()?;
-    outcome.rate("W2", BARE, THREADS * each, spent, None);
-    outcome.figure(
-        "W2",
-        "bare group commit, records a sync",
-        Unit::ShareMoreIsBetter,
-        bare.records_per_sync(),
-    );
-    if let Some(wall) = rate {
-        let share = spent.wall.as_secs_f64() / wall.as_secs_f64();
-        outcome.figure("W2", "eight threads ÷ bare group commit", Unit::ShareMoreIsBetter, share);
     }
     Ok(())
 }

@@ -1,11 +1,11 @@
 //! W8: the time from opening a full store to the first answered get, after a clean close and after an exit
-//! without a close. The files are in the page cache. W10 is the memory that the open store then holds.
+//! without a close. The files are in the page cache.
 
-use super::{w03_get, w10_memory};
+use super::w03_get;
 use crate::data::Sum;
 use crate::engines::{Engine, Place, Reader};
 use crate::error::Result;
-use crate::measure::{Memory, Meter};
+use crate::measure::Meter;
 use crate::outcome::{Outcome, Unit};
 use crate::workloads::batches;
 
@@ -23,7 +23,6 @@ pub(crate) enum After {
 
 pub(crate) fn run<E: Engine>(place: &Place, after: After, outcome: &mut Outcome) -> Result<()> {
     let keys = place.data.keys([0]);
-    let memory = (after == After::Close).then(Memory::watch).transpose()?;
     let meter = Meter::start()?;
     let engine = E::open(place)?;
     let opened = meter.stop()?;
@@ -42,9 +41,6 @@ pub(crate) fn run<E: Engine>(place: &Place, after: After, outcome: &mut Outcome)
         Unit::Milliseconds,
         opened.cpu.as_secs_f64() * 1e3,
     );
-    if let Some(memory) = memory {
-        w10_memory::opened(memory, outcome)?;
-    }
     engine.close()
 }
 

@@ -14,7 +14,6 @@ mod keyspace;
 mod leadership;
 mod limits;
 mod links;
-mod memory;
 mod misplaced_nodes;
 mod older_image;
 mod one_copy;

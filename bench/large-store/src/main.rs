@@ -1,9 +1,7 @@
 //! Measures memory, bytes and reads of a store before and after it sorts its rows, and an open without its
-//! checkpoint: `large_store DIR ROWS [INDEX_MIB [RETAINED_MIB]]`.
+//! checkpoint: `pentad-bench-large-store DIR ROWS [INDEX_MIB [RETAINED_MIB]]`.
 //!
 //! Rows have random 16-byte keys and 100-byte values. A directory that has them already is not loaded again.
-
-#![expect(clippy::disallowed_methods, reason = "the measurements are of real time")]
 
 use std::hint::black_box;
 use std::ops::ControlFlow;
@@ -66,7 +64,7 @@ fn read(store: &Store, rows: u64) -> Result {
 }
 
 fn main() -> Result {
-    const USAGE: &str = "usage: large_store DIR ROWS [INDEX_MIB [RETAINED_MIB]]";
+    const USAGE: &str = "usage: pentad-bench-large-store DIR ROWS [INDEX_MIB [RETAINED_MIB]]";
     let mut arguments = std::env::args().skip(1);
     let dir = arguments.next().ok_or(USAGE)?;
     let mut number = || arguments.next().map(|text| text.parse::<u64>().map_err(|_| USAGE)).transpose();

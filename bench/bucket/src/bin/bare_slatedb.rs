@@ -15,7 +15,7 @@ use object_store::local::LocalFileSystem;
 use slatedb::{Db, DbReader, DbReaderMode, WriteBatch};
 
 // SlateDB has no cache without its default features.
-#[path = "../src/store/block_cache.rs"]
+#[path = "../../../../crates/object-backend/src/store/block_cache.rs"]
 mod block_cache;
 
 const BATCH_ROWS: usize = 1_000;

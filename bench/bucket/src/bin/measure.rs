@@ -1,6 +1,6 @@
 //! Measures a new store at a URL: durable puts, a load, random gets, a scan, and the memory that they took.
 //!
-//!     cargo run --release -p pentad-object-backend --features s3 --example measure -- URL MIB MEMORY_MIB
+//!     cargo run --release --manifest-path bench/bucket/Cargo.toml --bin measure -- URL MIB MEMORY_MIB
 //!
 //! `MIB` is the size of the load. The program fails if its resident memory ever exceeds `MEMORY_MIB`.
 //! A bucket's figures in `bench/figures.md` come from this program. It reads every value
