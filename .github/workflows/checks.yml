@@ -54,7 +54,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       # Each run takes new seeds, and a repeated attempt takes the same ones.
-      - run: cargo xtask sim --cluster --seeds 20000 --from "$((GITHUB_RUN_ID * 20000))"
+      - run: cargo xtask stress sim --cluster --seeds 20000 --from "$((GITHUB_RUN_ID * 20000))"
 
   sanitizers:
     if: ${{ !inputs.suite }}

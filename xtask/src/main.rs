@@ -12,7 +12,6 @@ mod faults;
 mod files;
 mod finding;
 mod layers;
-mod passed;
 mod programs;
 mod run;
 mod tidy;
@@ -24,12 +23,10 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 
 use crate::commands::{
-    bench, chaos, ci, combinations, crash, dist, doc, etcd, examples, file_systems, fix, fuzz, golden,
-    interop, loom, neighbours, object, over_time, packages, planted, platforms, protobuf, python, redis,
-    sanitize, sim, soak, test, upgrade,
+    bench, ci, dist, etcd, examples, fix, fuzz, golden, interop, loom, object, packages, platforms, protobuf,
+    python, redis, sanitize, stress, test, upgrade,
 };
 use crate::error::Result;
-use crate::passed::Passed;
 use crate::workspace::Workspace;
 
 /// Tasks of the Pentad workspace. `ci` runs the checks, and `fix` corrects what can be corrected
@@ -57,13 +54,11 @@ enum Task {
     Layers,
     /// Print the fault cases with their tests; fail if a case has no test, or a guarantee names none
     Faults,
-    /// Build the documentation and treat warnings as errors
-    Doc,
     /// Build every crate from its package, in a new project without our lock file
     Packages,
     /// Build an archive of the command or the wheel for a release
     Dist(dist::Arguments),
-    /// Fail if an item, a feature, a flag or a protocol field of a release has changed
+    /// Fail if an item, a feature, a flag or a protocol field of a release has changed, or the rustdoc warns
     Compat {
         /// Then record the current commit as the last release
         #[arg(long)]
@@ -75,31 +70,15 @@ enum Task {
     Loom(loom::Arguments),
     /// Compile for Windows, macOS and Arm, and run tests under Wine and qemu
     Platforms(platforms::Arguments),
-    /// Run the crash tests or a simulated cluster for long, or repeat one seed
-    Sim(sim::Arguments),
-    /// Use stores as a queue, a cache, a session table and a shipped log for an hour, and check that they
-    /// stay small and fast
-    OverTime(over_time::Arguments),
-    /// Age a store in each place, and fail if its size or the cost of its calls grows
-    Soak(soak::Arguments),
-    /// Mix random options with maintenance, kills and copies, in every place
-    Combinations(combinations::Arguments),
-    /// Run a well-behaved client beside dead, paused and busy ones, on a served directory and on three nodes
-    Neighbours(neighbours::Arguments),
-    /// Kill the real program, make its system calls fail, and fill its disk
-    Crash(crash::Arguments),
-    /// Run the tests of full disks, kills and several processes on XFS, Btrfs, overlayfs, ext4 and fscrypt; needs root
-    FileSystems(file_systems::Arguments),
-    /// Break the processes, links, disks and clocks of a cluster under load, and check the answers to its clients
-    Chaos(chaos::Arguments),
+    /// Run one of the stress tests: simulations, crashes, chaos, combinations, aging
+    #[command(subcommand)]
+    Stress(stress::Part),
     /// Run all fuzz targets, or one of them, under libFuzzer
     Fuzz(fuzz::Arguments),
     /// Run the tests of threads and unsafe code under a sanitizer
     Sanitize(sanitize::Arguments),
     /// Check the backend for object storage, and the command with it
     Object(object::Arguments),
-    /// Plant each bug of a list in the engine or the node, and check that the tests catch it
-    Planted(planted::Arguments),
     /// Run the same workloads on Pentad and on other stores; takes about 20 minutes, or less with `--quick`
     Bench(bench::Arguments),
     /// Test Pentad against the published crates of the systems that its interfaces come from
@@ -108,7 +87,7 @@ enum Task {
     Redis,
     /// Install Kubernetes, Patroni and CoreDNS, and run them on three nodes with TLS
     Etcd(etcd::Arguments),
-    /// Build every example, and run those that need no input
+    /// Build and run every example
     Examples,
     /// Build the package for Python, and run all its checks and tests
     Python(python::Arguments),
@@ -118,48 +97,8 @@ enum Task {
     Protobuf,
 }
 
-impl Task {
-    /// The check of `ci` whose work this task repeats, in whole or in part.
-    fn check(&self) -> Option<&'static str> {
-        Some(match self {
-            Self::Tidy => "tidy",
-            Self::Links => "links",
-            Self::Layers => "layers",
-            Self::Faults { .. } => "faults",
-            Self::Packages => "packages",
-            Self::Doc | Self::Compat { .. } => "compat",
-            Self::Loom(_) => "loom",
-            Self::Platforms(_) => "platforms",
-            Self::Sim(_) | Self::OverTime(_) | Self::Planted(_) | Self::Object(_) => "test-all",
-            Self::Test(arguments) if arguments.all => "test-all",
-            Self::Test(_) | Self::Combinations(_) => "test",
-            Self::Soak(_) => "soak",
-            Self::Crash(_) => "crash",
-            Self::FileSystems(_) => "file-systems",
-            Self::Chaos(_) => "chaos",
-            Self::Interop(_) => "interop",
-            Self::Redis => "redis",
-            Self::Etcd(_) => "etcd",
-            Self::Examples => "examples",
-            Self::Python(_) => "python",
-            Self::Ci(_)
-            | Self::Upgrade(_)
-            | Self::Neighbours(_)
-            | Self::Fix
-            | Self::Dist(_)
-            | Self::Fuzz(_)
-            | Self::Sanitize(_)
-            | Self::Bench(_)
-            | Self::Protobuf
-            | Self::Golden => {
-                return None;
-            }
-        })
-    }
-}
-
 fn main() -> ExitCode {
-    match run(&Arguments::parse().task) {
+    match perform(&Arguments::parse().task) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("error: {error}");
@@ -168,29 +107,16 @@ fn main() -> ExitCode {
     }
 }
 
-/// Performs the task. After a failure, `ci` repeats the check that belongs to it.
-fn run(task: &Task) -> Result<()> {
-    let workspace = Workspace::locate()?;
-    let outcome = perform(&workspace, task);
-    if let (Err(_), Some(check)) = (&outcome, task.check())
-        && let Err(error) = Passed::of(&workspace).forget(check)
-    {
-        eprintln!("error: `ci` still remembers a pass of `{check}`: {error}");
-    }
-    outcome
-}
-
-fn perform(workspace: &Workspace, task: &Task) -> Result<()> {
+fn perform(task: &Task) -> Result<()> {
+    let workspace = &Workspace::locate()?;
     match task {
         Task::Ci(arguments) => ci::perform(workspace, arguments),
         Task::Test(arguments) => commands::print_passed(test::perform(workspace, arguments)),
-        Task::Neighbours(arguments) => neighbours::perform(workspace, arguments),
         Task::Fix => fix::perform(workspace),
         Task::Tidy => commands::print_passed(tidy::check(workspace)),
         Task::Links => commands::print_passed(tidy::check_links(workspace)),
         Task::Layers => commands::print_passed(layers::check(workspace)),
         Task::Faults => commands::print_passed(faults::report(workspace)),
-        Task::Doc => commands::print_passed(doc::check(workspace)),
         Task::Packages => commands::print_passed(packages::check(workspace)),
         Task::Dist(arguments) => commands::print_passed(dist::perform(workspace, arguments)),
         Task::Compat { record: false } => commands::print_passed(compat::check(workspace)),
@@ -198,17 +124,10 @@ fn perform(workspace: &Workspace, task: &Task) -> Result<()> {
         Task::Upgrade(arguments) => commands::print_passed(upgrade::perform(workspace, arguments)),
         Task::Loom(arguments) => commands::print_passed(loom::perform(workspace, arguments)),
         Task::Platforms(arguments) => commands::print_passed(platforms::perform(workspace, arguments)),
-        Task::Sim(arguments) => commands::print_passed(sim::perform(workspace, arguments)),
-        Task::OverTime(arguments) => commands::print_passed(over_time::perform(workspace, arguments)),
-        Task::Combinations(arguments) => commands::print_passed(combinations::perform(workspace, arguments)),
-        Task::Soak(arguments) => commands::print_passed(soak::perform(workspace, arguments)),
-        Task::Crash(arguments) => commands::print_passed(crash::perform(workspace, arguments)),
-        Task::FileSystems(arguments) => commands::print_passed(file_systems::perform(workspace, arguments)),
-        Task::Chaos(arguments) => commands::print_passed(chaos::perform(workspace, arguments)),
+        Task::Stress(part) => commands::print_passed(stress::perform(workspace, part)),
         Task::Fuzz(arguments) => commands::print_passed(fuzz::perform(workspace, arguments)),
         Task::Sanitize(arguments) => commands::print_passed(sanitize::perform(workspace, arguments)),
         Task::Object(arguments) => commands::print_passed(object::perform(workspace, arguments)),
-        Task::Planted(arguments) => commands::print_passed(planted::perform(workspace, arguments)),
         Task::Bench(arguments) => bench::perform(workspace, arguments),
         Task::Interop(arguments) => commands::print_passed(interop::perform(workspace, arguments)),
         Task::Redis => commands::print_passed(redis::check(workspace)),

@@ -1,4 +1,5 @@
-//! Runs a well-behaved client beside clients that could stall a server. `cargo xtask neighbours` starts it.
+//! Runs a well-behaved client beside clients that could stall a server. `cargo xtask stress neighbours`
+//! starts it.
 //!
 //! | file | contents |
 //! | --- | --- |

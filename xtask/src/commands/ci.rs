@@ -24,12 +24,12 @@ use clap::Args;
 use clap::builder::PossibleValuesParser;
 
 use crate::commands::build::{BUILT, Scope};
+use crate::commands::stress::{chaos, crash, file_systems, soak};
 use crate::commands::{
-    bench, cargo_add, chaos, crash, deny, etcd, examples, fetch, file_systems, format, fuzz, interop, loom,
-    packages, platforms, print_passed, protobuf, python, redis, soak, test,
+    bench, cargo_add, deny, etcd, examples, fetch, format, fuzz, interop, loom, packages, platforms,
+    print_passed, protobuf, python, redis, test,
 };
 use crate::error::{Error, Result};
-use crate::passed::Passed;
 use crate::run::{Task, Tests, side_by_side};
 use crate::workspace::Workspace;
 use crate::{compat, faults, layers, tidy};
@@ -43,9 +43,6 @@ pub(crate) struct Arguments {
     /// Run the checks with other people's programs and for other systems, and allow no skipped test either
     #[arg(long, conflicts_with = "all")]
     slow: bool,
-    /// Repeat checks that have already passed on exactly these files
-    #[arg(long)]
-    again: bool,
     /// Run only this check
     #[arg(long, value_name = "CHECK", value_parser = PossibleValuesParser::new(all().map(|step| step.name)))]
     only: Option<String>,
@@ -81,7 +78,7 @@ const FIRST: &[Step] = &[
 const LINTS: &str = "see the errors above; `cargo xtask fix` applies clippy's suggestions, and \
                      `#[expect(lint, reason = \"…\")]` silences a lint";
 const TESTS: &str = "`cargo xtask test [--all] NAME` runs one test; a failing crash test prints its seed for \
-                     `cargo xtask sim --seed S`; a planted bug that is not caught means that the crash tests have \
+                     `cargo xtask stress sim --seed S`; a planted bug that is not caught means that the crash tests have \
                      become weaker; `INSTA_UPDATE=always` accepts a changed snapshot";
 /// The remedy for the checks that need programs and libraries of the system.
 const INSTALL: &str = "see above; .ci/install installs missing programs and libraries";
@@ -164,17 +161,17 @@ const OWN_PROGRAMS: &[Step] = &[
     },
     Step {
         name: "crash",
-        remedy: "the seed is printed above, and `cargo xtask crash --quick --seed S PART` repeats the run",
+        remedy: "the seed is printed above, and `cargo xtask stress crash --quick --seed S PART` repeats the run",
         check: crash::check,
     },
     Step {
         name: "chaos",
-        remedy: "the seed is printed above, and `cargo xtask chaos --quick --seed S` repeats the faults",
+        remedy: "the seed is printed above, and `cargo xtask stress chaos --quick --seed S` repeats the faults",
         check: chaos::check,
     },
     Step {
         name: "soak",
-        remedy: "the table above marks the growth; `cargo xtask soak --place P` repeats one place",
+        remedy: "the table above marks the growth; `cargo xtask stress soak --place P` repeats one place",
         check: soak::check,
     },
     Step {
@@ -189,8 +186,7 @@ const OWN_PROGRAMS: &[Step] = &[
     },
     Step {
         name: "examples",
-        remedy: "run it by hand: `cargo run --package CRATE --example NAME`; one that needs input is named in its crate's \
-               [package.metadata.examples]",
+        remedy: "run it by hand: `cargo run --package CRATE --example NAME`",
         check: examples::check,
     },
 ];
@@ -207,7 +203,7 @@ const OTHER_PROGRAMS: &[Step] = &[
     },
     Step {
         name: "file-systems",
-        remedy: "see above; `cargo xtask file-systems NAME` repeats one file system",
+        remedy: "see above; `cargo xtask stress file-systems NAME` repeats one file system",
         check: file_systems::check,
     },
     Step { name: "fuzz", remedy: INSTALL, check: fuzz::check },
@@ -244,12 +240,9 @@ fn all() -> impl Iterator<Item = &'static Step> {
 
 /// Runs all checks, or the selected one.
 pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
-    let passed = Passed::of(workspace);
     if let Some(step) = all().find(|step| arguments.only.as_deref() == Some(step.name)) {
-        return print_passed(attempt(step, || (step.check)(workspace), &passed, arguments));
+        return print_passed(attempt(step, || (step.check)(workspace), arguments));
     }
-    // Another build may have replaced the programs since.
-    passed.forget(BUILD.name).and(passed.forget(BUILD_ALL.name))?;
     let suite = match arguments {
         Arguments { all: true, .. } => ALL,
         Arguments { slow: true, .. } => SLOW,
@@ -260,18 +253,16 @@ pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<()
     let run = |step: &Step, is_alone| {
         if is_alone || step.name == BUILD_ALL.name { (step.check)(workspace) } else { run_apart(step) }
     };
-    println!("\n{}", walk(&stages, run, &passed, arguments)?);
+    println!("\n{}", walk(&stages, run, arguments)?);
     Ok(())
 }
 
-/// Runs one check and renews its record.
-fn attempt(
-    step: &Step,
-    run: impl FnOnce() -> Result<String>,
-    passed: &Passed,
-    arguments: &Arguments,
-) -> Result<String> {
-    let note = passed.renew(step.name, || skipped_on(OS, step).map_or_else(run, Ok))?;
+/// Runs one check, unless this system cannot. With `--all` or `--slow` on Linux, a skipped test fails it.
+fn attempt(step: &Step, run: impl FnOnce() -> Result<String>, arguments: &Arguments) -> Result<String> {
+    let note = match skipped_on(OS, step) {
+        Some(note) => note,
+        None => run()?,
+    };
     if (arguments.all || arguments.slow) && OS == "linux" && Tests::has_skips(&note) {
         Err(Error::Skipped { note })
     } else {
@@ -292,25 +283,23 @@ fn run_apart(step: &Step) -> Result<String> {
 }
 
 /// Runs one stage after the other, and the steps of a stage side by side, up to the first stage with a failure.
-/// Returns the summary. Skips steps that `passed` knows, unless `--again` is given.
+/// Returns the summary.
 fn walk(
     stages: &[&[Step]],
     run: impl Fn(&Step, bool) -> Result<String> + Sync,
-    passed: &Passed,
     arguments: &Arguments,
 ) -> Result<String> {
-    let (begun, count) = (Instant::now(), stages.iter().map(|stage| stage.len()).sum::<usize>());
-    let before = |step: &Step| passed.note(step.name).filter(|_| !arguments.again);
-    let known = stages.iter().copied().flatten().filter_map(before).count();
-    let (mut summary, mut done) = (String::new(), 0);
+    let begun = Instant::now();
+    let count: usize = stages.iter().map(|stage| stage.len()).sum();
+    let mut summary = String::new();
+    let mut done = 0;
     for stage in stages {
         let names: Vec<&str> = stage.iter().map(|step| step.name).collect();
         println!("\n[{}/{count}] {}", done + 1, names.join(", "));
         let check = |step: &Step| {
-            let (before, started) = (before(step), Instant::now());
-            let run = || attempt(step, || run(step, stage.len() == 1), passed, arguments);
-            let outcome = before.clone().map_or_else(run, Ok);
-            let took = before.map_or_else(|| duration(started.elapsed()), |_| "before".to_owned());
+            let started = Instant::now();
+            let outcome = attempt(step, || run(step, stage.len() == 1), arguments);
+            let took = duration(started.elapsed());
             let line = match &outcome {
                 Ok(note) => format!("ok      {:<10} {took:>12}  {note}", step.name),
                 Err(error) => {
@@ -329,11 +318,6 @@ fn walk(
         }
     }
     summary.push_str(&format!("All {count} checks passed in {}.", duration(begun.elapsed())));
-    if known > 0 {
-        summary.push_str(&format!(
-            "\n{known} of them had passed on the same files before; `cargo xtask ci --again` repeats them."
-        ));
-    }
     Ok(summary)
 }
 

@@ -2,7 +2,7 @@
 //! events that real stores meet. The [random program](crate::program) runs between the events.
 //!
 //! This is swarm testing (A. Groce and others, 2012). A seed fixes the calls, but not the timing of the background
-//! work. `cargo xtask combinations` runs more seeds, or repeats one.
+//! work. `cargo xtask stress combinations` runs more seeds, or repeats one.
 //!
 //! A seed has twelve events, such as a kill, a repair or a tight disk. At the end, the test prints which
 //! pairs of features have met in a passing run.
@@ -84,7 +84,7 @@ fn one_seed() {
 fn f41_features_work_together() {
     const NAME: &str = "f41_features_work_together";
     if !command::path().exists() {
-        return skip(NAME, "needs the command; run `cargo xtask combinations`");
+        return skip(NAME, "needs the command; run `cargo xtask stress combinations`");
     }
     let disk = tempfile::tempdir().unwrap();
     let mounted = on_a_small_disk().arg("true").env("TMPDIR", disk.path()).output();
@@ -121,7 +121,7 @@ fn f41_features_work_together() {
     let failed = failed.into_inner().unwrap();
     assert!(
         failed.is_empty(),
-        "the seeds {failed:?} failed; `cargo xtask combinations --seed S` repeats one"
+        "the seeds {failed:?} failed; `cargo xtask stress combinations --seed S` repeats one"
     );
 }
 

@@ -14,7 +14,7 @@ pub(crate) struct Clock {
 
 impl Clock {
     pub(crate) fn new() -> Self {
-        let file = env::var_os("FAKETIME_TIMESTAMP_FILE").expect("`cargo xtask soak` sets the clock");
+        let file = env::var_os("FAKETIME_TIMESTAMP_FILE").expect("`cargo xtask stress soak` sets the clock");
         Self { file: file.into(), offset: Duration::ZERO }
     }
 

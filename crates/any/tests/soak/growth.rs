@@ -18,7 +18,7 @@ use self::piles::{LINEAR, PILES, Pile};
 use self::site::{Place, Site};
 use crate::work::{Meter, UNITS, Work};
 
-/// N, unless `cargo xtask soak --pile` gives another one. Slow places and piles take a share of it.
+/// N, unless `cargo xtask stress soak --pile` gives another one. Slow places and piles take a share of it.
 const SMALL_COUNT: u64 = 100;
 const FACTOR: u64 = 10;
 /// Background work only adds to a count, so the cheapest of several calls counts.

@@ -1,7 +1,7 @@
 //! Ages a store in each place while its live data stays constant, and fails if anything else grows.
 //!
-//! `cargo xtask soak` gives each test its own process and clock. It also runs the test of [`growth`], which
-//! counts work in the same way.
+//! `cargo xtask stress soak` gives each test its own process and clock. It also runs the test of [`growth`],
+//! which counts work in the same way.
 //!
 //! In each round, the wall clock advances by two hours. A bank, a job queue, sign-ups or a streamed value
 //! take turns in a new namespace, which the round then drops. Logins expire, watches report a key, and a

@@ -1,7 +1,7 @@
 //! Real nodes under faults of processes, links, disks and clocks, while clients read and write.
 //!
 //! Invariant: the history of every key is linearizable, and after the faults all nodes have equal contents.
-//! `cargo xtask chaos` runs these tests for any length of time.
+//! `cargo xtask stress chaos` runs these tests for any length of time.
 
 #![forbid(unsafe_code)]
 

@@ -44,7 +44,7 @@ pub(crate) fn check(dir: &Path) -> (Vec<String>, usize) {
 }
 
 #[test]
-#[ignore = "`cargo xtask chaos --check DIR` runs it"]
+#[ignore = "`cargo xtask stress chaos --check DIR` runs it"]
 fn the_histories_of_an_earlier_run_are_linearizable() {
     let dir = settings::checked();
     let (wrong, count) = check(&dir);

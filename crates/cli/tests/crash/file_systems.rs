@@ -1,4 +1,5 @@
-//! Faults that only XFS, Btrfs or overlayfs have shown. `cargo xtask file-systems` runs these tests on each of them.
+//! Faults that only XFS, Btrfs or overlayfs have shown. `cargo xtask stress file-systems` runs these tests on
+//! each of them.
 
 use std::path::Path;
 use std::process::Command;

@@ -2,8 +2,9 @@
 //! disk.
 //!
 //! Invariant: after any failure of the process, the store opens, verifies, and holds all acknowledged data
-//! unaltered. `cargo xtask crash` runs these tests. They take minutes and need tools that not every machine
-//! has. A test that cannot run prints a line that begins with `skipped: ` and does not count as passed.
+//! unaltered. `cargo xtask stress crash` runs these tests. They take minutes and need tools that not every
+//! machine has. A test that cannot run prints a line that begins with `skipped: ` and does not count as
+//! passed.
 
 #![forbid(unsafe_code)]
 

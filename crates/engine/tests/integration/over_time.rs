@@ -2,7 +2,7 @@
 //! small and as fast as a new store with the same entries.
 //!
 //! Invariant: the tests judge counts, never times: the bytes of the index and of the disk, and the versions
-//! that ranges step over. `cargo xtask over-time --minutes 60` runs the same workloads for an hour.
+//! that ranges step over. `cargo xtask stress over-time --minutes 60` runs the same workloads for an hour.
 
 mod cache;
 mod past;

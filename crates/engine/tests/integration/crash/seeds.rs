@@ -8,7 +8,7 @@
 //!
 //! The last two continue after a failure, so that one finding does not hide the next.
 //!
-//! Every test prints a line `seeds: N run, N failed, N ms, TEST`, which `cargo xtask sim` adds up.
+//! Every test prints a line `seeds: N run, N failed, N ms, TEST`, which `cargo xtask stress sim` adds up.
 #![expect(clippy::disallowed_methods, reason = "a test reports the real time that it took")]
 
 use std::any::Any;

@@ -11,7 +11,7 @@ use pentad_engine::env::sim::steps;
 use pentad_engine::env::{Clock, Environment, SystemClock};
 use pentad_engine::{Batch, Durability, Options, Retention, Stats, Store};
 
-/// The number of minutes to run. `cargo xtask over-time` sets it.
+/// The number of minutes to run. `cargo xtask stress over-time` sets it.
 const MINUTES: &str = "PENTAD_OVER_TIME_MINUTES";
 /// The number of rounds in `ci`. Garbage that is never reclaimed shows from the second round on.
 const ROUNDS: u64 = 4;

@@ -16,7 +16,7 @@ pub(crate) struct Arguments {
 }
 
 /// Prints a table for each place.
-pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
+pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<String> {
     workspace
         .cargo(&["build", "--locked", "--release", "--package=pentad", "--package=pentad-neighbours"])
         .run()?;
@@ -24,5 +24,6 @@ pub(crate) fn perform(workspace: &Workspace, arguments: &Arguments) -> Result<()
         ["release/pentad-neighbours", "release/pentad"].map(|path| workspace.target().join(path));
     let mut line = vec!["run", text(&command)?];
     line.extend(arguments.names.iter().map(String::as_str));
-    Task::program(trials, &line).run()
+    Task::program(trials, &line).run()?;
+    Ok(String::new())
 }

@@ -6,7 +6,7 @@ use clap::Args;
 use clap::builder::PossibleValuesParser;
 
 use crate::commands::build::Scope;
-use crate::commands::crash;
+use crate::commands::stress::crash;
 use crate::error::{Error, Result};
 use crate::programs::{Kind, Program};
 use crate::run::{Task, Tests};
