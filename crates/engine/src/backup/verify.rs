@@ -1,4 +1,7 @@
-//! Verifies backups without restoring them. The repository is only read.
+//! Verifies backups without restoring them: [`Backups::verify`]. The repository is only read.
+//!
+//! A backup consists of a *record*, which lists its segments, and of one file for each segment. Backups share
+//! the files that they have in common. The verification loads the records first, and then reads each file.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -47,6 +50,8 @@ impl Backups {
             Some(number) => vec![number],
             None => self.numbers()?,
         };
+
+        // Load the records. The files of a backup whose record is damaged cannot be found.
         let mut checks = Vec::new();
         let mut records = Vec::new();
         for number in numbers {
@@ -58,53 +63,65 @@ impl Backups {
                 Err(error) => return Err(error),
             }
         }
-        let segments = records.iter().flat_map(|record| &record.catalog.segments);
-        let lengths: HashMap<_, _> = segments.map(|it| (names::backed_up(it), length_of(it))).collect();
+
+        // Read the files. `Transfer` counts the bytes and reports the progress.
         let mut transfer = Transfer {
             disk: self.disk(),
             progress,
             done_bytes: 0,
-            total_bytes: lengths.into_values().fold(0, u64::saturating_add),
+            total_bytes: total_file_bytes(&records),
             activity: format!("the verification of {}", self.dir.display()),
         };
-        let mut results = HashMap::new();
+        let mut checked_files = HashMap::new();
         for record in &records {
-            let damage = self.damage_in_files(record, &mut results, &mut transfer)?;
+            let damage = self.damage_in_files(record, &mut checked_files, &mut transfer)?;
             checks.push(BackupCheck { number: record.number, damage });
         }
         checks.sort_by_key(|check| check.number);
         Ok(checks)
     }
 
-    /// The first damage in each file of a backup. `results` has the outcome for each file that was read already.
+    /// The first damage in each file of a backup. `checked_files` has the outcome for each file that was
+    /// already read for an earlier backup.
     fn damage_in_files(
         &self,
         record: &BackupRecord,
-        results: &mut HashMap<PathBuf, Option<Damage>>,
+        checked_files: &mut HashMap<PathBuf, Option<Damage>>,
         transfer: &mut Transfer<'_>,
     ) -> Result<Vec<Damage>> {
         let mut damage = Vec::new();
         for segment in &record.catalog.segments {
             let path = self.segment(segment);
-            let found = match results.get(&path) {
-                Some(found) => found.clone(),
+            let finding = match checked_files.get(&path) {
+                Some(finding) => finding.clone(),
                 None => {
-                    let checked =
+                    let outcome =
                         FileCheck::new(self, record).run(segment, &mut |bytes| transfer.advance(bytes));
-                    damage_in(checked)?
+                    damage_in(outcome)?
                 }
             };
-            // The check of a linked segment can end at damage in the log, which has its own turn.
-            if found.as_ref().is_none_or(|found| found.file == path) {
-                damage.extend(found.clone());
-                results.insert(path, found);
+            // The checksums of the values in a linked segment are in the log, so the check of such a segment
+            // reads log segments too. Damage in a log segment is reported when this loop checks that segment.
+            let is_in_another_file = finding.as_ref().is_some_and(|finding| finding.file != path);
+            if !is_in_another_file {
+                damage.extend(finding.clone());
+                checked_files.insert(path, finding);
             }
         }
         Ok(damage)
     }
 
+    /// The finding for backup `number`, whose record is damaged.
     pub(super) fn damaged_record(&self, number: u64) -> Damage {
         let what = "the record of the backup is not what was written".to_owned();
         Damage { file: self.dir.join(names::backup(number)), offset: 0, sequence: None, key: None, what }
     }
+}
+
+/// The length of all files of these backups together. A shared file counts once.
+fn total_file_bytes(records: &[BackupRecord]) -> u64 {
+    let segments = records.iter().flat_map(|record| &record.catalog.segments);
+    let lengths_by_name: HashMap<_, _> =
+        segments.map(|segment| (names::backed_up(segment), length_of(segment))).collect();
+    lengths_by_name.into_values().fold(0, u64::saturating_add)
 }
