@@ -1,8 +1,12 @@
 //! The scrub: an open store slowly verifies itself, to find corruption while good copies still exist
-//! elsewhere.
+//! elsewhere. The store's maintenance calls [`Scrub::run`], and its statistics call [`Scrub::stats`].
 //!
-//! A pass reads the segments in order of their ids. It skips segments that compaction has removed, and leaves
-//! segments that are newer than the pass to the next one.
+//! A *pass* reads the store once, and a *finding* is one damaged place. At most one pass begins per hour:
+//!
+//! 1. The pass verifies the identity file, the catalog and the checkpoints.
+//! 2. It verifies the segments in order of their ids. It skips segments that compaction has removed, and
+//!    leaves segments that are newer than the pass to the next pass.
+//! 3. It ends with a warning if the store has findings.
 //!
 //! Invariants: the scrub writes nothing, and reads no faster than the option allows. It blocks commits only
 //! while it copies the catalog. A finding remains until its segment is read again or removed.
@@ -30,8 +34,12 @@ use crate::state::store_state::StoreState;
 const FINDINGS_MAX: usize = 100;
 /// The least time between the beginnings of two passes.
 const PASS_INTERVAL: Duration = Duration::from_hours(1);
-/// The most bytes to read at a time.
+/// The bounds for the size of one read.
+const READ_BYTES_MIN: u64 = 4096;
 const READ_BYTES_MAX: u64 = 256 << 10;
+/// Within those bounds, the bytes of one second are split into this many reads.
+const READS_PER_SECOND: u64 = 4;
+const NANOSECONDS_PER_SECOND: u128 = 1_000_000_000;
 
 /// Progress and findings of the scrub; see [`Options::scrub`](crate::Options::scrub).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -58,35 +66,43 @@ pub struct ScrubStats {
 pub(crate) struct Scrub {
     state: Arc<StoreState>,
     passes: Mutex<Passes>,
+    /// The bytes that the current pass has read, or the last pass if none is running.
     done_bytes: AtomicU64,
     /// The monotonic time at which the next read is due.
     due_ns: AtomicU64,
 }
 
+/// The position of the running pass, and the results of all passes.
 #[derive(Debug, Default)]
 struct Passes {
     /// The running pass.
     pass: Option<Pass>,
     /// The monotonic time at which the next pass is due.
     next_pass_ns: u64,
+    /// The length of all segments when the latest pass began.
     total_bytes: u64,
+    /// The number of finished passes.
     finished: u64,
+    /// The store time at which the last pass finished.
     last_pass: Option<Timestamp>,
-    /// Findings by segment; `None` stands for the identity and the catalog.
+    /// Findings by segment. The key `None` stands for the identity, the catalog and the checkpoints.
     found: BTreeMap<Option<SegmentId>, Findings>,
 }
 
+/// The segments that a pass has yet to read.
 #[derive(Clone, Copy, Debug)]
 struct Pass {
-    /// The next segment to read.
+    /// The pass continues with the first segment that has at least this id.
     next: SegmentId,
     /// Segments from this one on belong to the next pass.
     end: SegmentId,
 }
 
+/// The findings in one segment.
 #[derive(Debug)]
 struct Findings {
     count: u64,
+    /// The first findings, as far as [`FINDINGS_MAX`] had space for them.
     kept: Vec<Damage>,
 }
 
@@ -98,15 +114,17 @@ impl Passes {
             return;
         }
         let count = damage.len() as u64;
-        let kept: usize = self.found.values().map(|found| found.kept.len()).sum();
-        damage.truncate(FINDINGS_MAX - kept);
+        let kept_elsewhere: usize = self.found.values().map(|findings| findings.kept.len()).sum();
+        damage.truncate(FINDINGS_MAX - kept_elsewhere);
         self.found.insert(segment, Findings { count, kept: damage });
     }
 }
 
-/// Delays reads to the configured speed.
+/// Delays reads to the configured speed. Each read postpones the next read by the time that its bytes take at
+/// that speed.
 struct Throttle<'a> {
     scrub: &'a Scrub,
+    /// Sleeps, and returns `false` if the scrub must stop. With `None`, reads are counted but not delayed.
     wait: Option<&'a Wait<'a>>,
 }
 
@@ -126,20 +144,22 @@ impl Throttle<'_> {
 
 impl ReadThrottle for Throttle<'_> {
     fn admit(&self, bytes: u64) -> io::Result<()> {
+        let scrub = self.scrub;
+        let state = &scrub.state;
         let delay = self.delay();
-        let continues = match self.wait {
+        let may_continue = match self.wait {
             Some(wait) if !delay.is_zero() => wait(delay),
             _ => true,
         };
-        if !continues || self.scrub.state.lifecycle.closing.load(Ordering::Acquire) {
+        if !may_continue || state.lifecycle.closing.load(Ordering::Acquire) {
             return Err(io::Error::other("the store is being closed"));
         }
-        let scrub = self.scrub;
-        let rate = self.scrub.state.options.scrub_bytes_per_second.max(1);
-        let taken = u128::from(bytes) * 1_000_000_000 / u128::from(rate);
-        let from =
-            scrub.due_ns.load(Ordering::Relaxed).max(self.scrub.state.environment.clock.monotonic_ns());
-        let due = from.saturating_add(u64::try_from(taken).unwrap_or(u64::MAX));
+
+        let bytes_per_second = state.options.scrub_bytes_per_second.max(1);
+        let cost_ns = u128::from(bytes) * NANOSECONDS_PER_SECOND / u128::from(bytes_per_second);
+        // The cost counts from now at the earliest, so an idle time earns no burst of reads.
+        let start_ns = scrub.due_ns.load(Ordering::Relaxed).max(state.environment.clock.monotonic_ns());
+        let due = start_ns.saturating_add(u64::try_from(cost_ns).unwrap_or(u64::MAX));
         scrub.due_ns.store(due, Ordering::Relaxed);
         scrub.done_bytes.fetch_add(bytes, Ordering::Relaxed);
         Ok(())
@@ -147,7 +167,8 @@ impl ReadThrottle for Throttle<'_> {
 
     fn piece_bytes(&self) -> u64 {
         // Small pieces at a low speed, so that the reads are spread evenly over time.
-        READ_BYTES_MAX.min(self.scrub.state.options.scrub_bytes_per_second / 4).max(4096)
+        let bytes_per_second = self.scrub.state.options.scrub_bytes_per_second;
+        (bytes_per_second / READS_PER_SECOND).clamp(READ_BYTES_MIN, READ_BYTES_MAX)
     }
 }
 
@@ -160,8 +181,10 @@ impl Scrub {
         self.passes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Continues the scrub, if the option is set. With `wait`, it runs until the pass has finished or the
-    /// store is closed; without, it reads one segment if a read is due.
+    /// Continues the scrub, if the option is set.
+    ///
+    /// With `wait`, this sleeps between reads, and runs until no pass is due or the store is closed. Without
+    /// `wait`, it reads each segment at full speed, and returns as soon as the next read is not yet due.
     pub(crate) fn run(&self, wait: Option<&Wait<'_>>) {
         let state = &self.state;
         if state.options.scrub_bytes_per_second == 0 {
@@ -172,34 +195,37 @@ impl Scrub {
             if !throttle.delay().is_zero() && wait.is_none() {
                 return;
             }
-            let pass = self.passes().pass;
-            let Some(pass) = pass else {
-                if !self.begin_pass() {
+            let running_pass = self.passes().pass;
+            let Some(pass) = running_pass else {
+                let has_begun = self.begin_pass();
+                if !has_begun {
                     return;
                 }
                 continue;
             };
-            match self.next_segment(pass) {
-                Some(segment) => {
-                    let damage = self.read_segment(&segment, &throttle);
-                    let mut passes = self.passes();
-                    // An interrupted read proves nothing.
-                    if state.lifecycle.closing.load(Ordering::Acquire) {
-                        return;
-                    }
-                    passes.replace(Some(segment.id), damage.unwrap_or_default());
-                    passes.pass = Some(Pass { next: segment.id.next(), ..pass });
-                }
-                None => {
-                    let mut passes = self.passes();
-                    passes.pass = None;
-                    passes.finished += 1;
-                    passes.last_pass = Some(state.time.now());
-                    drop(passes);
-                    self.warn_of_damage();
-                }
+            let Some(segment) = self.next_segment(pass) else {
+                self.finish_pass();
+                continue;
+            };
+            let damage = self.read_segment(&segment, &throttle);
+            let mut passes = self.passes();
+            // A close interrupts the read with an error, which is no sign of damage.
+            if state.lifecycle.closing.load(Ordering::Acquire) {
+                return;
             }
+            passes.replace(Some(segment.id), damage.unwrap_or_default());
+            passes.pass = Some(Pass { next: segment.id.next(), ..pass });
         }
+    }
+
+    fn finish_pass(&self) {
+        let mut passes = self.passes();
+        passes.pass = None;
+        passes.finished += 1;
+        passes.last_pass = Some(self.state.time.now());
+        // The warning takes the lock again.
+        drop(passes);
+        self.warn_of_damage();
     }
 
     /// Warns after a pass, if the store has damage.
@@ -218,7 +244,8 @@ impl Scrub {
         Duration::from_nanos(self.passes().next_pass_ns.saturating_sub(now))
     }
 
-    /// Begins a pass with the identity, the catalog and the checkpoints. Returns `false` if no pass is due.
+    /// Begins a pass, and verifies the identity, the catalog and the checkpoints. Returns `false` if no pass
+    /// is due.
     fn begin_pass(&self) -> bool {
         let state = &self.state;
         let now = state.environment.clock.monotonic_ns();
@@ -247,8 +274,8 @@ impl Scrub {
     fn read_segment(&self, segment: &Segment, throttle: &Throttle<'_>) -> Option<Vec<Damage>> {
         let state = &self.state;
         let published = HashMap::from([(segment.id, segment.end())]);
-        // Read after the end of the segment, so that it lists every stream to which an entry before that end
-        // refers.
+        // The catalog is copied after the end of the segment was read. So the copy lists every stream segment
+        // to which an entry before that end refers.
         let catalog = state.log.catalog.current().clone();
         let record: SegmentRecord = catalog.segments.iter().find(|record| record.id == segment.id)?.clone();
         let input = VerifyInput {
@@ -260,10 +287,10 @@ impl Scrub {
             published: Some(published),
             throttle: Some(throttle),
         };
-        let read = Verifier::new(input, &mut |_| ControlFlow::Continue(())).run_one(&record);
+        let outcome = Verifier::new(input, &mut |_| ControlFlow::Continue(())).run_one(&record);
         // The findings do not count if a compaction has removed the segment meanwhile.
         state.log.segments.get(segment.id)?;
-        match read {
+        match outcome {
             Ok(report) => Some(report.damage),
             Err(error) => Some(vec![unreadable(&segment.path, &error)]),
         }
@@ -305,6 +332,7 @@ mod tests {
     use crate::check::report::Damage;
     use crate::numbers::SegmentId;
 
+    /// `count` findings in one file.
     fn damage(count: u64) -> Vec<Damage> {
         let at = |offset| Damage {
             file: PathBuf::from("file"),
@@ -321,13 +349,19 @@ mod tests {
         let mut passes = Passes::default();
         let kept = |passes: &Passes| passes.found.values().map(|found| found.kept.len()).sum::<usize>();
         let counted = |passes: &Passes| passes.found.values().map(|found| found.count).sum::<u64>();
+
+        // Of the 100 findings that are kept, segment 1 has 70, segment 2 has 30, and segment 3 has none.
         passes.replace(Some(SegmentId(1)), damage(70));
         passes.replace(Some(SegmentId(2)), damage(1000));
         assert_eq!((kept(&passes), counted(&passes)), (FINDINGS_MAX, 1070));
         passes.replace(Some(SegmentId(3)), damage(5));
         assert_eq!((kept(&passes), counted(&passes)), (FINDINGS_MAX, 1075));
+
+        // Segment 2 is read again, and has a single finding.
         passes.replace(Some(SegmentId(2)), damage(1));
         assert_eq!((kept(&passes), counted(&passes)), (71, 76), "a new read replaces the old findings");
+
+        // Segment 1 is read again, and is sound. The 5 findings of segment 3 are still only counted.
         passes.replace(Some(SegmentId(1)), Vec::new());
         assert_eq!((kept(&passes), counted(&passes)), (1, 6));
     }

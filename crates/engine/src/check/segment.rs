@@ -1,6 +1,12 @@
-//! The rules that decide whether the parts of a segment are sound: its header, its frames, and a streamed value.
+//! The rules that decide whether the parts of a segment are sound: its header, its frames, and a streamed
+//! value.
 //!
-//! `verify` and the scrub apply them to files, and backups to the bytes that pass through them.
+//! `verify` and the scrub apply the rules to files, and backups apply them to the bytes that they copy. Each
+//! function returns the [`Damage`] that it finds, and nothing for a sound part. Its `path` only names the
+//! file in that finding.
+//!
+//! The *record* of a segment is its description in the catalog. A *streamed value* is a long value that has a
+//! segment of its own, without frames.
 
 use std::io;
 use std::path::Path;
@@ -20,12 +26,17 @@ use crate::log::frame_reader::{FrameReader, FrameStatus, Source};
 use crate::numbers::FrameNumber;
 
 impl Damage {
+    /// Damage at `offset` of `file`, with the description `what`. Its commit and its key are unknown.
     pub(crate) fn at(file: &Path, offset: u64, what: impl Into<String>) -> Self {
         Self { file: file.to_owned(), offset, sequence: None, key: None, what: what.into() }
     }
 
+    /// A value that fails its checksum. `key` is `None` if its entry has no readable key of the user.
     pub(crate) fn of_value(file: &Path, offset: u64, key: Option<Bytes>) -> Self {
-        let name = key.as_deref().map_or_else(|| "a hash-only or system entry".to_owned(), escape_key);
+        let name = match key.as_deref() {
+            Some(key) => escape_key(key),
+            None => "a hash-only or system entry".to_owned(),
+        };
         Self { key, ..Self::at(file, offset, format!("the value of {name} fails its checksum")) }
     }
 }
@@ -45,7 +56,7 @@ pub(crate) fn header_damage(
     Some(Damage::at(path, 0, what))
 }
 
-/// Checks that the frame at `offset` follows the frame `last`.
+/// Checks that the frame at `offset`, which has this `header`, has the number after `last`.
 pub(crate) fn order_damage(
     path: &Path,
     offset: u64,
@@ -58,7 +69,8 @@ pub(crate) fn order_damage(
     Some(Damage::at(path, offset, format!("found frame {}, expected frame {}", header.number, last.next())))
 }
 
-/// Checks that a sealed segment ends with the frame that its record names.
+/// Checks that `last`, the frame that ends a sealed segment at offset `end`, is the last frame in its record.
+/// A segment that is not sealed always passes.
 pub(crate) fn end_damage(path: &Path, end: u64, record: &SegmentRecord, last: FrameNumber) -> Option<Damage> {
     let expected = record.sealed?.last_frame;
     if last == expected {
@@ -75,25 +87,26 @@ pub(crate) fn frame_damage(
     offset: u64,
     status: &FrameStatus,
 ) -> io::Result<Vec<Damage>> {
-    let commit = |header: &FrameHeader| (header.kind == FrameKind::Commit).then_some(header.sequence);
-    let mut found = Vec::new();
+    let commit_sequence =
+        |header: &FrameHeader| (header.kind == FrameKind::Commit).then_some(header.sequence);
+    let mut findings = Vec::new();
     match status {
         FrameStatus::Valid(_) => {}
         FrameStatus::NoFrame => {
-            found.push(Damage::at(path, offset, "the header of a frame fails its checksum"))
+            findings.push(Damage::at(path, offset, "the header of a frame fails its checksum"))
         }
         FrameStatus::BadBody(header) => {
             let what = format!("the keys of frame {} {}", header.number, frames.body_fault(offset, header)?);
-            found.push(Damage { sequence: commit(header), ..Damage::at(path, offset, what) });
+            findings.push(Damage { sequence: commit_sequence(header), ..Damage::at(path, offset, what) });
         }
-        FrameStatus::BadPayloads(header, starts) => {
-            for &start in starts {
+        FrameStatus::BadPayloads(header, entry_starts) => {
+            for &start in entry_starts {
                 let damage = value_damage(path, frames, start)?;
-                found.push(Damage { sequence: damage.sequence.or(commit(header)), ..damage });
+                findings.push(Damage { sequence: damage.sequence.or(commit_sequence(header)), ..damage });
             }
         }
     }
-    Ok(found)
+    Ok(findings)
 }
 
 /// Describes the damaged value of the entry at `start`.
@@ -103,6 +116,8 @@ fn value_damage(path: &Path, frames: &mut FrameReader<impl Source>, start: u64) 
     let Ok((head, layout)) = EntryHead::decode(bytes, start, frames.alignment) else {
         return Ok(Damage::of_value(path, start, None));
     };
+    // An entry that compaction has moved carries its own sequence. Any other entry has that of its frame,
+    // which the caller adds.
     let sequence = head.moved.map(|moved| moved.sequence);
     Ok(Damage { sequence, ..Damage::of_value(path, layout.payload, key_of(&head)) })
 }
@@ -111,12 +126,16 @@ fn value_damage(path: &Path, frames: &mut FrameReader<impl Source>, start: u64) 
 pub(crate) fn key_of(head: &EntryHead<'_>) -> Option<Bytes> {
     match head.subject {
         entry::Subject::Key(key) => Some(Bytes::copy_from_slice(key)),
-        entry::Subject::Named(full) => full.get(Keyspace::BYTES..).map(Bytes::copy_from_slice),
+        // The stored key begins with the id of its namespace.
+        entry::Subject::Named(stored_key) => stored_key.get(Keyspace::BYTES..).map(Bytes::copy_from_slice),
         entry::Subject::Hash(_) | entry::Subject::NamedHash(..) | entry::Subject::System(_) => None,
     }
 }
 
-/// The checksums and lengths of the chunks of a streamed value.
+/// Verifies a streamed value. The caller pushes all its chunks of [`CHUNK_BYTES`] in order, and then calls
+/// [`Self::damage`].
+///
+/// Each item is the computed checksum and the length of one chunk.
 #[derive(Debug, Default)]
 pub(crate) struct StreamChunks(Vec<(u32, u64)>);
 
@@ -132,17 +151,18 @@ impl StreamChunks {
 
     /// Compares all chunks with the stored `table` of their checksums, and the whole value with its record.
     pub(crate) fn damage(&self, path: &Path, record: &SegmentRecord, table: &[u8]) -> Vec<Damage> {
-        let mut found = Vec::new();
-        let mut stored = table.chunks(size_of::<u32>());
-        for (number, (sum, _)) in (0..).zip(&self.0) {
-            if stored.next() != Some(&sum.to_le_bytes()) {
-                let offset = segment_header::LENGTH + number * CHUNK_BYTES;
-                found.push(Damage::at(path, offset, "64 KiB of a streamed value fail their checksum"));
+        let mut findings = Vec::new();
+        let mut stored_checksums = table.chunks(size_of::<u32>());
+        for (chunk_number, (computed, _length)) in (0..).zip(&self.0) {
+            if stored_checksums.next() != Some(&computed.to_le_bytes()) {
+                let offset = segment_header::LENGTH + chunk_number * CHUNK_BYTES;
+                findings.push(Damage::at(path, offset, "64 KiB of a streamed value fail their checksum"));
             }
         }
-        if found.is_empty() && checksum::combine(self.0.iter().copied()) != record.payload_checksum {
-            found.push(Damage::at(path, segment_header::LENGTH, "a streamed value fails its checksum"));
+        // A damaged chunk also spoils the checksum of the whole value, which needs no second finding.
+        if findings.is_empty() && checksum::combine(self.0.iter().copied()) != record.payload_checksum {
+            findings.push(Damage::at(path, segment_header::LENGTH, "a streamed value fails its checksum"));
         }
-        found
+        findings
     }
 }

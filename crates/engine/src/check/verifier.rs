@@ -1,6 +1,19 @@
-//! Reads segments with `pread` and verifies every acknowledged byte, for `verify` and for the scrub.
+//! Reads segments with `pread` and verifies every acknowledged byte, for `verify` and for the scrub. These
+//! callers decide which segments to read, how fast, and when to stop.
 //!
-//! The callers decide which segments to read, how fast, and when to stop.
+//! The *record* of a segment is its description in the catalog. For each record, the verifier checks that the
+//! file exists, has the right header and is long enough. A log segment must also continue the previous one.
+//! The rest depends on the kind of the segment:
+//!
+//! | segment | check |
+//! | --- | --- |
+//! | sealed: its record has its end | each frame: checksums, order, and references to other segments |
+//! | active: the end of the log | the same, but it may end with a torn write (`active.rs`) |
+//! | stream: one long value | the checksum of each chunk, and of the whole value |
+//! | linked: values in a file of a record log | each value, when an entry refers to it (`linked.rs`) |
+//!
+//! Damage does not end the work. The verifier adds it to the report, and goes on with the next readable
+//! frame.
 //!
 //! Invariant: the verifier changes nothing, and all damage that it finds is in the report or in the error.
 
@@ -28,15 +41,20 @@ use crate::read::system_entries::is_unlisted;
 mod active;
 mod linked;
 
+/// Stands for a sequence that is not known. Commits are numbered from 1.
+const UNKNOWN_SEQUENCE: Sequence = Sequence(0);
+
 /// The store that a verifier reads.
 #[derive(Debug)]
 pub(super) struct VerifyInput<'a> {
     pub(super) disk: &'a dyn Disk,
     pub(super) dir: &'a Path,
     pub(super) store_id: [u8; 16],
+    /// The alignment of values in this store, in bytes.
     pub(super) alignment: u64,
     pub(super) catalog: Catalog,
-    /// For an open store: the published end of each segment.
+    /// For an open store: the offset in each segment up to which its frames are visible to readers. `None`
+    /// for a store without a writer.
     pub(super) published: Option<HashMap<SegmentId, u64>>,
     /// Delays or stops every read.
     pub(super) throttle: Option<&'a dyn ReadThrottle>,
@@ -46,17 +64,27 @@ pub(super) struct VerifyInput<'a> {
 pub(super) struct Verifier<'a> {
     input: VerifyInput<'a>,
     progress: &'a mut OnProgress<'a>,
+    /// The length of all files together, for the reports of progress.
     total_bytes: u64,
     /// The progress callback has stopped the work.
     stopped: bool,
     report: VerifyReport,
-    /// The last commit so far; 0 if unknown.
+    /// The last commit that was read, or [`UNKNOWN_SEQUENCE`].
     last_sequence: Sequence,
     /// Whether a frame that is newer than the catalog was already reported.
     reported_stale_catalog: bool,
+    /// The ids of the stream segments in the catalog.
     streams: BTreeSet<SegmentId>,
     /// The linked segment that was read last.
     linked: Option<linked::OpenSegment>,
+}
+
+/// How the verification goes on at a frame whose header is damaged.
+enum AfterBadHeader {
+    /// The header follows from the frames around it, so the frame could be verified.
+    Reconstructed(FrameStatus),
+    /// The bytes before `next_offset` are lost. A frame at that offset should follow `last_frame`.
+    Skipped { next_offset: u64, last_frame: FrameNumber },
 }
 
 impl<'a> Verifier<'a> {
@@ -68,7 +96,7 @@ impl<'a> Verifier<'a> {
             total_bytes: 0,
             stopped: false,
             report: VerifyReport::default(),
-            last_sequence: Sequence(0),
+            last_sequence: UNKNOWN_SEQUENCE,
             reported_stale_catalog: false,
             streams,
             linked: None,
@@ -78,6 +106,7 @@ impl<'a> Verifier<'a> {
     /// Verifies all segments in the catalog.
     pub(super) fn run(mut self) -> Result<VerifyReport> {
         let records = self.input.catalog.segments.clone();
+        // Add up the lengths for the progress. The second loop reports a file that cannot be opened.
         for record in &records {
             let path = self.path(record);
             if let Ok(file) = self.input.disk.open(&path, Access::Read) {
@@ -119,14 +148,17 @@ impl<'a> Verifier<'a> {
 
     /// The commit that should come next, if that is known.
     fn next_sequence(&self) -> Option<Sequence> {
-        (self.last_sequence.0 > 0).then(|| self.last_sequence.next())
+        (self.last_sequence != UNKNOWN_SEQUENCE).then(|| self.last_sequence.next())
     }
 
+    /// Counts `bytes` as read and reports the progress. The callback may stop the work.
     fn advance(&mut self, bytes: u64) {
         self.report.bytes = self.report.bytes.saturating_add(bytes);
         let done_bytes = self.report.bytes.min(self.total_bytes);
         let progress = Progress { done_bytes, total_bytes: self.total_bytes };
-        self.stopped |= (self.progress)(progress).is_break();
+        if (self.progress)(progress).is_break() {
+            self.stopped = true;
+        }
     }
 
     fn verify_segment(&mut self, record: &SegmentRecord) -> Result<()> {
@@ -166,38 +198,44 @@ impl<'a> Verifier<'a> {
         }
     }
 
-    /// Checks that a log segment begins where the previous one ends. The catalog knows that end even if the
-    /// segment is unreadable or missing.
+    /// Checks that a log segment begins where the previous log segment ends, and sets `last_sequence` to the
+    /// commit before it. The catalog has both facts, even if the previous segment is unreadable or missing.
     fn verify_continuity(&mut self, record: &SegmentRecord, path: &Path) {
         if record.kind != SegmentKind::Log {
             return;
         }
         let logs = self.input.catalog.of_kind(SegmentKind::Log);
-        let before: Vec<Sealed> =
+        // The ends of the earlier log segments, newest first.
+        let earlier: Vec<Sealed> =
             logs.rev().filter(|log| log.id < record.id).filter_map(|log| log.sealed).collect();
-        let last_frame = before.first().map(|sealed| sealed.last_frame);
-        // A segment without commits has no last sequence.
-        let last_sequence = before.iter().map(|sealed| sealed.last_sequence).find(|last| last.0 > 0);
-        self.last_sequence = last_sequence.unwrap_or_default();
-        if let Some(last) = last_frame.filter(|last| record.first_frame != last.next()) {
+        // A segment without commits records no last sequence, so the search goes further back.
+        let last_sequence =
+            earlier.iter().map(|sealed| sealed.last_sequence).find(|last| *last != UNKNOWN_SEQUENCE);
+        self.last_sequence = last_sequence.unwrap_or(UNKNOWN_SEQUENCE);
+
+        // The oldest log segment may begin with any frame.
+        let Some(previous) = earlier.first() else { return };
+        let last = previous.last_frame;
+        if record.first_frame != last.next() {
             let what = format!(
                 "begins with frame {}, and the segment before ends with frame {last}: a segment is missing",
                 record.first_frame
             );
             self.add_damage(path, 0, self.next_sequence(), None, what);
             // The number of lost commits is unknown.
-            self.last_sequence = Sequence(0);
+            self.last_sequence = UNKNOWN_SEQUENCE;
         }
     }
 
     fn verify_header(&mut self, record: &SegmentRecord, file: &dyn File, path: &Path) -> Result<()> {
         let mut bytes = [0; segment_header::BYTES];
-        let read = file.read_full_at(&mut bytes, 0).map_err(|e| Error::io("read", path, &e))?;
-        self.advance(length_u64(read));
-        self.report.damage.extend(header_damage(path, record, self.input.store_id, &bytes[..read]));
+        let count = file.read_full_at(&mut bytes, 0).map_err(|e| Error::io("read", path, &e))?;
+        self.advance(length_u64(count));
+        self.report.damage.extend(header_damage(path, record, self.input.store_id, &bytes[..count]));
         Ok(())
     }
 
+    /// A throttled reader for the frames of a segment, up to offset `end`.
     fn frames<'f>(&self, record: &SegmentRecord, file: &'f dyn File, end: u64) -> FrameReader<FileSource<'f>>
     where
         'a: 'f,
@@ -206,7 +244,7 @@ impl<'a> Verifier<'a> {
         FrameReader { source, kind: record.kind, nonce: record.nonce, alignment: self.input.alignment, end }
     }
 
-    /// Reads all frames up to `end`, which were acknowledged.
+    /// Verifies a segment whose acknowledged frames are known to reach exactly to offset `end`.
     fn verify_sealed(
         &mut self,
         record: &SegmentRecord,
@@ -215,88 +253,112 @@ impl<'a> Verifier<'a> {
         end: u64,
     ) -> Result<()> {
         let mut frames = self.frames(record, file, end);
-        let first = FrameNumber(record.first_frame.0.saturating_sub(1));
-        let number =
-            self.verify_acknowledged(record, &mut frames, path, segment_header::LENGTH..end, first)?;
+        let offsets = segment_header::LENGTH..end;
+        let last_frame =
+            self.verify_acknowledged(record, &mut frames, path, offsets, frame_before(record))?;
         if self.stopped {
             return Ok(());
         }
-        self.report.damage.extend(end_damage(path, end, record, number));
+        self.report.damage.extend(end_damage(path, end, record, last_frame));
         Ok(())
     }
 
-    /// Verifies the acknowledged frames in `offsets`, which follow the frame `number`. Returns the number of the last one.
+    /// Verifies the frames in `offsets`, which were all acknowledged, so every bad frame is damage. The first
+    /// frame should follow `last_frame`. Returns the number of the last frame.
     fn verify_acknowledged(
         &mut self,
         record: &SegmentRecord,
         frames: &mut FrameReader<FileSource<'_>>,
         path: &Path,
         offsets: Range<u64>,
-        mut number: FrameNumber,
+        mut last_frame: FrameNumber,
     ) -> Result<FrameNumber> {
-        let io = |e| Error::io("read", path, &e);
+        let read_error = |e| Error::io("read", path, &e);
         let Range { start: mut offset, end } = offsets;
         while offset < end && !self.stopped {
-            let mut status = frames.verify(offset, VerifyDepth::Payloads).map_err(io)?;
+            let mut status = frames.verify(offset, VerifyDepth::Payloads).map_err(read_error)?;
             if status == FrameStatus::NoFrame {
-                // Try to reconstruct the header from the frames around it. If that fails, go on at the next valid header.
-                let found = frames.find_header(offset + UNIT).map_err(io)?;
-                if let Some(next) = &found {
-                    let last = (number, self.last_sequence);
-                    status = frames
-                        .verify_without_header(offset, last, next, VerifyDepth::Payloads)
-                        .map_err(io)?;
-                }
-                let next = found.map_or(end, |(at, _)| at);
-                let sequence = if record.kind == SegmentKind::Log { self.next_sequence() } else { None };
-                let what = match status {
-                    FrameStatus::NoFrame => format!("no frame can be read in these {} bytes", next - offset),
-                    _ => format!(
-                        "the header of frame {} is damaged; its fields follow from the frames around it",
-                        number.next()
-                    ),
-                };
-                self.add_damage(path, offset, sequence, None, what);
-                if status == FrameStatus::NoFrame {
-                    self.advance(next - offset);
-                    if let Some((_, header)) = found {
-                        number = FrameNumber(header.number.0 - 1);
-                        // How many of the lost frames were commits is unknown.
-                        self.last_sequence = Sequence(0);
+                let outcome = self.report_bad_header(record, frames, path, offset..end, last_frame);
+                match outcome.map_err(read_error)? {
+                    AfterBadHeader::Reconstructed(reconstructed) => status = reconstructed,
+                    AfterBadHeader::Skipped { next_offset, last_frame: last_lost_frame } => {
+                        offset = next_offset;
+                        last_frame = last_lost_frame;
+                        continue;
                     }
-                    offset = next;
-                    continue;
                 }
             }
-            let (FrameStatus::Valid(header)
-            | FrameStatus::BadPayloads(header, _)
-            | FrameStatus::BadBody(header)) = &status
-            else {
-                break;
+            let header = match &status {
+                FrameStatus::Valid(header)
+                | FrameStatus::BadPayloads(header, _)
+                | FrameStatus::BadBody(header) => *header,
+                FrameStatus::NoFrame => break,
             };
-            let header = *header;
-            self.report.damage.extend(order_damage(path, offset, &header, number));
-            number = header.number;
+            self.report.damage.extend(order_damage(path, offset, &header, last_frame));
+            last_frame = header.number;
             if header.kind == FrameKind::Commit {
                 self.verify_sequence(&header, offset, path);
             }
-            self.verify_frame(frames, &status, offset, path).map_err(io)?;
+            self.verify_frame(frames, &status, offset, path).map_err(read_error)?;
             offset += header.frame_length();
         }
-        Ok(number)
+        Ok(last_frame)
+    }
+
+    /// Reports the damaged header at the start of `offsets`, whose frame should follow `last_frame`. Tries to
+    /// reconstruct that header from the frames around it. If that fails, skips to the next valid header, or
+    /// else to the end of `offsets`.
+    fn report_bad_header(
+        &mut self,
+        record: &SegmentRecord,
+        frames: &mut FrameReader<FileSource<'_>>,
+        path: &Path,
+        offsets: Range<u64>,
+        mut last_frame: FrameNumber,
+    ) -> std::io::Result<AfterBadHeader> {
+        let Range { start: offset, end } = offsets;
+        let sequence = if record.kind == SegmentKind::Log { self.next_sequence() } else { None };
+        // Frames start on multiples of `UNIT`.
+        let next_frame = frames.find_header(offset + UNIT)?;
+        if let Some(next_frame) = &next_frame {
+            let log_before = (last_frame, self.last_sequence);
+            let status =
+                frames.verify_without_header(offset, log_before, next_frame, VerifyDepth::Payloads)?;
+            if status != FrameStatus::NoFrame {
+                let what = format!(
+                    "the header of frame {} is damaged; its fields follow from the frames around it",
+                    last_frame.next()
+                );
+                self.add_damage(path, offset, sequence, None, what);
+                return Ok(AfterBadHeader::Reconstructed(status));
+            }
+        }
+
+        let next_offset = next_frame.map_or(end, |(start, _header)| start);
+        let lost_bytes = next_offset - offset;
+        let what = format!("no frame can be read in these {lost_bytes} bytes");
+        self.add_damage(path, offset, sequence, None, what);
+        self.advance(lost_bytes);
+        if let Some((_, next_header)) = next_frame {
+            last_frame = FrameNumber(next_header.number.0 - 1);
+            // How many of the lost frames were commits is unknown.
+            self.last_sequence = UNKNOWN_SEQUENCE;
+        }
+        Ok(AfterBadHeader::Skipped { next_offset, last_frame })
     }
 
     /// Checks that a commit follows the previous one.
     fn verify_sequence(&mut self, header: &FrameHeader, offset: u64, path: &Path) {
         let next = self.last_sequence.next();
-        if self.last_sequence.0 > 0 && header.sequence != next {
+        if self.last_sequence != UNKNOWN_SEQUENCE && header.sequence != next {
             let what = format!("found commit {}, expected commit {next}", header.sequence);
             self.add_damage(path, offset, Some(header.sequence), None, what);
         }
         self.last_sequence = header.sequence;
     }
 
-    /// Counts a frame and reports its damage.
+    /// Reports the damage in the frame at `offset`, whose checksums gave this `status`. If its keys are
+    /// valid, also counts the frame and checks its entries.
     fn verify_frame(
         &mut self,
         frames: &mut FrameReader<FileSource<'_>>,
@@ -313,15 +375,17 @@ impl<'a> Verifier<'a> {
             }
             FrameStatus::BadPayloads(header, _) | FrameStatus::Valid(header) => header,
         };
-        if let Some((offset, what)) = frames.dictionary_damage(header)? {
-            self.add_damage(path, offset, None, None, what);
+        if let Some((damage_offset, what)) = frames.dictionary_damage(header)? {
+            self.add_damage(path, damage_offset, None, None, what);
         }
         let sequence = (header.kind == FrameKind::Commit).then_some(header.sequence);
-        let known = self.input.catalog.epoch;
-        if header.epoch > known && !self.reported_stale_catalog {
+        // An open for writing raises the epoch in the catalog before it writes a frame. So a frame of a later
+        // epoch shows that the catalog is an outdated copy.
+        let catalog_epoch = self.input.catalog.epoch;
+        if header.epoch > catalog_epoch && !self.reported_stale_catalog {
             self.reported_stale_catalog = true;
             let what = format!(
-                "frame {} is of epoch {}, and the catalog of epoch {known}: it is an older one",
+                "frame {} is of epoch {}, and the catalog of epoch {catalog_epoch}: it is an older one",
                 header.number, header.epoch
             );
             self.add_damage(path, offset, sequence, None, what);
@@ -341,14 +405,16 @@ impl<'a> Verifier<'a> {
         path: &Path,
         sequence: Option<Sequence>,
     ) -> std::io::Result<()> {
+        // Both lists have the offset and the key of an entry, and the place of its value.
         let mut missing_streams = Vec::new();
         let mut linked_values = Vec::new();
-        let mut settings = 0;
+        // The report does not count the system entries that hold settings and receipts.
+        let mut unlisted_entries = 0;
         if header.kind.has_entries() {
             let streams = &self.streams;
             frames.entries(offset, header, &mut |head, layout| {
                 if matches!(head.subject, entry::Subject::System(key) if is_unlisted(key)) {
-                    settings += 1;
+                    unlisted_entries += 1;
                 }
                 match head.place {
                     Place::External { segment, .. } if !streams.contains(&segment) => {
@@ -359,7 +425,7 @@ impl<'a> Verifier<'a> {
                 }
             })?;
         }
-        self.report.entries += u64::from(header.entries) - settings;
+        self.report.entries += u64::from(header.entries) - unlisted_entries;
         for (start, key, place) in linked_values {
             self.verify_linked_value(place, path, start, sequence, key)?;
         }
@@ -370,25 +436,32 @@ impl<'a> Verifier<'a> {
         Ok(())
     }
 
+    /// Verifies a stream segment. It holds a header, one value, and a table with the checksum of each chunk
+    /// of that value.
     fn verify_stream(&mut self, record: &SegmentRecord, file: &dyn File, path: &Path) -> Result<()> {
-        let io = |e| Error::io("read", path, &e);
+        let read_error = |e| Error::io("read", path, &e);
         let mut source = FileSource::new(file, self.input.throttle);
         let mut chunks = StreamChunks::default();
-        for number in 0..record.payload_length.div_ceil(CHUNK_BYTES) {
-            let at = number * CHUNK_BYTES;
-            let length = CHUNK_BYTES.min(record.payload_length - at);
-            let bytes = source.slice(segment_header::LENGTH + at, length).map_err(io)?;
+        for chunk_number in 0..record.payload_length.div_ceil(CHUNK_BYTES) {
+            let offset_in_value = chunk_number * CHUNK_BYTES;
+            let length = CHUNK_BYTES.min(record.payload_length - offset_in_value);
+            let bytes = source.slice(segment_header::LENGTH + offset_in_value, length).map_err(read_error)?;
             chunks.push(bytes);
             self.advance(length_u64(bytes.len()));
             if self.stopped {
                 return Ok(());
             }
         }
-        let table_at = align_up(segment_header::LENGTH + record.payload_length, UNIT);
-        let table = source.slice(table_at, length_u64(chunks.table_bytes())).map_err(io)?;
+        let table_offset = align_up(segment_header::LENGTH + record.payload_length, UNIT);
+        let table = source.slice(table_offset, length_u64(chunks.table_bytes())).map_err(read_error)?;
         self.report.damage.extend(chunks.damage(path, record, table));
         Ok(())
     }
+}
+
+/// The number of the frame that the first frame of a segment follows.
+fn frame_before(record: &SegmentRecord) -> FrameNumber {
+    FrameNumber(record.first_frame.0.saturating_sub(1))
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
-//! Verifies a whole store on request: its identity, catalog, checkpoints and all segments.
+//! Verifies the files of a whole store on request. [`verify_open`] takes an open store. [`verify_locked`]
+//! takes a locked directory, and so also works on a store that refuses to open.
 //!
-//! [`verify_locked`] also works on a store that refuses to open. [`verify_open`] takes an open
-//! store.
+//! Both first check the small files: the *identity*, which names the store and its format, the two copies of
+//! the catalog, and the checkpoints. They then run a [`Verifier`] over all segments, and return one report.
 //!
 //! Invariant: a verification changes nothing.
 
@@ -31,7 +32,7 @@ pub(crate) fn verify_locked(store: &mut LockedStore, progress: &mut OnProgress<'
     let LockedStore { dir, options, identity, policy, .. } = store;
     let disk = &*options.environment.disk;
     let loaded = catalog_file::load(disk, dir)?;
-    let faults: Vec<_> = loaded.faults().collect();
+    let catalog_faults: Vec<_> = loaded.faults().collect();
     let Some(catalog) = loaded.catalog else {
         let text = format!(
             "the catalog of {} is damaged or missing, both copies, and `verify` needs one; `pentad repair` copies what is \
@@ -52,10 +53,12 @@ pub(crate) fn verify_locked(store: &mut LockedStore, progress: &mut OnProgress<'
     };
 
     let mut verifier = Verifier::new(input, progress);
-    for skipped in std::mem::replace(policy, RecoveryPolicy::Refuse).into_skipped() {
+    // The identity was read when the store was locked, and `policy` has collected its damage.
+    let identity_faults = std::mem::replace(policy, RecoveryPolicy::Refuse).into_skipped();
+    for skipped in identity_faults {
         verifier.add_damage(&skipped.file, skipped.offset, None, None, skipped.what);
     }
-    for (file, what) in faults {
+    for (file, what) in catalog_faults {
         verifier.add_damage(&file, 0, None, None, what);
     }
     for CheckpointFault { file, offset, what } in checkpoint::reader::faults(disk, dir, identity.store_id)? {
@@ -64,37 +67,44 @@ pub(crate) fn verify_locked(store: &mut LockedStore, progress: &mut OnProgress<'
     verifier.run()
 }
 
-/// The catalog that an open would use after a crash. Only recovery can tell which unlisted segments continue the log.
+/// The catalog that an open would use after a crash.
+///
+/// A writer begins a new segment before the catalog lists it, so a crash can leave *unlisted* segments. Only
+/// recovery can tell which of them continue the log.
 fn with_unlisted_segments(
     disk: &Arc<dyn Disk>,
     dir: &Path,
     identity: &Identity,
-    listed: Catalog,
+    stored_catalog: Catalog,
 ) -> Result<Catalog> {
-    let unlisted = unlisted::find(&**disk, dir, &listed)?;
+    let unlisted = unlisted::find(&**disk, dir, &stored_catalog)?;
     let first_frames = unlisted.iter().filter_map(|segment| segment.first_frame);
-    let Some(watermark) = first_frames.map(|frame| frame.durable_watermark).max() else { return Ok(listed) };
-    // The verifier reports the damage that this skips.
+    let Some(watermark) = first_frames.map(|frame| frame.durable_watermark).max() else {
+        // No unlisted segment has a frame.
+        return Ok(stored_catalog);
+    };
+    // Recovery skips all damage here. The verifier finds and reports that damage afterwards.
     let mut policy = RecoveryPolicy::Skip(Vec::new());
     let mut catalog =
         recover(disk, dir, identity, &mut policy, &Checkpointed::default(), &mut Ignore)?.catalog;
+    // The first frame of an unlisted segment says up to which frame the earlier segments were synced.
     catalog.durable_watermark = catalog.durable_watermark.max(watermark);
     Ok(catalog)
 }
 
-/// Verifies an open store up to its published end.
+/// Verifies an open store up to its published end: the last commit that readers can see.
 pub(crate) fn verify_open(state: &StoreState, progress: &mut OnProgress<'_>) -> Result<VerifyReport> {
     state.lifecycle.check_open()?;
     let _compacting = state.exclude_compaction();
-    let ends = state.log.segments.all();
-    let ends = ends.iter().map(|segment| (segment.id, segment.end())).collect();
+    let segments = state.log.segments.all();
+    let ends = segments.iter().map(|segment| (segment.id, segment.end())).collect();
     let input = VerifyInput {
         disk: &*state.environment.disk,
         dir: &state.dir,
         store_id: state.log.identity.store_id,
         alignment: state.log.identity.alignment.bytes(),
-        // Read after the ends of the segments, so that it lists every stream to which an entry before
-        // these ends refers.
+        // The catalog is copied after the ends of the segments were read. So the copy lists every stream
+        // segment to which an entry before these ends refers.
         catalog: state.log.catalog.current().clone(),
         published: Some(ends),
         throttle: None,
@@ -106,43 +116,44 @@ pub(crate) fn verify_open(state: &StoreState, progress: &mut OnProgress<'_>) -> 
     verifier.run()
 }
 
-/// Damage on disk to the identity and the copies of the catalog of this open store.
+/// Reads the identity, both copies of the catalog and the checkpoints of an open store, and returns their
+/// damage.
 pub(super) fn metadata_damage(state: &StoreState) -> Result<Vec<Damage>> {
     let disk = &*state.environment.disk;
     let mut damage = Vec::new();
-    let mut found = |file, what: &str| {
-        damage.push(Damage { file, offset: 0, sequence: None, key: None, what: what.to_owned() });
-    };
-    let path = state.dir.join(names::IDENTITY);
-    match read_file(disk, &path, identity::LENGTH as u64)? {
-        None => found(path, "the identity is missing; the copy in the catalog says the same"),
-        Some(bytes) => match Identity::decode(&bytes) {
-            // The version and the features can have been raised since.
-            Ok(identity) => {
-                let expected = state.log.identity;
-                if (Identity { version: expected.version, features: expected.features, ..identity })
-                    != expected
-                {
-                    found(path, "the identity is another store's");
-                }
-            }
-            Err(_) => found(path, "the identity cannot be read; the copy in the catalog says the same"),
-        },
-    }
+    damage.extend(identity_damage(state)?);
+
     let mut loaded = catalog_file::load(disk, &state.dir)?;
     if !loaded.is_whole() {
-        // The copies may have been replaced between two reads. Holding the catalog prevents this for the second
-        // attempt.
-        let _still = state.log.catalog.current();
+        // An update may have replaced the copies during the load. The lock of the catalog prevents that for
+        // the second attempt.
+        let _catalog_lock = state.log.catalog.current();
         loaded = catalog_file::load(disk, &state.dir)?;
     }
     for (path, what) in loaded.faults() {
-        found(path, what);
+        damage.push(Damage::at(&path, 0, what));
     }
-    for CheckpointFault { file, offset, what } in
-        checkpoint::reader::faults(disk, &state.dir, state.log.identity.store_id)?
-    {
-        damage.push(Damage { file, offset, sequence: None, key: None, what: what.to_owned() });
+
+    let store_id = state.log.identity.store_id;
+    for CheckpointFault { file, offset, what } in checkpoint::reader::faults(disk, &state.dir, store_id)? {
+        damage.push(Damage::at(&file, offset, what));
     }
     Ok(damage)
+}
+
+/// Compares the identity file with the identity that the store had at its open.
+fn identity_damage(state: &StoreState) -> Result<Option<Damage>> {
+    let path = state.dir.join(names::IDENTITY);
+    let damaged = |what: &str| Some(Damage::at(&path, 0, what));
+    let Some(bytes) = read_file(&*state.environment.disk, &path, identity::LENGTH as u64)? else {
+        return Ok(damaged("the identity is missing; the copy in the catalog says the same"));
+    };
+    let Ok(stored) = Identity::decode(&bytes) else {
+        return Ok(damaged("the identity cannot be read; the copy in the catalog says the same"));
+    };
+    // The store may have raised its format version and features since the open, so the comparison ignores
+    // both.
+    let expected = state.log.identity;
+    let comparable = Identity { version: expected.version, features: expected.features, ..stored };
+    Ok(if comparable == expected { None } else { damaged("the identity is another store's") })
 }
