@@ -1,4 +1,8 @@
 //! Verifies the values that are stored in linked segments.
+//!
+//! A *linked segment* is a file of a record log, such as the Raft log, that the store shares instead of
+//! copying the values in it. The entry in the store's log has the place and the checksum of its value. So the
+//! verifier calls this module for each such entry, and keeps the last linked segment open for the next entry.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,12 +21,13 @@ use crate::numbers::{SegmentId, Sequence};
 pub(super) struct OpenSegment {
     id: SegmentId,
     path: PathBuf,
-    /// `None` if the file is missing, which is reported once, with its record.
+    /// `None` if the file is missing. The verifier reports that once for the segment, and not for each value.
     file: Option<Box<dyn File>>,
 }
 
 impl Verifier<'_> {
-    /// Verifies the value of the entry at `entry_offset` of `entry_file`.
+    /// Verifies the value at `place`, which belongs to the entry at `entry_offset` of `entry_file`.
+    /// `sequence` and `key` describe that entry in a finding.
     pub(super) fn verify_linked_value(
         &mut self,
         place: LinkedPlace,
@@ -31,49 +36,56 @@ impl Verifier<'_> {
         sequence: Option<Sequence>,
         key: Option<Bytes>,
     ) -> io::Result<()> {
-        let open = match self.linked.take().filter(|open| open.id == place.segment) {
-            Some(open) => Some(open),
+        let reusable = self.linked.take().filter(|segment| segment.id == place.segment);
+        let segment = match reusable {
+            Some(segment) => Some(segment),
             None => self.open_linked(place.segment)?,
         };
-        let Some(open) = open else {
+        let Some(segment) = segment else {
             let what = format!("the value's linked segment {:016x} is not in the catalog", place.segment.0);
             self.add_damage(entry_file, entry_offset, sequence, key, what);
             return Ok(());
         };
-        if let Some(file) = &open.file
+        if let Some(file) = &segment.file
             && !self.checksum_matches(&**file, place)?
         {
-            let name = key.as_ref().map_or_else(|| "a hash-only entry".to_owned(), |key| escape_key(key));
+            let name = match &key {
+                Some(key) => escape_key(key),
+                None => "a hash-only entry".to_owned(),
+            };
             let what = format!("the value of {name} fails its checksum");
-            self.add_damage(&open.path, place.start.into(), sequence, key, what);
+            self.add_damage(&segment.path, place.start.into(), sequence, key, what);
         }
         self.advance(place.length.into());
-        self.linked = Some(open);
+        self.linked = Some(segment);
         Ok(())
     }
 
     /// Opens a linked segment; `None` if the catalog does not list it.
     fn open_linked(&self, id: SegmentId) -> io::Result<Option<OpenSegment>> {
         let mut records = self.input.catalog.of_kind(SegmentKind::Linked);
-        let Some(path) = records.find(|record| record.id == id).map(|record| self.path(record)) else {
-            return Ok(None);
+        let Some(record) = records.find(|record| record.id == id) else { return Ok(None) };
+        let path = self.path(record);
+        let file = match self.input.disk.open(&path, Access::Read) {
+            Ok(file) => Some(file),
+            Err(e) if e.kind() == io::ErrorKind::NotFound => None,
+            Err(e) => return Err(e),
         };
-        match self.input.disk.open(&path, Access::Read) {
-            Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(Some(OpenSegment { id, path, file: None })),
-            opened => Ok(Some(OpenSegment { id, path, file: Some(opened?) })),
-        }
+        Ok(Some(OpenSegment { id, path, file }))
     }
 
     /// Whether the value is in the file, and matches its checksum.
     fn checksum_matches(&self, file: &dyn File, place: LinkedPlace) -> io::Result<bool> {
         let mut buffer = vec![0; CHUNK_SIZE.min(place.length as usize)];
         let mut hasher = crc32fast::Hasher::new();
-        for at in (u64::from(place.start)..place.end()).step_by(CHUNK_SIZE) {
-            let length = usize::try_from(place.end() - at).map_or(CHUNK_SIZE, |rest| rest.min(CHUNK_SIZE));
+        for offset in (u64::from(place.start)..place.end()).step_by(CHUNK_SIZE) {
+            let remaining_bytes = usize::try_from(place.end() - offset).unwrap_or(usize::MAX);
+            let length = remaining_bytes.min(CHUNK_SIZE);
             if let Some(throttle) = self.input.throttle {
                 throttle.admit(length as u64)?;
             }
-            if file.read_full_at(&mut buffer[..length], at)? < length {
+            let read_bytes = file.read_full_at(&mut buffer[..length], offset)?;
+            if read_bytes < length {
                 return Ok(false);
             }
             hasher.update(&buffer[..length]);

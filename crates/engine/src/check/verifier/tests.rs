@@ -1,4 +1,5 @@
-//! Tests that a catalog with missing segments is noticed, although every listed file is sound.
+//! Tests that the verifier notices a gap in the log, although every listed file is sound. Each test changes a
+//! copy of the catalog, and verifies the unchanged files against that copy.
 
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -13,7 +14,8 @@ use crate::format::catalog::Catalog;
 use crate::format::segment_header::SegmentKind;
 use crate::options::{Options, Retention};
 
-fn store() -> Store {
+/// A closed store on a simulated disk. Its 20 values of 1000 bytes fill several segments of 4 KiB.
+fn closed_store() -> Store {
     let environment = Environment {
         disk: Arc::new(SimDisk::new(1)),
         clock: Arc::new(SimClock::new(1)),
@@ -29,6 +31,7 @@ fn store() -> Store {
     store
 }
 
+/// The damage that the verifier finds if `catalog` describes the files of `store`.
 fn damage(store: &Store, catalog: Catalog) -> Vec<Damage> {
     let state = &store.locked().state;
     let input = VerifyInput {
@@ -45,29 +48,37 @@ fn damage(store: &Store, catalog: Catalog) -> Vec<Damage> {
 
 #[test]
 fn f03_a_segment_that_is_missing_from_the_middle_of_the_log_is_reported() {
-    let store = store();
-    let whole = store.locked().state.log.catalog.current().clone();
-    assert_eq!(damage(&store, whole.clone()), []);
-    assert!(whole.segments.len() > 4 && whole.segments.iter().all(|s| s.kind == SegmentKind::Log));
-    for gone in 1..whole.segments.len() - 1 {
-        let mut catalog = whole.clone();
-        let before = catalog.segments[gone - 1].sealed.unwrap();
-        catalog.segments.remove(gone);
+    let store = closed_store();
+    let complete = store.locked().state.log.catalog.current().clone();
+    assert_eq!(damage(&store, complete.clone()), []);
+    assert!(complete.segments.len() > 4);
+    assert!(complete.segments.iter().all(|segment| segment.kind == SegmentKind::Log));
+
+    // Leave out each segment but the first and the last. The finding names the next file, and the first lost
+    // commit.
+    for missing in 1..complete.segments.len() - 1 {
+        let mut catalog = complete.clone();
+        let previous = catalog.segments[missing - 1].sealed.unwrap();
+        catalog.segments.remove(missing);
         let found = damage(&store, catalog);
         let [hole] = &found[..] else { panic!("one hole: {found:?}") };
-        assert!(hole.file.ends_with(format!("{:016x}.log", whole.segments[gone + 1].id.0)), "{hole:?}");
+        let next_file = format!("{:016x}.log", complete.segments[missing + 1].id.0);
+        assert!(hole.file.ends_with(next_file), "{hole:?}");
         assert!(hole.what.contains("a segment is missing"), "{hole:?}");
-        assert_eq!(hole.sequence, Some(before.last_sequence.next()));
+        assert_eq!(hole.sequence, Some(previous.last_sequence.next()));
     }
-    let mut oldest_compacted = whole;
+
+    // Compaction removes the oldest segments, so their absence is no damage.
+    let mut oldest_compacted = complete;
     oldest_compacted.segments.remove(0);
     assert_eq!(damage(&store, oldest_compacted), [], "the log may begin anywhere");
 }
 
 #[test]
 fn f03_a_hole_in_the_sequences_is_reported_though_no_frame_is_missing() {
-    let store = store();
+    let store = closed_store();
     let mut catalog = store.locked().state.log.catalog.current().clone();
+    // The second segment claims one commit too many, so the third segment begins with an unexpected commit.
     catalog.segments[1].sealed.as_mut().unwrap().last_sequence.0 += 1;
     let found = damage(&store, catalog);
     let [hole] = &found[..] else { panic!("one hole: {found:?}") };
