@@ -1,4 +1,13 @@
-//! Compresses single values, alone or with the dictionary of their segment (`docs/format.md` §6).
+//! Compresses single values with LZ4, alone or with the dictionary of their segment (`docs/format.md` §6).
+//!
+//! Commits call [`Compression::apply`]. Compactions also call [`Encoder::apply`], which uses a *dictionary*:
+//! sample bytes that the short values of a segment have in common. Reads call [`expand`].
+//!
+//! The *stored form* of a compressed value has two parts:
+//!
+//! 1. A little-endian `u32`. Its top bit says whether the block needs the dictionary, and its other bits are
+//!    the length of the original value.
+//! 2. One LZ4 block.
 //!
 //! Invariant: the checksum in an entry covers the stored bytes, so recovery and `verify` expand nothing.
 
@@ -10,12 +19,15 @@ pub(crate) use self::encoder::Encoder;
 use crate::format::CHUNKED_ABOVE;
 use crate::value::Value;
 
-/// Shorter values hardly shrink. Longer ones must stay readable piece by piece.
+/// The lengths of the values that are compressed without a dictionary. Shorter values hardly shrink. Longer
+/// values must stay readable piece by piece.
 const LENGTHS: RangeInclusive<u64> = 64..=CHUNKED_ABOVE;
 /// The lengths for which a dictionary helps. Longer values repeat themselves enough.
 pub(crate) const DICTIONARY_LENGTHS: RangeInclusive<usize> = 24..=4096;
 /// This bit in the length of a stored form says that it needs the dictionary.
 const USES_DICTIONARY: u32 = 1 << 31;
+/// The id of the codec can make the entry of a compressed value this much longer.
+const CODEC_ID_BYTES: usize = 8;
 /// The decoder is faster if its buffer has this many spare bytes.
 const SPARE_BYTES: usize = 64;
 /// Short values are expanded in a buffer of this length on the stack.
@@ -34,32 +46,38 @@ pub enum Compression {
 }
 
 impl Compression {
-    /// The stored form of a value, if compression pays.
+    /// The stored form of a value. `None` if the value is to be stored as it is.
     #[inline]
     pub(crate) fn apply(self, value: &[u8]) -> Option<Vec<u8>> {
         if self == Self::None || !LENGTHS.contains(&(value.len() as u64)) {
             return None;
         }
         let stored = lz4_flex::compress_prepend_size(value);
-        (stored.len() <= value.len() / 8 * 7).then_some(stored)
+        let saves_an_eighth = stored.len() <= value.len() / 8 * 7;
+        saves_an_eighth.then_some(stored)
     }
 }
 
 impl Encoder {
-    /// The stored form of a value, if the dictionary pays.
+    /// The stored form of a value, compressed with this encoder's dictionary. `None` if that saves too
+    /// little.
     pub(crate) fn apply(&self, value: &[u8]) -> Option<Vec<u8>> {
         if !DICTIONARY_LENGTHS.contains(&value.len()) {
             return None;
         }
         let mut stored = Vec::with_capacity(value.len());
-        stored.extend((u32::try_from(value.len()).ok()? | USES_DICTIONARY).to_le_bytes());
+        let length_word = u32::try_from(value.len()).ok()? | USES_DICTIONARY;
+        stored.extend(length_word.to_le_bytes());
         self.encode(value, &mut stored);
-        // The codec id can add 8 bytes to the entry.
-        if stored.len() + (value.len() / 8).max(8) > value.len() {
+        // The stored form must save an eighth of the value, and pay for the id of the codec.
+        let saving_min = (value.len() / 8).max(CODEC_ID_BYTES);
+        if stored.len() + saving_min > value.len() {
             return None;
         }
-        // The compaction is about to remove the original.
-        let is_exact = expand(&stored, self.dictionary(), 1).is_some_and(|expanded| expanded == value);
+        // The compaction is about to remove the original, so a wrong block would lose the value.
+        let alignment = 1;
+        let is_exact =
+            expand(&stored, self.dictionary(), alignment).is_some_and(|expanded| expanded == value);
         debug_assert!(is_exact, "the encoder wrote a wrong block");
         is_exact.then_some(stored)
     }
@@ -78,10 +96,12 @@ pub(crate) fn expanded_length(stored: &[u8]) -> Option<usize> {
     (u64::from(length) <= CHUNKED_ABOVE).then_some(length as usize)
 }
 
-/// The value in a stored form, in memory of its own with this alignment. `None` if the form is invalid.
+/// Decompresses a stored form into new memory with this `alignment`. An empty `dictionary` stands for none.
+/// Returns `None` if the form is invalid.
 pub(crate) fn expand(stored: &[u8], dictionary: &[u8], alignment: u64) -> Option<Value> {
     let length = expanded_length(stored)?;
     let block = &stored[size_of::<u32>()..];
+    // Fails unless the block expands to exactly `length` bytes.
     let decode = |buffer: &mut [u8]| {
         let written = match dictionary {
             [] => lz4_flex::decompress_into(block, buffer),
@@ -110,9 +130,14 @@ mod tests {
         let value = "to be or not ".repeat(20);
         let stored = Compression::Lz4.apply(value.as_bytes()).unwrap();
         assert_eq!(expand(&stored, &[], 8).unwrap(), value);
+
+        // No shorter part of the stored form is valid.
         assert!((0..stored.len()).all(|cut| expand(&stored[..cut], &[], 8).is_none()));
+
+        // The value has 260 bytes. Put other lengths into the first 4 bytes, before the intact block.
         for length in [0, 259, 261, u32::MAX] {
-            assert!(expand(&[&length.to_le_bytes(), &stored[4..]].concat(), &[], 8).is_none(), "{length}");
+            let with_wrong_length = [&length.to_le_bytes(), &stored[4..]].concat();
+            assert!(expand(&with_wrong_length, &[], 8).is_none(), "{length}");
         }
     }
 }

@@ -4,12 +4,26 @@
 //! test that replaces the [`Environment`] controls everything that can go wrong. All unsafe code of the engine
 //! is here, and so is all code that depends on the platform (`docs/reference/platforms.md`).
 //!
+//! | module | contents |
+//! | --- | --- |
+//! | `fs` | the [`Disk`] and [`File`] traits, and the real disk |
+//! | `memory` | maps of files, advice for the page cache, and arrays that spill to disk |
+//! | `ipc` | locks, shared words, sockets and notifications for several processes that use one store |
+//! | `threads` | locks, and the pool of background threads |
+//! | `clock`, `uptime`, `random` | time and randomness |
+//! | `sim` | a simulated disk, clock and random source, for the crash tests |
+//! | `windows` | the parts that differ on Windows |
+//!
+//! The rest of this page lists the differences between systems. The store's *reserve* is a file of spare
+//! blocks, which the store frees when the disk is full.
+//!
 //! # Linux
 //!
 //! Kernels for Arm may have pages of 16 or 64 KiB. The engine asks the system for the page size, and unit tests
 //! check its arithmetic with all three sizes. It requests huge pages only if pages have 4 KiB. The hash index
-//! uses NEON and prefetches, but nobody has measured it on Arm. Each relaxed ordering on a read path has a
-//! model or a reason (`docs/internals/fault-injection.md`).
+//! uses NEON and prefetches, but nobody has measured it on Arm. Arm reorders more memory accesses than
+//! x86-64, so each relaxed atomic on a read path has a model test or a stated reason
+//! (`docs/internals/fault-injection.md`).
 //!
 //! Btrfs reports its free space late. With less than 1 GiB free, the store therefore calls `syncfs` before it
 //! relies on that figure.
@@ -44,7 +58,7 @@
 //! | rule of Windows | consequence |
 //! | --- | --- |
 //! | A map cannot exceed its file. | The active segment has its full length at once: the size of the store, between 4 MiB and `segment_bytes`. |
-//! | A mapped file cannot be truncated. | Unused ends return at the close or by compaction. Values and snapshots that outlive the close postpone that. |
+//! | A mapped file cannot be truncated. | The unused end of a segment is freed at the close or by compaction. Values and snapshots that outlive the close postpone that. |
 //! | A file in use may refuse its removal. | It is renamed to `.pentad-removed-…`, and deleted within a second after its last use, or by the next writer. |
 //! | A directory with open files cannot move. | Close the store and drop its values before you move it. A handle of backups does not follow a move. |
 //! | Virus scanners open new files. | Pentad repeats a refused open or rename for two seconds. |
@@ -72,8 +86,8 @@
 //! bcachefs are untested.
 //!
 //! **On overlayfs**, a store may lie in a lower layer, such as the image of a container. A reader that opens
-//! before any writer looks for one every 10 ms, and that writer's open takes 20 ms longer. This needs Linux
-//! 4.19.
+//! before any writer checks every 10 ms whether a writer has come, and that writer's open takes 20 ms longer.
+//! This needs Linux 4.19.
 //!
 //! # Disks on macOS
 //!
@@ -108,6 +122,7 @@ mod uptime;
 #[cfg(windows)]
 mod windows;
 
+// Items for all systems.
 pub use clock::{Clock, StoppedClock, SystemClock};
 pub use environment::Environment;
 pub use fs::disk::{Access, Disk, File, Lock, LockMode, PathKind, is_incidental};
@@ -145,6 +160,7 @@ pub(crate) use threads::trigger::Trigger;
 pub(crate) use threads::{lock, sync};
 pub use uptime::{Uptime, coarse_uptime_ns};
 
+// Items for Unix.
 #[cfg(unix)]
 use fs::{
     file_system::{Mount, name_missing_ability},
@@ -169,6 +185,7 @@ pub(crate) use {
 #[cfg(unix)]
 pub use {fs::real_disk::RealDisk, memory::bus_error::report_bus_errors};
 
+// The counterparts of the Unix items on Windows.
 #[cfg(windows)]
 pub(crate) use windows::unsupported::{
     Listener, Peer, SharedDirectory, SharedWords, Stream, Subscription, Uninherited,
