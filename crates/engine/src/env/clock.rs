@@ -1,4 +1,7 @@
-//! The clocks of the engine. Store time (`state/time.rs`) is computed from their two readings.
+//! The clocks of the engine: the [`Clock`] trait, the [`SystemClock`], and the [`StoppedClock`] for replicas.
+//!
+//! A clock gives two readings, the wall time and a monotonic time. From them the store computes *store time*
+//! (`state/time.rs`), which never runs backwards and decides whether a key has expired.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -13,7 +16,8 @@ pub trait Clock: Debug + Send + Sync + 'static {
     /// Nanoseconds since an arbitrary start; never decreases.
     fn monotonic_ns(&self) -> u64;
 
-    /// The wall time and the monotonic time to within a tick of the kernel, if these coarse readings are cheaper and
+    /// The pair of the wall time and the monotonic time, each up to one tick of the kernel old. The store
+    /// uses it to judge a distant deadline cheaply. `None` if the clock has no cheaper readings, or does not
     /// drive store time.
     #[doc(hidden)]
     fn coarse_ns(&self) -> Option<(u64, u64)> {
@@ -35,6 +39,7 @@ pub trait Clock: Debug + Send + Sync + 'static {
 /// must all judge deadlines alike. Durations are still measured.
 #[derive(Debug)]
 pub struct StoppedClock {
+    /// The ordinary clock that supplies the readings.
     running: Arc<dyn Clock>,
 }
 
@@ -77,6 +82,7 @@ impl Clock for StoppedClock {
 /// The clocks of the operating system.
 #[derive(Debug)]
 pub struct SystemClock {
+    /// The uptime of the machine, without suspends, at which the monotonic time is 0.
     start_ns: u64,
 }
 
@@ -97,7 +103,8 @@ impl Clock for SystemClock {
     #[cfg(target_os = "linux")]
     fn coarse_ns(&self) -> Option<(u64, u64)> {
         let wall_ns = super::uptime::read_ns(libc::CLOCK_REALTIME_COARSE);
-        Some((wall_ns, super::uptime::coarse_uptime_ns().saturating_sub(self.start_ns)))
+        let monotonic_ns = super::uptime::coarse_uptime_ns().saturating_sub(self.start_ns);
+        Some((wall_ns, monotonic_ns))
     }
 
     /// A wall clock before 1970 counts as 1970. Store time never runs backwards anyway.
