@@ -1,8 +1,12 @@
-//! The file operations that the engine uses, and the guarantees that it expects.
+//! The two traits through which the engine reaches all files: [`Disk`] for names and directories, and
+//! [`File`] for an open file. The real disk, the disk in memory and the simulated disk implement them.
 //!
-//! These are the guarantees of a POSIX file system, as listed in `docs/format.md`: a write is durable only
-//! after [`File::sync`], and a name only after [`Disk::sync_dir`]. Anything that is not synced may reach the
-//! medium in any order, partially, or not at all.
+//! A method of [`File`] is close to one system call, so it may be interrupted or do only a part of its work.
+//! The methods on `dyn File` at the end of this file repeat such calls until the work is complete.
+//!
+//! The engine expects the guarantees of a POSIX file system, as listed in `docs/format.md`: a write is
+//! durable only after [`File::sync`], and a name only after [`Disk::sync_dir`]. Anything that is not synced
+//! may reach the medium in any order, partially, or not at all.
 
 use std::ffi::{OsStr, OsString};
 use std::fmt::Debug;
@@ -46,7 +50,8 @@ pub enum LockMode {
     Exclusive,
 }
 
-/// The name of a file whose removal Windows has refused, before a number; see `trash.rs`.
+/// If Windows refuses to remove a file that is in use, `trash.rs` renames the file to this prefix and a
+/// number.
 pub(super) const REMOVED: &str = ".pentad-removed-";
 
 /// Whether a file system, a desktop or version control leaves this name in an otherwise empty directory, as
@@ -65,9 +70,13 @@ pub fn is_incidental(name: &OsStr) -> bool {
     ];
     const OF_DESKTOPS: [&str; 5] = [".DS_Store", ".localized", ".directory", "Thumbs.db", "desktop.ini"];
     const OF_VERSION_CONTROL: [&str; 3] = [".gitkeep", ".keep", ".gitignore"];
+    // Extended attributes of macOS, the trash of a desktop, and files that were removed while they were open.
+    const PREFIXES: [&str; 5] = ["._", ".Trash-", ".fuse_hidden", ".nfs", REMOVED];
+
     let Some(name) = name.to_str() else { return false };
-    [&OF_VOLUMES[..], &OF_DESKTOPS, &OF_VERSION_CONTROL].iter().any(|names| names.contains(&name))
-        || ["._", ".Trash-", ".fuse_hidden", ".nfs", REMOVED].iter().any(|prefix| name.starts_with(prefix))
+    let is_listed =
+        OF_VOLUMES.contains(&name) || OF_DESKTOPS.contains(&name) || OF_VERSION_CONTROL.contains(&name);
+    is_listed || PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
 
 /// A held lock. It is released when it is dropped or the process ends. A forked child does not inherit it.
@@ -75,12 +84,15 @@ pub trait Lock: Debug + Send + Sync {}
 
 /// A file system.
 pub trait Disk: Debug + Send + Sync + 'static {
-    /// Opens the directory at the canonical path `dir`, and returns a disk that resolves all paths below `dir`
-    /// in that directory, even after it was moved or replaced. New files there belong to the owner of the file
-    /// `marker`, so that a write by root does not lock the owner out.
+    /// *Holds* a directory: opens the directory at the canonical path `dir`, and returns a new disk. That
+    /// disk resolves all paths below `dir` in the opened directory, even after the directory was moved or
+    /// replaced.
     ///
-    /// The default returns `None`, and the caller goes on by path. A disk that wraps another one should wrap
-    /// the result too.
+    /// `marker` is the name of a file in `dir`. New files there belong to the owner of that file, so that a
+    /// write by root does not lock the owner out.
+    ///
+    /// The default returns `None`, and the caller then keeps using this disk and plain paths. A disk that
+    /// wraps another disk should wrap the result too.
     fn hold(&self, _dir: &Path, _marker: &str) -> io::Result<Option<Arc<dyn Disk>>> {
         Ok(None)
     }
@@ -142,7 +154,8 @@ pub trait Disk: Debug + Send + Sync + 'static {
     }
 }
 
-/// Whether `path` leads to the directory that `disk` [holds](Disk::hold) as `dir`. True if it has no descriptor.
+/// Whether `path` leads to the directory that `disk` [holds](Disk::hold) as `dir`. Always true if the disk
+/// has no descriptor for `dir`, because it then cannot notice a move.
 #[cfg(unix)]
 pub(crate) fn is_held_at(disk: &dyn Disk, dir: &Path, path: &Path) -> io::Result<bool> {
     let Some(descriptor) = disk.descriptor(dir) else { return Ok(true) };
@@ -170,12 +183,14 @@ pub trait File: Debug + Send + Sync {
     /// Writes `pieces` end to end at `offset`, as [`File::write_at`] does. The default joins short pieces in a buffer.
     fn write_vectored_at(&self, pieces: &[IoSlice<'_>], offset: u64) -> io::Result<usize> {
         const JOINED_PIECE_BYTES_MAX: usize = 32 << 10;
-        let short = pieces.iter().take_while(|piece| piece.len() <= JOINED_PIECE_BYTES_MAX).count();
-        if short <= 1 {
+        let short_count = pieces.iter().take_while(|piece| piece.len() <= JOINED_PIECE_BYTES_MAX).count();
+        // A write may be short, so the caller comes back with the pieces that this call leaves out.
+        if short_count <= 1 {
             return pieces.first().map_or(Ok(0), |first| self.write_at(first, offset));
         }
-        let mut joined = Vec::with_capacity(pieces[..short].iter().map(|piece| piece.len()).sum());
-        for piece in &pieces[..short] {
+        let short_pieces = &pieces[..short_count];
+        let mut joined = Vec::with_capacity(short_pieces.iter().map(|piece| piece.len()).sum());
+        for piece in short_pieces {
             joined.extend_from_slice(piece);
         }
         self.write_at(&joined, offset)
@@ -185,8 +200,9 @@ pub trait File: Debug + Send + Sync {
     /// first take the remaining blocks and extend the file, as ext4 does.
     /// [`allocate_whole`](trait.File.html#method.allocate_whole) handles both cases.
     fn allocate(&self, length: u64) -> io::Result<()>;
-    /// Announces short synced writes to reserved bytes that were never written. The file may write zeros there, if
-    /// that makes those syncs faster. The default does nothing.
+    /// Announces that short writes, each with a sync, will go to these bytes, which are reserved but were
+    /// never written. The file may write zeros there, if that makes those syncs faster. The default does
+    /// nothing.
     fn fill_with_zeros(&self, _bytes: std::ops::Range<u64>) -> io::Result<()> {
         Ok(())
     }
@@ -197,8 +213,9 @@ pub trait File: Debug + Send + Sync {
     fn length(&self) -> io::Result<u64>;
     /// Makes contents and length durable (`fdatasync`).
     fn sync(&self) -> io::Result<()>;
-    /// Begins a sync on another thread, so that the next [`File::sync`] has less to wait for. Only that call gives a
-    /// guarantee, and returns any error. The default does nothing.
+    /// Begins a sync on another thread, so that the next [`File::sync`] has less to wait for. Only
+    /// [`File::sync`] guarantees durability, and it also returns any error of the early sync. The default
+    /// does nothing.
     fn begin_sync(&self) {}
     /// Fails if another process has taken the store over.
     #[doc(hidden)]
@@ -209,7 +226,8 @@ pub trait File: Debug + Send + Sync {
     fn is_unlinked(&self) -> io::Result<bool> {
         Ok(false)
     }
-    /// Makes the next read ask the server of a shared folder. The default does nothing.
+    /// Drops the file from the page cache, so that the next read in a shared folder asks its server. The
+    /// default does nothing.
     fn drop_cached_pages(&self) -> io::Result<()> {
         Ok(())
     }
@@ -248,16 +266,18 @@ impl dyn File + '_ {
         uninterrupted(|| self.sync())
     }
 
-    /// [`File::allocate`], but completely or not at all. If the file system cannot reserve blocks, writes
-    /// zeros from `content_end` on. Otherwise a later write could find the disk full.
+    /// [`File::allocate`], but completely or not at all: after a failure the file gets its old length back.
+    ///
+    /// If the file system cannot reserve blocks, this writes zeros from `content_end`, the end of the bytes
+    /// in use, up to `length`. Otherwise a later write could find the disk full.
     pub fn allocate_whole(&self, content_end: u64, length: u64) -> io::Result<()> {
-        let before = self.length()?;
+        let old_length = self.length()?;
         let allocated = match uninterrupted(|| self.allocate(length)) {
-            Err(e) if e.kind() == io::ErrorKind::Unsupported => self.fill(content_end, length),
+            Err(e) if e.kind() == io::ErrorKind::Unsupported => self.write_zeros(content_end, length),
             result => result,
         };
         if allocated.is_err() {
-            uninterrupted(|| self.set_length(before))?;
+            uninterrupted(|| self.set_length(old_length))?;
         }
         allocated
     }
@@ -272,12 +292,13 @@ impl dyn File + '_ {
     }
 
     /// Writes zeros to `[from, to)`.
-    fn fill(&self, from: u64, to: u64) -> io::Result<()> {
-        const PIECE: u64 = 256 << 10;
-        let zeros = vec![0; usize::try_from(PIECE.min(to.saturating_sub(from))).map_err(io::Error::other)?];
+    fn write_zeros(&self, from: u64, to: u64) -> io::Result<()> {
+        const PIECE_BYTES: u64 = 256 << 10;
+        let buffer_bytes = PIECE_BYTES.min(to.saturating_sub(from));
+        let zeros = vec![0; usize::try_from(buffer_bytes).map_err(io::Error::other)?];
         let mut at = from;
         while at < to {
-            let length = usize::try_from(PIECE.min(to - at)).map_err(io::Error::other)?;
+            let length = usize::try_from(PIECE_BYTES.min(to - at)).map_err(io::Error::other)?;
             self.write_all_at(&zeros[..length], at)?;
             at += length as u64;
         }
@@ -287,14 +308,12 @@ impl dyn File + '_ {
     /// Writes all of `buffer` at `offset`, despite short writes and interruptions.
     pub fn write_all_at(&self, mut buffer: &[u8], mut offset: u64) -> io::Result<()> {
         while !buffer.is_empty() {
-            match uninterrupted(|| self.write_at(buffer, offset)) {
-                Ok(0) => return Err(io::Error::new(io::ErrorKind::WriteZero, "the file took no more bytes")),
-                Ok(n) => {
-                    buffer = &buffer[n..];
-                    offset += n as u64;
-                }
-                Err(e) => return Err(e),
+            let count = uninterrupted(|| self.write_at(buffer, offset))?;
+            if count == 0 {
+                return Err(io::Error::new(io::ErrorKind::WriteZero, "the file took no more bytes"));
             }
+            buffer = &buffer[count..];
+            offset += count as u64;
         }
         Ok(())
     }
@@ -321,11 +340,11 @@ impl dyn File + '_ {
     pub fn read_full_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let mut done = 0;
         while done < buffer.len() {
-            match uninterrupted(|| self.read_at(&mut buffer[done..], offset + done as u64)) {
-                Ok(0) => break,
-                Ok(n) => done += n,
-                Err(e) => return Err(e),
+            let count = uninterrupted(|| self.read_at(&mut buffer[done..], offset + done as u64))?;
+            if count == 0 {
+                break;
             }
+            done += count;
         }
         Ok(done)
     }

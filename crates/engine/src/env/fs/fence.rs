@@ -1,7 +1,13 @@
-//! Stops the writes of a process once another one has taken its store over.
+//! Stops the writes of a process once another process has taken its store over. That can happen where file
+//! locks do not work, as in a folder that a host shares with a container.
 //!
-//! Invariant: a write or a sync succeeds only if the process owns the store both before and after it. So the next
-//! owner finds every acknowledged commit.
+//! 1. The open of a store creates a [`Fence`], and its disk wraps each writable file in a [`FencedFile`].
+//! 2. A writer *arms* the fence with a check: a function that fails if this process no longer owns the store.
+//! 3. Each change of a file runs the check. A failure *poisons* the store, which then refuses all writes.
+//! 4. The close releases the fence.
+//!
+//! Invariant: a write succeeds only if the process owns the store both before and after it, and a sync only
+//! if the process still owns the store after it. So the next owner finds every acknowledged commit.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -14,11 +20,14 @@ use crate::env::lock::OnceLock;
 use crate::env::{File, Map, PrivateMap};
 use crate::error::Error;
 
+/// Fails if this process no longer owns the store.
 type Check = Box<dyn Fn() -> io::Result<()> + Send + Sync>;
 
-/// The test of ownership that comes before each change of a file.
+/// The check of ownership that all writable files of one store share.
 pub(crate) struct Fence {
+    /// The directory of the store, for the error message.
     dir: PathBuf,
+    /// Empty while the fence is not armed.
     check: ArcSwapOption<Check>,
     /// Why the store accepts no more writes.
     pub(crate) poisoned: Arc<OnceLock<Error>>,
@@ -36,32 +45,36 @@ impl Fence {
         Arc::new(Self { dir: dir.into(), check: ArcSwapOption::empty(), poisoned: Arc::default() })
     }
 
-    /// Makes `check` the test of ownership. Only the first call has an effect.
+    /// Arms the fence with `check`, unless it is armed already.
     pub(crate) fn arm(&self, check: impl Fn() -> io::Result<()> + Send + Sync + 'static) {
         if !self.is_armed() {
             self.check.store(Some(Arc::new(Box::new(check))));
         }
     }
 
-    /// Lets go of the file that the test reads, at the close. A failure lasts.
+    /// Drops the check at the close, and with it the file or the map that the check reads. If the check fails
+    /// one last time, the fence keeps failing with that error.
     pub(crate) fn release(&self) {
-        let Err(error) = self.check() else {
-            self.check.store(None);
-            return;
-        };
-        let always_fails: Check = Box::new(move || Err(io::Error::new(error.kind(), error.to_string())));
-        self.check.store(Some(Arc::new(always_fails)));
+        match self.check() {
+            Ok(()) => self.check.store(None),
+            Err(error) => {
+                let always_fails: Check =
+                    Box::new(move || Err(io::Error::new(error.kind(), error.to_string())));
+                self.check.store(Some(Arc::new(always_fails)));
+            }
+        }
     }
 
     pub(crate) fn is_armed(&self) -> bool {
         self.check.load().is_some()
     }
 
-    /// Runs the test of ownership, if the fence is armed. A failure poisons the store.
+    /// Runs the check of ownership, if the fence is armed. A failure poisons the store.
     pub(crate) fn check(&self) -> io::Result<()> {
         self.check.load().as_ref().map_or(Ok(()), |check| self.run(check))
     }
 
+    /// Calls `check`, and poisons the store if it fails.
     #[cfg_attr(optimized, inline(always))]
     fn run(&self, check: &Check) -> io::Result<()> {
         let result = check();
@@ -76,8 +89,9 @@ impl Fence {
 pub(super) struct FencedFile {
     file: Box<dyn File>,
     fence: Arc<Fence>,
-    /// A copy of the fence's test, which a write reaches with plain loads.
-    check: OnceLock<Arc<Check>>,
+    /// A copy of the fence's check, taken at the first use after the fence was armed. A write reaches this
+    /// copy with plain loads, which are cheaper than a load of the fence's `ArcSwapOption`.
+    cached_check: OnceLock<Arc<Check>>,
 }
 
 impl fmt::Debug for FencedFile {
@@ -88,21 +102,22 @@ impl fmt::Debug for FencedFile {
 
 impl FencedFile {
     pub(super) fn new(file: Box<dyn File>, fence: Arc<Fence>) -> Self {
-        Self { file, fence, check: OnceLock::new() }
+        Self { file, fence, cached_check: OnceLock::new() }
     }
 
     #[cfg_attr(optimized, inline(always))]
     fn check(&self) -> io::Result<()> {
-        match self.check.get() {
+        match self.cached_check.get() {
             Some(check) => self.fence.run(check),
-            None => self.copy_and_check(),
+            None => self.cache_and_check(),
         }
     }
 
+    /// Copies the fence's check and runs it. Succeeds without a copy while the fence is not armed.
     #[cold]
-    fn copy_and_check(&self) -> io::Result<()> {
+    fn cache_and_check(&self) -> io::Result<()> {
         let Some(check) = self.fence.check.load_full() else { return Ok(()) };
-        self.fence.run(self.check.get_or_init(|| check))
+        self.fence.run(self.cached_check.get_or_init(|| check))
     }
 }
 

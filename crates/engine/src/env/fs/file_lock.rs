@@ -1,10 +1,18 @@
 //! Descriptors that belong to one process, and advisory locks (`flock`) on them.
 //!
-//! The system gives a forked child a share in every lock and socket of its parent. So they would outlive a
-//! killed parent, and the child could release them for a living one.
+//! The system gives a forked child a share in every lock and socket of its parent. The lock of a store would
+//! then outlive a killed parent, and the child could release the lock of a living parent. Three types prevent
+//! that:
 //!
-//! Invariant: `DESCRIPTORS` lists every open [`Uninherited`], and a forked child closes its copies before `fork`
-//! returns. No fork happens between the open or close of a descriptor and the change of that list.
+//! - [`Uninherited`] owns a descriptor that a forked child loses.
+//! - [`Process`] tells whether the caller runs in a forked child.
+//! - [`FileLock`] is a lock on an [`Uninherited`] descriptor.
+//!
+//! Three handlers run around each `fork`. The first locks the list `DESCRIPTORS`. The handler in the parent
+//! unlocks the list, and the handler in the child first closes every descriptor in it.
+//!
+//! Invariant: `DESCRIPTORS` lists every open [`Uninherited`], and a forked child closes its copies before
+//! `fork` returns. No fork happens between the open or close of a descriptor and the change of that list.
 #![expect(unsafe_code, reason = "the standard library cannot register handlers for `fork`")]
 
 use std::cell::Cell;
@@ -18,13 +26,14 @@ use rustix::io::Errno;
 
 use crate::env::{Lock, LockMode};
 
+/// The descriptor of every open [`Uninherited`].
 static DESCRIPTORS: Mutex<Vec<RawFd>> = Mutex::new(Vec::new());
 /// The number of forks between the first process and this one.
 // Relaxed: only a forked child changes it, while that child has a single thread.
 static FORKS: AtomicU64 = AtomicU64::new(0);
 
 thread_local! {
-    /// `DESCRIPTORS`, while this thread forks.
+    /// Keeps the lock of `DESCRIPTORS` from the handler before a fork to the handler after it.
     static FORKING: Cell<Option<MutexGuard<'static, Vec<RawFd>>>> = const { Cell::new(None) };
 }
 
@@ -33,7 +42,8 @@ fn descriptors() -> MutexGuard<'static, Vec<RawFd>> {
 }
 
 extern "C" fn before_fork() {
-    // A thread that forks while it ends has no local variables. Its child keeps the descriptors.
+    // A thread that is ending may have lost its thread-local variables. If it forks, its child keeps the
+    // descriptors.
     FORKING.try_with(|forking| forking.set(Some(descriptors()))).ok();
 }
 
@@ -43,9 +53,9 @@ extern "C" fn after_fork_in_parent() {
 
 extern "C" fn after_fork_in_child() {
     FORKS.fetch_add(1, Ordering::Relaxed);
-    if let Ok(Some(mut open)) = FORKING.try_with(Cell::take) {
+    if let Ok(Some(mut inherited)) = FORKING.try_with(Cell::take) {
         // This only calls `close`. The list keeps its memory, because the allocator may be locked in a child.
-        for descriptor in open.drain(..) {
+        for descriptor in inherited.drain(..) {
             // SAFETY: `close` requires that nobody uses the descriptor afterwards. Its `Uninherited` neither lends
             // nor closes it in a child, and the threads that had borrowed it do not exist here.
             unsafe { libc::close(descriptor) };
@@ -55,6 +65,7 @@ extern "C" fn after_fork_in_child() {
 
 /// Registers the handlers, once.
 fn register_fork_handlers() -> io::Result<()> {
+    // The result of the registration: 0 or an error number.
     static CODE: OnceLock<libc::c_int> = OnceLock::new();
     // SAFETY: `pthread_atfork` requires functions that exist at every later fork, and a handler for the child
     // that is async-signal-safe. The C library removes the handlers of a library that is unloaded. The child
@@ -72,13 +83,15 @@ fn register_fork_handlers() -> io::Result<()> {
 #[derive(Clone, Copy, Debug)]
 #[doc(hidden)]
 pub struct Process {
+    /// The value of `FORKS` in that process. Every forked child has a higher value.
     forks: u64,
 }
 
 impl Process {
     /// The calling process. After one success, this never fails.
     pub fn current() -> io::Result<Self> {
-        register_fork_handlers().map(|()| Self { forks: FORKS.load(Ordering::Relaxed) })
+        register_fork_handlers()?;
+        Ok(Self { forks: FORKS.load(Ordering::Relaxed) })
     }
 
     /// Whether the caller runs in this process, and not in a forked child of it.
@@ -91,8 +104,9 @@ impl Process {
 /// A descriptor that a forked child does not get.
 #[derive(Debug)]
 pub(crate) struct Uninherited<T: AsRawFd> {
-    /// `None` only during the drop.
+    /// The file or socket that owns the descriptor. `None` only during the drop.
     owner: Option<T>,
+    /// The process that opened the descriptor.
     process: Process,
 }
 
@@ -100,9 +114,9 @@ impl<T: AsRawFd> Uninherited<T> {
     /// Opens a descriptor with `open`. Forks wait for that call, so it must not block.
     pub(crate) fn open(open: impl FnOnce() -> io::Result<T>) -> io::Result<Self> {
         let process = Process::current()?;
-        let mut all = descriptors();
+        let mut registered = descriptors();
         let owner = open()?;
-        all.push(owner.as_raw_fd());
+        registered.push(owner.as_raw_fd());
         Ok(Self { owner: Some(owner), process })
     }
 
@@ -119,11 +133,13 @@ impl<T: AsRawFd> Drop for Uninherited<T> {
     fn drop(&mut self) {
         match self.owner.take() {
             Some(owner) if self.process.is_current() => {
-                let mut all = descriptors();
-                all.retain(|descriptor| *descriptor != owner.as_raw_fd());
+                let mut registered = descriptors();
+                registered.retain(|descriptor| *descriptor != owner.as_raw_fd());
+                // Close the descriptor while the list is still locked.
                 drop(owner);
             }
-            closed => std::mem::forget(closed),
+            // In a forked child, the handler has closed the descriptor, and another file may have its number.
+            already_closed => std::mem::forget(already_closed),
         }
     }
 }
@@ -154,8 +170,9 @@ impl FileLock {
 
 impl Drop for FileLock {
     fn drop(&mut self) {
-        // `posix_spawn` runs no handlers, so a process that another thread starts has a copy of the descriptor
-        // until it executes its program. If the unlock fails, the last close releases the lock.
+        // A close alone may not release the lock. `posix_spawn` runs no fork handlers, so a process that
+        // another thread starts has a copy of the descriptor until it executes its program. If the unlock
+        // fails, the last close releases the lock.
         if let Ok(file) = self.0.get() {
             flock(file, FlockOperation::Unlock).ok();
         }
@@ -170,9 +187,9 @@ mod tests {
 
     use super::{FileLock, LockMode};
 
-    /// A program that opened and closed a store while another of its threads started processes once failed to
-    /// open its own store 6,118 times in 62 opens. A second descriptor of the same open file simulates the
-    /// process that is being started.
+    /// While another thread starts a process, that process has a copy of every descriptor. The lock must end
+    /// with its holder anyway, or a program could not open its own store again. The descriptor `inherited`
+    /// stands for that copy.
     #[test]
     fn f06_lock_ends_with_its_holder_while_a_process_that_is_being_started_has_the_descriptor() {
         let path = tempfile::NamedTempFile::new().unwrap();

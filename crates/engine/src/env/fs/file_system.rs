@@ -1,4 +1,11 @@
-//! Identifies the file systems of Linux that differ from the model in `disk.rs`.
+//! Identifies the file system of a store, and describes how it differs from a plain local disk.
+//!
+//! [`FileSystem`] names the kinds that need special treatment, and its methods answer questions about free
+//! space. `Mount::of` finds the kind from the magic number that `fstatfs` returns. Only Linux is examined:
+//! everywhere else, the kind is [`FileSystem::Other`].
+//!
+//! A *held* directory is a directory for which the disk keeps a descriptor ([`Disk::hold`]). An *extent* is a
+//! range of blocks that the file system has allocated in one piece.
 
 use std::path::Path;
 
@@ -11,11 +18,19 @@ const XFS_CREATION_BYTES: u64 = 256 << 10;
 #[cfg(all(unix, not(target_vendor = "apple")))]
 pub(super) const EXTENT_BYTES_MAX: u64 = 256 << 10;
 
+/// With less free space than this, the free space of Btrfs must be up to date.
+#[cfg(target_os = "linux")]
+const LOW_FREE_BYTES: u64 = 1 << 30;
+
 /// The remedy for a file system that lacks an ability.
 pub(crate) const SHARED_FOLDER_ADVICE: &str =
     "keep the store on a local disk, or on a named volume in a container";
 
-/// Explains `error` if it is one of the `refusals` of a file system without that `ability`.
+/// If `error` means that the file system lacks `ability`, returns an `Unsupported` error that says so and
+/// gives advice. Any other error is returned unchanged.
+///
+/// The usual codes for "not supported" always have that meaning. `refusals` are further codes that have it
+/// for this call.
 #[cfg(unix)]
 pub(in crate::env) fn name_missing_ability(
     error: std::io::Error,
@@ -31,7 +46,9 @@ pub(in crate::env) fn name_missing_ability(
     std::io::Error::new(std::io::ErrorKind::Unsupported, text)
 }
 
-/// Tells the mount of a held directory from all others, on any machine. `None` if it is known to be local.
+/// An id for the mount of a held directory, which differs from that of every other mount, on any machine. It
+/// is a hash of the boot id of the machine and the device number. `None` unless the file system is
+/// [`FileSystem::Remote`].
 #[cfg_attr(
     not(target_os = "linux"),
     expect(unused_variables, reason = "only Linux identifies its file systems")
@@ -44,7 +61,7 @@ pub(crate) fn remote_mount_id(disk: &dyn Disk, dir: &Path) -> std::io::Result<Op
         use crate::env::{OsRandom, Random as _};
 
         // Without `/proc`, each open counts as another mount.
-        let boot = match std::fs::read_to_string("/proc/sys/kernel/random/boot_id") {
+        let boot_id = match std::fs::read_to_string("/proc/sys/kernel/random/boot_id") {
             Ok(id) => id.into_bytes(),
             Err(_) => {
                 let mut random = vec![0; 16];
@@ -53,7 +70,7 @@ pub(crate) fn remote_mount_id(disk: &dyn Disk, dir: &Path) -> std::io::Result<Op
             }
         };
         let device = rustix::fs::fstat(descriptor)?.st_dev;
-        return Ok(Some(xxhash_rust::xxh3::xxh3_64_with_seed(&boot, device)));
+        return Ok(Some(xxhash_rust::xxh3::xxh3_64_with_seed(&boot_id, device)));
     }
     Ok(None)
 }
@@ -64,7 +81,7 @@ pub(crate) fn remote_mount_id(disk: &dyn Disk, dir: &Path) -> std::io::Result<Op
 pub(crate) enum FileSystem {
     Ext4,
     Xfs,
-    /// Also below overlayfs.
+    /// Btrfs, or overlayfs whose upper layer is on Btrfs.
     Btrfs,
     ZfsOrBcachefs,
     /// Not known to be local: FUSE, virtiofs, 9p, NFS and so on.
@@ -99,8 +116,12 @@ impl FileSystem {
         if self == Self::Xfs { XFS_CREATION_BYTES } else { 0 }
     }
 
-    /// The length to which the preallocated file `name` must be cut, so that all blocks after `offset` become free.
-    /// Btrfs frees only whole extents. A file without the attribute `C` is older, and may have a single one.
+    /// The length to which the preallocated file `name` must be cut, so that all blocks after `offset` become
+    /// free.
+    ///
+    /// That is `offset` itself, except on Btrfs, which frees only whole extents. The engine preallocates
+    /// short extents there, and marks such a file with the attribute `NOCOW` (`chattr +C`). A file without
+    /// that attribute may consist of a single extent, so it must be cut to 0.
     #[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "only Linux has Btrfs"))]
     pub(crate) fn extent_start(self, disk: &dyn Disk, dir: &Path, name: &str, offset: u64) -> u64 {
         #[cfg(target_os = "linux")]
@@ -123,10 +144,11 @@ impl FileSystem {
     pub(crate) fn update_free_bytes(self, disk: &dyn Disk, dir: &Path) {
         #[cfg(target_os = "linux")]
         if self == Self::Btrfs
-            && matches!(disk.free_bytes(dir), Ok(Some(free)) if free < 1 << 30)
+            && matches!(disk.free_bytes(dir), Ok(Some(free)) if free < LOW_FREE_BYTES)
             && let Some(descriptor) = disk.descriptor(dir)
         {
-            // An error may be that of any file. The store gets its own errors from its own syncs.
+            // An error of `syncfs` may concern any file of the file system, so it is ignored. The store gets
+            // its own errors from its own syncs.
             rustix::fs::syncfs(descriptor).ok();
         }
     }
@@ -137,7 +159,8 @@ impl FileSystem {
 #[derive(Clone, Copy, Debug)]
 pub(in crate::env) struct Mount {
     pub(in crate::env) file_system: FileSystem,
-    /// overlayfs copies a file to its upper layer when a writer opens it. Earlier maps keep the old file.
+    /// Whether the file is on overlayfs. That file system copies a file to its upper layer when a writer
+    /// opens it, and earlier maps keep the old file.
     pub(in crate::env) is_overlay: bool,
 }
 
@@ -145,6 +168,7 @@ pub(in crate::env) struct Mount {
 impl Mount {
     #[cfg(target_os = "linux")]
     pub(in crate::env) fn of(file: impl std::os::fd::AsFd) -> std::io::Result<Self> {
+        // The magic numbers of `statfs(2)`. `i128` holds them whatever type `f_type` has on this platform.
         const EXT4: i128 = 0xef53;
         const XFS: i128 = 0x5846_5342;
         const BTRFS: i128 = 0x9123_683e;
@@ -161,20 +185,22 @@ impl Mount {
         const UBIFS: i128 = 0x2405_1905;
         const ECRYPTFS: i128 = 0xf15f;
 
-        let found = match crate::env::uninterrupted(|| Ok(rustix::fs::fstatfs(&file)?)) {
+        let status = match crate::env::uninterrupted(|| Ok(rustix::fs::fstatfs(&file)?)) {
             Err(e) if e.kind() == std::io::ErrorKind::Unsupported => {
                 return Ok(Self { file_system: FileSystem::Other, is_overlay: false });
             }
-            found => found?,
+            result => result?,
         };
-        let magic = i128::from(found.f_type) & 0xffff_ffff;
+        // A magic number has 32 bits. The mask removes the sign extension of a signed `f_type`.
+        let magic = i128::from(status.f_type) & 0xffff_ffff;
         let file_system = match magic {
             EXT4 => FileSystem::Ext4,
             XFS => FileSystem::Xfs,
             BTRFS => FileSystem::Btrfs,
             // overlayfs reports the counts of its upper layer, and Btrfs counts no inodes.
-            OVERLAY if found.f_files == 0 => FileSystem::Btrfs,
+            OVERLAY if status.f_files == 0 => FileSystem::Btrfs,
             ZFS | BCACHEFS => FileSystem::ZfsOrBcachefs,
+            // These are local, and need no special treatment.
             OVERLAY | TMPFS | RAMFS | F2FS | FAT | EXFAT | NTFS3 | JFS | UBIFS | ECRYPTFS => {
                 FileSystem::Other
             }

@@ -1,8 +1,8 @@
-//! The disk of a store in memory, which disappears with the store.
+//! The disk of `Store::in_memory`, which disappears with the store.
 //!
-//! Its files are unnamed files in memory. So they are written, mapped and compacted like any others, and
-//! nothing remains when the process ends in any way. Paths outside [`DIRECTORY`] are on the real disk, for
-//! backups.
+//! The disk has one directory, [`DIRECTORY`]: a table from paths to unnamed files of the operating system. So
+//! the store writes, maps and compacts these files like any others, and nothing remains when the process ends
+//! in any way. Each call with a path outside that directory goes to the real disk, so that backups work.
 //!
 //! Invariant: the disk belongs to one open store, so its locks exclude nobody.
 
@@ -25,7 +25,9 @@ pub(crate) const DIRECTORY: &str = "(in memory)";
 /// A disk in memory.
 #[derive(Debug)]
 pub(crate) struct MemoryDisk {
+    /// The disk for all paths outside [`DIRECTORY`].
     outside: Arc<dyn Disk>,
+    /// The files in [`DIRECTORY`]. The disks that [`Disk::hold`] returns share them.
     files: Arc<Mutex<BTreeMap<PathBuf, Arc<fs::File>>>>,
 }
 
@@ -44,9 +46,21 @@ impl MemoryDisk {
     fn find(&self, path: &Path) -> io::Result<Arc<fs::File>> {
         self.files().get(path).cloned().ok_or_else(|| missing(path))
     }
+
+    /// Creates a file in memory. Fails if `path` exists.
+    fn create_new(&self, path: &Path) -> io::Result<Arc<fs::File>> {
+        let file = Arc::new(unnamed_file()?);
+        let mut files = self.files();
+        if files.contains_key(path) {
+            let text = format!("{} is there already", path.display());
+            return Err(io::Error::new(ErrorKind::AlreadyExists, text));
+        }
+        files.insert(path.to_owned(), Arc::clone(&file));
+        Ok(file)
+    }
 }
 
-/// Whether a path is the directory, inside it, or its parent, which is empty.
+/// Whether this disk handles a path itself: [`DIRECTORY`], a path below it, or its parent, the empty path.
 fn is_inside(path: &Path) -> bool {
     path.starts_with(DIRECTORY) || path.as_os_str().is_empty()
 }
@@ -64,6 +78,8 @@ pub(in crate::env) fn unnamed_file() -> io::Result<fs::File> {
     unnamed_temporary_file()
 }
 
+/// Creates a file with a random name in the directory for temporary files. Unix removes the name at once, and
+/// Windows removes the file when it is closed.
 #[expect(clippy::disallowed_methods, reason = "env is the interface to the system")]
 fn unnamed_temporary_file() -> io::Result<fs::File> {
     let mut random = [0; 16];
@@ -82,20 +98,22 @@ fn unnamed_temporary_file() -> io::Result<fs::File> {
 
 impl Disk for MemoryDisk {
     fn hold(&self, dir: &Path, marker: &str) -> io::Result<Option<Arc<dyn Disk>>> {
-        let held = if is_inside(dir) { None } else { self.outside.hold(dir, marker)? };
-        Ok(held.map(|outside| Arc::new(Self { outside, files: Arc::clone(&self.files) }) as Arc<dyn Disk>))
+        if is_inside(dir) {
+            return Ok(None);
+        }
+        let Some(outside) = self.outside.hold(dir, marker)? else { return Ok(None) };
+        Ok(Some(Arc::new(Self { outside, files: Arc::clone(&self.files) })))
     }
 
     fn kind(&self, path: &Path) -> io::Result<Option<PathKind>> {
         if !is_inside(path) {
             return self.outside.kind(path);
         }
-        let is_directory = path == Path::new(DIRECTORY);
-        Ok(if is_directory {
-            Some(PathKind::Directory)
-        } else {
-            self.find(path).ok().map(|_| PathKind::File)
-        })
+        if path == Path::new(DIRECTORY) {
+            return Ok(Some(PathKind::Directory));
+        }
+        let exists = self.find(path).is_ok();
+        Ok(exists.then_some(PathKind::File))
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<OsString>> {
@@ -106,11 +124,11 @@ impl Disk for MemoryDisk {
     }
 
     fn canonicalize(&self, path: &Path) -> io::Result<PathBuf> {
-        match self.kind(path)? {
-            Some(_) if is_inside(path) => Ok(path.to_owned()),
-            None if is_inside(path) => Err(missing(path)),
-            _ => self.outside.canonicalize(path),
+        let exists = self.kind(path)?.is_some();
+        if !is_inside(path) {
+            return self.outside.canonicalize(path);
         }
+        if exists { Ok(path.to_owned()) } else { Err(missing(path)) }
     }
 
     fn create_dir(&self, dir: &Path) -> io::Result<()> {
@@ -127,16 +145,7 @@ impl Disk for MemoryDisk {
         }
         let file = match access {
             Access::Read | Access::Write => self.find(path)?,
-            Access::CreateNew => {
-                let file = Arc::new(unnamed_file()?);
-                let mut files = self.files();
-                if files.contains_key(path) {
-                    let text = format!("{} is there already", path.display());
-                    return Err(io::Error::new(ErrorKind::AlreadyExists, text));
-                }
-                files.insert(path.to_owned(), Arc::clone(&file));
-                file
-            }
+            Access::CreateNew => self.create_new(path)?,
         };
         Ok(Box::new(MemoryFile { file }))
     }
@@ -193,11 +202,13 @@ impl Disk for MemoryDisk {
     }
 }
 
+/// A lock on a file in memory. No other store can reach that file, so the lock does nothing.
 #[derive(Debug)]
 struct NoOpLock;
 
 impl Lock for NoOpLock {}
 
+/// An open file in memory. It stays usable after its name was removed.
 #[derive(Debug)]
 struct MemoryFile {
     file: Arc<fs::File>,
@@ -225,7 +236,7 @@ impl File for MemoryFile {
         Ok(self.file.metadata()?.len())
     }
 
-    /// Nothing could outlive the process.
+    /// No file in memory outlives the process, so a sync has nothing to do.
     fn sync(&self) -> io::Result<()> {
         Ok(())
     }
@@ -256,7 +267,9 @@ mod tests {
             file.write_all_at(b"bytes", 4096).unwrap();
             let mut read = [0; 5];
             file.read_exact_at(&mut read, 4096).unwrap();
-            assert_eq!((&read, file.metadata().unwrap().nlink()), (b"bytes", 0));
+            assert_eq!(&read, b"bytes");
+            // A file without links has no name.
+            assert_eq!(file.metadata().unwrap().nlink(), 0);
         }
     }
 }

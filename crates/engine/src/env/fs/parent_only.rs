@@ -1,6 +1,14 @@
-//! Takes the maps and descriptors of store files from a forked child, so that their removal frees their space.
+//! Takes the maps and descriptors of store files away from a forked child. Otherwise a long-lived child would
+//! keep the disk space of every file that compaction removes in the parent.
 //!
-//! Invariant: the child gets placeholders at the same addresses and numbers, so it may still drop their owners.
+//! 1. [`release_files_at_fork`] turns this on. Only the Python package calls it.
+//! 2. From then on, each open file and each map of a store has a [`ParentOnly`], which lists it in a
+//!    registry.
+//! 3. At a `fork`, a handler in the child replaces each listed map by inaccessible memory, and each listed
+//!    descriptor by `/dev/null`. A map stays if an [`InheritedBytes`] points into it.
+//!
+//! Invariant: the child gets placeholders at the same addresses and numbers, so it may still drop their
+//! owners.
 #![expect(
     unsafe_code,
     reason = "the standard library can neither replace a map nor register handlers for `fork`"
@@ -16,6 +24,7 @@ use std::{fs, io};
 use bytes::Bytes;
 use memmap2::MmapRaw;
 
+/// The files and maps that a forked child loses.
 struct Registry {
     descriptors: BTreeSet<RawFd>,
     /// The maps by their addresses.
@@ -33,12 +42,16 @@ static REGISTRY: Mutex<Registry> =
     Mutex::new(Registry { descriptors: BTreeSet::new(), maps: BTreeMap::new() });
 
 thread_local! {
-    /// `REGISTRY`, while this thread forks.
+    /// Keeps the lock of `REGISTRY` from the handler before a fork to the handler after it.
     static FORKING: Cell<Option<MutexGuard<'static, Registry>>> = const { Cell::new(None) };
 }
 
+/// Locks the registry. `None` until [`release_files_at_fork`] was called.
 fn registry() -> Option<MutexGuard<'static, Registry>> {
-    IS_ENABLED.load(Ordering::Acquire).then(|| REGISTRY.lock().unwrap_or_else(PoisonError::into_inner))
+    if !IS_ENABLED.load(Ordering::Acquire) {
+        return None;
+    }
+    Some(REGISTRY.lock().unwrap_or_else(PoisonError::into_inner))
 }
 
 /// Keeps the files that stores open from now on out of forked children.
@@ -59,7 +72,8 @@ pub unsafe fn release_files_at_fork() -> io::Result<()> {
 }
 
 extern "C" fn before_fork() {
-    // A thread that forks while it ends has no local variables. Its child keeps the files.
+    // A thread that is ending may have lost its thread-local variables. If it forks, its child keeps the
+    // files.
     FORKING.try_with(|forking| forking.set(registry())).ok();
 }
 
@@ -67,9 +81,15 @@ extern "C" fn in_parent() {
     drop(FORKING.try_with(Cell::take));
 }
 
-/// After a failed call, the child merely keeps that file.
+/// Runs in the child. It ignores errors, because after a failed system call the child merely keeps a file.
 extern "C" fn in_child() {
     let Ok(Some(mut registry)) = FORKING.try_with(Cell::take) else { return };
+    replace_maps(&registry);
+    replace_descriptors(&mut registry);
+}
+
+/// Puts inaccessible memory in the place of each map that has no inherited value.
+fn replace_maps(registry: &Registry) {
     for (start, map) in registry.maps.iter().filter(|(_, map)| map.inherited_values == 0) {
         let flags = libc::MAP_FIXED | libc::MAP_PRIVATE | libc::MAP_ANON | libc::MAP_NORESERVE;
         // SAFETY: a fixed `mmap` requires that nobody reads the replaced memory, which the caller of
@@ -78,8 +98,13 @@ extern "C" fn in_child() {
             libc::mmap(std::ptr::without_provenance_mut(*start), map.length, libc::PROT_NONE, flags, -1, 0)
         };
     }
-    // A daemon closes and reuses these numbers, so its children must leave them alone. The memory is not freed,
-    // because the allocator may be locked.
+}
+
+/// Makes each registered descriptor refer to `/dev/null`. The caller of [`release_files_at_fork`] has
+/// promised that the child does not need these files.
+fn replace_descriptors(registry: &mut Registry) {
+    // The child forgets the descriptors. If it is a daemon, it closes and reuses their numbers, and a later
+    // fork must leave those alone. The memory of the set is not freed, because the allocator may be locked.
     let descriptors = std::mem::ManuallyDrop::new(std::mem::take(&mut registry.descriptors));
     let Ok(placeholder) =
         rustix::fs::open(c"/dev/null", rustix::fs::OFlags::CLOEXEC, rustix::fs::Mode::empty())
@@ -95,24 +120,27 @@ extern "C" fn in_child() {
     }
 }
 
-/// A registration. Its field must precede the descriptor or the map, so that it is dropped first.
+/// The entry of a descriptor or a map in the registry, which its drop removes. A struct must declare this
+/// field before the descriptor or the map, so that the entry is dropped first.
 #[derive(Debug)]
 pub(in crate::env) enum ParentOnly {
     Descriptor(RawFd),
+    /// The address at which the map starts.
     Map(usize),
 }
 
 impl ParentOnly {
+    /// Registers a file. `None` if the registry is turned off.
     pub(in crate::env) fn file(file: &fs::File) -> Option<Self> {
         registry()?.descriptors.insert(file.as_raw_fd());
         Some(Self::Descriptor(file.as_raw_fd()))
     }
 
+    /// Registers a map. `None` if the registry is turned off.
     pub(in crate::env) fn map(map: &MmapRaw) -> Option<Self> {
-        registry()?
-            .maps
-            .insert(map.as_ptr().addr(), RegisteredMap { length: map.len(), inherited_values: 0 });
-        Some(Self::Map(map.as_ptr().addr()))
+        let start = map.as_ptr().addr();
+        registry()?.maps.insert(start, RegisteredMap { length: map.len(), inherited_values: 0 });
+        Some(Self::Map(start))
     }
 }
 
@@ -126,19 +154,22 @@ impl Drop for ParentOnly {
     }
 }
 
-/// A value that a forked child may read. The child keeps its file.
+/// A value that a forked child may read. While it lives, a child keeps the map in which the value lies.
 #[derive(Debug)]
 pub struct InheritedBytes(Bytes);
 
 impl InheritedBytes {
-    fn count(&self, change: isize) {
-        let address = self.0.as_ptr().addr();
+    /// Adds `change` to the number of inherited values in the map in which this value lies, if there is one.
+    fn adjust_count(&self, change: isize) {
+        let Some(mut registry) = registry() else { return };
         // An empty value does not keep its map.
-        if let Some(mut registry) = registry()
-            && !self.0.is_empty()
-            && let Some((start, map)) = registry.maps.range_mut(..=address).next_back()
-            && address - start < map.length
-        {
+        if self.0.is_empty() {
+            return;
+        }
+        // Only the last map that starts at or before the value can contain it.
+        let address = self.0.as_ptr().addr();
+        let Some((start, map)) = registry.maps.range_mut(..=address).next_back() else { return };
+        if address - start < map.length {
             map.inherited_values = map.inherited_values.wrapping_add_signed(change);
         }
     }
@@ -147,7 +178,7 @@ impl InheritedBytes {
 impl From<Bytes> for InheritedBytes {
     fn from(bytes: Bytes) -> Self {
         let inherited = Self(bytes);
-        inherited.count(1);
+        inherited.adjust_count(1);
         inherited
     }
 }
@@ -162,6 +193,6 @@ impl std::ops::Deref for InheritedBytes {
 
 impl Drop for InheritedBytes {
     fn drop(&mut self) {
-        self.count(-1);
+        self.adjust_count(-1);
     }
 }

@@ -1,9 +1,17 @@
-//! A disk that poisons the store when the sync of a directory fails, or when its [`Fence`] stops a change.
+//! The wrapper that each open store has around its disk. It *poisons* the store in two cases, which
+//! means that the store refuses all writes until it is opened again:
 //!
-//! Invariant: after a failed sync of a directory, every later sync of it fails too while the store is open,
-//! and the store is poisoned. The operating system may have dropped the names that the failed sync should
-//! have made durable, and report success afterwards, which proves nothing about them. The caller of the sync
-//! gets its error. This module ensures that nothing is written afterwards, so that no caller can forget it.
+//! - The sync of a directory fails. The operating system may have dropped the names that this sync should
+//!   have made durable. A later sync may then report success, which proves nothing about those names.
+//! - The [`Fence`] finds that another process has taken the store over. This disk checks the fence before it
+//!   opens a file for writing, and before it renames, links or removes a file. Each writable file checks the
+//!   fence too.
+//!
+//! The caller gets its error as usual. The wrapper poisons the store itself, so that no caller can forget
+//! that.
+//!
+//! Invariant: after a failed sync of a directory, every later sync of that directory fails too while the
+//! store is open, and the store is poisoned.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -20,8 +28,9 @@ use crate::error::Error;
 #[derive(Debug)]
 pub(crate) struct PoisoningDisk {
     disk: Arc<dyn Disk>,
-    /// The kind and the message of each failure.
+    /// For each directory whose sync has failed, the kind and the message of the error.
     failed: Mutex<BTreeMap<PathBuf, (io::ErrorKind, String)>>,
+    /// Also has the cell in which the store is poisoned.
     fence: Arc<Fence>,
 }
 
@@ -31,15 +40,17 @@ impl PoisoningDisk {
     }
 }
 
-/// Whether a sync has begun, so that it may have dropped something. It has not if it was interrupted, or if
-/// a passing cause kept it from opening the directory.
+/// Whether the sync that failed with `error` had begun, so that it may have dropped names. A sync has not
+/// begun if it was interrupted, or if a temporary cause kept it from opening the directory: a lack of
+/// descriptors, or on Windows another program that has the directory open.
 fn has_begun(error: &io::Error) -> bool {
-    let never_begun = cfg_select! {
+    let open_failures = cfg_select! {
         windows => [windows_sys::Win32::Foundation::ERROR_SHARING_VIOLATION.cast_signed()],
         _ => [libc::EMFILE, libc::ENFILE],
     };
-    error.kind() != io::ErrorKind::Interrupted
-        && error.raw_os_error().is_none_or(|code| !never_begun.contains(&code))
+    let was_interrupted = error.kind() == io::ErrorKind::Interrupted;
+    let could_not_open = error.raw_os_error().is_some_and(|code| open_failures.contains(&code));
+    !was_interrupted && !could_not_open
 }
 
 impl Disk for PoisoningDisk {
@@ -85,7 +96,8 @@ impl Disk for PoisoningDisk {
             return self.disk.open(path, access);
         }
         self.fence.check()?;
-        Ok(Box::new(FencedFile::new(self.disk.open(path, access)?, Arc::clone(&self.fence))))
+        let file = self.disk.open(path, access)?;
+        Ok(Box::new(FencedFile::new(file, Arc::clone(&self.fence))))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -144,17 +156,20 @@ mod tests {
         let disk = PoisoningDisk::new(Arc::new(sim.clone()), Arc::clone(&fence));
         disk.sync_dir(Path::new("/store")).unwrap();
         assert!(poisoned.get().is_none());
+
+        // The next sync fails, and poisons the store.
         sim.inject(Fault::error(Op::SyncDir, 1, io::ErrorKind::Other));
         assert!(disk.sync_dir(Path::new("/store")).is_err());
         assert!(poisoned.get().is_some_and(|error| error.to_string().contains("/store")), "{poisoned:?}");
+
+        // Only the wrapper remembers the failure, and only for that directory.
         let again = disk.sync_dir(Path::new("/store")).unwrap_err();
         assert!(again.to_string().contains("an earlier sync"), "{again}");
         disk.sync_dir(Path::new("/other")).unwrap();
         sim.sync_dir(Path::new("/store")).expect("the inner disk has forgotten the failure");
     }
 
-    /// The later error once named only the kind of the first one, which is `uncategorized` for an error of
-    /// the device.
+    /// The kind of the first error is not enough, because it is `uncategorized` for an error of the device.
     #[test]
     fn f07_a_later_refusal_says_what_the_first_failure_was() {
         let sim = SimDisk::new(1);
@@ -166,7 +181,7 @@ mod tests {
         assert!(again.contains(&first), "{again}, after {first}");
     }
 
-    /// A process that had briefly run out of descriptors could once no longer write to its store.
+    /// A process that briefly runs out of descriptors must still be able to write to its store afterwards.
     #[test]
     #[cfg(unix)]
     fn f25_a_sync_that_could_not_begin_for_want_of_descriptors_has_not_failed() {

@@ -1,7 +1,12 @@
-//! Reserves the blocks of a file in advance, so that a later write cannot find the disk full.
+//! Reserves the blocks of a file in advance, so that a later write cannot find the disk full. This is
+//! `File::allocate` of a real file on Unix.
 //!
-//! Invariant: after a success, the whole file has blocks, and a growth takes only the blocks that were missing.
-//! If the system cannot ensure that, the error is `Unsupported`, and the caller writes zeros.
+//! macOS reserves the missing bytes with `F_PREALLOCATE`, and the other systems call `fallocate`. Btrfs gets
+//! many short requests instead of one. Each becomes an *extent*, a range of blocks that Btrfs frees only as a
+//! whole.
+//!
+//! Invariant: after a success, the whole file has blocks, and a growth takes only the blocks that were
+//! missing. If the system cannot ensure that, the error is `Unsupported`, and the caller writes zeros.
 
 use std::{fs, io};
 
@@ -9,9 +14,12 @@ use rustix::io::Errno;
 
 use crate::env::FileSystem;
 
-/// The errors of a file system that cannot reserve blocks. The first two are one number on Linux, but not on
-/// macOS. Shared folders and some versions of APFS refuse valid requests with the last two.
+/// The errors of a file system that cannot reserve blocks. `OPNOTSUPP` and `NOTSUP` are one number on Linux,
+/// but not on macOS. Shared folders and some versions of APFS refuse valid requests with `INVAL` or `PERM`.
 const UNSUPPORTED: [Errno; 5] = [Errno::OPNOTSUPP, Errno::NOTSUP, Errno::NOSYS, Errno::INVAL, Errno::PERM];
+
+/// `stat` counts the blocks of a file in this unit.
+const STAT_BLOCK_BYTES: u64 = 512;
 
 /// Extends `file` to `length` bytes and reserves its blocks.
 pub(in crate::env) fn preallocate(file: &fs::File, file_system: FileSystem, length: u64) -> io::Result<()> {
@@ -26,8 +34,8 @@ pub(in crate::env) fn preallocate(file: &fs::File, file_system: FileSystem, leng
     }
 }
 
-/// See [`File::fill_with_zeros`](crate::env::File::fill_with_zeros). Only ext4 and XFS get zeros. A copy-on-write file
-/// system would spend the reserved blocks on them.
+/// Writes zeros to reserved `bytes`, page by page, so that later syncs of short writes there are faster. Only
+/// ext4 and XFS get zeros. A copy-on-write file system would spend the reserved blocks on them.
 #[cfg(target_os = "linux")]
 pub(super) fn fill_with_zeros(
     file: &fs::File,
@@ -36,7 +44,8 @@ pub(super) fn fill_with_zeros(
 ) -> io::Result<()> {
     use std::os::unix::fs::FileExt as _;
 
-    // A longer write would create a large folio, which some kernels write back as a whole at each sync.
+    // A longer write would create a large folio: a group of pages in the page cache, which some kernels write
+    // back as a whole at each sync.
     const PAGE: [u8; 4096] = [0; 4096];
     if !matches!(file_system, FileSystem::Ext4 | FileSystem::Xfs) {
         return Ok(());
@@ -48,9 +57,11 @@ pub(super) fn fill_with_zeros(
     Ok(())
 }
 
+/// Extends `file` to `length` bytes with `fallocate`.
 #[cfg(not(target_vendor = "apple"))]
 fn reserve(file: &fs::File, file_system: FileSystem, length: u64) -> Result<(), Errno> {
-    // XFS wants free space for the whole range of a request, even for the part that has its blocks.
+    // The request leaves out the part that has its blocks, because XFS wants free space for the whole range
+    // of a request. Only ext4 always gets the whole range.
     let start = if file_system == FileSystem::Ext4 { 0 } else { allocated_prefix(file)? };
     #[cfg(target_os = "linux")]
     if file_system == FileSystem::Btrfs && start == 0 {
@@ -65,25 +76,32 @@ fn reserve(file: &fs::File, file_system: FileSystem, length: u64) -> Result<(), 
     Ok(())
 }
 
-/// The length of the file, or 0 if it has holes.
+/// How many bytes at the beginning of the file surely have blocks: all of them, or 0 if the file has holes.
 #[cfg(not(target_vendor = "apple"))]
 fn allocated_prefix(file: &fs::File) -> Result<u64, Errno> {
     let stat = rustix::fs::fstat(file)?;
-    let has_holes = i128::from(stat.st_blocks) * 512 < i128::from(stat.st_size);
+    let has_holes = i128::from(stat.st_blocks) * i128::from(STAT_BLOCK_BYTES) < i128::from(stat.st_size);
     Ok(if has_holes { 0 } else { stat.st_size.cast_unsigned() })
 }
 
-/// The end of the extent that begins `at`, in an allocation from `start` on. Btrfs frees only whole extents, so short
-/// ones let a truncation free nearly all unused blocks.
+/// The end of the extent that begins at offset `at`, in an allocation that began at offset `start`.
+///
+/// Btrfs frees only whole extents, so short extents let a truncation free nearly all unused blocks. An extent
+/// has a sixteenth of the bytes allocated before it, rounded up to a block. It also ends at the next multiple
+/// of `EXTENT_BYTES_MAX` at the latest.
 #[cfg(not(target_vendor = "apple"))]
 fn extent_end(start: u64, at: u64) -> u64 {
     const BLOCK_BYTES: u64 = 4096;
-    let end = (at + ((at - start) / 16).max(1)).next_multiple_of(BLOCK_BYTES);
-    end.min((at + 1).next_multiple_of(super::file_system::EXTENT_BYTES_MAX))
+    const GROWTH_DIVISOR: u64 = 16;
+    let extent_bytes = ((at - start) / GROWTH_DIVISOR).max(1);
+    let end = (at + extent_bytes).next_multiple_of(BLOCK_BYTES);
+    let next_boundary = (at + 1).next_multiple_of(super::file_system::EXTENT_BYTES_MAX);
+    end.min(next_boundary)
 }
 
-/// Lets Btrfs overwrite the blocks of a new file in place, like `chattr +C`. Otherwise only the first write of a
-/// block uses the reserved one. If Btrfs refuses, the store's reserve pays for later writes on a full disk.
+/// Lets Btrfs overwrite the blocks of a new file in place, like `chattr +C`. Otherwise only the first write
+/// of a block uses the reserved block. If Btrfs refuses, later writes on a full disk take the spare blocks of
+/// the store's reserve file.
 #[cfg(target_os = "linux")]
 fn disable_copy_on_write(file: &fs::File) {
     use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
@@ -122,7 +140,7 @@ fn reserve(file: &fs::File, _: FileSystem, length: u64) -> Result<(), Errno> {
 /// for `length` bytes. `None` if the file has holes, which blocks at its end do not fill.
 #[cfg(any(test, target_vendor = "apple"))]
 fn missing_bytes(size: u64, blocks: u64, length: u64) -> Option<u64> {
-    let allocated = blocks.saturating_mul(512);
+    let allocated = blocks.saturating_mul(STAT_BLOCK_BYTES);
     (allocated >= size).then(|| length.saturating_sub(allocated))
 }
 
@@ -130,7 +148,8 @@ fn missing_bytes(size: u64, blocks: u64, length: u64) -> Option<u64> {
 mod tests {
     use super::missing_bytes;
 
-    /// On macOS, each growth of a segment once reserved its whole new length again.
+    /// The file system of this test rounds each request up to blocks of 4 KiB. After each step, the file must
+    /// have just the blocks for its length.
     #[test]
     fn a_file_that_grows_in_steps_reserves_each_block_once() {
         let mut size = 0;
@@ -142,10 +161,11 @@ mod tests {
         }
     }
 
-    /// On Btrfs, the truncation of a segment freed none of its unused blocks.
+    /// Short extents let a truncation on Btrfs free the unused blocks. Still, 360 extents must cover 64 MiB.
     #[test]
     #[cfg(not(target_vendor = "apple"))]
     fn extents_are_short_beside_the_bytes_before_them_and_still_few() {
+        // The allocation begins in the middle of a block.
         let start = 10_000_100;
         let mut at = start;
         for _ in 0..360 {
@@ -158,8 +178,10 @@ mod tests {
 
     #[test]
     fn blocks_after_the_end_count_and_holes_are_refused() {
+        // A file of 4 KiB already has 32 blocks, which are 16 KiB.
         assert_eq!(missing_bytes(4096, 32, 8192), Some(0));
         assert_eq!(missing_bytes(4096, 32, 20_480), Some(4096));
+        // A file of 8 KiB has blocks for only 4 KiB.
         assert_eq!(missing_bytes(8192, 8, 16_384), None);
     }
 }

@@ -1,7 +1,12 @@
-//! The file system of the operating system. It can hold directories open.
+//! The file system of the operating system, on Unix.
+//!
+//! A store *holds* its directory ([`Disk::hold`]): the disk keeps a descriptor of the directory, and reaches
+//! the files in it with `openat` and its relatives. `HeldDisk` does all the work. Each of its methods first
+//! turns a path into an `At`, a descriptor with a path relative to it. The public [`RealDisk`] only forwards
+//! each call to a `HeldDisk` that holds nothing.
 //!
 //! Invariant: a path below a held directory leads into that directory, even after the directory was moved or
-//! another one took its path. All other paths are resolved as usual.
+//! another directory took its path. All other paths are resolved as usual.
 
 use std::ffi::{OsStr, OsString};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -88,7 +93,7 @@ impl Disk for RealDisk {
     }
 }
 
-/// Implements [`RealDisk`], which is this disk without a held directory.
+/// The real disk, with the directories that it holds.
 #[derive(Debug, Default)]
 struct HeldDisk {
     /// The directory that was held last comes last, and takes precedence.
@@ -100,15 +105,18 @@ struct HeldDirectory {
     /// The path at the time when the directory was opened.
     path: PathBuf,
     descriptor: OwnedFd,
-    /// The owner of new files, if this process runs as another user.
+    /// The user and the permissions that new files get. `None` if they can stay as they are created.
     owner: Option<Owner>,
 }
 
 /// A path as the `*at` system calls take it.
 #[derive(Clone, Copy)]
 struct At<'a> {
+    /// A held directory, or else the working directory.
     dir: BorrowedFd<'a>,
+    /// The part of the path below the held directory, or else the whole path.
     path: &'a Path,
+    /// The owner for a new file at this path.
     owner: Option<&'a Owner>,
 }
 
@@ -123,6 +131,7 @@ impl At<'_> {
         self.open(OFlags::RDONLY | OFlags::DIRECTORY)
     }
 
+    /// Opens the path with `flags`, and locks it without waiting. `None` if another holder prevents that.
     fn lock(self, flags: OFlags, mode: LockMode) -> io::Result<Option<Box<dyn Lock>>> {
         let lock = FileLock::take(|| self.open(flags), mode)?;
         Ok(lock.map(|lock| Box::new(lock) as Box<dyn Lock>))
@@ -140,14 +149,18 @@ impl At<'_> {
 }
 
 impl HeldDisk {
+    /// Resolves `path` in the last held directory that contains it. Any other path stays unchanged.
     fn at<'a>(&'a self, path: &'a Path) -> At<'a> {
-        let below = |held: &'a Arc<HeldDirectory>| {
-            let rest = path.strip_prefix(&held.path).ok()?;
-            let stays_below = rest.components().all(|part| matches!(part, Component::Normal(_)));
-            let path = if rest.as_os_str().is_empty() { Path::new(".") } else { rest };
-            stays_below.then(|| At { dir: held.descriptor.as_fd(), path, owner: held.owner.as_ref() })
-        };
-        self.held.iter().rev().find_map(below).unwrap_or(At { dir: CWD, path, owner: None })
+        for held in self.held.iter().rev() {
+            let Ok(relative) = path.strip_prefix(&held.path) else { continue };
+            // A path with `..` may leave the directory again.
+            let stays_below = relative.components().all(|part| matches!(part, Component::Normal(_)));
+            if stays_below {
+                let path = if relative.as_os_str().is_empty() { Path::new(".") } else { relative };
+                return At { dir: held.descriptor.as_fd(), path, owner: held.owner.as_ref() };
+            }
+        }
+        At { dir: CWD, path, owner: None }
     }
 }
 
@@ -191,14 +204,16 @@ impl Disk for HeldDisk {
 
     fn canonicalize(&self, path: &Path) -> io::Result<PathBuf> {
         let at = self.at(path);
-        if at.path == path {
+        let is_below_held_directory = at.path != path;
+        if !is_below_held_directory {
             return fs::canonicalize(path);
         }
-        // After a move the system resolves the path to something else, or to nothing. It then stays as it is.
-        let held = fs::File::from(at.open(OFlags::RDONLY | OFlags::NONBLOCK)?).metadata()?;
-        let is_held = |found: fs::Metadata| (found.dev(), found.ino()) == (held.dev(), held.ino());
+        // If the held directory was moved, the system resolves `path` to another file or to nothing. So its
+        // answer counts only if it leads to the file in the held directory. Otherwise `path` stays unchanged.
+        let wanted = fs::File::from(at.open(OFlags::RDONLY | OFlags::NONBLOCK)?).metadata()?;
+        let is_same_file = |found: fs::Metadata| found.dev() == wanted.dev() && found.ino() == wanted.ino();
         match fs::canonicalize(path) {
-            Ok(resolved) if fs::metadata(&resolved).is_ok_and(is_held) => Ok(resolved),
+            Ok(resolved) if fs::metadata(&resolved).is_ok_and(is_same_file) => Ok(resolved),
             _ => Ok(path.to_owned()),
         }
     }
@@ -208,16 +223,18 @@ impl Disk for HeldDisk {
         rustix::fs::mkdirat(at.dir, at.path, Mode::RWXU)?;
         let Some(owner) = at.owner else { return Ok(()) };
         let opened = at.open(OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW);
-        opened.and_then(|new| owner.assign(new.as_fd())).map_err(|e| at.undo(AtFlags::REMOVEDIR, e))
+        let assigned = opened.and_then(|new| owner.assign(new.as_fd()));
+        assigned.map_err(|e| at.undo(AtFlags::REMOVEDIR, e))
     }
 
     fn open(&self, path: &Path, access: Access) -> io::Result<Box<dyn File>> {
         let at = self.at(path);
-        let file = at.open(match access {
+        let flags = match access {
             Access::Read => OFlags::RDONLY,
             Access::Write => OFlags::RDWR,
             Access::CreateNew => OFlags::RDWR | OFlags::CREATE | OFlags::EXCL,
-        })?;
+        };
+        let file = at.open(flags)?;
         if let Some(owner) = at.owner
             && access == Access::CreateNew
         {
@@ -259,10 +276,11 @@ impl Disk for HeldDisk {
         use rustix::fs::{fstatvfs, statvfs};
 
         let at = self.at(dir);
-        // A held directory answers without a further descriptor, which the process may lack.
-        let found = if at.path == dir {
+        let is_outside_held_directories = at.path == dir;
+        let found = if is_outside_held_directories {
             statvfs(dir)?
         } else if at.path == Path::new(".") {
+            // This is a held directory. It answers without a further descriptor, which the process may lack.
             fstatvfs(at.dir)?
         } else {
             fstatvfs(at.open_directory()?)?
@@ -281,14 +299,11 @@ impl Disk for HeldDisk {
     fn lock(&self, path: &Path, mode: LockMode) -> io::Result<Option<Box<dyn Lock>>> {
         let at = self.at(path);
         if mode == LockMode::Exclusive {
-            // NFS grants an exclusive lock only on a file that is open for writing. A local disk needs no such right.
+            // NFS grants an exclusive lock only on a file that is open for writing, so try that first. A
+            // local disk also locks a file that is open only for reading.
             match at.lock(OFlags::RDWR, mode) {
-                Err(e)
-                    if matches!(
-                        Errno::from_io_error(&e),
-                        Some(Errno::ACCESS | Errno::PERM | Errno::ROFS | Errno::ISDIR)
-                    ) => {}
-                taken => return taken,
+                Err(e) if is_not_writable(&e) => {}
+                result => return result,
             }
         }
         at.lock(OFlags::RDONLY, mode)
@@ -297,9 +312,15 @@ impl Disk for HeldDisk {
     fn lock_dir(&self, dir: &Path, mode: LockMode) -> io::Result<Option<Box<dyn Lock>>> {
         // `NOTSUP` and `OPNOTSUPP` differ on macOS.
         let unsupported = [Errno::BADF, Errno::INVAL, Errno::NOTSUP, Errno::OPNOTSUPP, Errno::NOSYS];
-        self.at(dir).lock(OFlags::RDONLY, mode).map_err(|e| match Errno::from_io_error(&e) {
+        let locked = self.at(dir).lock(OFlags::RDONLY, mode);
+        locked.map_err(|e| match Errno::from_io_error(&e) {
             Some(errno) if unsupported.contains(&errno) => io::Error::new(io::ErrorKind::Unsupported, e),
             _ => e,
         })
     }
+}
+
+/// Whether `error` says that a path cannot be opened for writing.
+fn is_not_writable(error: &io::Error) -> bool {
+    matches!(Errno::from_io_error(error), Some(Errno::ACCESS | Errno::PERM | Errno::ROFS | Errno::ISDIR))
 }

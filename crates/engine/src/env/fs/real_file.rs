@@ -1,4 +1,7 @@
-//! An open file of the operating system.
+//! An open file of the operating system: the [`File`] that the real disk returns, on Unix and on Windows.
+//!
+//! Most methods are one system call. Writes and syncs also go through a [`Writeback`], which sends appended
+//! bytes to the disk early, so that a sync has little to wait for.
 
 use std::fs;
 use std::io;
@@ -12,9 +15,12 @@ use crate::env::{FileSystem, Mount, lock::OnceLock};
 
 #[derive(Debug)]
 pub(in crate::env) struct RealFile {
+    /// Lets a forked child give up the descriptor. It must be dropped before `file`, so it comes first.
     _registration: Option<ParentOnly>,
+    /// Shared with the thread of `writeback`.
     file: Arc<fs::File>,
     writeback: Writeback,
+    /// The kind of the file system, which is found at its first use.
     #[cfg(unix)]
     file_system: OnceLock<FileSystem>,
 }
@@ -40,7 +46,7 @@ impl RealFile {
     }
 }
 
-/// See [`File::set_length`].
+/// [`File::set_length`] for a file of the operating system. The disk in memory uses it too.
 pub(super) fn set_length(file: &fs::File, length: u64) -> io::Result<()> {
     cfg_select! {
         windows => crate::env::windows::file::set_length(file, length),
@@ -61,7 +67,7 @@ impl File for RealFile {
 
     #[cfg(target_os = "linux")]
     fn write_vectored_at(&self, pieces: &[io::IoSlice<'_>], offset: u64) -> io::Result<usize> {
-        // The call takes as many pieces as the system allows.
+        // If the system allows fewer pieces in one call, the write is merely short.
         let count = rustix::io::pwritev(&*self.file, pieces, offset)?;
         self.writeback.after_write(&self.file, offset..offset + count as u64);
         Ok(count)
@@ -120,7 +126,8 @@ impl File for RealFile {
 
     #[cfg(unix)]
     fn is_unlinked(&self) -> io::Result<bool> {
-        // `fstat` also reads the timestamps. Linux then gives the next write a precise one, which is slower.
+        // Linux gets a `statx` for the link count alone. `fstat` would also read the timestamps, and Linux
+        // then gives the next write a precise timestamp, which is slower.
         #[cfg(target_os = "linux")]
         match rustix::fs::statx(
             &self.file,
@@ -128,6 +135,7 @@ impl File for RealFile {
             rustix::fs::AtFlags::EMPTY_PATH,
             rustix::fs::StatxFlags::NLINK,
         ) {
+            // The kernel is too old for `statx`.
             Err(rustix::io::Errno::NOSYS) => {}
             found => return Ok(found?.stx_nlink == 0),
         }

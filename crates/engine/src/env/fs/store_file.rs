@@ -1,21 +1,28 @@
-//! Creates maps of a store's files, and gives the two promises that `mapping.rs` and `private_map.rs`
-//! require.
+//! Creates the memory maps of a store's files.
 //!
-//! **Nobody but the store changes its files.** Neither the language nor the system can enforce this, so
-//! `docs/reference/guarantees.md` demands it from the other programs on the machine. Only the holder of the
-//! store's lock writes. A program that writes anyway, with `std::fs` or its own
+//! A store reads its maps through `&[u8]`, and the bytes behind such a reference must not change. So the
+//! constructors of these maps are unsafe. This file calls them, and gives the two promises that they require.
+//!
+//! **First promise: nobody but the store changes its files.** Neither the language nor the system can enforce
+//! this, so `docs/reference/guarantees.md` demands it from the other programs on the machine. Only the holder
+//! of the store's lock writes. A program that writes anyway, with `std::fs` or its own
 //! [`RealDisk`](crate::env::RealDisk), changes bytes that the compiler considers constant. Opening a store is
 //! still a safe function: if it were unsafe, every caller would have to promise what no caller can ensure.
 //!
-//! **The store borrows no bytes that it will still write.** In the active segment, readers use only the part
-//! before its published end, and the writer appends after it. All other segments and all checkpoints are
-//! complete before they are mapped. An open reads the end of the last segment before there is a writer. Files
-//! are truncated only beyond the published end. Mapped files may be removed, which does not affect a map.
-//! A new map borrows all its bytes for a moment. No thread writes the file then: it is new, complete, or being
-//! opened.
+//! **Second promise: the store borrows no bytes that it will still write.**
 //!
-//! **The writer may be another process.** The head then gives the published end, and recovery keeps every valid
-//! frame in its file. `docs/internals/unsafe.md` has these rules and their two limits.
+//! - In the active segment, readers use only the part before its *published end*, the end of the last visible
+//!   commit. The writer appends after it.
+//! - All other segments and all checkpoints are complete before they are mapped.
+//! - An open reads the end of the last segment before there is a writer.
+//! - Files are truncated only beyond the published end. Mapped files may be removed, which does not affect a
+//!   map.
+//! - A new map borrows all its bytes for a moment. No thread writes the file then: it is new, complete, or
+//!   being opened.
+//!
+//! The writer may also be another process. Readers then take the published end from the *head*, a small file
+//! that all processes map, and recovery keeps every valid frame in its file. `docs/internals/unsafe.md` has
+//! these rules and their two limits.
 #![expect(unsafe_code, reason = "the promises of `mapping.rs` and `private_map.rs` are given here")]
 
 use std::fs;
@@ -27,6 +34,8 @@ use crate::error::is_full;
 
 /// A file that is extended only for its map takes at most one part in this many of the free space.
 const FREE_SPACE_SHARE: u64 = 8;
+/// The new length of such a file is rounded up to a multiple of this.
+const BLOCK_BYTES: u64 = 4096;
 
 /// Maps the first `length` bytes of a store's file.
 pub(super) fn map(file: &fs::File, length: u64) -> io::Result<Map> {
@@ -35,7 +44,7 @@ pub(super) fn map(file: &fs::File, length: u64) -> io::Result<Map> {
     unsafe { Map::of_store_file(file, length) }
 }
 
-/// Like [`map`], but the file may still be shorter.
+/// Like [`map`], but the file may still be shorter. Windows has no such maps.
 pub(super) fn map_ahead(file: &fs::File, length: u64) -> io::Result<Map> {
     if cfg!(windows) { Err(io::ErrorKind::Unsupported.into()) } else { map(file, length) }
 }
@@ -76,14 +85,18 @@ impl dyn File + '_ {
             Err(e) if e.kind() == io::ErrorKind::Unsupported => {}
             mapped => return mapped,
         }
-        let present = self.length()?;
-        let share = disk.free_bytes(dir)?.map_or(length, |free| free / FREE_SPACE_SHARE);
-        let wanted = length.min((present + share).next_multiple_of(4096));
-        match self.allocate_whole(present, wanted) {
+
+        // A map cannot exceed its file here. Extend the file, but only by a share of the free space.
+        let file_length = self.length()?;
+        let growth_max = disk.free_bytes(dir)?.map_or(length, |free| free / FREE_SPACE_SHARE);
+        let new_length = length.min((file_length + growth_max).next_multiple_of(BLOCK_BYTES));
+        match self.allocate_whole(file_length, new_length) {
+            Ok(()) => self.map_for_store(new_length),
+            // The file cannot grow, so the map covers only its present bytes.
             Err(e) if is_full(&e) || e.kind() == io::ErrorKind::ResourceBusy => {
-                self.map_for_store(present.min(length))
+                self.map_for_store(file_length.min(length))
             }
-            extended => extended.and_then(|()| self.map_for_store(wanted)),
+            Err(e) => Err(e),
         }
     }
 }

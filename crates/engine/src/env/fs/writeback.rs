@@ -1,8 +1,15 @@
-//! Writes a file back while it is still being appended to, so that a later sync has little left to wait for.
-//! A helper thread does that, and also syncs the file now and then, because a device may keep much in a cache of its own.
+//! Sends a file to the disk while it is still being appended to, so that a later sync has little left to wait
+//! for. Each real file has a [`Writeback`], and calls it after every write and for every sync.
 //!
-//! Invariant: no guarantee of durability depends on this module, and it hides no error. The system reports a failed
-//! writeback only once, so a sync first waits for the helper's call and returns its error.
+//! 1. The file is divided into *steps* of 2 MiB. A write that completes a step sends a request to the
+//!    *helper*, a thread that starts on demand.
+//! 2. The helper asks the system to start writing the completed steps.
+//! 3. After every four steps without a sync, the helper also syncs the file, because a device may keep much
+//!    in a cache of its own.
+//! 4. The helper ends when no request has come for a while.
+//!
+//! Invariant: no guarantee of durability depends on this module, and it hides no error. The system reports a
+//! failed writeback only once, so a sync first waits for the helper's call and returns its error.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,15 +26,17 @@ use crate::env::memory::page_cache::start_writeback;
 const STEP_BYTES: u64 = 2 << 20;
 /// The helper syncs when this much was written back since the last sync.
 const SYNC_BYTES: u64 = 4 * STEP_BYTES;
-/// The helper ends after this time without a step.
+/// The helper ends after this time without a request.
 const LINGER: Duration = Duration::from_millis(200);
 
 /// The writeback of one file.
 #[derive(Debug, Default)]
 pub(super) struct Writeback {
+    /// The last helper that was started. Its thread may have ended.
     helper: Mutex<Option<Helper>>,
     progress: Arc<Progress>,
-    /// Whether the owner has synced since the last step. Relaxed, because it only saves work.
+    /// Whether the owner of the file has synced it since the last completed step. Relaxed, because it only
+    /// saves work.
     is_synced: AtomicBool,
 }
 
@@ -40,15 +49,19 @@ struct Helper {
 /// Work for the helper.
 #[derive(Clone, Debug, Default)]
 struct Request {
-    /// The completed steps to write back.
+    /// The byte range of the completed steps to write back.
     steps: Option<Range<u64>>,
+    /// Whether to sync the file, however few bytes are unsynced.
     must_sync: bool,
 }
 
 impl Request {
+    /// One request that covers the work of both.
     fn join(self, next: Self) -> Self {
-        let steps = self.steps.into_iter().chain(next.steps);
-        let steps = steps.reduce(|all, one| all.start.min(one.start)..all.end.max(one.end));
+        let steps = match (self.steps, next.steps) {
+            (Some(first), Some(second)) => Some(first.start.min(second.start)..first.end.max(second.end)),
+            (first, second) => first.or(second),
+        };
         Self { steps, must_sync: self.must_sync || next.must_sync }
     }
 }
@@ -59,6 +72,7 @@ struct Progress(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
+    /// The bytes that the helper has written back since the last sync.
     unsynced_bytes: u64,
     /// The error of the helper, until a sync returns it.
     failure: Option<io::Error>,
@@ -69,26 +83,33 @@ impl Writeback {
     #[inline]
     pub(super) fn after_write(&self, file: &Arc<fs::File>, written: Range<u64>) {
         let is_short = written.end - written.start < STEP_BYTES;
-        let steps = completed(written);
+        let steps = completed_steps(written);
         if steps.is_empty() {
             return;
         }
-        // A file that is synced after short writes needs no helper.
+        // If the owner syncs at least once per step, and its writes are short, it needs no helper.
         let was_synced = self.is_synced.swap(false, Ordering::Relaxed);
-        if !(was_synced && is_short) {
-            self.send(file, Request { steps: Some(steps), must_sync: false });
+        if was_synced && is_short {
+            return;
         }
+        self.send(file, Request { steps: Some(steps), must_sync: false });
     }
 
+    /// Asks the helper to sync the file, and does not wait.
     pub(super) fn begin_sync(&self, file: &Arc<fs::File>) {
         self.send(file, Request { steps: None, must_sync: true });
     }
 
+    /// Gives a request to the helper. Starts a new helper if none is running.
     #[cold]
     fn send(&self, file: &Arc<fs::File>, request: Request) {
         let mut helper = self.helper.lock().unwrap_or_else(PoisonError::into_inner);
-        if helper.as_ref().is_some_and(|helper| helper.requests.send(request.clone()).is_ok()) {
-            return;
+        if let Some(current) = helper.as_ref() {
+            // The send fails if the thread has ended.
+            let is_sent = current.requests.send(request.clone()).is_ok();
+            if is_sent {
+                return;
+            }
         }
         if let Some(ended) = helper.take() {
             ended.stop();
@@ -96,13 +117,14 @@ impl Writeback {
         let (sender, receiver) = mpsc::channel();
         let file = Arc::clone(file);
         let progress = Arc::clone(&self.progress);
-        let help = move || progress.help(&file, request, &receiver);
+        let run_helper = move || progress.run_helper(&file, request, &receiver);
         // Without a thread, the next sync does the work.
-        let thread = std::thread::Builder::new().name("pentad-sync".to_owned()).spawn(help).ok();
+        let thread = std::thread::Builder::new().name("pentad-sync".to_owned()).spawn(run_helper).ok();
         *helper = thread.map(|thread| Helper { requests: sender, thread });
     }
 
-    /// Calls `sync` while the helper makes no call, unless the helper has failed.
+    /// Waits until the helper is between two calls, and then calls `sync`. If a call of the helper has
+    /// failed, this returns that error instead.
     pub(super) fn sync(&self, sync: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         self.is_synced.store(true, Ordering::Relaxed);
         let mut state = self.progress.state();
@@ -119,18 +141,23 @@ impl Progress {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn help(&self, file: &fs::File, first: Request, later: &Receiver<Request>) {
+    /// The thread of the helper. Serves `first`, and then the `later` requests until they stop coming.
+    fn run_helper(&self, file: &fs::File, first: Request, later: &Receiver<Request>) {
         let mut next = Some(first);
-        while let Some(first) = next {
-            // Joins the requests that have come during the last call.
-            let Request { steps, must_sync } = later.try_iter().fold(first, Request::join);
-            let bytes = if must_sync { SYNC_BYTES } else { steps.as_ref().map_or(0, |it| it.end - it.start) };
+        while let Some(request) = next {
+            // Serve all waiting requests together.
+            let Request { steps, must_sync } = later.try_iter().fold(request, Request::join);
+            let step_bytes = steps.as_ref().map_or(0, |steps| steps.end - steps.start);
+            // A count of `SYNC_BYTES` forces the sync.
+            let bytes = if must_sync { SYNC_BYTES } else { step_bytes };
             let write_back = || steps.map_or(Ok(()), |steps| start_writeback(file, steps));
             self.advance(bytes, write_back, || file.sync_data());
             next = later.recv_timeout(LINGER).ok();
         }
     }
 
+    /// Calls `write_back` and counts its `bytes`. Then calls `sync` if enough bytes are unsynced. Keeps the
+    /// first error for the owner.
     fn advance(
         &self,
         bytes: u64,
@@ -151,25 +178,29 @@ impl Progress {
 }
 
 impl Helper {
+    /// Closes the channel, and waits until the helper has served its last request.
     fn stop(self) {
         drop(self.requests);
-        // The helper calls only the system, and records its errors.
+        // The result of the join says nothing: the helper only makes system calls, and records their errors.
         drop(self.thread.join());
     }
 }
 
 impl Drop for Writeback {
     fn drop(&mut self) {
-        // The helper holds the file open. Nobody relies on bytes that were never synced.
+        // The helper holds the file open, so it must end here. Its error is dropped, because nobody relies on
+        // bytes that were never synced.
         if let Some(helper) = self.helper.lock().unwrap_or_else(PoisonError::into_inner).take() {
             helper.stop();
         }
     }
 }
 
-/// The whole steps that a write to `written` completes.
-fn completed(written: Range<u64>) -> Range<u64> {
-    written.start / STEP_BYTES * STEP_BYTES..written.end / STEP_BYTES * STEP_BYTES
+/// The byte range of the steps that a write to `written` completes. A write from 1 MiB to 5 MiB completes the
+/// two steps from 0 to 4 MiB.
+fn completed_steps(written: Range<u64>) -> Range<u64> {
+    let round_down = |offset: u64| offset / STEP_BYTES * STEP_BYTES;
+    round_down(written.start)..round_down(written.end)
 }
 
 #[cfg(test)]
@@ -177,19 +208,20 @@ mod tests {
     use std::io;
     use std::sync::Arc;
 
-    use super::{STEP_BYTES, SYNC_BYTES, Writeback, completed};
+    use super::{STEP_BYTES, SYNC_BYTES, Writeback, completed_steps};
 
     #[test]
     fn f07_a_sync_returns_the_error_of_a_helper_even_if_later_helpers_succeed() {
         let lost = || Err(io::Error::other("lost pages"));
-        for (later, fails_in_sync) in [(0, true), (2, true), (2, false)] {
+        // The helper fails once, in its sync or in its writeback, and then has some successful calls.
+        for (later_successes, fails_in_sync) in [(0, true), (2, true), (2, false)] {
             let writeback = Writeback::default();
             if fails_in_sync {
                 writeback.progress.advance(SYNC_BYTES, || Ok(()), lost);
             } else {
                 writeback.progress.advance(STEP_BYTES, lost, || Ok(()));
             }
-            for _ in 0..later {
+            for _ in 0..later_successes {
                 writeback.progress.advance(SYNC_BYTES, || Ok(()), || Ok(()));
             }
             assert_eq!(writeback.sync(|| Ok(())).unwrap_err().to_string(), "lost pages");
@@ -214,11 +246,14 @@ mod tests {
         let writeback = Writeback::default();
         let complete_step =
             |step: u64| writeback.after_write(&file, step * STEP_BYTES - 1..step * STEP_BYTES);
+        // A write of one byte completes each step, and a sync comes before each write.
         for step in 1..10 {
             writeback.sync(|| Ok(())).unwrap();
             complete_step(step);
         }
         assert!(writeback.helper.lock().unwrap().is_none());
+
+        // The first step without a sync starts the helper.
         complete_step(10);
         assert!(writeback.helper.lock().unwrap().is_some());
         drop(writeback);
@@ -229,8 +264,10 @@ mod tests {
     fn appends_of_any_length_start_each_full_step_once() {
         let mut end = 0;
         let mut started = 0;
+        // The appends end before a boundary between steps, on it, and after it. The last append ends one byte
+        // before the end of the fifth step.
         for length in [128, STEP_BYTES - 129, 1, 0, 1, 3 * STEP_BYTES, STEP_BYTES - 2] {
-            let steps = completed(end..end + length);
+            let steps = completed_steps(end..end + length);
             end += length;
             assert!(steps.start == started && steps.end <= end, "{steps:?} at {end}");
             started = steps.end;
