@@ -1,4 +1,11 @@
-//! Wakes a task when a file in a directory changes. One thread and one inotify instance serve the process.
+//! Wakes a task when a file in a directory changes. A process that follows the log of another process uses
+//! this to sleep while the writer is idle. Only Linux supports it.
+//!
+//! One inotify instance and one thread serve the whole process:
+//!
+//! 1. `Subscription::new` adds a one-shot watch for the directory, and lists the task under that watch.
+//! 2. At the first change, the thread takes all tasks of the watch from the list, and wakes them.
+//! 3. A task that wants to hear of a further change subscribes again.
 //!
 //! Invariant: a subscription fires once, so a busy writer pays for no notifications.
 
@@ -32,7 +39,7 @@ mod linux {
     use crate::env::lock::{Mutex, MutexGuard};
     use crate::env::{SharedDirectory, Task, Uninherited};
 
-    /// Has no lock, because a forked child must be able to replace it.
+    /// The notifier of this process. It has no lock, because a forked child must be able to replace it.
     static NOTIFIER: ArcSwapOption<Notifier> = ArcSwapOption::const_empty();
 
     #[derive(Debug)]
@@ -43,19 +50,27 @@ mod linux {
 
     #[derive(Debug, Default)]
     struct State {
+        /// The waiting tasks by inotify's watch descriptor. All tasks for one directory share a watch.
         tasks_by_watch: HashMap<i32, Vec<Arc<Task>>>,
+        /// Whether a thread runs [`Notifier::serve`].
         has_thread: bool,
     }
 
     impl Notifier {
+        /// The notifier of this process. Creates it at the first call, and again in a forked child.
         fn of_process() -> io::Result<Arc<Self>> {
             loop {
-                let known = NOTIFIER.load_full();
-                if let Some(notifier) = known.as_ref().filter(|notifier| notifier.inotify.get().is_ok()) {
+                let current = NOTIFIER.load_full();
+                // In a forked child, `get` fails for the descriptor of the parent.
+                if let Some(notifier) = &current
+                    && notifier.inotify.get().is_ok()
+                {
                     return Ok(Arc::clone(notifier));
                 }
                 let inotify = Uninherited::open(|| Ok(inotify::init(CreateFlags::CLOEXEC)?))?;
-                NOTIFIER.compare_and_swap(&known, Some(Arc::new(Self { inotify, state: Mutex::default() })));
+                let created = Arc::new(Self { inotify, state: Mutex::default() });
+                // Another thread may be faster. The next turn of the loop returns the notifier that has won.
+                NOTIFIER.compare_and_swap(&current, Some(created));
             }
         }
 
@@ -63,7 +78,8 @@ mod linux {
             self.state.lock().unwrap_or_else(PoisonError::into_inner)
         }
 
-        /// After an error or a lost event, all tasks subscribe again, which starts a new thread.
+        /// The thread of the notifier: waits for events, and wakes their tasks. It ends after an error or a
+        /// lost event.
         fn serve(&self) {
             let Ok(inotify) = self.inotify.get() else { return };
             let mut buffer = [MaybeUninit::uninit(); 4096];
@@ -80,6 +96,8 @@ mod linux {
                     _ => break,
                 }
             }
+            // Any task may have missed its event, so wake them all. The reset also clears `has_thread`, so
+            // the next subscription starts a new thread.
             let state = std::mem::take(&mut *self.state());
             for task in state.tasks_by_watch.values().flatten() {
                 task.wake();
@@ -87,7 +105,8 @@ mod linux {
         }
     }
 
-    /// Wakes a task at the next write, rename or close of a written file, unless it is dropped before.
+    /// Wakes a task once, when a file in the directory is next written, renamed, or closed after writing.
+    /// Dropping the subscription cancels that.
     #[derive(Debug)]
     pub(crate) struct Subscription {
         notifier: Arc<Notifier>,
@@ -109,7 +128,7 @@ mod linux {
                 state.has_thread = true;
             }
             let events = WatchFlags::MODIFY | WatchFlags::MOVED_TO | WatchFlags::CLOSE_WRITE;
-            // Without `MASK_ADD`, a watch that exists already is blind for a moment.
+            // Without `MASK_ADD`, the call replaces an existing watch, which misses events for a moment.
             let flags = events | WatchFlags::ONESHOT | WatchFlags::MASK_ADD;
             let watch = inotify::add_watch(notifier.inotify.get()?, dir.path()?, flags)?;
             state.tasks_by_watch.entry(watch).or_default().push(Arc::clone(&task));
@@ -120,6 +139,7 @@ mod linux {
 
     impl Drop for Subscription {
         fn drop(&mut self) {
+            // A forked child has nothing to cancel.
             let Ok(inotify) = self.notifier.inotify.get() else { return };
             let mut state = self.notifier.state();
             let Some(tasks) = state.tasks_by_watch.get_mut(&self.watch) else { return };

@@ -1,8 +1,12 @@
-//! A directory in which processes find each other by flags.
+//! The directory of a store, as the processes that have the store open use it to find each other.
 //!
-//! A *flag* is a shared lock on one byte of the directory, which belongs to an open file description. It needs
-//! no right to write, blocks nobody, and ends with its process. Others test for it without taking a lock.
-//! On macOS such locks conflict with the writer's `flock` on the directory, so a file carries them outside Linux.
+//! They signal to each other with *flags*. Flag number `n` is a shared lock on byte `n` of the directory. A
+//! process *raises* a flag by taking that lock, and *lowers* the flag by unlocking. Other processes test for
+//! the flag without taking a lock. The lock belongs to an open file description (`F_OFD_SETLK`), so it needs
+//! no right to write, blocks nobody, and ends with its process.
+//!
+//! On macOS such locks conflict with the writer's `flock` on the directory. So outside Linux a file in the
+//! directory, the *carrier*, gets the locks instead.
 #![expect(unsafe_code, reason = "rustix has no locks on byte ranges")]
 
 use std::io;
@@ -19,17 +23,25 @@ use crate::env::{Access, Disk, Uninherited, uninterrupted};
 #[derive(Debug)]
 pub(crate) struct SharedDirectory {
     pub(super) dir: Uninherited<OwnedFd>,
-    /// Outside Linux: the file that carries the flags, and the path of the directory.
+    /// Outside Linux: the carrier, and the path of the directory. `None` if the directory has the flags
+    /// itself.
     posix: Option<(Uninherited<OwnedFd>, PathBuf)>,
 }
 
-/// Whether to use the calls that only Linux has. In a debug build, a variable lets tests take the other path.
+/// To `fcntl`, a length of 0 means all bytes from the start on.
+const ALL_FLAGS: Range<u64> = 0..0;
+
+/// Whether to use the calls that only Linux has. In a debug build, tests can set the environment variable
+/// `PENTAD_TEST_POSIX` to run the portable code on Linux.
 pub(super) fn uses_linux() -> bool {
-    cfg!(target_os = "linux") && !(cfg!(debug_assertions) && std::env::var_os("PENTAD_TEST_POSIX").is_some())
+    let is_posix_test = || cfg!(debug_assertions) && std::env::var_os("PENTAD_TEST_POSIX").is_some();
+    cfg!(target_os = "linux") && !is_posix_test()
 }
 
-/// Calls `fcntl` with a lock of `kind` on `bytes`, and returns the kind that the call leaves. An empty range
-/// reaches to infinity.
+/// Calls `fcntl` with `command` for a lock of `kind` on `bytes`. An empty range reaches to infinity.
+///
+/// The result matters only for `F_OFD_GETLK`. It is the kind of a conflicting lock, or `F_UNLCK` if there is
+/// none.
 fn range_lock(
     file: BorrowedFd<'_>,
     command: i32,
@@ -38,6 +50,7 @@ fn range_lock(
 ) -> io::Result<i32> {
     let mut lock = libc::flock {
         l_type: kind.into().try_into().map_err(io::Error::other)?,
+        // `SEEK_SET`: the start counts from the beginning of the file.
         l_whence: 0,
         l_start: bytes.start.try_into().map_err(io::Error::other)?,
         l_len: (bytes.end - bytes.start).try_into().map_err(io::Error::other)?,
@@ -55,9 +68,22 @@ fn open_in(dir: BorrowedFd<'_>, name: &str, flags: OFlags) -> io::Result<OwnedFd
     uninterrupted(|| Ok(rustix::fs::openat(dir, name, flags | OFlags::CLOEXEC, Mode::empty())?))
 }
 
+fn create_if_missing(disk: &dyn Disk, path: &Path) -> io::Result<()> {
+    if disk.kind(path)?.is_some() {
+        return Ok(());
+    }
+    match disk.open(path, Access::CreateNew) {
+        // Another process may have created the file meanwhile.
+        Err(e) if e.kind() != io::ErrorKind::AlreadyExists => Err(e),
+        _ => Ok(()),
+    }
+}
+
 impl SharedDirectory {
-    /// Opens a held directory again. Outside Linux its file `carrier` has the flags, and a writer creates it.
-    /// `None` if that file is missing, or if the disk or the file system has no flags.
+    /// Opens a second descriptor for `dir`, which `disk` [holds](Disk::hold). `carrier` names the file that
+    /// has the flags outside Linux, and a writer creates that file.
+    ///
+    /// Returns `None` if the carrier is missing, or if the disk or the file system has no flags.
     pub(crate) fn open(
         disk: &dyn Disk,
         dir: &Path,
@@ -68,24 +94,26 @@ impl SharedDirectory {
         let open = |name, flags| Uninherited::open(|| open_in(held, name, OFlags::RDONLY | flags));
         let mut opened = Self { dir: open(".", OFlags::DIRECTORY)?, posix: None };
         if !uses_linux() {
-            let path = dir.join(carrier);
-            if is_writer
-                && disk.kind(&path)?.is_none()
-                && let Err(e) = disk.open(&path, Access::CreateNew)
-                && e.kind() != io::ErrorKind::AlreadyExists
-            {
-                return Err(e);
+            if is_writer {
+                create_if_missing(disk, &dir.join(carrier))?;
             }
             opened.posix = match open(carrier, OFlags::NOFOLLOW | OFlags::NONBLOCK) {
                 Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
                 file => Some((file?, dir.to_owned())),
             };
         }
-        Ok(opened.is_raised(0_u64).is_ok().then_some(opened))
+        // The test of any flag fails if the file system has no such locks.
+        let supports_flags = opened.is_raised(0_u64).is_ok();
+        Ok(supports_flags.then_some(opened))
     }
 
+    /// The descriptor that has the flags. Fails in a forked child.
     fn carrier(&self) -> io::Result<BorrowedFd<'_>> {
-        Ok(self.posix.as_ref().map_or(&self.dir, |(file, _)| file).get()?.as_fd())
+        let descriptor = match &self.posix {
+            Some((carrier, _path)) => carrier,
+            None => &self.dir,
+        };
+        Ok(descriptor.get()?.as_fd())
     }
 
     pub(crate) fn raise(&self, flag: impl Into<u64>) -> io::Result<()> {
@@ -104,24 +132,30 @@ impl SharedDirectory {
 
     /// Lowers all flags at once. If that fails, they end with the descriptor.
     pub(crate) fn lower_all(&self) {
-        drop(self.carrier().and_then(|file| range_lock(file, libc::F_OFD_SETLK, libc::F_UNLCK, 0..0)));
+        if let Ok(carrier) = self.carrier() {
+            range_lock(carrier, libc::F_OFD_SETLK, libc::F_UNLCK, ALL_FLAGS).ok();
+        }
     }
 
     /// Whether another descriptor, of any process, has raised the flag.
     pub(crate) fn is_raised(&self, flag: impl Into<u64>) -> io::Result<bool> {
         let flag = flag.into();
+        // Ask whether an exclusive lock would conflict with another lock.
         let kind = range_lock(self.carrier()?, libc::F_OFD_GETLK, libc::F_WRLCK, flag..flag + 1)?;
         Ok(i64::from(kind) != i64::from(libc::F_UNLCK))
     }
 
-    /// Takes the exclusive lock of [`Disk::lock_dir`], unless another descriptor has a lock.
+    /// Takes an exclusive `flock` on the directory, as [`Disk::lock_dir`] does. Returns `false` if another
+    /// descriptor has a lock, or if a signal interrupts the call.
     pub(crate) fn try_lock(&self) -> io::Result<bool> {
         match rustix::fs::flock(self.dir.get()?, FlockOperation::NonBlockingLockExclusive) {
+            Ok(()) => Ok(true),
             Err(Errno::WOULDBLOCK | Errno::INTR) => Ok(false),
-            locked => Ok(locked.map(|()| true)?),
+            Err(e) => Err(e.into()),
         }
     }
 
+    /// Releases the lock of [`Self::try_lock`].
     pub(crate) fn unlock(&self) -> io::Result<()> {
         Ok(rustix::fs::flock(self.dir.get()?, FlockOperation::Unlock)?)
     }
@@ -138,7 +172,8 @@ impl SharedDirectory {
         open_in(self.dir.get()?.as_fd(), name, flags | OFlags::NOFOLLOW)
     }
 
-    /// A path of the directory. On Linux it is short, and follows the directory when that moves.
+    /// A path of the directory, for calls that take no descriptor. On Linux it is short, and follows the
+    /// directory when that moves. Elsewhere it is the path of the open, and a move causes an error.
     pub(super) fn path(&self) -> io::Result<PathBuf> {
         let dir = self.dir.get()?;
         let Some((_, path)) = &self.posix else {
@@ -146,7 +181,7 @@ impl SharedDirectory {
         };
         let held = rustix::fs::fstat(dir)?;
         match rustix::fs::stat(path) {
-            Ok(found) if (found.st_dev, found.st_ino) == (held.st_dev, held.st_ino) => Ok(path.clone()),
+            Ok(found) if found.st_dev == held.st_dev && found.st_ino == held.st_ino => Ok(path.clone()),
             Ok(_) | Err(Errno::NOENT) => {
                 Err(io::Error::other("the store was moved; open it at its new path"))
             }
@@ -157,7 +192,8 @@ impl SharedDirectory {
 
 impl Drop for SharedDirectory {
     fn drop(&mut self) {
-        // A process that another thread starts has a copy of the descriptor until it executes its program.
+        // A close alone may leave the flags raised, because a process that another thread starts has a copy
+        // of the descriptor until it executes its program.
         self.lower_all();
     }
 }
