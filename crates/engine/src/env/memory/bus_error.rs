@@ -1,8 +1,11 @@
-//! Explains a failed memory map before the process ends. At that point only a signal handler can still run.
+//! Explains a SIGBUS, the signal that ends a process when a page of a mapped file cannot be read.
 //!
-//! Invariants: the handler calls only `write`, `sigaction` and `raise`, which are async-signal-safe. It then
-//! restores the previous handler, of the program or of the language's runtime. So the process ends unless
-//! that handler prevents it.
+//! [`report_bus_errors`] installs a signal handler. The handler prints a message, restores the previous
+//! handler, and returns. The failed access then runs again and raises the signal for the previous handler,
+//! which is that of the program or of the language's runtime. So the process ends unless that handler
+//! prevents it.
+//!
+//! Invariant: the handler calls only `write`, `sigaction` and `raise`, which are async-signal-safe.
 #![expect(
     unsafe_code,
     reason = "installing a signal handler cannot be expressed in safe Rust; the module is the safe interface"
@@ -41,21 +44,25 @@ pub fn report_bus_errors() {
     if PREVIOUS.get().is_some() {
         return;
     }
+
+    // Describe the new handler.
     let handler: extern "C" fn(c_int, *mut libc::siginfo_t, *mut c_void) = report;
     // SAFETY: `zeroed` requires that a value of all zero bytes is valid. `sigaction` is a C struct of
     // integers and optional function pointers, and zeros mean no flags and an empty mask.
     let mut action: libc::sigaction = unsafe { std::mem::zeroed() };
     action.sa_sigaction = handler as libc::sighandler_t;
-    // On the alternate signal stack, if the thread has one, because the runtime's own handler needs it after
-    // a stack overflow.
+    // `SA_ONSTACK` runs the handler on the alternate signal stack, if the thread has one. A signal after a
+    // stack overflow needs that stack to reach the handler of the runtime.
     action.sa_flags = libc::SA_SIGINFO | libc::SA_ONSTACK;
+
+    // Save the previous handler, and then install the new one.
     // SAFETY: as above. The next call overwrites the value.
-    let mut before: libc::sigaction = unsafe { std::mem::zeroed() };
+    let mut previous: libc::sigaction = unsafe { std::mem::zeroed() };
     // SAFETY: `sigaction` requires pointers that are valid or null, and both are. The old handler is read
     // before the new one is installed, because the new one needs it.
-    let asked = unsafe { libc::sigaction(libc::SIGBUS, std::ptr::null(), &raw mut before) };
-    assert_eq!(asked, 0, "the system reports the handler of SIGBUS");
-    PREVIOUS.get_or_init(|| before);
+    let queried = unsafe { libc::sigaction(libc::SIGBUS, std::ptr::null(), &raw mut previous) };
+    assert_eq!(queried, 0, "the system reports the handler of SIGBUS");
+    PREVIOUS.get_or_init(|| previous);
     // SAFETY: `sigaction` requires pointers that are valid or null, and a handler that is async-signal-safe,
     // which `report` is (see the module).
     let installed = unsafe { libc::sigaction(libc::SIGBUS, &raw const action, std::ptr::null_mut()) };
@@ -64,7 +71,8 @@ pub fn report_bus_errors() {
 
 /// The signal handler.
 extern "C" fn report(signal: c_int, info: *mut libc::siginfo_t, _context: *mut c_void) {
-    // On macOS a sent SIGBUS has the code of a fault, and is treated as one.
+    // A positive code means a fault, and any other code means that a process has sent the signal. On macOS a
+    // sent SIGBUS has the code of a fault, and is treated as one.
     // SAFETY: dereferencing requires a valid pointer. The system passes one to every handler with
     // `SA_SIGINFO`.
     let is_sent = unsafe { (*info).si_code } <= 0;
@@ -73,10 +81,10 @@ extern "C" fn report(signal: c_int, info: *mut libc::siginfo_t, _context: *mut c
         // static. The result does not matter.
         unsafe { libc::write(libc::STDERR_FILENO, MESSAGE.as_ptr().cast(), MESSAGE.len()) };
     }
-    if let Some(before) = PREVIOUS.get() {
+    if let Some(previous) = PREVIOUS.get() {
         // SAFETY: `sigaction` requires a valid pointer. This value is static and was filled by `sigaction`
         // itself.
-        unsafe { libc::sigaction(signal, before, std::ptr::null_mut()) };
+        unsafe { libc::sigaction(signal, previous, std::ptr::null_mut()) };
     }
     if is_sent {
         // Another process sent the signal, so no access will be repeated, and the signal must be raised

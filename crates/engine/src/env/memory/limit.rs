@@ -1,4 +1,14 @@
-//! The memory that this process may use, page cache included, how much of it is spare, and whether it may use huge pages.
+//! Finds out how much memory this process may use, page cache included. The engine sizes its indexes by that,
+//! and decides whether to load files into the page cache.
+//!
+//! - The *limit* is the memory of the machine, or the lowest limit of a control group (cgroup) of this
+//!   process.
+//! - *Spare* memory is free, or caches pages that no process has mapped. Using it takes nothing from a
+//!   process.
+//!
+//! Linux reports these numbers in files below `/proc` and `/sys/fs/cgroup`. The functions that parse them
+//! take a function `read`, so that tests can supply the files. This module also counts the size of all open
+//! stores, and says whether huge pages are allowed.
 //!
 //! Invariant: only the speed depends on this module.
 #![expect(clippy::disallowed_methods, reason = "the system reports it in files")]
@@ -21,8 +31,9 @@ pub(crate) struct StoreBytes(AtomicU64);
 
 impl StoreBytes {
     pub(crate) fn set(&self, bytes: u64) {
-        let before = self.0.swap(bytes, Ordering::Relaxed);
-        ALL_STORE_BYTES.fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);
+        let old_bytes = self.0.swap(bytes, Ordering::Relaxed);
+        // If the store has shrunk, the difference wraps around, and the addition subtracts.
+        ALL_STORE_BYTES.fetch_add(bytes.wrapping_sub(old_bytes), Ordering::Relaxed);
     }
 }
 
@@ -53,8 +64,8 @@ pub(crate) fn memory_limit() -> u64 {
     *LIMIT
 }
 
-/// Whether huge pages have the size of an extent, and the administrator allows them. Some calls would ignore
-/// that setting. It is read once.
+/// Whether a huge page has 2 MiB, the size in which the engine loads files, and the administrator allows huge
+/// pages. The engine reads that setting itself, once, because some system calls would ignore it.
 #[cfg(target_os = "linux")]
 pub(super) fn uses_huge_pages() -> bool {
     use super::page_cache::{is_extent_a_huge_page, page_bytes};
@@ -67,10 +78,15 @@ pub(super) fn uses_huge_pages() -> bool {
 
 /// The names of the files and statistics in one version of control groups.
 struct Names {
+    /// The directory of the root group.
     mount: &'static str,
+    /// The files with a limit of a group, in bytes.
     limits: &'static [&'static str],
+    /// The file with the bytes that a group uses, page cache included.
     usage: &'static str,
+    /// The two statistics in `memory.stat` that add up to the cached bytes of files.
     cached: [&'static str; 2],
+    /// The statistic in `memory.stat` for the cached bytes that a process has mapped.
     mapped: &'static str,
 }
 
@@ -97,46 +113,64 @@ struct Group {
     limit: u64,
 }
 
+/// The lowest of `physical_bytes` and the limits of all control groups of this process.
 fn limit(physical_bytes: u64, read: impl Fn(&Path) -> Option<String>) -> u64 {
     groups(read).iter().map(|group| group.limit).fold(physical_bytes, u64::min)
 }
 
-/// The memory that is free, or that caches pages which nobody has mapped.
+/// The spare memory in bytes: the lowest amount in the machine and in any control group of this process.
+/// `None` if a file or a statistic is missing.
 fn spare_bytes(physical_bytes: u64, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
-    let machine = read(Path::new("/proc/meminfo"))?;
-    let mut spare = field(&machine, "MemAvailable:")?.saturating_sub(field(&machine, "Mapped:")?) << 10;
-    for Group { dir, names, limit } in groups(&read).into_iter().filter(|group| group.limit < physical_bytes)
-    {
-        let usage: u64 = read(&dir.join(names.usage))?.trim().parse().ok()?;
-        let statistics = read(&dir.join("memory.stat"))?;
-        let cached = field(&statistics, names.cached[0])? + field(&statistics, names.cached[1])?;
-        let needed = usage.saturating_sub(cached) + field(&statistics, names.mapped)?;
-        spare = spare.min(limit.saturating_sub(needed));
+    let meminfo = read(Path::new("/proc/meminfo"))?;
+    let spare_kib = field(&meminfo, "MemAvailable:")?.saturating_sub(field(&meminfo, "Mapped:")?);
+    let mut spare = spare_kib << 10;
+    for group in groups(&read) {
+        if group.limit < physical_bytes {
+            spare = spare.min(spare_bytes_in_group(&group, &read)?);
+        }
     }
     Some(spare)
 }
 
-/// The number after the word `name`.
-fn field(text: &str, name: &str) -> Option<u64> {
-    text.split_ascii_whitespace().skip_while(|word| *word != name).nth(1)?.parse().ok()
+/// The limit of a group, minus the memory that it uses for anything but unmapped cache.
+fn spare_bytes_in_group(group: &Group, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+    let names = group.names;
+    let usage = number_in(&group.dir.join(names.usage), &read)?;
+    let statistics = read(&group.dir.join("memory.stat"))?;
+    let [active, inactive] = names.cached;
+    let cached = field(&statistics, active)? + field(&statistics, inactive)?;
+    let needed = usage.saturating_sub(cached) + field(&statistics, names.mapped)?;
+    Some(group.limit.saturating_sub(needed))
 }
 
+/// The number that a file consists of. `None` if the file is missing, or has a word such as `max`.
+fn number_in(path: &Path, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+    read(path)?.trim().parse().ok()
+}
+
+/// The number after the word `name`.
+fn field(text: &str, name: &str) -> Option<u64> {
+    let mut words_from_name = text.split_ascii_whitespace().skip_while(|word| *word != name);
+    words_from_name.nth(1)?.parse().ok()
+}
+
+/// The control groups of this process and their ancestors, as far as they have a memory limit.
 fn groups(read: impl Fn(&Path) -> Option<String>) -> Vec<Group> {
     let mut groups = Vec::new();
-    for line in read(Path::new("/proc/self/cgroup")).unwrap_or_default().lines() {
-        let Some((controllers, group)) = line.split_once(':').and_then(|(_, rest)| rest.split_once(":/"))
-        else {
-            continue;
-        };
+    let memberships = read(Path::new("/proc/self/cgroup")).unwrap_or_default();
+    // A line reads `4:memory:/docker/abc` in version 1, and `0::/a/b` in version 2.
+    for line in memberships.lines() {
+        let Some((_id, after_id)) = line.split_once(':') else { continue };
+        let Some((controllers, group_path)) = after_id.split_once(":/") else { continue };
         let names = match controllers {
             "" => &VERSION_2,
             "memory" => &VERSION_1,
             _ => continue,
         };
         // A container may see its own group at the mount point, which is the last ancestor.
-        for dir in Path::new(group).ancestors().map(|group| Path::new(names.mount).join(group)) {
-            let limits =
-                names.limits.iter().filter_map(|file| read(&dir.join(file))?.trim().parse::<u64>().ok());
+        for ancestor in Path::new(group_path).ancestors() {
+            let dir = Path::new(names.mount).join(ancestor);
+            let limits = names.limits.iter().filter_map(|file| number_in(&dir.join(file), &read));
             if let Some(limit) = limits.min() {
                 groups.push(Group { dir, names, limit });
             }
@@ -149,6 +183,11 @@ fn groups(read: impl Fn(&Path) -> Option<String>) -> Vec<Group> {
 mod tests {
     use std::path::Path;
 
+    /// The memory of the simulated machine.
+    const PHYSICAL_BYTES: u64 = 8192;
+
+    /// Reads a simulated file. `groups` is the text of `/proc/self/cgroup`, and `files` are the names and
+    /// texts of the files below `/sys/fs/cgroup`. The machine has 4 KiB of spare memory.
     fn read(groups: &str, files: &[(&str, &str)], path: &Path) -> Option<String> {
         let system =
             [("/proc/self/cgroup", groups), ("/proc/meminfo", "MemAvailable:  6 kB\nMapped:  2 kB\n")];
@@ -158,16 +197,18 @@ mod tests {
     }
 
     fn limit(groups: &str, files: &[(&str, &str)]) -> u64 {
-        super::limit(8192, |path| read(groups, files, path))
+        super::limit(PHYSICAL_BYTES, |path| read(groups, files, path))
     }
 
     fn spare(groups: &str, files: &[(&str, &str)]) -> Option<u64> {
-        super::spare_bytes(8192, |path| read(groups, files, path))
+        super::spare_bytes(PHYSICAL_BYTES, |path| read(groups, files, path))
     }
 
     #[test]
     fn only_free_memory_and_unmapped_cache_are_spare() {
         assert_eq!(spare("0::/\n", &[]), Some(4096));
+
+        // The parent group needs 4900 - (1000 + 2000) + 2500 = 4400 of its 5000 bytes.
         let parent = [
             ("a/memory.max", "5000\n"),
             ("a/memory.current", "4900\n"),
@@ -175,6 +216,8 @@ mod tests {
         ];
         assert_eq!(spare("0::/a/b\n", &parent), Some(600));
         assert_eq!(spare("0::/a/b\n", &parent[..1]), None);
+
+        // A group of version 1 is at its limit, and all its cached pages are mapped.
         let full = [
             ("memory/memory.limit_in_bytes", "4096\n"),
             ("memory/memory.usage_in_bytes", "4096\n"),
@@ -185,10 +228,10 @@ mod tests {
 
     #[test]
     fn the_lowest_limit_of_the_machine_the_group_and_its_ancestors_counts() {
-        assert_eq!(limit("0::/\n", &[("memory.max", "max\n")]), 8192);
+        assert_eq!(limit("0::/\n", &[("memory.max", "max\n")]), PHYSICAL_BYTES);
         assert_eq!(limit("0::/a/b\n", &[("a/b/memory.max", "7000\n"), ("a/memory.high", "5000\n")]), 5000);
         let container = [("memory/memory.limit_in_bytes", "4096\n")];
         assert_eq!(limit("5:cpu:/x\n4:memory:/docker/abc\n0::/\n", &container), 4096);
-        assert_eq!(super::limit(8192, |_| None), 8192);
+        assert_eq!(super::limit(PHYSICAL_BYTES, |_| None), PHYSICAL_BYTES);
     }
 }

@@ -1,8 +1,12 @@
-//! Read-only maps of files.
+//! Read-only maps of files. The store reads its segments through them.
 //!
 //! A `&[u8]` promises the compiler that its bytes do not change while it lives, but any process can change a
-//! file. Therefore the public [`Map`] returns copies, and only the store's own [`StoreMap`] lends bytes in
-//! place.
+//! file. So there are two types. The public [`Map`], which a disk returns, hands out copies. The store wraps
+//! it in a [`StoreMap`], which *lends bytes in place*: its slices point into the mapped file. Both have a
+//! weak form that does not keep the file mapped.
+//!
+//! The maps also pass advice to the page cache. Some of that works on *extents*, aligned parts of 2 MiB of a
+//! file, which can fill one huge page.
 //!
 //! Invariant: bytes are lent in place only after two promises, each given in an unsafe block that explains
 //! why it holds. The creator of the map promises that nobody but the store changes the file
@@ -36,8 +40,8 @@ use crate::likely::likely_some;
 #[derive(Clone, Debug)]
 pub struct Map {
     mapped: Arc<Mapped>,
-    /// The bytes that can be lent in place. Stored beside `mapped` for speed, because reads are far more
-    /// frequent than clones.
+    /// The address of the bytes that can be lent in place. It repeats a part of `mapped` for speed, because
+    /// reads are far more frequent than clones.
     start: NonNull<u8>,
     /// How many bytes can be lent in place: all, or none.
     lent: usize,
@@ -51,20 +55,24 @@ unsafe impl Send for Map {}
 // read.
 unsafe impl Sync for Map {}
 
+/// The part of a [`Map`] that its clones share.
 #[derive(Debug)]
 struct Mapped {
+    /// Lets a forked child give up the map. It must be dropped before `source`, so it comes first.
     _registration: Option<ParentOnly>,
     source: Source,
     /// The copies that readers have requested.
     copies: Copies,
 }
 
+/// The memory behind a map. Only `StoreFile` and `Heap` are lent in place.
 #[derive(Debug)]
 enum Source {
     /// A file of a store: see [`Map::of_store_file`].
     StoreFile(MmapRaw),
     /// Any other file.
     File(MmapRaw),
+    /// A file of the simulated disk.
     Region(Region),
     /// Bytes that never change.
     Heap(Vec<u8>),
@@ -95,17 +103,17 @@ impl Map {
     }
 
     fn new(source: Source) -> Self {
-        let _registration = if let Source::StoreFile(map) = &source { ParentOnly::map(map) } else { None };
-        Self::of_mapped(Arc::new(Mapped { source, _registration, copies: Copies::default() }))
+        let registration = if let Source::StoreFile(map) = &source { ParentOnly::map(map) } else { None };
+        Self::of_mapped(Arc::new(Mapped { source, _registration: registration, copies: Copies::default() }))
     }
 
     fn of_mapped(mapped: Arc<Mapped>) -> Self {
-        let lent = match &mapped.source {
+        let lendable = match &mapped.source {
             Source::StoreFile(map) => NonNull::new(map.as_mut_ptr()).map(|start| (start, map.len())),
             Source::Heap(bytes) => NonNull::new(bytes.as_ptr().cast_mut()).map(|start| (start, bytes.len())),
             Source::File(_) | Source::Region(_) => None,
         };
-        let (start, lent) = lent.unwrap_or((NonNull::dangling(), 0));
+        let (start, lent) = lendable.unwrap_or((NonNull::dangling(), 0));
         Self { mapped, start, lent }
     }
 
@@ -136,12 +144,12 @@ impl Map {
     /// Asks the system to load a part that will be read soon, as far as it is mapped.
     pub fn fetch(&self, start: u64, length: u64) {
         let length = length.min(self.length().saturating_sub(start));
-        if let (Source::StoreFile(map) | Source::File(map), Ok(start), Ok(length)) =
-            (&self.mapped.source, usize::try_from(start), usize::try_from(length))
-            && length > 0
-        {
-            let start = map.as_ptr().addr() + start;
-            page_cache::request(start..start + length);
+        let (Source::StoreFile(map) | Source::File(map)) = &self.mapped.source else { return };
+        let Ok(start) = usize::try_from(start) else { return };
+        let Ok(length) = usize::try_from(length) else { return };
+        if length > 0 {
+            let address = map.as_ptr().addr() + start;
+            page_cache::request(address..address + length);
         }
     }
 
@@ -174,24 +182,24 @@ impl Map {
         if start.checked_add(length)? > self.length() {
             return None;
         }
-        let wanted = usize::try_from(length).ok()?;
+        let byte_count = usize::try_from(length).ok()?;
         match &self.mapped.source {
             Source::StoreFile(map) | Source::File(map) => {
                 let start_in_memory = usize::try_from(start).ok()?;
-                let byte = |at: usize| {
+                let read_byte = |at: usize| {
                     // SAFETY: `read_volatile` requires a pointer that is valid for reads. The byte is inside
                     // the map, which `mapped` keeps. The memory belongs to no Rust object, and the volatile
                     // read takes the current byte, so the compiler assumes nothing that another process could
                     // violate.
                     unsafe { map.as_ptr().add(start_in_memory + at).read_volatile() }
                 };
-                let bytes: Vec<u8> = (0..wanted).map(byte).collect();
+                let bytes: Vec<u8> = (0..byte_count).map(read_byte).collect();
                 Some(self.mapped.copies.of(start, &bytes))
             }
             Source::Region(region) => {
-                region.with_bytes(start, wanted, |bytes| self.mapped.copies.of(start, bytes))
+                region.with_bytes(start, byte_count, |bytes| self.mapped.copies.of(start, bytes))
             }
-            Source::Heap(bytes) => bytes.get(usize::try_from(start).ok()?..)?.get(..wanted),
+            Source::Heap(bytes) => bytes.get(usize::try_from(start).ok()?..)?.get(..byte_count),
         }
     }
 }
@@ -201,7 +209,8 @@ fn raw_map(file: &fs::File, length: u64) -> io::Result<MmapRaw> {
     MmapOptions::new().len(length).map_raw_read_only(file).map_err(explain_refusal)
 }
 
-/// FUSE refuses shared maps with `ENODEV` if it has no page cache, and 9p with `EINVAL`.
+/// Turns a failed `mmap` into an error with advice, if the file system has no shared maps. FUSE refuses them
+/// with `ENODEV` if it has no page cache, and 9p with `EINVAL`.
 pub(in crate::env) fn explain_refusal(error: io::Error) -> io::Error {
     cfg_select! {
         windows => error,
@@ -209,12 +218,13 @@ pub(in crate::env) fn explain_refusal(error: io::Error) -> io::Error {
     }
 }
 
-/// A map of a file of the store that holds it. Reads are lent in place.
+/// A map through which a store reads one of its own files. It lends bytes in place if its [`Map`] permits
+/// that.
 #[derive(Clone)]
 pub(crate) struct StoreMap {
     map: Map,
-    /// The owner of the values that [`StoreMap::share`] cuts from the map. It spans bytes that are not written
-    /// yet, so nobody may read it as a whole.
+    /// All bytes that can be lent in place. [`StoreMap::share`] cuts values from it without an allocation. It
+    /// spans bytes that are not written yet, so nobody may read it as a whole.
     whole: Bytes,
 }
 
@@ -238,6 +248,8 @@ impl AsRef<[u8]> for Part {
 }
 
 impl StoreMap {
+    /// Lets the store borrow the bytes of `map` in place.
+    ///
     /// # Safety
     ///
     /// While a slice from [`StoreMap::slice`] lives, neither the creator of this map nor any holder of a
@@ -247,14 +259,20 @@ impl StoreMap {
         Self::with_owner(map)
     }
 
-    /// `Bytes::from_owner` borrows the bytes once, reads none of them, and keeps only their address and length.
+    /// Wraps `map`, and creates `whole`. For that, `Bytes::from_owner` borrows all bytes once. It reads none
+    /// of them, and keeps only their address and length.
     fn with_owner(map: Map) -> Self {
         let length = map.lent as u64;
-        let part = Part { map: Self { map: map.clone(), whole: Bytes::new() }, start: 0, length };
-        Self { map, whole: if length == 0 { Bytes::new() } else { Bytes::from_owner(part) } }
+        if length == 0 {
+            return Self { map, whole: Bytes::new() };
+        }
+        // The owner only needs `slice`, which works without a `whole` of its own.
+        let owner_map = Self { map: map.clone(), whole: Bytes::new() };
+        let whole = Bytes::from_owner(Part { map: owner_map, start: 0, length });
+        Self { map, whole }
     }
 
-    /// Lends these bytes. Nobody can write to them any more.
+    /// A map of bytes on the heap. It takes them over, so nobody can change them.
     pub(crate) fn of_heap(bytes: Vec<u8>) -> Self {
         Self::with_owner(Map::new(Source::Heap(bytes)))
     }
@@ -265,8 +283,10 @@ impl StoreMap {
         self.map.prefetch::<LINES>(offset);
     }
 
-    /// Hints at a read at `offset`, in case it needs the disk. Maps that are read alternately need different
-    /// streams. Calls `if_cold` first if this thread has read from a disk lately.
+    /// Hints at a read at `offset`, so that a scan that needs the disk gets its next pages early.
+    ///
+    /// `stream` names the history of reads that predicts those pages. Maps that a thread reads alternately
+    /// need different numbers. If this thread has read from a disk lately, `if_cold` is called first.
     #[inline]
     pub(crate) fn read_ahead(&self, offset: u64, stream: usize, if_cold: impl FnOnce()) {
         if let Ok(offset) = usize::try_from(offset)
@@ -294,12 +314,14 @@ impl StoreMap {
         }
     }
 
-    /// Maps an extent, or its beginning. Reads it if necessary, into a huge page if possible.
+    /// Brings an extent, or its beginning, into the page cache and into the page table, so that reads of it
+    /// cause no page faults. Uses a huge page if possible.
     pub(crate) fn load(&self, extent: Range<u64>) {
         let Some(addresses) = self.addresses(extent) else { return };
         #[cfg(target_os = "linux")]
         if page_cache::read_huge(&addresses) {
-            // The page table of earlier reads would map the huge page in small ones. An error only costs speed.
+            // Drop the page table entries of earlier reads. With them, the system would map the huge page as
+            // many small pages. An error only costs speed.
             let start = std::ptr::without_provenance_mut(addresses.start);
             // SAFETY: `MADV_DONTNEED` discards the contents of private memory. These addresses are in a shared map of
             // a file, which `self` keeps, so the next access finds the same bytes.
@@ -308,7 +330,8 @@ impl StoreMap {
         page_cache::load(addresses);
     }
 
-    /// Maps the first `length` bytes. Reads evicted extents again while memory is spare.
+    /// Enters the cached extents of the first `length` bytes into the page table. Reads evicted extents again
+    /// while memory is spare.
     pub(crate) fn keep_in_memory(&self, length: u64) {
         for extent in extents(length) {
             let Some(addresses) = self.addresses(extent.clone()) else { return };
@@ -319,7 +342,7 @@ impl StoreMap {
         }
     }
 
-    /// Maps an extent if it is cached, and returns whether it did.
+    /// Enters an extent into the page table if all of it is cached, and returns whether it did.
     pub(crate) fn map_cached(&self, extent: Range<u64>, pages: Pages) -> bool {
         self.addresses(extent).is_some_and(|addresses| page_cache::map_cached(addresses, pages))
     }
@@ -327,8 +350,10 @@ impl StoreMap {
     /// The addresses of these bytes, if they are in the map of a store's file.
     pub(crate) fn addresses(&self, bytes: Range<u64>) -> Option<Range<usize>> {
         let Source::StoreFile(map) = &self.map.mapped.source else { return None };
-        let (start, end) = (usize::try_from(bytes.start).ok()?, usize::try_from(bytes.end).ok()?);
-        (start < end && end <= map.len()).then(|| map.as_ptr().addr() + start..map.as_ptr().addr() + end)
+        let start = usize::try_from(bytes.start).ok()?;
+        let end = usize::try_from(bytes.end).ok()?;
+        let base = map.as_ptr().addr();
+        (start < end && end <= map.len()).then(|| base + start..base + end)
     }
 
     /// See [`Map::length`].
@@ -345,7 +370,8 @@ impl StoreMap {
             std::hint::cold_path();
             return self.map.slice(start, length);
         }
-        let (start, length) = (usize::try_from(start).ok()?, usize::try_from(length).ok()?);
+        let start = usize::try_from(start).ok()?;
+        let length = usize::try_from(length).ok()?;
         // SAFETY: `from_raw_parts` requires initialised bytes in one allocation that do not change while the
         // slice lives. The range was checked to be inside the map, which `mapped` keeps as long as `self`,
         // and mapped bytes are always initialised. The caller of `Map::of_store_file` has promised that
@@ -367,6 +393,7 @@ impl StoreMap {
         }
     }
 
+    /// [`Self::share`] for bytes that cannot be lent in place.
     #[cold]
     fn share_copy(&self, start: u64, length: u64) -> Bytes {
         Bytes::from_owner(Part { map: self.clone(), start, length })
@@ -396,6 +423,7 @@ enum WeakSource {
     #[default]
     Gone,
     File(Weak<Mapped>),
+    /// A region is kept alive, so an upgrade always succeeds.
     Region(Region),
 }
 
@@ -430,8 +458,8 @@ mod tests {
     use super::{Map, Region, StoreMap};
     use crate::env::FileExt as _;
 
-    /// Safe code could once change the bytes of a slice that it held, by writing to the mapped region or
-    /// file.
+    /// Safe code must not be able to change the bytes of a slice that it holds, by writing to the mapped
+    /// region or file.
     #[test]
     fn a_slice_keeps_its_bytes_when_the_mapped_file_changes() {
         let region = Region::new(4096).unwrap();
@@ -448,13 +476,19 @@ mod tests {
             // SAFETY: `StoreMap::new` requires that borrowed bytes are not written. This map lends only
             // copies, because it is not one of a store's file.
             let in_store = unsafe { StoreMap::new(map.clone()) };
-            let (held, held_in_store) = (map.slice(100, 6).unwrap(), in_store.slice(100, 6).unwrap());
+            let held = map.slice(100, 6).unwrap();
+            let held_in_store = in_store.slice(100, 6).unwrap();
+
             write(b"behind");
             assert_eq!((held, held_in_store), (&b"before"[..], &b"before"[..]));
             assert_eq!(map.slice(100, 6), Some(&b"behind"[..]), "a new slice shows the change");
             assert_eq!(in_store.slice(100, 6), Some(&b"behind"[..]));
-            assert_eq!((map.slice(4096, 0), map.slice(4095, 2)), (Some(&b""[..]), None));
-            assert_eq!((in_store.slice(0, 0), in_store.slice(u64::MAX, 1)), (Some(&b""[..]), None));
+
+            // An empty slice exists at both ends of the map, and no slice reaches beyond it.
+            assert_eq!(map.slice(4096, 0), Some(&b""[..]));
+            assert_eq!(in_store.slice(0, 0), Some(&b""[..]));
+            assert_eq!(map.slice(4095, 2), None);
+            assert_eq!(in_store.slice(u64::MAX, 1), None);
         }
     }
 
@@ -471,6 +505,8 @@ mod tests {
         assert_eq!(in_store.slice(5, 5), Some(&b"bytes"[..]));
         assert_eq!(in_store.slice(5, 5).unwrap().as_ptr(), map.start.as_ptr().wrapping_add(5).cast_const());
         assert_eq!((in_store.slice(5, 6), map.slice(5, 6)), (None, None));
+
+        // A slice of the public map is a copy, so a write to the file does not change it.
         let held = map.slice(5, 5).unwrap();
         file.write_all_at(b"other", 5).unwrap();
         assert_eq!(held, b"bytes");

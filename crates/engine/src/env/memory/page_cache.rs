@@ -1,4 +1,14 @@
-//! The system calls that advise the page cache. None of them changes the contents of a file or of memory.
+//! The system calls that advise the page cache, or ask about it. None of them changes the contents of a file
+//! or of memory. The maps, the read-ahead and the writeback call them.
+//!
+//! Most functions take the addresses of a part of a mapped file. Their names follow these terms:
+//!
+//! - To *request* pages is to start their read from the disk, without waiting.
+//! - To *map* cached pages is to enter them into the page table, so that an access causes no page fault.
+//! - To *load* pages is to request them and then map them.
+//! - An *extent* is an aligned part of 2 MiB of a file, the size of a huge page.
+//!
+//! Linux has all the calls. On other systems most functions do nothing.
 #![cfg_attr(unix, expect(unsafe_code, reason = "these are C functions; the module is the safe interface"))]
 
 use std::ops::Range;
@@ -15,9 +25,10 @@ const REQUEST_BYTES: usize = 256 << 10;
 /// An aligned part of a file that fills a huge page, if pages have 4 KiB.
 pub(crate) const EXTENT_BYTES: u64 = 2 << 20;
 
-/// The pages in which an extent is mapped.
+/// The size of the pages in which an extent is mapped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Pages {
+    /// The pages stay as the page cache has them.
     AsCached,
     /// The system copies the extent into a huge page if it can.
     Huge,
@@ -40,21 +51,25 @@ pub(super) fn page_bytes() -> usize {
 /// which is one page of 8-byte entries. So pages of 16 and 64 KiB make huge pages of 32 and 512 MiB.
 #[cfg(any(all(test, unix), target_os = "linux"))]
 pub(super) fn is_extent_a_huge_page(page_bytes: usize) -> bool {
-    (page_bytes as u64).pow(2) / 8 == EXTENT_BYTES
+    let page_bytes = page_bytes as u64;
+    let pages_per_table = page_bytes / 8;
+    pages_per_table * page_bytes == EXTENT_BYTES
 }
 
 /// Splits addresses into requests that begin on a page. Returns the start and the length of each.
 #[cfg(unix)]
 fn requests(addresses: Range<usize>, page_bytes: usize) -> impl Iterator<Item = (usize, usize)> {
-    let starts = (addresses.start / page_bytes * page_bytes..addresses.end).step_by(REQUEST_BYTES);
+    let first_page = addresses.start / page_bytes * page_bytes;
+    let starts = (first_page..addresses.end).step_by(REQUEST_BYTES);
     starts.map(move |start| (start, REQUEST_BYTES.min(addresses.end - start)))
 }
 
 /// Starts to read the mapped pages at these addresses. Does not wait.
 #[cfg(unix)]
 pub(super) fn request(addresses: Range<usize>) {
-    // A map may exceed its file. Apple's kernel can keep a requested page beyond the end as failed, even after the
-    // file has grown. Newer versions wait for the read, and copy the pages of a private map.
+    // Apple's systems get no requests. A map may exceed its file, and their kernel can keep a requested page
+    // beyond the end as failed, even after the file has grown. Newer versions also wait for the read, and
+    // copy the pages of a private map.
     if cfg!(target_vendor = "apple") {
         return;
     }
@@ -96,7 +111,7 @@ mod linux {
     use super::{EXTENT_BYTES, Pages, blocks_read, page_bytes, request};
     use crate::env::memory::limit::uses_huge_pages;
 
-    /// `libc` has the name only for the GNU C library.
+    /// The `libc` crate defines this constant only for the GNU C library.
     const MADV_COLLAPSE: libc::c_int = 25;
     /// An extent is read again as a whole if at most one in this many of its pages is cached.
     const CACHED_FRACTION_MAX: usize = 8;
@@ -104,24 +119,34 @@ mod linux {
     #[derive(Clone, Copy)]
     #[repr(i32)]
     enum Advice {
+        /// Evicts the pages from the cache.
         Evict = libc::MADV_PAGEOUT,
+        /// Makes later page faults use huge pages.
         HugePages = libc::MADV_HUGEPAGE,
-        /// Unlike an access, it reports a page that cannot be read.
+        /// Reads and maps the pages. An unreadable page causes an error, whereas an access would cause
+        /// SIGBUS.
         Map = libc::MADV_POPULATE_READ,
+        /// Copies the small pages into a huge page.
         Collapse = MADV_COLLAPSE,
     }
 
+    /// Calls `madvise`, and returns whether it succeeded.
     fn advise(addresses: &Range<usize>, advice: Advice) -> bool {
         // SAFETY: none of these advices changes contents or removes a mapping, so they are sound for any
         // addresses.
         unsafe { libc::madvise(without_provenance_mut(addresses.start), addresses.len(), advice as i32) == 0 }
     }
 
-    /// Applies to all pages that the addresses touch, in any kind of memory.
+    /// Asks for huge pages for all pages that the addresses touch, in any kind of memory.
     pub(in crate::env) fn prefer_huge_pages(addresses: Range<usize>) {
         if uses_huge_pages() {
-            advise(&(addresses.start / page_bytes() * page_bytes()..addresses.end), Advice::HugePages);
+            advise(&(page_start(addresses.start)..addresses.end), Advice::HugePages);
         }
+    }
+
+    /// The address of the page in which `address` lies.
+    fn page_start(address: usize) -> usize {
+        address / page_bytes() * page_bytes()
     }
 
     fn may_be_huge(extent: &Range<usize>) -> bool {
@@ -131,7 +156,7 @@ mod linux {
     /// How many pages of some addresses are in the page cache.
     struct Residency {
         cached: usize,
-        all: usize,
+        total: usize,
     }
 
     fn residency(addresses: &Range<usize>) -> Residency {
@@ -141,17 +166,20 @@ mod linux {
         unsafe {
             libc::mincore(without_provenance_mut(addresses.start), addresses.len(), pages.as_mut_ptr())
         };
-        Residency { cached: pages.iter().filter(|page| **page & 1 == 1).count(), all: pages.len() }
+        // The lowest bit of each byte says whether its page is cached.
+        let cached = pages.iter().filter(|page| **page & 1 == 1).count();
+        Residency { cached, total: pages.len() }
     }
 
     /// Whether a read at this address would wait for the disk.
     pub(in crate::env) fn is_missing(address: usize) -> bool {
-        let start = address / page_bytes() * page_bytes();
+        let start = page_start(address);
         let page = start..start + 1;
         if residency(&page).cached == 0 {
             return true;
         }
-        // `mincore` reports all pages as cached if the user may not write the file.
+        // `mincore` reports all pages as cached if the user may not write the file. So request the page too,
+        // and see whether that reads from the disk.
         let before = blocks_read();
         request(page);
         blocks_read() > before
@@ -165,8 +193,8 @@ mod linux {
 
     /// Reads an extent of a shared map into a huge page, if little of it is cached. Returns whether it has tried.
     pub(in crate::env) fn read_huge(extent: &Range<usize>) -> bool {
-        let Residency { cached, all } = residency(extent);
-        if cached > all / CACHED_FRACTION_MAX || !may_be_huge(extent) {
+        let Residency { cached, total } = residency(extent);
+        if cached > total / CACHED_FRACTION_MAX || !may_be_huge(extent) {
             return false;
         }
         // Cached small pages prevent a huge page.
@@ -177,7 +205,10 @@ mod linux {
         true
     }
 
-    /// Uses a second map, because the advice would make every later page fault of the readers read an extent.
+    /// Reads the extent at the address `start` into one huge page of the page cache.
+    ///
+    /// The advice for huge pages would make every later page fault of the readers read a whole extent. So
+    /// this gives the advice to a temporary second map of the extent's first page, and faults that page in.
     fn read_into_huge_page(start: usize) {
         let page = page_bytes();
         // SAFETY: with an old length of 0, `mremap` leaves the old mapping alone, and without `MREMAP_FIXED`
@@ -193,10 +224,10 @@ mod linux {
         }
     }
 
-    /// Maps an extent if it is cached, and returns whether it did.
+    /// Maps an extent if all its pages are cached, and returns whether it did.
     pub(in crate::env) fn map_cached(extent: Range<usize>, pages: Pages) -> bool {
-        let Residency { cached, all } = residency(&extent);
-        if cached < all {
+        let Residency { cached, total } = residency(&extent);
+        if cached < total {
             return false;
         }
         if pages == Pages::Huge && may_be_huge(&extent) {
@@ -238,7 +269,8 @@ pub(crate) fn blocks_read() -> u64 {
     let mut usage: libc::rusage = unsafe { std::mem::zeroed() };
     // SAFETY: `getrusage` requires a pointer that is valid for a write. If it fails, the zeros stay.
     unsafe { libc::getrusage(SCOPE, &raw mut usage) };
-    // Some file systems count no blocks, but every system counts page faults that had to wait.
+    // Some file systems count no blocks, but every system counts page faults that had to wait. Each of those
+    // counts as 8 blocks, a page of 4 KiB.
     u64::try_from(usage.ru_inblock + 8 * usage.ru_majflt).unwrap_or(0)
 }
 
@@ -261,7 +293,8 @@ pub(in crate::env) fn start_writeback(file: &fs::File, bytes: Range<u64>) -> io:
         return Ok(());
     }
     let error = io::Error::last_os_error();
-    // With any other error, a sandbox or a file system has refused the call, and the sync does the work.
+    // `EIO` and `ENOSPC` are failures of the write. With any other error, a sandbox or a file system has
+    // refused the call, and the next sync does the work.
     if matches!(error.raw_os_error(), Some(libc::EIO | libc::ENOSPC)) { Err(error) } else { Ok(()) }
 }
 
@@ -280,6 +313,7 @@ mod tests {
     fn requests_begin_on_a_page_and_cover_the_addresses_with_every_page_size() {
         for page in PAGE_SIZES {
             assert!(EXTENT_BYTES.is_multiple_of(page as u64));
+            // One byte, a range within one request, and a range that needs several requests.
             for addresses in [4096..4097, 20_480..90_000, 70_000..70_000 + 3 * REQUEST_BYTES] {
                 let mut next = addresses.start - addresses.start % page;
                 for (start, length) in requests(addresses.clone(), page) {

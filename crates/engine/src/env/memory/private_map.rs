@@ -1,5 +1,14 @@
-//! Copy-on-write maps of files, large zeroed memory outside the heap, and slices in either of them or on the
-//! heap.
+//! The memory of the large arrays in the indexes. The main type is [`Slab`], a slice that never moves. Its
+//! items lie in one of three places:
+//!
+//! - On the heap, if the slab was made from a `Vec`.
+//! - In a [`PrivateMap`], a copy-on-write map of a checkpoint. The index uses the words of the file in place,
+//!   and its changes stay in this process.
+//! - In a mapping outside the heap: a part of a [`ZeroedArena`], or the anonymous memory or unnamed file in
+//!   which an array was built.
+//!
+//! Words in a file can go bad on the disk while they are in use. So such a slab also has checksums, which
+//! [`Slab::is_intact`] verifies and [`Slab::replace`] keeps up to date.
 //!
 //! Invariant: a slice never moves while its [`Slab`] lives. Memory outside the heap is accessed only through
 //! slabs. Two overlapping slabs either both only read, or both consist of atomics: [`Memory`] tracks what it
@@ -27,19 +36,24 @@ use super::scratch::Charge;
 use crate::env::lock::Mutex;
 use crate::env::{FileExt, ParentOnly};
 
+/// The size of a [`Word`].
+const WORD_BYTES: usize = 8;
+
 /// A private, writable map of the beginning of a file that is no longer written. Clones share it.
 #[derive(Clone, Debug)]
 pub struct PrivateMap {
     memory: Arc<Memory>,
 }
 
-/// Memory to which nobody else has a pointer.
+/// A mapping that slabs share. All pointers into it come from this module.
 #[derive(Debug)]
 struct Memory {
+    /// Lets a forked child give up the map. It must be dropped before `map`, so it comes first.
     _registration: Option<ParentOnly>,
     map: MmapRaw,
-    /// The lent ranges, with their kind of access.
+    /// The byte ranges that were lent to slabs, with their kind of access. A loan is never removed.
     lent: Mutex<Vec<(Range<usize>, Access)>>,
+    /// Decides when missing pages are read from the disk in long pieces.
     preload: Preload,
 }
 
@@ -68,6 +82,7 @@ pub(crate) enum Access {
 pub(crate) unsafe trait Word {
     const ACCESS: Access;
 
+    /// The present value, for a checksum.
     fn value(&self) -> u64;
 }
 
@@ -126,20 +141,17 @@ impl PrivateMap {
         length: u64,
         mut read: impl FnMut(&mut [u8], u64) -> io::Result<usize>,
     ) -> io::Result<Self> {
-        let wanted = usize::try_from(length.max(1)).map_err(io::Error::other)?;
-        let mut memory = MmapMut::map_anon(wanted)?;
+        // The map gets at least one byte, also for an empty file.
+        let map_bytes = usize::try_from(length.max(1)).map_err(io::Error::other)?;
+        let mut memory = MmapMut::map_anon(map_bytes)?;
         let end = usize::try_from(length).map_err(io::Error::other)?;
         let mut done = 0;
         while done < end {
-            match read(&mut memory[done..end], done as u64)? {
-                0 => {
-                    return Err(io::Error::new(
-                        io::ErrorKind::UnexpectedEof,
-                        "the file is shorter than its map",
-                    ));
-                }
-                count => done += count,
+            let count = read(&mut memory[done..end], done as u64)?;
+            if count == 0 {
+                return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the file is shorter than its map"));
             }
+            done += count;
         }
         Ok(memory.into())
     }
@@ -153,14 +165,15 @@ impl PrivateMap {
     /// overlap a range that is lent for the other kind of access.
     fn lend<T: Word>(&self, offset: u64, count: usize) -> Option<*const T> {
         let start = usize::try_from(offset).ok()?;
-        let end = count.checked_mul(8)?.checked_add(start)?;
-        let fits = end <= self.memory.map.len() && start.is_multiple_of(8);
+        let end = count.checked_mul(WORD_BYTES)?.checked_add(start)?;
+        let fits = end <= self.memory.map.len() && start.is_multiple_of(WORD_BYTES);
         if !fits {
             return None;
         }
         let mut lent = self.memory.lent.lock().unwrap_or_else(PoisonError::into_inner);
-        let conflicts = |(other, access): &(Range<usize>, Access)| {
-            *access != T::ACCESS && other.start < end && start < other.end
+        let conflicts = |(loan, access): &(Range<usize>, Access)| {
+            let overlaps = loan.start < end && start < loan.end;
+            overlaps && *access != T::ACCESS
         };
         if lent.iter().any(conflicts) {
             return None;
@@ -212,14 +225,19 @@ impl ZeroedArena {
         // The memory begins on a page, so the alignment of an offset is the alignment of its address.
         debug_assert!(align_of::<T>() <= 4096, "the alignment exceeds the smallest page");
         let bytes = count.checked_mul(size_of::<T>())?;
-        let place = |taken: usize| taken.checked_next_multiple_of(align_of::<T>());
-        let end = |taken| place(taken)?.checked_add(bytes).filter(|end| *end <= self.memory.map.len());
+        // The start and the end of the new items, if `taken` bytes are gone.
+        let start_after = |taken: usize| taken.checked_next_multiple_of(align_of::<T>());
+        let end_after = |taken: usize| {
+            let end = start_after(taken)?.checked_add(bytes)?;
+            (end <= self.memory.map.len()).then_some(end)
+        };
         // Relaxed: the modification order of `taken` alone ensures that each byte is given away once, and no
         // data is published with it.
-        let taken = self.taken.fetch_update(Ordering::Relaxed, Ordering::Relaxed, end).ok()?;
+        let taken = self.taken.fetch_update(Ordering::Relaxed, Ordering::Relaxed, end_after).ok()?;
+        let offset = start_after(taken)?;
         // SAFETY: `add` requires a result in the same allocation or at its end. The end of the range was
         // checked to be inside the map, and so is its start.
-        let start = unsafe { self.memory.map.as_ptr().add(place(taken)?) }.cast();
+        let start = unsafe { self.memory.map.as_ptr().add(offset) }.cast();
         Some(Slab { start, length: count, backing: Backing::Mapping(Arc::clone(&self.memory)), extras: None })
     }
 }
@@ -227,6 +245,7 @@ impl ZeroedArena {
 /// A slice that never moves, on the heap or in a private map.
 pub(crate) struct Slab<T> {
     start: *const T,
+    /// The number of items.
     length: usize,
     backing: Backing,
     /// Boxed, because few slabs have any.
@@ -235,7 +254,7 @@ pub(crate) struct Slab<T> {
 
 #[derive(Default)]
 struct Extras {
-    /// The charge against the memory budget of its store.
+    /// Counts the slab in the budget of its store, until the slab is dropped.
     charge: Option<Charge>,
     /// The checksums of words in a file.
     sums: Option<BlockSums>,
@@ -245,9 +264,9 @@ struct Extras {
 enum Backing {
     /// On the heap, which gets it back when the slab is dropped.
     Heap,
-    /// In the map of a file, or in memory with the contents of a file.
+    /// In a [`PrivateMap`] of a file, or of a copy of a file.
     File(Arc<Memory>),
-    /// In a mapping of its own, outside the heap.
+    /// In an arena, or in a mapping of its own, which may be that of an unnamed file.
     Mapping(Arc<Memory>),
 }
 
@@ -261,7 +280,8 @@ unsafe impl<T: Sync> Sync for Slab<T> {}
 
 impl<T: Word> Slab<T> {
     /// The `count` little-endian words at `offset` of a map. Returns `None` if they are not all mapped, are
-    /// not aligned, or overlap another slab with a different kind of access.
+    /// not aligned, or overlap another slab with a different kind of access. A big-endian machine cannot use
+    /// the words in place, and always gets `None`.
     pub(crate) fn in_map(map: &PrivateMap, offset: u64, count: usize) -> Option<Self> {
         let start = map.lend(offset, count)?;
         if cfg!(target_endian = "big") {
@@ -270,7 +290,8 @@ impl<T: Word> Slab<T> {
         Some(Self { start, length: count, backing: Backing::File(Arc::clone(&map.memory)), extras: None })
     }
 
-    /// The first words of `memory`, which the slab takes over. Words in a file have a checksum.
+    /// The first `count` words of `memory`, which the slab takes over. If `memory` maps a file, `sum` is the
+    /// checksum of the words that were written into it.
     pub(super) fn in_mapping(memory: MmapMut, count: usize, sum: Option<ArraySum>) -> Self {
         let map = PrivateMap::from(memory);
         let start = map.lend(0, count).expect("the words were written into this memory");
@@ -281,7 +302,8 @@ impl<T: Word> Slab<T> {
         }
     }
 
-    /// Adds checksums to words in the map of a file. `verify_file` is called once, after they were computed.
+    /// Adds checksums to words in the map of a file. They are computed at their first use. `verify_file` is
+    /// called once after that, and must say whether the words in the file are sound.
     pub(crate) fn verified_by(self, verify_file: impl FnOnce() -> bool + Send + 'static) -> Self {
         self.with_sums(BlockSums::new(|_| verify_file()))
     }
@@ -302,6 +324,8 @@ impl<T: Word> Slab<T> {
         self.extras.as_ref()?.sums.as_ref()
     }
 
+    /// Computes the checksum of the words at `positions`. Requests all their pages first, so that the reads
+    /// from the disk overlap.
     fn sum(&self, positions: Range<usize>) -> ArraySum {
         let words = &self[positions.clone()];
         let Range { start, end } = words.as_ptr_range();
@@ -318,15 +342,17 @@ impl Slab<AtomicU64> {
         self.sums().is_none_or(|sums| sums.prepare(self.length, |words| self.sum(words)).is_some())
     }
 
-    /// Replaces a word if it is `old`, and returns whether it was. Any other change counts as damage.
+    /// Replaces the word at `position` if it is `old`, and returns whether it was. Only this method updates
+    /// the checksums, so any other change of a word counts as damage.
     #[inline]
     pub(crate) fn replace(&self, position: usize, old: u64, new: u64) -> bool {
-        // A damaged array has no checksums, and stays damaged.
+        // The result does not matter: a damaged array gets no checksums, and so stays damaged.
         self.prepare_changes();
-        let sum = self.sums().and_then(|sums| sums.lock_at(position));
+        // The lock of the checksum covers both changes, so that a verification sees both or neither.
+        let block_sum = self.sums().and_then(|sums| sums.lock_at(position));
         let is_replaced =
             self[position].compare_exchange(old, new, Ordering::AcqRel, Ordering::Acquire).is_ok();
-        if is_replaced && let Some(mut sum) = sum {
+        if is_replaced && let Some(mut sum) = block_sum {
             *sum = sum.minus(ArraySum::of_word(position, old)).plus(ArraySum::of_word(position, new));
         }
         is_replaced
@@ -341,13 +367,15 @@ impl<T> Slab<T> {
         if is_file { 0 } else { self.length * size_of::<T>() }
     }
 
-    /// Hints at a read of `part` of this slab. If such reads keep missing their pages, it loads whole extents.
+    /// Hints at a read of `part` of this slab. If such reads keep missing their pages, it loads the slab in
+    /// extents, aligned parts of 2 MiB.
     #[inline]
     pub(crate) fn will_read<U>(&self, part: &[U]) {
         if_reading_from_disk(|| self.preload_around(part.as_ptr().addr()));
         will_read(part);
     }
 
+    /// Counts a read at `address`, and loads the extent around it if the map's [`Preload`] says so.
     fn preload_around(&self, address: usize) {
         let (memory, length) = match &self.backing {
             Backing::Heap => return,
@@ -355,11 +383,10 @@ impl<T> Slab<T> {
             Backing::Mapping(memory) => (memory, self.length * size_of::<T>()),
         };
         let base = memory.map.as_ptr().addr();
-        if let Some(extent) = memory.preload.extent_to_load(base..base + length, address)
-            && let (Ok(start), Ok(end)) = (usize::try_from(extent.start), usize::try_from(extent.end))
-        {
-            page_cache::load(base + start..base + end);
-        }
+        let Some(extent) = memory.preload.extent_to_load(base..base + length, address) else { return };
+        let Ok(start) = usize::try_from(extent.start) else { return };
+        let Ok(end) = usize::try_from(extent.end) else { return };
+        page_cache::load(base + start..base + end);
     }
 
     /// Whether it is in a private map, where every changed page takes memory.
@@ -429,6 +456,7 @@ mod tests {
     #[test]
     fn words_of_a_map_are_those_of_the_file_and_changes_stay_in_memory() {
         let bytes: Vec<u8> = (1u64..=4).flat_map(u64::to_le_bytes).collect();
+        // The file has the words 1 to 4, and each read returns at most 5 bytes.
         let map = PrivateMap::read(32, |buffer, offset| {
             let from = usize::try_from(offset).unwrap();
             let count = buffer.len().min(5);
@@ -438,14 +466,16 @@ mod tests {
         .unwrap();
         let words = Slab::<u64>::in_map(&map, 8, 2).unwrap();
         let cells = Slab::<AtomicU64>::in_map(&map, 24, 1).unwrap();
+
+        // The slabs keep the memory alive.
         drop(map);
         assert_eq!((&*words, words.heap_bytes()), (&[2, 3][..], 0));
         cells[0].store(9, Ordering::Relaxed);
         assert_eq!(cells[0].load(Ordering::Relaxed), 9);
     }
 
-    /// A checkpoint larger than the memory of the machine could once not be opened, although hardly any of it
-    /// is ever changed.
+    /// A checkpoint may be larger than the memory of the machine, because hardly any of it is ever changed.
+    /// This sparse file has 8 TiB.
     #[test]
     #[cfg_attr(windows, ignore = "Windows charges the whole map to its commit limit")]
     fn a_file_longer_than_the_memory_is_mapped() {
@@ -463,18 +493,22 @@ mod tests {
         use std::os::unix::fs::FileExt as _;
 
         let file = tempfile::tempfile().unwrap();
+        // The file has 32,768 words, all zero.
         file.set_len(1 << 18).unwrap();
         let map = crate::env::fs::store_file::map_private(&file, 1 << 18).unwrap();
         let cells = Slab::<AtomicU64>::in_map(&map, 0, 1 << 15).unwrap().verified_by(|| true);
+        // A change in a far page computes the checksums while the file is sound.
         assert!(cells.replace(30_000, 0, 7));
         assert!(cells.is_intact());
+
+        // Damage the first word in the file, change it through the slab, and then repair the file.
         file.write_all_at(&[1], 0).unwrap();
         assert!(cells.replace(0, 1, 7));
         file.write_all_at(&[0], 0).unwrap();
         assert!(!cells.is_intact());
     }
 
-    /// Words that one slab reads could once be changed through another one.
+    /// No slab may change words that another slab reads as plain integers.
     #[test]
     fn words_are_read_or_changed_and_not_both() {
         let map = PrivateMap::read(64, |buffer, _| Ok(buffer.len())).unwrap();
@@ -490,6 +524,7 @@ mod tests {
     #[test]
     fn zeros_are_given_away_once_and_aligned() {
         let zeros = super::ZeroedArena::new(4096).unwrap();
+        // The arena has 512 words. The three bytes and their padding take the first.
         let bytes = zeros.take::<u8>(3).unwrap();
         let words = zeros.take::<u64>(510).unwrap();
         assert_eq!((bytes.len(), words.len()), (3, 510));
@@ -503,6 +538,7 @@ mod tests {
     fn words_outside_a_map_are_none() {
         let map = PrivateMap::read(32, |buffer, _| Ok(buffer.len())).unwrap();
         assert!(Slab::<u64>::in_map(&map, 0, 4).is_some());
+        // Too long, ending too late, not aligned, and two overflows.
         for (offset, count) in [(0, 5), (8, 4), (4, 1), (u64::MAX, 1), (8, usize::MAX)] {
             assert!(Slab::<u64>::in_map(&map, offset, count).is_none(), "{offset} {count}");
         }

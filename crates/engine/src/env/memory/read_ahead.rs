@@ -1,16 +1,25 @@
-//! Asks the system for the pages that a thread is about to read in a memory map, so that their reads overlap.
+//! Asks the system for the pages that a thread is about to read in a memory map, so that their reads from the
+//! disk overlap. The engine turns the kernel's read-ahead off, because it reads entries one by one and
+//! read-ahead would evict other pages.
 //!
-//! A request costs a system call, also if the page is in memory. So a thread earns its requests with the blocks
-//! that it really reads from a disk, and makes none while its data is cached. The state belongs to the thread,
-//! because an iterator reads a long range in many calls.
+//! A *hint* is a call in which a reader announces a read. A *request* is the system call that starts to read
+//! pages. A request costs time also if the pages are cached, so a hint causes one only while the thread has
+//! *credit*:
 //!
-//! The engine turns the kernel's read-ahead off, because it reads entries one by one and read-ahead would
-//! evict other pages. Opens and compactions request the next pages themselves. Ranges and batch reads do so
-//! only while their thread really reads from a disk.
+//! 1. A thread without credit asks the system how many blocks it has read from a disk since it last asked.
+//!    Each block earns credit.
+//! 2. If it has read none, it ignores the next [`HINTS_PER_CHECK`] hints.
+//! 3. Otherwise each hint spends credit, until step 1 comes again.
 //!
-//! Such a thread also requests all pages of an entry at once. It guesses the length from the last values that
-//! it read, and a second request fetches the rest of a longer value. The first read of a long value always
-//! requests all its pages.
+//! The state belongs to the thread, because an iterator reads a long range in many calls. The hints predict
+//! their pages in different ways:
+//!
+//! - [`entry`] serves scans. It follows a *sequence* of nearby reads, and requests further ahead as that
+//!   grows.
+//! - [`will_read_entry`] requests all pages of one entry at once, and guesses its length from the last
+//!   values. [`will_read_value`] then fetches the rest of a longer value.
+//! - [`will_read`] requests exactly the given items. [`will_read_now`] does so even without credit,
+//!   for example for the first read of a long value.
 //!
 //! Invariant: only the speed depends on this module.
 
@@ -22,12 +31,14 @@ use super::page_cache::{blocks_read, page_bytes, request};
 
 /// Without credit, a thread checks its disk reads again after this many hints.
 const HINTS_PER_CHECK: u32 = 512;
-/// A request costs this much credit. Any other hint costs 1, so a thread whose data is cached again runs out.
+/// A hint with a request costs this much credit. Any other hint costs 1, so a thread whose data is cached
+/// again runs out.
 const REQUEST_COST: u64 = 8;
 /// Each block of 512 bytes that was read pays for four requests. They take a fraction of the time of that read.
 const CREDIT_PER_BLOCK: u64 = 4 * REQUEST_COST;
+/// One check earns credit for at most 2048 requests.
 const CREDIT_MAX: u64 = 2048 * REQUEST_COST;
-/// The assumed length of a single item.
+/// The assumed length of an entry while no long values were read.
 const ITEM_BYTES: usize = 160;
 /// The assumed length of the head and the key of an entry.
 const HEAD_BYTES: usize = 64;
@@ -35,9 +46,10 @@ const HEAD_BYTES: usize = 64;
 const SHORT_BYTES: usize = 256;
 /// A wrong guess of the length of an entry wastes at most this many bytes.
 const GUESS_BYTES_MAX: usize = 16 << 10;
-/// A value earns guesses, so rare long values waste few reads. Scans hint at many entries before
-/// they read the values.
+/// Each value that is not short lets this many further entries be guessed at its length. So rare long values
+/// waste few reads.
 const GUESSES_PER_VALUE: usize = 2;
+/// Guesses can be saved up to this number, because scans hint at many entries before they read the values.
 const GUESSES_MAX: usize = 256;
 /// Items at most this far apart belong to one sequence.
 const GAP_BYTES: usize = 32 << 10;
@@ -55,8 +67,9 @@ thread_local! {
 struct State {
     /// Pays for the next hints and requests.
     credit: u64,
-    /// The blocks that this thread had read at the last check.
+    /// The blocks that this thread had read from disks at the last check.
     blocks: u64,
+    /// The sequence of reads in each map that is being scanned.
     streams: [Stream; STREAMS],
     /// The length of the last value that was not short.
     value_bytes: usize,
@@ -83,18 +96,22 @@ impl State {
         HEAD_BYTES + self.value_bytes.min(GUESS_BYTES_MAX)
     }
 
-    /// The addresses to request for a single entry; `place` finds them for a length. None if a page fault reads
-    /// them all.
+    /// The addresses to request for a single entry. `place` finds the addresses of the entry for a guessed
+    /// length. Returns `None` if they lie in one page, because a page fault reads that page anyway.
     fn entry(
         &mut self,
         page_bytes: usize,
         place: impl FnOnce(usize) -> Option<Range<usize>>,
     ) -> Option<Range<usize>> {
-        self.guessed = place(self.guess())?;
-        Some(self.guessed.clone()).filter(|entry| entry.start / page_bytes != (entry.end - 1) / page_bytes)
+        let entry = place(self.guess())?;
+        self.guessed = entry.clone();
+        let first_page = entry.start / page_bytes;
+        let last_page = (entry.end - 1) / page_bytes;
+        (first_page != last_page).then_some(entry)
     }
 
-    /// The addresses to request for a value whose head was read.
+    /// Notes the length of a value for the next guesses, and returns the addresses to request for it. Returns
+    /// `None` if the value has at most the length of a page, or if the guess for its entry has covered it.
     fn value(&mut self, page_bytes: usize, value: Range<usize>) -> Option<Range<usize>> {
         self.value_bytes = value.len();
         self.guesses = GUESSES_MAX.min(self.guesses + GUESSES_PER_VALUE);
@@ -106,15 +123,19 @@ impl State {
 
 /// The recent reads in one map, as addresses of memory.
 struct Stream {
+    /// The first read of the current sequence.
     first: usize,
+    /// The latest read.
     last: usize,
+    /// All addresses that were requested for the sequence.
     requested: Range<usize>,
 }
 
 impl Stream {
     const NONE: Self = Self { first: 0, last: 0, requested: 0..0 };
 
-    /// Notes a read of about `item_bytes`. Returns the addresses to request, in the direction of the sequence.
+    /// Notes a read of about `item_bytes` at the address `at`. Returns the addresses to request, in the
+    /// direction of the sequence.
     fn next(&mut self, at: usize, item_bytes: usize) -> Option<Range<usize>> {
         let last = std::mem::replace(&mut self.last, at);
         if at.abs_diff(last) > GAP_BYTES {
@@ -123,15 +144,18 @@ impl Stream {
             self.requested = at..at + item_bytes;
             return Some(self.requested.clone());
         }
-        let length = at.abs_diff(self.first).min(AHEAD_BYTES.end);
-        let ahead = length.max(AHEAD_BYTES.start);
-        // The next request is due when the read comes this close to the edge of the requested addresses.
-        let margin = item_bytes + length.saturating_sub(AHEAD_BYTES.start);
+        let travelled = at.abs_diff(self.first).min(AHEAD_BYTES.end);
+        let ahead = travelled.max(AHEAD_BYTES.start);
+        // The next request is due when the read comes this close to the edge of the requested addresses. The
+        // margin grows with the sequence, so a long scan gets its pages early.
+        let margin = item_bytes + travelled.saturating_sub(AHEAD_BYTES.start);
         let Range { start, end } = self.requested;
-        if at > self.first && at + margin > end {
+        let is_forward = at > self.first;
+        let is_backward = at < self.first;
+        if is_forward && at + margin > end {
             self.requested.end = end.max(at) + ahead;
             Some(end..self.requested.end)
-        } else if at < self.first && at < start + margin {
+        } else if is_backward && at < start + margin {
             self.requested.start = start.min(at).saturating_sub(ahead);
             Some(self.requested.start..start)
         } else {
@@ -140,7 +164,10 @@ impl Stream {
     }
 }
 
-/// Hints at a read at `offset` of the memory `map`. Maps that are read alternately need different streams.
+/// Hints at the read of an entry in a scan, at `offset` of the map with the addresses `map`.
+///
+/// `stream` selects the sequence to which the read belongs. Maps that are read alternately need different
+/// numbers. If the thread has credit, and so has read from a disk lately, `if_cold` is called first.
 #[inline]
 pub(super) fn entry(map: Range<usize>, offset: usize, stream: usize, if_cold: impl FnOnce()) {
     hint(move |state| {
@@ -151,11 +178,13 @@ pub(super) fn entry(map: Range<usize>, offset: usize, stream: usize, if_cold: im
     });
 }
 
-/// Calls `probe` if this thread has read from a disk lately, although the stores fit into memory. It must give no hint.
+/// Calls `probe` if this thread has read from a disk lately, although the open stores fit into memory.
+/// `probe` must give no hint, because the state of the thread is borrowed during the call.
 #[inline]
 pub(crate) fn if_reading_from_disk(probe: impl FnOnce()) {
     hint(move |state| {
         if all_stores_fit() {
+            // A probe costs as much as a request. `apply_hint` takes the last unit.
             state.credit = state.credit.saturating_sub(REQUEST_COST - 1);
             probe();
         }
@@ -191,6 +220,8 @@ pub(crate) fn will_read_now(bytes: &[u8]) {
     }
 }
 
+/// Ignores a hint during a pause, and applies it otherwise. `wanted` returns the addresses to request, if
+/// any.
 #[inline]
 fn hint(wanted: impl FnOnce(&mut State) -> Option<Range<usize>>) {
     match PAUSE.get() {
@@ -199,20 +230,27 @@ fn hint(wanted: impl FnOnce(&mut State) -> Option<Range<usize>>) {
     }
 }
 
+/// Renews the credit if it has run out. With credit, calls `wanted` and requests its addresses. Without
+/// credit, begins a pause.
 #[cold]
 fn apply_hint(wanted: impl FnOnce(&mut State) -> Option<Range<usize>>) {
     STATE.with_borrow_mut(|state| {
         if state.credit == 0 {
-            let before = std::mem::replace(&mut state.blocks, blocks_read());
-            state.credit = (state.blocks.saturating_sub(before) * CREDIT_PER_BLOCK).min(CREDIT_MAX);
+            let blocks = blocks_read();
+            let new_blocks = blocks.saturating_sub(state.blocks);
+            state.blocks = blocks;
+            state.credit = (new_blocks * CREDIT_PER_BLOCK).min(CREDIT_MAX);
         }
         if state.credit == 0 {
             PAUSE.set(HINTS_PER_CHECK);
-        } else if let Some(addresses) = wanted(state).filter(|addresses| !addresses.is_empty()) {
-            state.credit = state.credit.saturating_sub(REQUEST_COST);
-            request(addresses);
-        } else {
-            state.credit = state.credit.saturating_sub(1);
+            return;
+        }
+        match wanted(state) {
+            Some(addresses) if !addresses.is_empty() => {
+                state.credit = state.credit.saturating_sub(REQUEST_COST);
+                request(addresses);
+            }
+            _ => state.credit = state.credit.saturating_sub(1),
         }
     });
 }
@@ -221,10 +259,12 @@ fn apply_hint(wanted: impl FnOnce(&mut State) -> Option<Range<usize>>) {
 mod tests {
     use super::{AHEAD_BYTES, HEAD_BYTES, ITEM_BYTES, State, Stream};
 
+    /// An address with space on both sides. It lies at the start of a page.
     const MIDDLE: usize = 1 << 30;
 
     #[test]
     fn a_sequence_is_requested_ahead_once_and_in_few_calls_in_both_directions() {
+        // Short entries, and entries longer than a page, each forwards and backwards.
         for step in [136, -136, 4200, -4200] {
             let mut stream = Stream::NONE;
             let mut requests = 0;
@@ -241,6 +281,8 @@ mod tests {
                 assert!(covered.contains(&at), "{at} with a step of {step}");
                 assert!(covered.len() <= 3 * at.abs_diff(MIDDLE) + 2 * AHEAD_BYTES.start, "too far at {at}");
             }
+            // A few requests bring the sequence up to the longest distance, and all later ones have that
+            // length.
             assert!(requests < 16 + covered.len() / AHEAD_BYTES.end, "{requests} requests");
         }
     }
@@ -248,17 +290,25 @@ mod tests {
     #[test]
     fn a_get_makes_one_request_for_an_entry_like_the_previous_one_and_none_within_a_page() {
         let mut state = State::NEW;
-        let mut get = |at: usize, value: usize| {
+        // Simulates a get of the entry at offset `at`. Its value follows after 32 bytes, and a length of 0
+        // stands for a short value. Returns the bytes requested for the entry and for the value.
+        let mut get = |at: usize, value_bytes: usize| {
             let entry = state.entry(4096, |length| Some(MIDDLE + at..MIDDLE + at + length));
             let start = MIDDLE + at + 32;
-            let value = (value > 0).then(|| state.value(4096, start..start + value)).flatten();
+            let value = if value_bytes > 0 { state.value(4096, start..start + value_bytes) } else { None };
             [entry, value].map(|request| request.map_or(0, |request| request.len()))
         };
+
+        // The first long value needs its own request. The next entries are guessed at its length.
         assert_eq!(get(0, 8000), [0, 8000]);
         assert_eq!(get(0, 8000), [HEAD_BYTES + 8000, 0]);
         assert_eq!(get(0, 1000), [HEAD_BYTES + 8000, 0]);
+
+        // A guess within one page needs no request, and a guess that is too short needs a second one.
         assert_eq!(get(3000, 1000), [0, 0]);
         assert_eq!(get(3500, 100_000), [HEAD_BYTES + 1000, 100_000]);
+
+        // Five values have earned ten guesses, of which six are left. Each is cut to 16 KiB.
         for _ in 0..6 {
             assert_eq!(get(0, 0), [HEAD_BYTES + (16 << 10), 0]);
         }
@@ -268,29 +318,27 @@ mod tests {
 
     #[test]
     fn larger_pages_need_fewer_requests() {
-        for (page, expected) in
-            [(4 << 10, [true; 3]), (16 << 10, [false, true, false]), (64 << 10, [false; 3])]
-        {
+        // The three reads: an entry across 4 KiB, an entry across 16 KiB, and a value of 8000 bytes.
+        let cases = [(4 << 10, [true; 3]), (16 << 10, [false, true, false]), (64 << 10, [false; 3])];
+        for (page, expected) in cases {
             let mut state = State::NEW;
             let [first, second] = [4090, 16_380]
                 .map(|at| state.entry(page, |length| Some(MIDDLE + at..MIDDLE + at + length)).is_some());
-            assert_eq!(
-                [first, second, state.value(page, MIDDLE..MIDDLE + 8000).is_some()],
-                expected,
-                "{page}"
-            );
+            let third = state.value(page, MIDDLE..MIDDLE + 8000).is_some();
+            assert_eq!([first, second, third], expected, "{page}");
         }
     }
 
     #[test]
     fn scattered_items_are_requested_alone() {
         let mut stream = Stream::NONE;
+        // The prime 7919 shuffles the pages, so that each read is far from the previous one.
         for at in (1..1000).map(|item| MIDDLE + item * 7919 % 1000 * 4096) {
             assert_eq!(stream.next(at, ITEM_BYTES), Some(at..at + ITEM_BYTES));
         }
     }
 
-    /// After one read from a disk, every later call of the thread took some hundred instructions more.
+    /// Otherwise one read from a disk would make every later hint of the thread take the slow path.
     #[test]
     fn hints_without_a_request_use_up_the_credit() {
         use super::{CREDIT_MAX, STATE, apply_hint};

@@ -1,6 +1,8 @@
-//! Memory that replaces a file on the simulated disk and can be mapped.
+//! [`Region`]: the memory that holds the contents of a mapped file on the simulated disk. The simulated file
+//! writes into the region and a `Map` reads from it, so a write is visible in the map, as with a real file.
 //!
-//! Invariant: its bytes are copied and never borrowed, so they may change at any time.
+//! Invariant: a mutex guards the bytes, and readers copy them and keep no reference. So the bytes may change
+//! at any time.
 
 use std::fmt::Debug;
 use std::io;
@@ -15,6 +17,7 @@ use crate::env::lock::{Mutex, MutexGuard};
 /// their written pages take memory.
 const HEAP_BYTES_MAX: usize = 64 << 10;
 
+/// The bytes of a region: on the heap, or in an anonymous map.
 trait Memory: DerefMut<Target = [u8]> + Debug + Send {}
 impl Memory for Vec<u8> {}
 impl Memory for MmapMut {}

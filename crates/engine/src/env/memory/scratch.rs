@@ -1,19 +1,29 @@
-//! Decides where the long arrays of a store live: in memory up to a limit, and in unnamed files beyond it.
+//! Decides where the long arrays of a store's indexes live: in memory up to a limit, and in unnamed files
+//! beyond it.
+//!
+//! A store has one [`Scratch`], which is its budget. A new array calls [`Scratch::place`], and gets a
+//! [`Charge`] that counts it until it is dropped. If memory is short, the array also gets the map of a new
+//! unnamed file.
+//!
+//! Invariant: an array gets memory only if it takes at most half of the unused part of the limit. So the
+//! longest arrays go to files, and short-lived arrays find free memory. If the disk gives no file, the array
+//! gets memory beyond the limit, and [`Scratch::failure`] says why.
+//!
+//! # The files
 //!
 //! No crash leaves these files behind and no open reads them, so they need no format and no sync. Their
-//! checksums stay in memory. Maps of the checkpoint cannot replace them, because each address update would
-//! copy a page into memory. The first compaction after an open therefore rewrites large runs.
+//! checksums stay in memory. A map of the checkpoint cannot serve instead: it is copy-on-write, so each
+//! address that compaction updates would copy a page into memory. The first compaction after an open
+//! therefore rewrites large runs.
 //!
 //! A write through a map cannot report a full disk. So the engine reserves the blocks first, and uses no such
-//! files on copy-on-write file systems (Btrfs, ZFS, bcachefs). There, outside Linux, and on a full disk, the
-//! index stays in memory.
+//! files on copy-on-write file systems (Btrfs, ZFS, bcachefs). On those, outside Linux, and on a full disk,
+//! the index stays in memory.
 //!
-//! Invariant: an array gets memory only if it takes at most half of the rest of the limit. So the longest
-//! arrays go to files, and short-lived ones find free memory. If the disk gives no file, the array gets memory
-//! beyond the limit, and [`Scratch::failure`] says why.
+//! # Damage
 //!
-//! A file can go bad under its map. The owner of such an array [reports](Scratch::report_damage) that here, and the
-//! store stops.
+//! A file can go bad under its map. The owner of such an array calls [`Scratch::report_damage`], which passes
+//! the error to the store's [`DamageListener`]. The store then stops.
 
 use std::io;
 #[cfg(unix)]
@@ -28,7 +38,7 @@ use crate::env::lock::{Mutex, OnceLock};
 use crate::env::{Disk, memory_limit, uninterrupted};
 use crate::error::{Error, ErrorKind, Result};
 
-/// The default limit: this many bytes, and at most this fraction of the memory.
+/// The default limit is this many bytes, but at most one part in [`MEMORY_FRACTION`] of the memory.
 const MEMORY_BYTES: u64 = 512 << 20;
 const MEMORY_FRACTION: u64 = 16;
 
@@ -39,21 +49,26 @@ pub(crate) struct Scratch(Option<Arc<Budget>>);
 #[derive(Debug)]
 struct Budget {
     disk: Arc<dyn Disk>,
+    /// The files are created in the file system of this directory.
     dir: PathBuf,
-    /// The limit from the options.
+    /// The memory limit from the options; `None` for the default.
     limit: Option<u64>,
     /// Shorter arrays are not counted and stay in memory.
     bytes_min: u64,
     // Relaxed throughout: the counters protect no other memory.
+    /// The length of all counted arrays in memory.
     memory_bytes: AtomicU64,
+    /// The length of all arrays in files.
     file_bytes: AtomicU64,
+    /// The last error with which the disk refused a file.
     failure: Mutex<Option<Error>>,
     /// The first damage in the indexes.
     damage: OnceLock<Error>,
+    /// The store. The reference is weak, because the store owns this budget.
     listener: OnceLock<Weak<dyn DamageListener>>,
 }
 
-/// A store, as its indexes see it.
+/// Hears of damage in the indexes. The store implements it.
 pub(crate) trait DamageListener: Send + Sync {
     /// Ends all reads and writes. The caller may hold any lock of the index.
     fn index_is_damaged(&self, cause: Error);
@@ -64,6 +79,7 @@ pub(crate) trait DamageListener: Send + Sync {
 pub(super) struct Charge {
     budget: Arc<Budget>,
     bytes: u64,
+    /// Whether the array is in a file, and not in memory.
     pub(super) is_file: bool,
 }
 
@@ -94,7 +110,7 @@ impl Scratch {
         })))
     }
 
-    /// Passes later damage to `listener`. Fails if there was some already.
+    /// Makes `listener` hear of all later damage. Fails if damage was reported before.
     pub(crate) fn attach(&self, listener: Weak<dyn DamageListener>) -> Result<()> {
         if let Some(budget) = &self.0 {
             budget.listener.get_or_init(|| listener);
@@ -106,9 +122,9 @@ impl Scratch {
     #[cold]
     pub(crate) fn report(&self, cause: Error) {
         let budget = self.0.as_ref().expect("only the arrays of a store are in files");
-        let cause = budget.damage.get_or_init(|| cause);
+        let first_cause = budget.damage.get_or_init(|| cause);
         if let Some(listener) = budget.listener.get().and_then(Weak::upgrade) {
-            listener.index_is_damaged(cause.clone());
+            listener.index_is_damaged(first_cause.clone());
         }
     }
 
@@ -132,12 +148,16 @@ impl Scratch {
         }
     }
 
-    /// Counts an array of `bytes`. Maps a file for it if the `whole`, of which it is a part, would get no memory.
-    pub(super) fn place(&self, bytes: u64, whole: u64) -> (Option<Charge>, Option<MmapMut>) {
+    /// Finds the place for a new array of `bytes`. It may be one of several arrays that have `whole_bytes`
+    /// together, and it goes to a file if they would not all get memory.
+    ///
+    /// Returns the charge of the array, unless it is too short to count, and the map of its file, if it has
+    /// one. Without a map, the caller allocates memory.
+    pub(super) fn place(&self, bytes: u64, whole_bytes: u64) -> (Option<Charge>, Option<MmapMut>) {
         let Some(budget) = self.0.as_ref().filter(|budget| bytes >= budget.bytes_min) else {
             return (None, None);
         };
-        let file = if self.has_memory_for(whole) { None } else { budget.file(bytes) };
+        let file = if self.has_memory_for(whole_bytes) { None } else { budget.map_new_file(bytes) };
         let is_file = file.is_some();
         budget.counter(is_file).fetch_add(bytes, Ordering::Relaxed);
         (Some(Charge { budget: Arc::clone(budget), bytes, is_file }), file)
@@ -150,10 +170,13 @@ impl Scratch {
 
     /// Whether an array of `bytes` would get memory now.
     pub(crate) fn has_memory_for(&self, bytes: u64) -> bool {
-        self.0.as_ref().is_none_or(|budget| {
-            let taken = budget.memory_bytes.load(Ordering::Relaxed);
-            bytes < budget.bytes_min || bytes <= budget.limit().saturating_sub(taken) / 2
-        })
+        let Some(budget) = &self.0 else { return true };
+        let used = budget.memory_bytes.load(Ordering::Relaxed);
+        if bytes < budget.bytes_min {
+            return true;
+        }
+        let unused = budget.limit().saturating_sub(used);
+        bytes <= unused / 2
     }
 
     /// The most memory for all arrays together.
@@ -190,23 +213,27 @@ impl Budget {
         if is_file { &self.file_bytes } else { &self.memory_bytes }
     }
 
-    /// Maps a new file, or notes why there is none.
-    fn file(&self, bytes: u64) -> Option<MmapMut> {
+    /// Maps a new unnamed file of `bytes`. If the disk gives none, records the reason in `failure`.
+    fn map_new_file(&self, bytes: u64) -> Option<MmapMut> {
         let mapped = uninterrupted(|| {
-            // The log needs the last blocks more than the index does.
+            // A file may take only half of the free space, because the log needs the last blocks more than
+            // the index does.
             if self.disk.free_bytes(&self.dir)?.is_some_and(|free| free / 2 < bytes) {
                 return Err(io::ErrorKind::StorageFull.into());
             }
             self.disk.scratch(&self.dir, bytes)
         });
+        let error = match mapped {
+            Ok(ScratchMap(map)) => return Some(map),
+            Err(error) => error,
+        };
         // A disk without such files is no failure unless the options ask for a limit.
-        if let Err(error) = &mapped
-            && (self.limit.is_some() || error.kind() != io::ErrorKind::Unsupported)
-        {
-            let error = Error::io("make an unnamed file in", &self.dir, error);
-            *self.failure.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
+        let is_failure = self.limit.is_some() || error.kind() != io::ErrorKind::Unsupported;
+        if is_failure {
+            let failure = Error::io("make an unnamed file in", &self.dir, &error);
+            *self.failure.lock().unwrap_or_else(PoisonError::into_inner) = Some(failure);
         }
-        mapped.ok().map(|map| map.0)
+        None
     }
 }
 
@@ -244,6 +271,7 @@ impl ScratchMap {
         if crate::env::Mount::of(dir)?.file_system.copies_on_write() {
             return Err(io::Error::new(io::ErrorKind::Unsupported, "the file system copies on write"));
         }
+        // With `EXCL`, the file can never be given a name.
         let flags = OFlags::TMPFILE | OFlags::EXCL | OFlags::RDWR | OFlags::CLOEXEC;
         let file = rustix::fs::openat(dir, ".", flags, Mode::RUSR | Mode::WUSR)?;
         rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, length)?;
@@ -263,6 +291,10 @@ mod tests {
 
     #[test]
     fn the_default_limit_follows_a_small_memory() {
-        assert_eq!([256 << 20, 64 << 30, 0].map(default_limit), [16 << 20, 512 << 20, 512 << 20]);
+        // A sixteenth of 256 MiB.
+        assert_eq!(default_limit(256 << 20), 16 << 20);
+        // A large memory and an unknown one get the maximum.
+        assert_eq!(default_limit(64 << 30), 512 << 20);
+        assert_eq!(default_limit(0), 512 << 20);
     }
 }
