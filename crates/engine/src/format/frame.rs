@@ -1,5 +1,9 @@
 //! The header of a frame (`docs/format.md` §5). A frame is the atomic unit of the log: a commit, a sync
-//! marker, or another [`FrameKind`].
+//! marker, or another [`FrameKind`]. It has a header of 64 bytes and then a body.
+//!
+//! The header begins with two checksums: one of the header itself, and one of the body. Both are *salted*:
+//! they also cover the *nonce* of the segment, which is a random value, and the epoch, the number and the
+//! offset of the frame. So stale bytes, or a copy of a frame inside a value, cannot pass for a frame.
 //!
 //! Invariant: a header verifies only in the segment and at the offset where it was written.
 
@@ -14,17 +18,36 @@ use crate::numbers::{FrameNumber, Sequence, Timestamp};
 pub(crate) const LENGTH: u64 = BYTES as u64;
 /// The length of a header in bytes, as a length in memory.
 pub(crate) const BYTES: usize = 64;
-/// Flag: the entries of the frame record key revisions.
+/// Flag: the entries of the frame record key revisions. No other flag may be set.
 const KEY_REVISIONS: u8 = 1 << 1;
+/// The value of the field in which a header records its own length.
+const RECORDED_LENGTH: u16 = 64;
 
-/// The contents of a frame.
+// The offsets of the fields in a header.
+const HEADER_CHECKSUM_AT: usize = 0;
+const BODY_CHECKSUM_AT: usize = 4;
+const KIND_AT: usize = 8;
+const FLAGS_AT: usize = 9;
+const HEADER_LENGTH_AT: usize = 10;
+const ENTRIES_AT: usize = 12;
+const NUMBER_AT: usize = 16;
+const SEQUENCE_AT: usize = 24;
+const TIME_AT: usize = 32;
+const DURABLE_WATERMARK_AT: usize = 40;
+const BODY_LENGTH_AT: usize = 48;
+const EPOCH_AT: usize = 56;
+/// This field is reserved, and must be 0.
+const GROUP_ID_AT: usize = 60;
+
+/// The contents of a frame. A store and a *record log*, such as the Raft log of a node, use the same frames,
+/// but most kinds occur in only one of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FrameKind {
     /// The entries of one commit.
     Commit,
     /// No contents: the header carries the durable watermark and the time.
     SyncMarker,
-    /// A new retention watermark of the batch log, or of the records in a record log.
+    /// A new retention watermark: the oldest commit of a store, or the oldest record, that stays readable.
     RetentionWatermark,
     /// The system entries of a commit that changes nothing else and has no sequence.
     Metadata,
@@ -58,7 +81,7 @@ impl FrameKind {
         matches!(self, Self::Commit | Self::Metadata | Self::Moved | Self::Records | Self::Small)
     }
 
-    /// Whether the body is a number.
+    /// Whether the body is a single number of 8 bytes.
     pub(crate) fn has_number(self) -> bool {
         matches!(self, Self::RetentionWatermark | Self::Truncate)
     }
@@ -72,6 +95,7 @@ impl FrameKind {
         }
     }
 
+    /// The byte that stands for this kind in a header.
     fn code(self) -> u8 {
         match self {
             Self::Commit => 1,
@@ -95,21 +119,28 @@ impl FrameKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FrameHeader {
     pub(crate) kind: FrameKind,
+    /// The number of entries in the body.
     pub(crate) entries: u32,
+    /// Frames of all kinds are numbered consecutively. A compacted segment numbers its own frames from 1.
     pub(crate) number: FrameNumber,
     /// 0 unless the frame is a commit.
     pub(crate) sequence: Sequence,
+    /// The store time when the frame was written.
     pub(crate) time: Timestamp,
     /// Every frame up to this one was durable when this frame was written.
     pub(crate) durable_watermark: FrameNumber,
     pub(crate) body_length: u64,
+    /// Identifies the writable open that wrote the frame. Each such open increments the epoch, which is never
+    /// 0.
     pub(crate) epoch: u32,
-    /// An entry without a recorded key revision is the first version of its key. Set for commits only.
+    /// Whether the entries record *key revisions*: the commit that created the key, and its number of
+    /// versions. An entry without one is then the first version of its key. Set for commits only.
     pub(crate) records_revisions: bool,
 }
 
-/// The rank that orders the versions of an entry's key: the sequence of the commit. For a system entry it is
-/// the frame number, because its frame may have no sequence.
+/// The rank that orders the versions of a key, for an entry in the frame with this `number` and `sequence`.
+/// The rank is the sequence of the commit. A system entry uses the frame number, because its frame may have
+/// no sequence.
 pub(crate) fn rank_in(number: FrameNumber, sequence: Sequence, subject: Subject<'_>) -> Sequence {
     match subject {
         Subject::System(_) => Sequence(number.0),
@@ -118,7 +149,7 @@ pub(crate) fn rank_in(number: FrameNumber, sequence: Sequence, subject: Subject<
 }
 
 impl FrameHeader {
-    /// See [`rank_in`].
+    /// The rank that orders the versions of a key, for an entry of this frame; see [`rank_in`].
     pub(crate) fn rank_of(&self, subject: Subject<'_>) -> Sequence {
         rank_in(self.number, self.sequence, subject)
     }
@@ -133,62 +164,81 @@ impl FrameHeader {
         Salt { nonce, epoch: self.epoch, number: self.number, offset }
     }
 
-    /// Writes the header at the start of `bytes`.
+    /// Writes the header at the start of `bytes`, for a frame at `offset` of the segment with `nonce`.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn encode(&self, bytes: &mut [u8], body_checksum: u32, nonce: Nonce, offset: u64) {
-        put_at(bytes, 4, &body_checksum.to_le_bytes());
-        bytes[8] = self.kind.code();
-        bytes[9] = if self.records_revisions { KEY_REVISIONS } else { 0 };
-        put_at(bytes, 10, &64u16.to_le_bytes());
-        put_at(bytes, 12, &self.entries.to_le_bytes());
-        put_at(bytes, 16, &self.number.0.to_le_bytes());
-        put_at(bytes, 24, &self.sequence.0.to_le_bytes());
-        put_at(bytes, 32, &self.time.0.to_le_bytes());
-        put_at(bytes, 40, &self.durable_watermark.0.to_le_bytes());
-        put_at(bytes, 48, &self.body_length.to_le_bytes());
-        put_at(bytes, 56, &self.epoch.to_le_bytes());
-        put_at(bytes, 60, &0u32.to_le_bytes());
-        let sum =
-            self.salt(nonce, offset).sum_of_header(bytes[4..].first_chunk().expect("it was just written"));
-        put_at(bytes, 0, &sum.to_le_bytes());
+        put_at(bytes, BODY_CHECKSUM_AT, &body_checksum.to_le_bytes());
+        bytes[KIND_AT] = self.kind.code();
+        bytes[FLAGS_AT] = if self.records_revisions { KEY_REVISIONS } else { 0 };
+        put_at(bytes, HEADER_LENGTH_AT, &RECORDED_LENGTH.to_le_bytes());
+        put_at(bytes, ENTRIES_AT, &self.entries.to_le_bytes());
+        put_at(bytes, NUMBER_AT, &self.number.0.to_le_bytes());
+        put_at(bytes, SEQUENCE_AT, &self.sequence.0.to_le_bytes());
+        put_at(bytes, TIME_AT, &self.time.0.to_le_bytes());
+        put_at(bytes, DURABLE_WATERMARK_AT, &self.durable_watermark.0.to_le_bytes());
+        put_at(bytes, BODY_LENGTH_AT, &self.body_length.to_le_bytes());
+        put_at(bytes, EPOCH_AT, &self.epoch.to_le_bytes());
+        put_at(bytes, GROUP_ID_AT, &0u32.to_le_bytes());
+
+        // The checksum of the header covers all other fields.
+        let covered = bytes[BODY_CHECKSUM_AT..].first_chunk().expect("it was just written");
+        let header_checksum = self.salt(nonce, offset).sum_of_header(covered);
+        put_at(bytes, HEADER_CHECKSUM_AT, &header_checksum.to_le_bytes());
     }
 
-    /// Decodes the header at `offset` of a segment. Returns it with the checksum of the body, or `None` if
-    /// its own checksum fails.
+    /// Decodes the header at `offset` of a segment, and returns it with the checksum of the body. Returns
+    /// `None` if a field is invalid or the checksum of the header fails.
     pub(crate) fn decode(bytes: &[u8], nonce: Nonce, offset: u64) -> Option<(Self, u32)> {
+        // The fields come first, because the salt needs the epoch and the frame number.
         let header = Self::decode_verified(bytes)?;
-        let sum = header.salt(nonce, offset).sum_of_header(bytes[4..].first_chunk()?);
-        (sum == u32_at(bytes, 0)).then(|| (header, u32_at(bytes, 4)))
+        let covered = bytes[BODY_CHECKSUM_AT..].first_chunk()?;
+        if header.salt(nonce, offset).sum_of_header(covered) != u32_at(bytes, HEADER_CHECKSUM_AT) {
+            return None;
+        }
+        Some((header, u32_at(bytes, BODY_CHECKSUM_AT)))
     }
 
-    /// Decodes a header that has been verified before.
+    /// Decodes a header without computing its checksum, which the caller must verify separately. Returns
+    /// `None` if a field is invalid.
     #[inline]
     pub(crate) fn decode_verified(bytes: &[u8]) -> Option<Self> {
         if (bytes.len() as u64) < LENGTH {
             return None;
         }
-        let kind = FrameKind::from_code(bytes[8])?;
+        let kind = FrameKind::from_code(bytes[KIND_AT])?;
         let header = Self {
             kind,
-            entries: u32_at(bytes, 12),
-            number: FrameNumber(u64_at(bytes, 16)),
-            sequence: Sequence(u64_at(bytes, 24)),
-            time: Timestamp(u64_at(bytes, 32)),
-            durable_watermark: FrameNumber(u64_at(bytes, 40)),
-            body_length: u64_at(bytes, 48),
-            epoch: u32_at(bytes, 56),
-            records_revisions: bytes[9] == KEY_REVISIONS,
+            entries: u32_at(bytes, ENTRIES_AT),
+            number: FrameNumber(u64_at(bytes, NUMBER_AT)),
+            sequence: Sequence(u64_at(bytes, SEQUENCE_AT)),
+            time: Timestamp(u64_at(bytes, TIME_AT)),
+            durable_watermark: FrameNumber(u64_at(bytes, DURABLE_WATERMARK_AT)),
+            body_length: u64_at(bytes, BODY_LENGTH_AT),
+            epoch: u32_at(bytes, EPOCH_AT),
+            records_revisions: bytes[FLAGS_AT] == KEY_REVISIONS,
         };
-        // Cheap checks first, because a scan tries every eighth byte.
-        let plausible = (bytes[9] == 0 || (header.records_revisions && header.kind == FrameKind::Commit))
-            && u16_at(bytes, 10) == 64
-            && u32_at(bytes, 60) == 0
-            && header.epoch != 0
-            && header.body_length.is_multiple_of(UNIT)
-            && header.durable_watermark < header.number
-            && (header.kind == FrameKind::Commit) == (header.sequence.0 != 0)
-            && [header.number.0, header.sequence.0, header.body_length].iter().all(|&n| n < NUMBERS_END);
-        plausible.then_some(header)
+
+        // A search for frames tries every eighth byte. These checks reject most such places without a
+        // checksum.
+        let has_valid_flags = bytes[FLAGS_AT] == 0 || (header.records_revisions && kind == FrameKind::Commit);
+        if !has_valid_flags {
+            return None;
+        }
+        if u16_at(bytes, HEADER_LENGTH_AT) != RECORDED_LENGTH || u32_at(bytes, GROUP_ID_AT) != 0 {
+            return None;
+        }
+        header.has_valid_numbers().then_some(header)
+    }
+
+    /// Whether a writer could have produced the numbers of this header.
+    #[inline]
+    fn has_valid_numbers(&self) -> bool {
+        let has_sequence = self.sequence.0 != 0;
+        self.epoch != 0
+            && self.body_length.is_multiple_of(UNIT)
+            && self.durable_watermark < self.number
+            && has_sequence == (self.kind == FrameKind::Commit)
+            && [self.number.0, self.sequence.0, self.body_length].iter().all(|&number| number < NUMBERS_END)
     }
 }
 
@@ -196,6 +246,10 @@ impl FrameHeader {
 mod tests {
     use super::{FrameHeader, FrameKind};
     use crate::numbers::{FrameNumber, Sequence, Timestamp};
+
+    const BODY_CHECKSUM: u32 = 42;
+    const NONCE: [u8; 16] = [1; 16];
+    const OFFSET: u64 = 256;
 
     fn sample() -> FrameHeader {
         FrameHeader {
@@ -214,21 +268,21 @@ mod tests {
     #[test]
     fn f03_every_flipped_bit_is_noticed() {
         let mut good = [0; 64];
-        sample().encode(&mut good, 42, [1; 16], 256);
-        assert_eq!(FrameHeader::decode(&good, [1; 16], 256), Some((sample(), 42)));
+        sample().encode(&mut good, BODY_CHECKSUM, NONCE, OFFSET);
+        assert_eq!(FrameHeader::decode(&good, NONCE, OFFSET), Some((sample(), BODY_CHECKSUM)));
         for bit in 0..good.len() * 8 {
             let mut bad = good;
             bad[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(FrameHeader::decode(&bad, [1; 16], 256), None, "bit {bit}");
+            assert_eq!(FrameHeader::decode(&bad, NONCE, OFFSET), None, "bit {bit}");
         }
     }
 
     #[test]
     fn a_frame_verifies_only_where_it_was_written() {
         let mut good = [0; 64];
-        sample().encode(&mut good, 42, [1; 16], 256);
-        assert_eq!(FrameHeader::decode(&good, [2; 16], 256), None, "another segment");
-        assert_eq!(FrameHeader::decode(&good, [1; 16], 264), None, "another offset");
-        assert_eq!(FrameHeader::decode(&[0; 64], [1; 16], 256), None, "zeros");
+        sample().encode(&mut good, BODY_CHECKSUM, NONCE, OFFSET);
+        assert_eq!(FrameHeader::decode(&good, [2; 16], OFFSET), None, "another segment");
+        assert_eq!(FrameHeader::decode(&good, NONCE, OFFSET + 8), None, "another offset");
+        assert_eq!(FrameHeader::decode(&[0; 64], NONCE, OFFSET), None, "zeros");
     }
 }

@@ -1,9 +1,12 @@
-//! Keys: their hash, their keyspace, and the bounds of their ranges. A keyspace is the store's default one or
-//! a namespace, and has a number.
+//! Keys: their hash, their keyspace, and the bounds of their ranges.
 //!
-//! Invariant: the *full* form of a key in a namespace is the namespace's number in 4 big-endian bytes,
-//! followed by the key. Full keys differ across namespaces, and sort like the keys within each one. In the
-//! default keyspace, the full form is the key itself.
+//! A *keyspace* is a separate set of keys with a number. Number 0 is the store's *own* keyspace, the default
+//! one. The greatest number is for system entries, and every other number is a *namespace*.
+//!
+//! The index keeps the keys of all namespaces together, in their *full* form: the namespace's number in 4
+//! big-endian bytes, followed by the key. In the own keyspace, the full form is the key itself.
+//!
+//! Invariant: full keys differ across namespaces, and sort like the keys within each namespace.
 
 use std::borrow::Cow;
 use std::ops::{Bound, RangeBounds};
@@ -17,7 +20,7 @@ pub fn key_hash(key: &[u8]) -> u64 {
     xxhash_rust::xxh3::xxh3_64(key)
 }
 
-/// The bounds of a range.
+/// The lower and the upper bound of a range of keys.
 pub(crate) type Bounds = (Bound<Vec<u8>>, Bound<Vec<u8>>);
 
 /// The number of a keyspace.
@@ -48,23 +51,26 @@ impl Keyspace {
         self == Self::OWN
     }
 
-    /// The namespace of a full key.
+    /// The namespace of a full key that begins with a number. Returns the own keyspace if `full` is too
+    /// short.
     #[inline]
     pub(crate) fn of_full(full: &[u8]) -> Self {
         full.first_chunk().map_or(Self::OWN, |number| Self(u32::from_be_bytes(*number)))
     }
 
-    /// Mixed into the hashes of the keyspace, so that equal keys of several keyspaces do not compete for one
-    /// slot.
+    /// The bits that the keyspace flips in its hashes, so that equal keys of several keyspaces do not compete
+    /// for one slot. The own keyspace flips none.
     #[inline]
-    fn mix(self) -> u64 {
-        u64::from(self.0).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+    fn hash_mask(self) -> u64 {
+        /// 2^64 divided by the golden ratio. A product with it spreads a small number over all bits.
+        const SPREAD: u64 = 0x9e37_79b9_7f4a_7c15;
+        u64::from(self.0).wrapping_mul(SPREAD)
     }
 
-    /// Converts the hash of a key to the hash that the index uses, and back.
+    /// Converts the hash of a key to the hash that the index uses. A second call converts it back.
     #[inline]
     pub(crate) fn mixed(self, hash: u64) -> u64 {
-        hash ^ self.mix()
+        hash ^ self.hash_mask()
     }
 
     /// The hash under which the index finds a key.
@@ -78,14 +84,14 @@ impl Keyspace {
         if self.is_own() { Cow::Borrowed(key) } else { Cow::Owned(self.prefixed(key)) }
     }
 
-    /// The key in a full key.
+    /// The reverse of [`Self::full`]: the key without the number of its namespace.
     #[inline]
     pub(crate) fn strip(self, full: &[u8]) -> &[u8] {
         let start = if self.is_own() { 0 } else { Self::BYTES };
         &full[start.min(full.len())..]
     }
 
-    /// The bounds of full keys for bounds of keys.
+    /// Converts bounds of keys to bounds of full keys. An open end stops at the edge of this namespace.
     pub(crate) fn bounds(self, (lower, upper): Bounds) -> Bounds {
         if self.is_own() {
             return (lower, upper);
@@ -102,6 +108,7 @@ impl Keyspace {
         (lower, upper)
     }
 
+    /// The number of this keyspace, followed by `key`.
     fn prefixed(self, key: &[u8]) -> Vec<u8> {
         [&self.0.to_be_bytes(), key].concat()
     }
@@ -110,6 +117,7 @@ impl Keyspace {
 /// The bounds of all keys that start with `prefix`: from `prefix` to the least key that is greater than all
 /// of them.
 pub(crate) fn prefix_bounds(prefix: &[u8]) -> Bounds {
+    // Drop the trailing `0xff` bytes, and increment the last remaining byte: `[1, 2, 0xff]` ends at `[1, 3]`.
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {
         if let Some(next) = last.checked_add(1) {
@@ -117,9 +125,11 @@ pub(crate) fn prefix_bounds(prefix: &[u8]) -> Bounds {
             return (Bound::Included(prefix.to_vec()), Bound::Excluded(end));
         }
     }
+    // The prefix is empty or has only `0xff` bytes, so every greater key starts with it.
     (Bound::Included(prefix.to_vec()), Bound::Unbounded)
 }
 
+/// Copies the bounds of a range into owned bytes.
 pub(crate) fn bounds_of<K: AsRef<[u8]>>(bounds: &impl RangeBounds<K>) -> Bounds {
     let owned = |bound: Bound<&K>| bound.map(|key| key.as_ref().to_vec());
     (owned(bounds.start_bound()), owned(bounds.end_bound()))
@@ -127,22 +137,28 @@ pub(crate) fn bounds_of<K: AsRef<[u8]>>(bounds: &impl RangeBounds<K>) -> Bounds 
 
 #[cfg(test)]
 mod tests {
-    use super::key_hash;
     use std::ops::Bound;
 
-    use super::Keyspace;
+    use super::{Keyspace, key_hash};
 
     #[test]
     fn f16_bounds_of_a_namespace_hold_its_keys_and_no_others() {
+        // A whole namespace reaches from its own number to the next number.
         let one = Keyspace::numbered(1).unwrap();
         let (lower, upper) = one.bounds((Bound::Unbounded, Bound::Unbounded));
         assert_eq!(lower, Bound::Included(vec![0, 0, 0, 1]));
         assert_eq!(upper, Bound::Excluded(vec![0, 0, 0, 2]));
+
+        // The last namespace ends at the number of the system keyspace.
         let last = Keyspace::numbered(u32::MAX - 1).unwrap();
         let (_, upper) = last.bounds((Bound::Unbounded, Bound::Unbounded));
         assert_eq!(upper, Bound::Excluded(vec![0xff; 4]));
+
+        // The two reserved numbers are no namespaces.
         assert_eq!(Keyspace::numbered(0), None);
         assert_eq!(Keyspace::numbered(u32::MAX), None);
+
+        // A full key gives back its key and its namespace, and the namespace changes the hash.
         assert_eq!(one.strip(&one.full(b"key")), b"key");
         assert_eq!(Keyspace::of_full(&one.full(b"")), one);
         assert_ne!(one.hash(b"key"), Keyspace::OWN.hash(b"key"));

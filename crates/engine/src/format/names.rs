@@ -1,4 +1,15 @@
-//! The names of the files in a store's directory.
+//! The names of the files in two kinds of directory: a store, and a repository of backups.
+//!
+//! | file | name |
+//! | --- | --- |
+//! | a segment of a store | `ID.KIND`, such as `000000000000002a.log` |
+//! | a checkpoint | `ID.checkpoint` |
+//! | the record of a backup | its decimal number, such as `00000007.backup` |
+//! | a backed-up segment | `ID-NONCE-LENGTH.KIND`, in the directory `segments` |
+//!
+//! Ids, nonces and lengths are lower-case hexadecimal numbers of fixed width. The *nonce* is the random value
+//! that each segment gets at its creation. A file is often written under a name with `.new`, and then
+//! renamed.
 //!
 //! Invariant: a parser accepts only the exact spelling that the store writes, so no foreign file counts as a
 //! segment.
@@ -10,28 +21,40 @@ use super::catalog::SegmentRecord;
 use crate::format::segment_header::SegmentKind;
 use crate::numbers::SegmentId;
 
+// The directory of a store.
+
+/// The ids, the format version and the feature flags of the store.
 pub(crate) const IDENTITY: &str = "identity";
 pub(crate) const IDENTITY_NEW: &str = "identity.new";
+/// An empty file on which processes take the advisory lock of the store.
 pub(crate) const LOCK: &str = "lock";
-/// The words that a writer shares with its readers.
+/// The words that a writer shares with the readers in other processes.
 pub(crate) const HEAD: &str = "head";
 /// The token of the last writer, if its file system is not known to be local.
 pub(crate) const WRITER: &str = "writer";
-/// The socket of the leader of a shared store.
+/// The socket on which the writing process of a shared store takes the commits of the other processes.
 pub(crate) const SOCKET: &str = "socket";
-/// The name that a spooled stream has for a moment, before a random suffix.
+/// The prefix of a temporary file for a streamed value. A random suffix follows, and the name is removed at
+/// once.
 pub(crate) const SPOOL: &str = "spool-";
+/// Marks an existing directory while a store is being created in it.
 pub(crate) const CREATING: &str = "creating";
+/// Reserved disk blocks, which let a store on a full disk open and delete data.
 pub(crate) const RESERVE: &str = "reserve";
+/// The two copies of the list of segments.
 pub(crate) const CATALOGS: [&str; 2] = ["catalog.0", "catalog.1"];
 pub(crate) const CATALOGS_NEW: [&str; 2] = ["catalog.0.new", "catalog.1.new"];
 /// A checkpoint while it is written.
 pub(crate) const CHECKPOINT_NEW: &str = "checkpoint.new";
-/// The next log segment while it is empty, or the copy of an unlisted one while it is written.
+/// The next log segment while it is empty. An open also uses this name while it copies a log segment that the
+/// catalog does not list yet.
 pub(crate) const SEGMENT_NEW: &str = "segment.new";
-const CHECKPOINT: &str = ".checkpoint";
+/// The suffix of a checkpoint.
+const CHECKPOINT_SUFFIX: &str = ".checkpoint";
 /// The name of the temporary directory in which a store is created, before a random suffix.
 pub(crate) const CREATING_SIBLING: &str = ".pentad-creating-";
+
+// Backups and restores.
 
 /// The file that marks a directory of backups and holds its lock.
 pub(crate) const REPOSITORY: &str = "repository";
@@ -44,9 +67,16 @@ pub(crate) const UNFINISHED: &str = ".new";
 pub(crate) const RESTORING_SIBLING: &str = ".pentad-restoring-";
 /// The temporary directory inside an existing one, in which a store is restored.
 pub(crate) const RESTORING: &str = ".pentad-restoring";
-/// The suffixes of the markers of a backed-up segment.
+/// The suffix of a *marker*, an empty file that keeps new backups from building on a backed-up segment. This
+/// marker says that the segment fails a checksum.
 pub(crate) const DAMAGED: &str = ".damaged";
+/// The suffix of a marker for a sound segment that the store does not have, because the store was set back.
 pub(crate) const ABANDONED: &str = ".abandoned";
+
+// The widths of the hexadecimal numbers in names.
+const ID_DIGITS: usize = 16;
+const NONCE_DIGITS: usize = 32;
+const LENGTH_DIGITS: usize = 16;
 
 /// The file name of a segment.
 pub(crate) fn segment(id: SegmentId, kind: SegmentKind) -> String {
@@ -55,12 +85,12 @@ pub(crate) fn segment(id: SegmentId, kind: SegmentKind) -> String {
 
 /// The file name of a checkpoint.
 pub(crate) fn checkpoint(id: SegmentId) -> String {
-    format!("{:016x}{CHECKPOINT}", id.0)
+    format!("{:016x}{CHECKPOINT_SUFFIX}", id.0)
 }
 
 /// The checkpoint id in a file name; `None` if the file is not a checkpoint.
 pub(crate) fn parse_checkpoint(name: &str) -> Option<SegmentId> {
-    parse_id(name.strip_suffix(CHECKPOINT)?)
+    parse_id(name.strip_suffix(CHECKPOINT_SUFFIX)?)
 }
 
 /// The segment id and kind in a file name; `None` if the file is not a segment.
@@ -70,9 +100,13 @@ pub(crate) fn parse_segment(name: &str) -> Option<(SegmentId, SegmentKind)> {
     Some((parse_id(id)?, kind))
 }
 
+fn is_lower_hex(byte: u8) -> bool {
+    matches!(byte, b'0'..=b'9' | b'a'..=b'f')
+}
+
 fn parse_id(id: &str) -> Option<SegmentId> {
-    let canonical = id.len() == 16 && id.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
-    if !canonical {
+    // `from_str_radix` alone would also accept a sign, capitals and fewer digits.
+    if id.len() != ID_DIGITS || !id.bytes().all(is_lower_hex) {
         return None;
     }
     Some(SegmentId(u64::from_str_radix(id, 16).ok()?))
@@ -86,6 +120,7 @@ pub(crate) fn backup(number: u64) -> String {
 /// The backup number in a file name; `None` if the file is not the record of a backup.
 pub(crate) fn parse_backup(name: &str) -> Option<u64> {
     let number = name.strip_suffix(".backup")?.parse().ok()?;
+    // The comparison rejects other spellings of the number, such as `1.backup`.
     (backup(number) == name).then_some(number)
 }
 
@@ -96,7 +131,8 @@ pub(crate) fn backed_up(record: &SegmentRecord) -> String {
     format!("{:016x}-{nonce:032x}-{:016x}.{}", record.id.0, length_of(record), record.kind.extension())
 }
 
-/// The name of a segment while it is copied. It has no length, so that a later backup finds it after the segment grew.
+/// The name of a segment while a backup copies it. The length in the name is 0, so that a later backup finds
+/// the file even if the segment has grown.
 pub(crate) fn partial(record: &SegmentRecord) -> String {
     backed_up(&SegmentRecord { sealed: None, ..record.clone() }) + UNFINISHED
 }
@@ -106,24 +142,32 @@ pub(crate) fn longest_copy<'a>(
     names: &'a BTreeSet<String>,
     record: &SegmentRecord,
 ) -> Option<(&'a str, u64)> {
-    let with_its_id = names.range(format!("{:016x}", record.id.0)..format!("{:016x}", record.id.next().0));
-    with_its_id.rev().find_map(|name| Some((name.as_str(), backed_up_length(name, record)?)))
+    let this_id = format!("{:016x}", record.id.0);
+    let next_id = format!("{:016x}", record.id.next().0);
+    // The copies of one segment sort by their lengths, so the last copy is the longest.
+    for name in names.range(this_id..next_id).rev() {
+        if let Some(length) = backed_up_length(name, record) {
+            return Some((name.as_str(), length));
+        }
+    }
+    None
 }
 
 /// The backed-up segment that a marker names; `None` if the file is not a marker.
 pub(crate) fn parse_marker(name: &str) -> Option<&str> {
-    name.strip_suffix(DAMAGED).or_else(|| name.strip_suffix(ABANDONED)).filter(|file| is_backed_up(file))
+    let marked_file = name.strip_suffix(DAMAGED).or_else(|| name.strip_suffix(ABANDONED))?;
+    is_backed_up(marked_file).then_some(marked_file)
 }
 
 /// How many bytes of this segment the backed-up file `name` has; `None` if it belongs to another segment or
 /// is unfinished.
 fn backed_up_length(name: &str, record: &SegmentRecord) -> Option<u64> {
-    /// The id in 16 digits and the nonce in 32, each with a hyphen after it.
-    const PREFIX_BYTES: usize = 16 + 1 + 32 + 1;
-    let own_name = backed_up(record);
-    let rest = name.strip_prefix(own_name.get(..PREFIX_BYTES)?)?;
-    let (length, extension) = rest.split_once('.')?;
-    if extension != record.kind.extension() || length.len() != 16 {
+    /// The id and the nonce, each with a hyphen after it.
+    const PREFIX_BYTES: usize = ID_DIGITS + 1 + NONCE_DIGITS + 1;
+    let name_of_record = backed_up(record);
+    let id_and_nonce = name_of_record.get(..PREFIX_BYTES)?;
+    let (length, extension) = name.strip_prefix(id_and_nonce)?.split_once('.')?;
+    if extension != record.kind.extension() || length.len() != LENGTH_DIGITS {
         return None;
     }
     u64::from_str_radix(length, 16).ok()
@@ -131,15 +175,15 @@ fn backed_up_length(name: &str, record: &SegmentRecord) -> Option<u64> {
 
 /// Whether a backup may have created a file with this name among the segments.
 pub(crate) fn is_backed_up(name: &str) -> bool {
-    let whole = name.strip_suffix(UNFINISHED).unwrap_or(name);
-    let Some((stem, extension)) = whole.split_once('.') else { return false };
-    let lengths: Vec<usize> = stem.split('-').map(str::len).collect();
-    lengths == [16, 32, 16]
-        && stem.bytes().all(|byte| matches!(byte, b'-' | b'0'..=b'9' | b'a'..=b'f'))
-        && SegmentKind::ALL.into_iter().any(|kind| kind.extension() == extension)
+    let final_name = name.strip_suffix(UNFINISHED).unwrap_or(name);
+    let Some((numbers, extension)) = final_name.split_once('.') else { return false };
+    let widths: Vec<usize> = numbers.split('-').map(str::len).collect();
+    let has_three_numbers = widths == [ID_DIGITS, NONCE_DIGITS, LENGTH_DIGITS]
+        && numbers.bytes().all(|byte| byte == b'-' || is_lower_hex(byte));
+    has_three_numbers && SegmentKind::ALL.into_iter().any(|kind| kind.extension() == extension)
 }
 
-/// Whether a store may have created a file with this name.
+/// Whether a store may have created a file with this name. The short-lived [`SPOOL`] names do not count.
 pub(crate) fn is_known(name: &str) -> bool {
     [IDENTITY, IDENTITY_NEW, LOCK, HEAD, WRITER, SOCKET, CREATING, RESERVE].contains(&name)
         || CATALOGS.contains(&name)
@@ -160,12 +204,15 @@ mod tests {
 
     #[test]
     fn the_names_of_backups_round_trip_and_nothing_else_parses() {
+        // The records of backups. A number may outgrow its eight digits.
         for number in [1, 99_999_999, 100_000_000] {
             assert_eq!(parse_backup(&backup(number)), Some(number));
         }
         for name in ["1.backup", "00000001.backup.new", "0000000x.backup", "+0000001.backup", "00000001"] {
             assert_eq!(parse_backup(name), None, "{name}");
         }
+
+        // Backed-up segments.
         let record = SegmentRecord {
             id: SegmentId(0xdead_beef),
             kind: SegmentKind::Log,
@@ -195,6 +242,8 @@ mod tests {
         let id = SegmentId(0xdead_beef);
         assert_eq!(parse_checkpoint(&checkpoint(id)), Some(id));
         assert!(is_known(&checkpoint(id)) && is_known("checkpoint.new"));
+
+        // Wrong widths, digits, signs and extensions.
         for name in [
             "1.checkpoint",
             "000000000000000A.checkpoint",

@@ -1,6 +1,10 @@
-//! The header of a segment file (`docs/format.md` §4).
+//! The header of a segment file (`docs/format.md` §4). Segments are the files that hold the data of a store.
 //!
-//! Invariant: every number in a header that decodes is small enough to calculate with.
+//! The *catalog*, the store's list of segments, repeats most fields of each header. If both copies of the
+//! catalog are lost, the headers still identify the segments and their order.
+//!
+//! Invariant: every number in a header that decodes is below `NUMBERS_END`, so that a sum of a few of them
+//! cannot overflow.
 
 use super::bytes::{array_at, is_zero, put_at, u32_at, u64_at};
 use super::checksum::{self, Nonce};
@@ -13,6 +17,18 @@ pub(crate) const LENGTH: u64 = BYTES as u64;
 pub(crate) const BYTES: usize = 128;
 const MAGIC: [u8; 16] = magic(b"SEGM");
 
+// The offsets of the fields that follow the magic.
+const VERSION_AT: usize = 16;
+const KIND_AT: usize = 20;
+const ID_AT: usize = 24;
+const NONCE_AT: usize = 32;
+const STORE_ID_AT: usize = 48;
+const BASE_AT: usize = 64;
+const FIRST_FRAME_AT: usize = 72;
+const ZEROS_AT: usize = 80;
+/// The checksum covers all bytes before it.
+const CHECKSUM_AT: usize = 124;
+
 /// The contents of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SegmentKind {
@@ -22,8 +38,8 @@ pub(crate) enum SegmentKind {
     Stream,
     /// Entries in key order, which compaction has moved from log segments.
     Compacted,
-    /// A hard link to a segment of a record log, which holds values of the store. Only the catalog and the
-    /// name have this kind: the header belongs to the record log.
+    /// A hard link to a segment of a record log, such as the Raft log, whose records hold values of the
+    /// store. Only the catalog and the file name say `Linked`, because the record log wrote the header.
     Linked,
 }
 
@@ -35,6 +51,7 @@ impl SegmentKind {
         matches!(self, Self::Log | Self::Compacted)
     }
 
+    /// The extension of the file name.
     pub(crate) fn extension(self) -> &'static str {
         match self {
             Self::Log => "log",
@@ -44,6 +61,7 @@ impl SegmentKind {
         }
     }
 
+    /// The byte that stands for this kind in a header and in the catalog.
     pub(crate) fn code(self) -> u8 {
         match self {
             Self::Log => 1,
@@ -63,9 +81,13 @@ impl SegmentKind {
 pub(crate) struct SegmentHeader {
     pub(crate) kind: SegmentKind,
     pub(crate) id: SegmentId,
+    /// A random value that goes into the checksum of each frame, so that a frame verifies in no other
+    /// segment.
     pub(crate) nonce: Nonce,
     pub(crate) store_id: [u8; 16],
+    /// The offset of the segment's first byte in the log as a whole.
     pub(crate) base: LogOffset,
+    /// The number of the segment's first frame.
     pub(crate) first_frame: FrameNumber,
 }
 
@@ -73,36 +95,38 @@ impl SegmentHeader {
     pub(crate) fn encode(&self) -> [u8; BYTES] {
         let mut bytes = [0; BYTES];
         put_at(&mut bytes, 0, &MAGIC);
-        put_at(&mut bytes, 16, &VERSION.to_le_bytes());
-        bytes[20] = self.kind.code();
-        put_at(&mut bytes, 24, &self.id.0.to_le_bytes());
-        put_at(&mut bytes, 32, &self.nonce);
-        put_at(&mut bytes, 48, &self.store_id);
-        put_at(&mut bytes, 64, &self.base.0.to_le_bytes());
-        put_at(&mut bytes, 72, &self.first_frame.0.to_le_bytes());
-        let sum = checksum::plain(&bytes[..124]);
-        put_at(&mut bytes, 124, &sum.to_le_bytes());
+        put_at(&mut bytes, VERSION_AT, &VERSION.to_le_bytes());
+        bytes[KIND_AT] = self.kind.code();
+        put_at(&mut bytes, ID_AT, &self.id.0.to_le_bytes());
+        put_at(&mut bytes, NONCE_AT, &self.nonce);
+        put_at(&mut bytes, STORE_ID_AT, &self.store_id);
+        put_at(&mut bytes, BASE_AT, &self.base.0.to_le_bytes());
+        put_at(&mut bytes, FIRST_FRAME_AT, &self.first_frame.0.to_le_bytes());
+        let sum = checksum::plain(&bytes[..CHECKSUM_AT]);
+        put_at(&mut bytes, CHECKSUM_AT, &sum.to_le_bytes());
         bytes
     }
 
     /// Decodes a header; `None` if the bytes are not a valid one.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        if (bytes.len() as u64) < LENGTH || bytes[..16] != MAGIC || u32_at(bytes, 16) != VERSION {
+        if bytes.len() < BYTES {
             return None;
         }
-        if checksum::plain(&bytes[..124]) != u32_at(bytes, 124)
-            || !is_zero(&bytes[21..24])
-            || !is_zero(&bytes[80..124])
-        {
+        let is_known_format = bytes[..MAGIC.len()] == MAGIC && u32_at(bytes, VERSION_AT) == VERSION;
+        if !is_known_format || checksum::plain(&bytes[..CHECKSUM_AT]) != u32_at(bytes, CHECKSUM_AT) {
+            return None;
+        }
+        let has_zero_padding = is_zero(&bytes[KIND_AT + 1..ID_AT]) && is_zero(&bytes[ZEROS_AT..CHECKSUM_AT]);
+        if !has_zero_padding {
             return None;
         }
         let header = Self {
-            kind: SegmentKind::from_code(bytes[20])?,
-            id: SegmentId(u64_at(bytes, 24)),
-            nonce: array_at(bytes, 32),
-            store_id: array_at(bytes, 48),
-            base: LogOffset(u64_at(bytes, 64)),
-            first_frame: FrameNumber(u64_at(bytes, 72)),
+            kind: SegmentKind::from_code(bytes[KIND_AT])?,
+            id: SegmentId(u64_at(bytes, ID_AT)),
+            nonce: array_at(bytes, NONCE_AT),
+            store_id: array_at(bytes, STORE_ID_AT),
+            base: LogOffset(u64_at(bytes, BASE_AT)),
+            first_frame: FrameNumber(u64_at(bytes, FIRST_FRAME_AT)),
         };
         let numbers = [header.id.0, header.base.0, header.first_frame.0];
         numbers.iter().all(|&number| number < NUMBERS_END).then_some(header)
@@ -111,7 +135,9 @@ impl SegmentHeader {
 
 /// The file length of a stream segment with a value of `payload` bytes.
 pub(crate) fn stream_file_length(payload: u64) -> u64 {
-    align_up(LENGTH + payload, UNIT) + 4 * payload.div_ceil(CHUNK_BYTES)
+    let padded_value_end = align_up(LENGTH + payload, UNIT);
+    // A checksum of 4 bytes for each chunk of the value follows.
+    padded_value_end + 4 * payload.div_ceil(CHUNK_BYTES)
 }
 
 #[cfg(test)]
@@ -131,7 +157,7 @@ mod tests {
         };
         let good = header.encode();
         assert_eq!(SegmentHeader::decode(&good), Some(header));
-        assert_eq!(SegmentHeader::decode(&good[..127]), None);
+        assert_eq!(SegmentHeader::decode(&good[..127]), None, "one byte short");
         for bit in 0..good.len() * 8 {
             let mut bad = good;
             bad[bit / 8] ^= 1 << (bit % 8);
@@ -151,6 +177,7 @@ mod tests {
             base: LogOffset(1 << 40),
             first_frame: FrameNumber(11),
         };
+        // `1 << 62` is `NUMBERS_END`, the first number that is too large.
         for header in [
             SegmentHeader { id: SegmentId(1 << 62), ..sound },
             SegmentHeader { base: LogOffset(u64::MAX), ..sound },

@@ -1,5 +1,12 @@
 //! The five kinds of key that an entry can have. The index keeps each kind in a separate *space*.
 //!
+//! A *keyspace* is what a user sees: the store's own keys, or one namespace. A user stores an entry under a
+//! key, or under the 64-bit hash of a key alone. So the own keyspace has two spaces, and all namespaces share
+//! two more. The fifth space is for the system entries.
+//!
+//! The log names an entry by its [`Subject`]. The index names it by a space and a byte string, and every
+//! `key` in this file is such a byte string.
+//!
 //! Invariant: the space and the key alone determine the hash.
 
 use super::entry::Subject;
@@ -16,9 +23,11 @@ pub(crate) enum Space {
     /// System entries. Only the newest version of each counts, for every view. A replaced version is dropped
     /// at once.
     System,
-    /// Keys of namespaces, in their full form.
+    /// Keys of namespaces, in their *full* form: the number of the namespace in 4 big-endian bytes, then the
+    /// key.
     Named,
-    /// Hashes alone in namespaces: the id of the namespace and the hash, 12 big-endian bytes.
+    /// Entries of namespaces that were stored under a hash alone: their key is the number of the namespace
+    /// and the hash, 12 big-endian bytes.
     NamedHashes,
 }
 
@@ -27,23 +36,25 @@ impl Space {
     pub(crate) const ALL: [Self; 5] =
         [Self::Keys, Self::Hashes, Self::System, Self::Named, Self::NamedHashes];
 
-    /// Whether views see older versions.
+    /// Whether older versions of a key stay readable for older snapshots.
     #[inline]
     pub(crate) fn is_versioned(self) -> bool {
         self != Self::System
     }
 
-    /// The hash by which a key is found.
+    /// The hash under which the hash index finds a key. Outside the own keyspace, the number of the keyspace
+    /// is mixed into it.
     pub(crate) fn hash(self, key: &[u8]) -> u64 {
-        // Bytes that do not encode a hash are not a key in a space of hashes.
-        let decode = |bytes: &[u8]| bytes.try_into().map(u64::from_be_bytes).unwrap_or_default();
+        // Bytes of another length than 8 are no key in a space of hashes, so any result will do for them.
+        let decode_hash = |bytes: &[u8]| bytes.try_into().map(u64::from_be_bytes).unwrap_or_default();
+        // Only the two spaces of namespaces use this.
         let namespace = Keyspace::of_full(key);
         match self {
             Self::Keys => key_hash(key),
-            Self::Hashes => decode(key),
+            Self::Hashes => decode_hash(key),
             Self::System => Keyspace::SYSTEM.hash(key),
             Self::Named => namespace.hash(namespace.strip(key)),
-            Self::NamedHashes => namespace.mixed(decode(namespace.strip(key))),
+            Self::NamedHashes => namespace.mixed(decode_hash(namespace.strip(key))),
         }
     }
 
@@ -65,6 +76,7 @@ impl Space {
             Self::Named => Subject::Named(key),
             Self::NamedHashes => {
                 let namespace = Keyspace::of_full(key);
+                // The log stores the unmixed hash. Mixing a second time undoes the mixing in `hash`.
                 Subject::NamedHash(namespace, namespace.mixed(self.hash(key)))
             }
         }
@@ -72,13 +84,13 @@ impl Space {
 }
 
 impl Keyspace {
-    /// The space of its keys.
+    /// The space that holds the keys of this keyspace.
     #[inline]
     pub(crate) fn keys(self) -> Space {
         if self.is_own() { Space::Keys } else { Space::Named }
     }
 
-    /// The space of its hash-only entries.
+    /// The space that holds the entries of this keyspace that were stored under a hash alone.
     pub(crate) fn hashes(self) -> Space {
         if self.is_own() { Space::Hashes } else { Space::NamedHashes }
     }
