@@ -1,4 +1,8 @@
-//! Tests of entries: round trips, sizes, and invalid bytes.
+//! Tests of the heads of entries: round trips, sizes, and invalid bytes.
+//!
+//! The *head* is an entry without its value. A *moved* entry was copied by compaction, and its head names its
+//! original commit. Without the time of that commit, such a head has a shorter, *packed* form. A *key
+//! revision* is the commit that created the key, and the number of versions since.
 
 use proptest::prelude::{Just, Strategy, any, prop_assert_eq, prop_oneof, proptest};
 
@@ -6,6 +10,11 @@ use super::{EntryFault, EntryHead, KeyRevision, Moved, Place, Plain, Subject};
 use crate::format::NUMBERS_END;
 use crate::numbers::{SegmentId, Sequence, Timestamp};
 
+/// The offset of the first entry and the alignment of values, for the tests that do not vary them.
+const START: u64 = 128;
+const ALIGNMENT: u64 = 8;
+
+/// Where a value is. Inline values reach 3 MiB, so that many are above the 1 MiB at which chunks begin.
 fn place() -> impl Strategy<Value = Place> {
     prop_oneof![
         Just(Place::None),
@@ -23,31 +32,40 @@ fn number(bits: u32) -> impl Strategy<Value = u64> {
     (0..1_u64 << bits, 0..=bits).prop_map(|(number, shift)| number >> shift)
 }
 
-/// The fast decoder accepts exactly the plain entries, and returns the same facts.
+/// Checks the fast decoder against `head`, whose encoded `bytes` lie at `start`. It must accept exactly the
+/// *plain* entries: tombstones and inline values without chunks, under a user's key. It must return the same
+/// facts.
 fn check_plain(bytes: &[u8], head: &EntryHead<'_>, start: u64, alignment: u64) {
-    let slice = |at: u64, length: u64| {
-        bytes.get(usize::try_from(at - start).ok()?..)?.get(..usize::try_from(length).ok()?)
+    // The decoder reads by offsets in the segment.
+    let slice = |offset: u64, length: u64| {
+        let from = usize::try_from(offset - start).ok()?;
+        let length = usize::try_from(length).ok()?;
+        bytes.get(from..)?.get(..length)
     };
     let plain = Plain::decode(slice, start, alignment);
     let layout = head.layout(start, alignment);
     let is_in_one_piece =
         layout.table.is_none() && !matches!(head.place, Place::External { .. } | Place::Linked(_));
-    assert_eq!(
-        plain.is_some(),
-        is_in_one_piece && matches!(head.subject, Subject::Key(_) | Subject::Named(_))
-    );
+    let has_user_key = matches!(head.subject, Subject::Key(_) | Subject::Named(_));
+    assert_eq!(plain.is_some(), is_in_one_piece && has_user_key);
     let Some(plain) = plain else { return };
+
     let key = slice(plain.key, plain.key_length).unwrap();
-    assert_eq!(if plain.is_named() { Subject::Named(key) } else { Subject::Key(key) }, head.subject);
+    let subject = if plain.is_named() { Subject::Named(key) } else { Subject::Key(key) };
+    assert_eq!(subject, head.subject);
     let Plain { payload_length: length, checksum, .. } = plain;
-    let place = match (plain.is_tombstone(), plain.is_compressed()) {
-        (true, _) => Place::None,
-        (false, true) => Place::Compressed { length, checksum },
-        (false, false) => Place::Inline { length, checksum },
+    let place = if plain.is_tombstone() {
+        Place::None
+    } else if plain.is_compressed() {
+        Place::Compressed { length, checksum }
+    } else {
+        Place::Inline { length, checksum }
     };
     assert_eq!((place, plain.layout(start), plain.deadline), (head.place, layout, head.deadline));
     assert_eq!(plain.sequence, head.moved.map(|moved| moved.sequence));
     assert_eq!(plain.key_revision(slice), Some(head.revision));
+
+    // The shortcut for entries without flags may decline, but must not disagree.
     assert!(Plain::decode_first(bytes, start, alignment).is_none_or(|first| first == plain));
 }
 
@@ -61,15 +79,19 @@ proptest! {
         moved in proptest::option::of((0..NUMBERS_END, any::<u64>(), any::<u32>())),
         revision in proptest::option::of((1..NUMBERS_END, 1..=u32::MAX)),
         start in (16u64..10_000).prop_map(|n| n * 8),
-        wide in any::<bool>(),
+        is_cache_aligned in any::<bool>(),
     ) {
-        let alignment = if wide { 64 } else { 8 };
+        let alignment = if is_cache_aligned { 64 } else { 8 };
         let head = EntryHead {
             subject: hash.map_or(Subject::Key(&key), Subject::Hash),
             place,
             deadline: deadline.filter(|_| place != Place::None).map(Timestamp),
-            moved: moved.map(|(s, t, ordinal)| Moved { sequence: Sequence(s), time: Some(Timestamp(t)), ordinal }),
-            // A moved entry always has a key revision, and a tombstone never has one.
+            moved: moved.map(|(sequence, time, ordinal)| Moved {
+                sequence: Sequence(sequence),
+                time: Some(Timestamp(time)),
+                ordinal,
+            }),
+            // A tombstone has no key revision of its own. A moved entry always has one, perhaps `UNKNOWN`.
             revision: match revision.filter(|_| place != Place::None) {
                 None => moved.map(|_| KeyRevision::UNKNOWN),
                 Some((created, versions)) => Some(KeyRevision { created: Sequence(created), versions }),
@@ -81,69 +103,80 @@ proptest! {
         let layout = head.layout(start, alignment);
         prop_assert_eq!(EntryHead::decode(&bytes, start, alignment), Ok((head, layout)));
         check_plain(&bytes, &head, start, alignment);
+
+        // The value and the next entry are aligned, and a head that lacks one byte is incomplete.
         if layout.payload_length > 0 {
             prop_assert_eq!(layout.payload % alignment, 0);
         }
         prop_assert_eq!(layout.end % 8, 0);
-        prop_assert_eq!(EntryHead::decode(&bytes[..bytes.len() - 1], start, alignment), Err(EntryFault::Short));
+        let cut_short = &bytes[..bytes.len() - 1];
+        prop_assert_eq!(EntryHead::decode(cut_short, start, alignment), Err(EntryFault::Short));
     }
 
     #[test]
     fn packed_heads_round_trip_and_are_at_most_a_word_longer_than_in_the_log(
-        (key, length, sequence, ordinal) in (number(16), number(20), number(42), number(20)),
-        (kind, is_tombstone, ends, is_first) in (0..5, any::<bool>(), any::<bool>(), any::<bool>()),
-        flipped in 0..64_usize,
+        (key_length, length, sequence, ordinal) in (number(16), number(20), number(42), number(20)),
+        (subject_kind, is_tombstone, has_deadline, is_first_version) in
+            (0..5, any::<bool>(), any::<bool>(), any::<bool>()),
+        flipped_bit in 0..64_usize,
         is_compressed in any::<bool>(),
     ) {
-        let full = vec![7; 4 + usize::try_from(key).unwrap()];
-        let subject = match kind {
+        // The first 4 bytes are the number of a namespace. The length of the key also serves as a hash.
+        let full = vec![7; 4 + usize::try_from(key_length).unwrap()];
+        let subject = match subject_kind {
             0 => Subject::Key(&full[4..]),
             1 => Subject::Named(&full),
-            2 => Subject::Hash(key),
-            3 => Subject::NamedHash(crate::format::keyspace::Keyspace::of_full(&full), key),
+            2 => Subject::Hash(key_length),
+            3 => Subject::NamedHash(crate::format::keyspace::Keyspace::of_full(&full), key_length),
             _ => Subject::System(&full[4..]),
         };
+        // No commit has the sequence 0.
         let sequence = Sequence(sequence + 1);
         let ordinal = u32::try_from(ordinal).unwrap();
-        let is_value = kind < 4 && !is_tombstone;
+        let is_user_value = !matches!(subject, Subject::System(_)) && !is_tombstone;
+
+        // The entry as a commit writes it. Only a user's value has a codec, a deadline or a key revision.
         let logged = EntryHead {
             subject,
             place: match length {
                 _ if is_tombstone => Place::None,
-                1.. if is_compressed && is_value => Place::Compressed { length, checksum: 9 },
+                1.. if is_compressed && is_user_value => Place::Compressed { length, checksum: 9 },
                 _ => Place::Inline { length, checksum: 9 },
             },
-            deadline: (ends && is_value).then_some(Timestamp(3)),
+            deadline: (has_deadline && is_user_value).then_some(Timestamp(3)),
             moved: None,
-            revision: (is_value && !is_first).then(|| KeyRevision::first(Sequence(1)).next()),
+            revision: (is_user_value && !is_first_version).then(|| KeyRevision::first(Sequence(1)).next()),
         };
-        let implied = if is_value { KeyRevision::first(sequence) } else { KeyRevision::UNKNOWN };
-        let moved = Some(Moved { sequence, time: None, ordinal });
-        let head = EntryHead { moved, revision: logged.revision.or(Some(implied)), ..logged };
-        let mut bytes = Vec::new();
-        head.encode(&mut bytes);
-        prop_assert_eq!(bytes.len() as u64, head.head_length());
-        proptest::prop_assert!([0, 8].contains(&(head.head_length() - logged.head_length())));
-        prop_assert_eq!(EntryHead::decode(&bytes, 128, 8), Ok((head, head.layout(128, 8))));
 
-        check_plain(&bytes, &head, 128, 8);
+        // The entry after compaction has moved it. It has no time, so it is packed.
+        let implied = if is_user_value { KeyRevision::first(sequence) } else { KeyRevision::UNKNOWN };
+        let moved = Some(Moved { sequence, time: None, ordinal });
+        let packed = EntryHead { moved, revision: logged.revision.or(Some(implied)), ..logged };
+        let mut bytes = Vec::new();
+        packed.encode(&mut bytes);
+        prop_assert_eq!(bytes.len() as u64, packed.head_length());
+        proptest::prop_assert!([0, 8].contains(&(packed.head_length() - logged.head_length())));
+        let layout = packed.layout(START, ALIGNMENT);
+        prop_assert_eq!(EntryHead::decode(&bytes, START, ALIGNMENT), Ok((packed, layout)));
+
+        check_plain(&bytes, &packed, START, ALIGNMENT);
         let mut in_the_log = Vec::new();
         logged.encode(&mut in_the_log);
-        check_plain(&in_the_log, &logged, 128, 8);
+        check_plain(&in_the_log, &logged, START, ALIGNMENT);
 
-        // No other bytes mean the same.
-        bytes[flipped / 8] ^= 1 << (flipped % 8);
-        if let Ok((other, _)) = EntryHead::decode(&bytes, 128, 8) {
-            let mut again = Vec::new();
-            other.encode(&mut again);
-            proptest::prop_assert!(bytes.starts_with(&again));
+        // Each head has one encoding. If a changed first word still decodes, it encodes to the same bytes.
+        bytes[flipped_bit / 8] ^= 1 << (flipped_bit % 8);
+        if let Ok((changed, _)) = EntryHead::decode(&bytes, START, ALIGNMENT) {
+            let mut encoded_again = Vec::new();
+            changed.encode(&mut encoded_again);
+            proptest::prop_assert!(bytes.starts_with(&encoded_again));
         }
     }
 
     #[test]
     fn f14_arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..100)) {
-        if let Ok((head, layout)) = EntryHead::decode(&bytes, 128, 8) {
-            prop_assert_eq!(head.layout(128, 8), layout);
+        if let Ok((head, layout)) = EntryHead::decode(&bytes, START, ALIGNMENT) {
+            prop_assert_eq!(head.layout(START, ALIGNMENT), layout);
         }
     }
 }
@@ -158,10 +191,12 @@ fn a_short_entry_costs_twelve_bytes() {
         revision: None,
     };
     assert_eq!(head.head_length(), 12 + 16);
-    assert_eq!(head.layout(128, 8).end - 128, 136, "28 and 4 of padding, 100 and 4");
-    let again = EntryHead { revision: Some(KeyRevision::first(Sequence(1)).next()), ..head };
-    assert_eq!(again.head_length(), 24 + 16);
-    assert_eq!(again.layout(128, 8).end - 128, 144, "40, 100 and 4");
+    assert_eq!(head.layout(START, ALIGNMENT).end - START, 136, "28 and 4 of padding, 100 and 4");
+
+    // A later version of the key also records its key revision, in 12 more bytes.
+    let second = EntryHead { revision: Some(KeyRevision::first(Sequence(1)).next()), ..head };
+    assert_eq!(second.head_length(), 24 + 16);
+    assert_eq!(second.layout(START, ALIGNMENT).end - START, 144, "40, 100 and 4");
 }
 
 /// A moved entry with the greatest possible sequence once made a store open at that sequence, and the next
@@ -178,27 +213,31 @@ fn f15_an_entry_with_a_number_that_no_store_reaches_is_malformed() {
     let decoded = |head: EntryHead<'_>| {
         let mut bytes = Vec::new();
         head.encode(&mut bytes);
-        EntryHead::decode(&bytes, 128, 8).map(|_| ())
+        EntryHead::decode(&bytes, START, ALIGNMENT).map(|_| ())
     };
     assert_eq!(decoded(sound), Ok(()));
-    let late = Moved { sequence: Sequence(NUMBERS_END), time: None, ordinal: 0 };
-    let revision = |created, versions| Some(KeyRevision { created: Sequence(created), versions });
     let unmoved = EntryHead { moved: None, ..sound };
     assert_eq!(decoded(unmoved), Ok(()));
-    let far = |segment, length| Place::External { segment: SegmentId(segment), length, checksum: 4 };
+
+    let too_late = Moved { sequence: Sequence(NUMBERS_END), time: None, ordinal: 0 };
+    let revision = |created, versions| Some(KeyRevision { created: Sequence(created), versions });
+    let external = |segment, length| Place::External { segment: SegmentId(segment), length, checksum: 4 };
     for head in [
-        EntryHead { moved: Some(late), ..sound },
-        EntryHead { place: far(NUMBERS_END, 3), ..sound },
+        // A sequence, a segment id, a length or a creating commit is too large.
+        EntryHead { moved: Some(too_late), ..sound },
+        EntryHead { place: external(NUMBERS_END, 3), ..sound },
+        EntryHead { place: external(2, NUMBERS_END), ..sound },
         EntryHead { revision: revision(NUMBERS_END, 1), ..sound },
+        // Only one half of the key revision is 0, which means unknown.
         EntryHead { revision: revision(0, 1), ..unmoved },
         EntryHead { revision: revision(1, 0), ..unmoved },
+        // A tombstone or a system entry has a key revision.
         EntryHead { place: Place::None, ..unmoved },
         EntryHead {
             subject: Subject::System(b"key"),
             place: Place::Inline { length: 1, checksum: 1 },
             ..unmoved
         },
-        EntryHead { place: far(2, NUMBERS_END), ..sound },
     ] {
         assert_eq!(decoded(head), Err(EntryFault::Malformed), "{head:?}");
     }
