@@ -1,23 +1,21 @@
-//! Fuzzes every decoder of the format, with the given checksums or with corrected ones.
+//! The fuzz target for the decoders of the format. It passes the input to one decoder, either as it is or
+//! with a corrected checksum, because a fuzzer cannot guess a CRC.
 //!
 //! Properties: no decoder panics. If a decoder accepts bytes, its encoder writes the same bytes again. So two
 //! different byte strings never have the same meaning, and no part of a file is ignored.
 
-use super::checksums::{fix_catalog, fix_frame_header, fix_identity, fix_segment_header};
+use super::checksums::{fix_catalog, fix_frame_header, fix_identity, fix_segment_header, salt_of};
 use super::source::Source;
 use crate::compression::{expand, expanded_length, uses_dictionary};
-use crate::format::bytes::{u32_at, u64_at};
 use crate::format::catalog::Catalog;
-use crate::format::checksum::Salt;
-use crate::format::entry::{EntryHead, Place};
+use crate::format::entry::{EntryHead, Layout, Place};
 use crate::format::frame::{self, FrameHeader};
 use crate::format::identity::Identity;
 use crate::format::limits::Alignment;
 use crate::format::segment_header::SegmentHeader;
 use crate::format::{CHUNK_BYTES, CHUNKED_ABOVE, UNIT, align_up, identity, names, segment_header};
-use crate::numbers::FrameNumber;
 
-/// The greatest offset of an entry in these tests.
+/// The limit on the offset of a frame or an entry in these tests.
 const OFFSET_MAX: u64 = 1 << 40;
 
 /// Decodes `input`. Its first byte selects the decoder, and its second whether the checksum is corrected
@@ -31,16 +29,16 @@ pub fn decoders(input: &[u8]) {
     let decoder = source.byte() % 6;
     let corrects_checksum = source.byte() % 2 == 1;
     match decoder {
-        0 => identity(&mut source, corrects_checksum),
-        1 => catalog(&mut source, corrects_checksum),
-        2 => segment_header(&mut source, corrects_checksum),
-        3 => frame_header(&mut source, corrects_checksum),
-        4 => entry(&mut source),
-        _ => name(&mut source),
+        0 => check_identity(&mut source, corrects_checksum),
+        1 => check_catalog(&mut source, corrects_checksum),
+        2 => check_segment_header(&mut source, corrects_checksum),
+        3 => check_frame_header(&mut source, corrects_checksum),
+        4 => check_entry(&mut source),
+        _ => check_segment_name(&mut source),
     }
 }
 
-fn identity(source: &mut Source<'_>, corrects_checksum: bool) {
+fn check_identity(source: &mut Source<'_>, corrects_checksum: bool) {
     let mut bytes = source.rest().to_vec();
     if corrects_checksum {
         bytes.resize(identity::LENGTH, 0);
@@ -51,20 +49,20 @@ fn identity(source: &mut Source<'_>, corrects_checksum: bool) {
     }
 }
 
-fn catalog(source: &mut Source<'_>, corrects_checksum: bool) {
+fn check_catalog(source: &mut Source<'_>, corrects_checksum: bool) {
     let mut bytes = source.rest().to_vec();
     if corrects_checksum {
         fix_catalog(&mut bytes);
     }
-    let claimed = Catalog::claimed_length(&bytes);
+    let claimed_length = Catalog::claimed_length(&bytes);
     if let Some(catalog) = Catalog::decode(&bytes) {
-        assert_eq!(claimed, Some(bytes.len() as u64), "{catalog:?}");
+        assert_eq!(claimed_length, Some(bytes.len() as u64), "{catalog:?}");
         assert_eq!(catalog.encoded_length(), bytes.len() as u64, "{catalog:?}");
         assert_eq!(catalog.encode(), bytes, "{catalog:?}");
     }
 }
 
-fn segment_header(source: &mut Source<'_>, corrects_checksum: bool) {
+fn check_segment_header(source: &mut Source<'_>, corrects_checksum: bool) {
     let mut bytes = source.rest().to_vec();
     if corrects_checksum {
         bytes.resize(segment_header::BYTES, 0);
@@ -75,64 +73,72 @@ fn segment_header(source: &mut Source<'_>, corrects_checksum: bool) {
     }
 }
 
-fn frame_header(source: &mut Source<'_>, corrects_checksum: bool) {
+fn check_frame_header(source: &mut Source<'_>, corrects_checksum: bool) {
     let nonce = [source.byte(); 16];
     let offset = source.number() % OFFSET_MAX;
     let mut bytes = source.rest().to_vec();
     if corrects_checksum {
         bytes.resize(frame::BYTES, 0);
-        let salt = Salt { nonce, epoch: u32_at(&bytes, 56), number: FrameNumber(u64_at(&bytes, 16)), offset };
+        let salt = salt_of(&bytes, nonce, offset);
         fix_frame_header(&mut bytes, salt);
     }
     if let Some((header, body_checksum)) = FrameHeader::decode(&bytes, nonce, offset) {
-        let mut again = [0; frame::BYTES];
-        header.encode(&mut again, body_checksum, nonce, offset);
-        assert_eq!(again[..], bytes[..frame::BYTES], "{header:?}");
+        let mut encoded_again = [0; frame::BYTES];
+        header.encode(&mut encoded_again, body_checksum, nonce, offset);
+        assert_eq!(encoded_again[..], bytes[..frame::BYTES], "{header:?}");
         assert_eq!(header.frame_length() % UNIT, 0, "{header:?}");
     }
 }
 
-fn entry(source: &mut Source<'_>) {
-    let alignment =
-        if source.byte().is_multiple_of(2) { Alignment::Compact } else { Alignment::CacheLine }.bytes();
+/// Decodes the head of an entry. The head has no checksum of its own, because the frame covers it.
+fn check_entry(source: &mut Source<'_>) {
+    let is_compact = source.byte().is_multiple_of(2);
+    let alignment = if is_compact { Alignment::Compact.bytes() } else { Alignment::CacheLine.bytes() };
     let start = align_up(source.number() % OFFSET_MAX, UNIT);
     let bytes = source.rest();
-    compressed_value(bytes, alignment);
-    let claimed = EntryHead::head_length_of(bytes);
+    // The same bytes also serve as input for the decompressor.
+    check_compressed_value(bytes, alignment);
+
+    let claimed_length = EntryHead::head_length_of(bytes);
     let Ok((head, layout)) = EntryHead::decode(bytes, start, alignment) else { return };
     let length = head.head_length();
-    assert_eq!(claimed, Ok(length), "{head:?}");
-    let mut again = Vec::new();
-    head.encode(&mut again);
-    assert_eq!(again, bytes[..again.len()], "{head:?}");
+    assert_eq!(claimed_length, Ok(length), "{head:?}");
+    let mut encoded_again = Vec::new();
+    head.encode(&mut encoded_again);
+    assert_eq!(encoded_again, bytes[..encoded_again.len()], "{head:?}");
+
+    // The head, the value and the end of the entry come in this order, and are aligned.
     assert_eq!(layout, head.layout(start, alignment), "{head:?}");
     assert!(start + length <= layout.payload && layout.payload + layout.payload_length <= layout.end);
     assert!(layout.end % UNIT == 0 && (layout.payload_length == 0 || layout.payload % alignment == 0));
-    match (head.place, layout.table) {
-        (Place::Inline { length, .. } | Place::Compressed { length, .. }, Some(table)) => {
-            assert!(
-                length > CHUNKED_ABOVE && table + 4 * length.div_ceil(CHUNK_BYTES) <= layout.end,
-                "{head:?}"
-            );
-        }
-        (Place::Inline { length, .. } | Place::Compressed { length, .. }, None) => {
-            assert!(length <= CHUNKED_ABOVE, "{head:?}")
-        }
-        (Place::None | Place::External { .. } | Place::Linked(_), table) => {
-            assert_eq!((table, layout.payload_length), (None, 0))
-        }
+    check_chunk_table(&head, &layout);
+}
+
+/// Checks that exactly the long values in a frame have a table, with a checksum of 4 bytes for each chunk.
+fn check_chunk_table(head: &EntryHead<'_>, layout: &Layout) {
+    let (Place::Inline { length, .. } | Place::Compressed { length, .. }) = head.place else {
+        // The entry is a tombstone, or its value is in another file.
+        assert_eq!((layout.table, layout.payload_length), (None, 0));
+        return;
+    };
+    if let Some(table_start) = layout.table {
+        let table_end = table_start + 4 * length.div_ceil(CHUNK_BYTES);
+        assert!(length > CHUNKED_ABOVE && table_end <= layout.end, "{head:?}");
+    } else {
+        assert!(length <= CHUNKED_ABOVE, "{head:?}");
     }
 }
 
-/// A value has many stored forms, so only its length can be checked. The bytes are their own dictionary.
-fn compressed_value(stored: &[u8], alignment: u64) {
+/// Decompresses `stored`. Many compressed forms give the same value, so only the length can be checked. If
+/// `stored` asks for a dictionary, it serves as that dictionary too.
+fn check_compressed_value(stored: &[u8], alignment: u64) {
     let dictionary = if uses_dictionary(stored) { stored } else { &[] };
     if let Some(value) = expand(stored, dictionary, alignment) {
         assert_eq!(expanded_length(stored), Some(value.len()));
     }
 }
 
-fn name(source: &mut Source<'_>) {
+fn check_segment_name(source: &mut Source<'_>) {
     let Ok(name) = str::from_utf8(source.rest()) else { return };
     if let Some((id, kind)) = names::parse_segment(name) {
         assert_eq!(names::segment(id, kind), name);

@@ -1,9 +1,16 @@
-//! Changes to the files of a store, selected by the input.
+//! Changes to the files of a store, selected by the input of a fuzz target.
+//!
+//! A target starts from a *seed*, a valid store whose *image* maps each path to the bytes of that file. Each
+//! call of `edit` takes a file and an action from the input. The action removes, copies, renames or exchanges
+//! the file, or changes its bytes.
+//!
+//! The numbers of the actions, and the order in which they read the input, give the saved corpus its meaning.
 
 use std::path::{Path, PathBuf};
 
 use super::seeds::{Image, STORE};
 use super::source::Source;
+use crate::format::bytes::u64_at;
 use crate::format::{NUMBERS_END, names};
 
 /// The greatest length of an edited file, so that an input cannot demand much memory.
@@ -28,32 +35,44 @@ const NAMES: [&str; 14] = [
 /// Numbers at or next to limits.
 const NUMBERS: [u64; 10] = [0, 1, 2, 8, 64, 128, u32::MAX as u64, NUMBERS_END - 1, NUMBERS_END, u64::MAX];
 
+// The actions on whole files.
+const REMOVE_FILE: u8 = 0;
+const COPY_FILE: u8 = 1;
+const RENAME_FILE: u8 = 2;
+const EXCHANGE_FILES: u8 = 3;
+// The actions on the bytes of a file.
+const TRUNCATE: u8 = 4;
+const APPEND_ZEROS: u8 = 5;
+const WRITE_ANY_NUMBER: u8 = 6;
+const WRITE_LIMIT_NUMBER: u8 = 7;
+const ADJUST_NUMBER: u8 = 8;
+const COPY_FROM_DONOR: u8 = 9;
+const REMOVE_BYTES: u8 = 10;
+/// The number of actions. The last action, 11, overwrites a few bytes with bytes of the input.
+const ACTIONS: u8 = 12;
+
 /// Changes one file of `image`, if there is any.
 pub(super) fn edit(image: &mut Image, source: &mut Source<'_>) {
-    let Some(path) = image.keys().nth(source.below(image.len())).cloned() else { return };
-    let action = source.byte() % 12;
+    let Some(path) = choose_file(image, source) else { return };
+    let action = source.byte() % ACTIONS;
     match action {
-        0 => {
-            // Removes the file.
+        REMOVE_FILE => {
             image.remove(&path);
         }
-        1 => {
-            // Copies the file.
+        COPY_FILE => {
             let bytes = image[&path].clone();
-            image.insert(named(source), bytes);
+            image.insert(choose_new_path(source), bytes);
         }
-        2 => {
-            // Renames the file.
-            let to = named(source);
+        RENAME_FILE => {
+            let new_path = choose_new_path(source);
             let bytes = image.remove(&path).unwrap_or_default();
-            image.insert(to, bytes);
+            image.insert(new_path, bytes);
         }
-        3 => {
-            // Exchanges two files.
-            let other = image.keys().nth(source.below(image.len())).cloned().unwrap_or_else(|| path.clone());
+        EXCHANGE_FILES => {
+            let second_path = choose_file(image, source).unwrap_or_else(|| path.clone());
             let bytes = image[&path].clone();
-            let theirs = image.insert(other, bytes).unwrap_or_default();
-            image.insert(path, theirs);
+            let second_bytes = image.insert(second_path, bytes).unwrap_or_default();
+            image.insert(path, second_bytes);
         }
         _ => {
             let donor = image.values().nth(source.below(image.len())).cloned().unwrap_or_default();
@@ -65,45 +84,35 @@ pub(super) fn edit(image: &mut Image, source: &mut Source<'_>) {
     }
 }
 
-fn named(source: &mut Source<'_>) -> PathBuf {
+/// The path of an existing file; `None` if the image is empty.
+fn choose_file(image: &Image, source: &mut Source<'_>) -> Option<PathBuf> {
+    image.keys().nth(source.below(image.len())).cloned()
+}
+
+/// The destination of a copy or a rename. It may replace an existing file.
+fn choose_new_path(source: &mut Source<'_>) -> PathBuf {
     Path::new(STORE).join(NAMES[source.below(NAMES.len())])
 }
 
 /// Changes bytes of one file. `donor` is a file to copy from.
 fn edit_bytes(bytes: &mut Vec<u8>, donor: &[u8], action: u8, source: &mut Source<'_>) {
     let at = source.below(bytes.len() + 1);
-    // Fields begin on multiples of four or eight.
-    let aligned = at & !7;
+    // Fields begin on multiples of four or eight, so an aligned word covers whole fields.
+    let aligned = at - at % 8;
     match action {
-        4 => bytes.truncate(at),
-        5 => bytes.resize((bytes.len() + source.below(FILE_BYTES_MAX)).min(FILE_BYTES_MAX), 0),
-        6 => overwrite(bytes, aligned, &source.number().to_le_bytes()),
-        7 => overwrite(bytes, aligned, &NUMBERS[source.below(NUMBERS.len())].to_le_bytes()),
-        8 => {
-            // Changes a number by a little.
-            let number = bytes.get(aligned..aligned + 8).map_or(0, |field| {
-                u64::from_le_bytes(field.try_into().expect("the slice has the array's length"))
-            });
-            let by = u64::from(source.byte());
-            let number = if source.byte().is_multiple_of(2) {
-                number.wrapping_add(by)
-            } else {
-                number.wrapping_sub(by)
-            };
+        TRUNCATE => bytes.truncate(at),
+        APPEND_ZEROS => {
+            let new_length = bytes.len() + source.below(FILE_BYTES_MAX);
+            bytes.resize(new_length.min(FILE_BYTES_MAX), 0);
+        }
+        WRITE_ANY_NUMBER => overwrite(bytes, aligned, &source.number().to_le_bytes()),
+        WRITE_LIMIT_NUMBER => {
+            let number = NUMBERS[source.below(NUMBERS.len())];
             overwrite(bytes, aligned, &number.to_le_bytes());
         }
-        9 => {
-            // Overwrites with a piece of the donor, or inserts that piece.
-            let from = source.below(donor.len() + 1);
-            let piece: Vec<u8> = donor[from..].iter().copied().take(1 + source.below(1024)).collect();
-            if source.byte().is_multiple_of(2) {
-                overwrite(bytes, aligned, &piece);
-            } else {
-                bytes.splice(aligned..aligned, piece);
-            }
-        }
-        10 => {
-            // Removes some bytes.
+        ADJUST_NUMBER => adjust_number(bytes, aligned, source),
+        COPY_FROM_DONOR => copy_from_donor(bytes, aligned, donor, source),
+        REMOVE_BYTES => {
             let length = source.below(256);
             let end = (at + length).min(bytes.len());
             bytes.drain(at..end);
@@ -116,10 +125,32 @@ fn edit_bytes(bytes: &mut Vec<u8>, donor: &[u8], action: u8, source: &mut Source
     }
 }
 
+/// Raises or lowers the number of 8 bytes at `at` by up to 255.
+fn adjust_number(bytes: &mut [u8], at: usize, source: &mut Source<'_>) {
+    let old = bytes.get(at..at + 8).map_or(0, |field| u64_at(field, 0));
+    let step = u64::from(source.byte());
+    let is_raised = source.byte().is_multiple_of(2);
+    let new = if is_raised { old.wrapping_add(step) } else { old.wrapping_sub(step) };
+    overwrite(bytes, at, &new.to_le_bytes());
+}
+
+/// Takes up to 1 KiB of `donor`, and either writes it over the bytes at `at` or inserts it there.
+fn copy_from_donor(bytes: &mut Vec<u8>, at: usize, donor: &[u8], source: &mut Source<'_>) {
+    let from = source.below(donor.len() + 1);
+    let length = 1 + source.below(1024);
+    let piece: Vec<u8> = donor[from..].iter().copied().take(length).collect();
+    let overwrites = source.byte().is_multiple_of(2);
+    if overwrites {
+        overwrite(bytes, at, &piece);
+    } else {
+        bytes.splice(at..at, piece);
+    }
+}
+
 /// Writes `piece` at `at`, but not beyond the end of the file.
 fn overwrite(bytes: &mut [u8], at: usize, piece: &[u8]) {
-    let there = piece.len().min(bytes.len() - at);
-    bytes[at..at + there].copy_from_slice(&piece[..there]);
+    let length = piece.len().min(bytes.len() - at);
+    bytes[at..at + length].copy_from_slice(&piece[..length]);
 }
 
 #[cfg(test)]

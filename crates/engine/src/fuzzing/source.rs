@@ -6,6 +6,7 @@
 /// A sequence of decisions.
 #[derive(Clone, Copy, Debug)]
 pub struct Source<'a> {
+    /// The bytes that no decision has used yet.
     rest: &'a [u8],
 }
 
@@ -36,10 +37,11 @@ impl<'a> Source<'a> {
     /// A number in `0..bound`, from as few bytes as `bound` needs; 0 if `bound` is 0.
     pub fn below(&mut self, bound: usize) -> usize {
         let mut number = 0;
-        let mut reach = 1_usize;
-        while reach < bound {
-            number = number << 8 | usize::from(self.byte());
-            reach = reach.saturating_mul(256);
+        // How many different numbers the bytes so far can express.
+        let mut expressible = 1_usize;
+        while expressible < bound {
+            number = (number << 8) | usize::from(self.byte());
+            expressible = expressible.saturating_mul(256);
         }
         number.checked_rem(bound).unwrap_or(0)
     }
@@ -68,7 +70,7 @@ mod tests {
         assert_eq!(source.number(), 1 << 56 | 1);
         assert_eq!(source.below(1), 0, "one choice takes no byte");
         assert_eq!(source.below(256), 2);
-        assert_eq!(source.below(257), (3 << 8 | 4) % 257);
+        assert_eq!(source.below(257), (3 << 8 | 4) % 257, "257 choices take two bytes");
         assert_eq!(source.take(9), [5]);
         assert!(source.is_spent());
         assert_eq!((source.byte(), source.number(), source.below(10), source.below(0)), (0, 0, 0, 0));
