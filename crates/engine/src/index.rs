@@ -1,11 +1,15 @@
 //! The index: maps keys to the addresses of their versions in the log.
 //!
-//! The store uses [`Index`]. The files of this folder implement its operations, and the subfolders hold
-//! its data structures. None of these uses [`Index`].
+//! Each write of a key appends an *entry* to the log, and that entry is one *version* of the key. Its
+//! *address* is its segment and its offset there. A get asks the hash index for the address of the newest
+//! version. Ranges, and reads of older versions, use the ordered index.
+//!
+//! The store uses [`Index`]. The files of this folder implement its operations. The subfolders hold its data
+//! structures, which do not use [`Index`] themselves.
 //!
 //! | folder | contents |
 //! | --- | --- |
-//! | [`hash`] | the hash index: finds the newest version of a key in one or two cache misses, without a lock |
+//! | [`hash`] | the hash index: finds a key's newest version in one or two cache misses, without a lock |
 //! | [`ordered`] | the ordered index: every version that a view can still see, in key order |
 //! | [`expiry`] | the count of live keys, their deadlines, and the log of recent expiries |
 //! | [`gc`] | the garbage queue and the list of range tombstones |
@@ -15,23 +19,33 @@
 //! *slot* is always a slot of the hash table here. The part of an address that names a segment is a
 //! *segment slot*.
 //!
-//! **Views.** A reader reads at a [`View`]: the published end of the log and a store time. The store applies
-//! every entry before it publishes it. So if the hash index has an entry that the view includes, that entry
-//! is the answer. If it has a later entry, the reader searches the ordered index for older ones. The writer
-//! can therefore update the two indexes in turn, the ordered index first. A reader in between finds the older
-//! entry in the hash index, which is correct for its view.
+//! **Views.** A reader reads at a [`View`]: the published end of the log and a store time. A view *includes*
+//! the entries before that end.
 //!
-//! **The oldest snapshot** is the oldest view in use. The index drops the versions that no view at or after
-//! it can see. A view is in use from before its sequence is read until its last read ends. A reader need not
-//! register its view: it may read first and compare with [`Index::oldest_snapshot`] afterwards. If the oldest snapshot
-//! has passed its view, it must discard the result and retry with a new view.
+//! 1. The writer adds an entry to the ordered index, then to the hash index, and only then publishes it.
+//! 2. A reader asks the hash index. If its view includes the entry that it finds, that entry is the answer.
+//! 3. If the entry is too new, the reader searches the ordered index for an older version.
+//!
+//! A reader that comes between the two updates finds the previous entry in the hash index. That is correct,
+//! because no view includes the new entry yet.
+//!
+//! **The oldest snapshot** is the oldest view in use. The index drops the versions that neither this view nor
+//! a later one can see. A view is in use from before its sequence is read until its last read ends. A reader
+//! need not register its view: it may read first and compare with [`Index::oldest_snapshot`] afterwards. If
+//! the oldest snapshot has passed its view, the reader must discard the result and retry with a new view.
 //!
 //! **Checkpoints** ([`checkpoint`]) hold the index of one moment, so that an open reads only the log written
 //! since. Without a checkpoint, an open [rebuilds](rebuild) the index.
 //!
-//! **Locks**, in order: `writer` (one mutation at a time), then the lock of a collision bucket or of the
-//! ordered index. The lock of the live keys is taken alone or inside `writer`. Lookups take only the lock of a
-//! collision bucket, and scans those of the gaps and of the write buffer, unless they are empty.
+//! **Locks.**
+//!
+//! - `writer` comes first. It allows one mutation at a time.
+//! - Inside it comes the lock of the ordered index, or of a *collision bucket*, which holds the keys of a
+//!   hash that too many keys share.
+//! - The lock of the live keys is taken alone or inside `writer`.
+//! - A lookup takes only the lock of a collision bucket.
+//! - A scan takes two locks of the ordered index: for the write buffer of unsorted records, and for the
+//!   *gaps*, the cached ranges without a live key. It skips each lock if that part is empty.
 
 mod apply;
 mod checkpoint;
