@@ -1,7 +1,15 @@
-//! Applies commits: adds their versions to the ordered index, the hash index and the count of live keys.
+//! Applies commits to the index. The store calls [`Index::apply`] after it has written a group of commits to
+//! the log, and before it publishes them. Each [`Change`] gives one key a new version.
 //!
-//! Invariants: a version enters the ordered index before the hash index. A replaced version enters the
-//! garbage queue. No change is visible before the caller publishes it.
+//! 1. All versions are appended to the ordered index.
+//! 2. Each version becomes the newest of its key in the hash index. If too many keys share the hash, a
+//!    *collision bucket* holds them instead.
+//! 3. The replaced version enters the *garbage queue*, where it waits until no view can see it. So does a new
+//!    tombstone. System entries skip the queue, because no view reads their older versions.
+//! 4. The counts, sizes and deadlines of the live keys are updated, once for the whole group.
+//!
+//! Invariants: a version enters the ordered index before the hash index. No change is visible before the
+//! caller publishes it.
 
 use super::entries::Entries;
 use super::expiry::Deltas;
@@ -15,7 +23,8 @@ use crate::planted::{Bug, planted};
 
 /// In a large group, the slots of this many changes are prefetched together.
 const PREFETCHED_CHANGES: usize = 64;
-/// Up to this many changes, the slots are still in the cache from [`Index::resolve`].
+/// A group of up to this many changes needs no prefetch. Its slots are still in the cache from
+/// [`Index::resolve`], which looked up the previous versions before the group was written.
 const CACHED_CHANGES_MAX: usize = 256;
 
 impl<E: Entries> Index<E> {
@@ -28,12 +37,13 @@ impl<E: Entries> Index<E> {
     /// its key.
     pub(crate) fn apply(&self, changes: &[Change<'_>], dropped: &mut dyn FnMut(&Extent)) {
         match changes {
-            // The compiler removes the loops from this call.
+            // With a slice of the known length 1, the compiler removes the loops from this inlined call.
             [only] => self.apply_all(std::slice::from_ref(only), dropped),
             _ => self.apply_all(changes, dropped),
         }
     }
 
+    /// The steps of [`Self::apply`].
     #[cfg_attr(optimized, inline(always))]
     fn apply_all(&self, changes: &[Change<'_>], dropped: &mut dyn FnMut(&Extent)) {
         // Count the range deletes first: a write of these commits into a deleted range replaces no version.
@@ -41,33 +51,30 @@ impl<E: Entries> Index<E> {
         let mut deltas = if ranges.is_empty() { Deltas::default() } else { self.take_range_deltas() };
         let mut garbage = self.writer();
         self.append_records(changes);
-        let mut last = Sequence(0);
+        let mut last_commit = Sequence(0);
         for (at, change) in changes.iter().enumerate() {
             if changes.len() > CACHED_CHANGES_MAX && at.is_multiple_of(PREFETCHED_CHANGES) {
-                for next in &changes[at..changes.len().min(at + PREFETCHED_CHANGES)] {
-                    self.slots.fetch(next.hash);
+                let end = changes.len().min(at + PREFETCHED_CHANGES);
+                for upcoming in &changes[at..end] {
+                    self.slots.fetch(upcoming.hash);
                 }
             }
             if change.is_hidden {
+                // The same commit writes this key again, so no view ever sees this version.
                 dropped(&change.version.extent());
                 continue;
             }
-            let before = self.place(change);
+
+            let replaced = self.make_newest(change);
             if !change.space.is_versioned() {
-                // No view reads older versions in this space, so they are dropped at once.
-                if let Some(before) = before {
-                    dropped(&before.extent());
-                }
-                if change.version.is_tombstone() {
-                    self.forget(change.hash, change.version.address);
-                    dropped(&change.version.extent());
-                }
+                self.drop_unversioned(change, replaced, dropped);
                 continue;
             }
+
             let (sequence, _) = change.rank;
-            last = sequence;
-            if let Some(before) = before {
-                garbage.push_older(sequence, before.extent());
+            last_commit = sequence;
+            if let Some(replaced) = replaced {
+                garbage.push_older(sequence, replaced.extent());
             }
             if change.version.is_tombstone() {
                 if planted(Bug::TombstoneForgottenEarly) {
@@ -75,20 +82,42 @@ impl<E: Entries> Index<E> {
                 }
                 garbage.push_tombstone(sequence, change.hash, change.version.extent());
             }
-            // An expired key counts until it is reaped. A key in a deleted range has already left the count.
-            let counted = before.filter(|before| !ranges.hides_from_any(change.space, change.key, before));
+
+            // A key in a deleted range has already left the count of live keys. An expired version is passed
+            // on, because the live keys know whether it still counts.
+            let counted =
+                replaced.filter(|version| !ranges.hides_from_any(change.space, change.key, version));
             deltas.replace(change.space.keyspace(change.key), change.hash, counted, Some(change.version));
         }
         // Update the count under the lock, so that it agrees with the versions for every holder of the lock.
-        self.apply_deltas(last, deltas);
+        self.apply_deltas(last_commit, deltas);
     }
 
-    /// Gives the changes to the ordered indexes of their spaces.
+    /// Drops the version that a system entry has replaced, and the entry itself if it is a tombstone. No view
+    /// reads older system entries, so they need not wait in the garbage queue.
+    #[cfg_attr(optimized, inline(always))]
+    fn drop_unversioned(
+        &self,
+        change: &Change<'_>,
+        replaced: Option<Version>,
+        dropped: &mut dyn FnMut(&Extent),
+    ) {
+        if let Some(replaced) = replaced {
+            dropped(&replaced.extent());
+        }
+        if change.version.is_tombstone() {
+            self.forget(change.hash, change.version.address);
+            dropped(&change.version.extent());
+        }
+    }
+
+    /// Appends the changes to the ordered indexes. Each *space*, or kind of key, has its own ordered index.
     #[cfg_attr(optimized, inline(always))]
     fn append_records(&self, changes: &[Change<'_>]) {
         // One bit for each space that has a change.
-        let mut spaces = changes.iter().fold(0_u8, |spaces, change| spaces | 1 << change.space as u8);
+        let mut spaces = changes.iter().fold(0_u8, |spaces, change| spaces | (1 << change.space as u8));
         while spaces != 0 {
+            // Take the lowest bit that is set, and clear it.
             let space = Space::ALL[spaces.trailing_zeros() as usize];
             spaces &= spaces - 1;
             self.note_records_in(space);
@@ -102,49 +131,67 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// Makes the version of `change` the newest of its key. Returns the previous version, unless it is a
-    /// tombstone.
+    /// Makes the version of `change` the newest of its key in the hash index. Returns the previous version,
+    /// unless that is a tombstone, which is in the garbage queue already.
     #[cfg_attr(optimized, inline(always))]
-    fn place(&self, change: &Change<'_>) -> Option<Version> {
+    fn make_newest(&self, change: &Change<'_>) -> Option<Version> {
         let Change { space, key, hash, version, before, slot, .. } = *change;
-        if before.is_none()
-            && !self.buckets.may_have(hash)
-            && self.slots.insert_if_unmatched(hash, version.address)
-        {
-            return None;
+
+        // The fast path for a new key: no bucket and no slot can hold an earlier version.
+        if before.is_none() && !self.buckets.may_have(hash) {
+            let is_inserted = self.slots.insert_if_unmatched(hash, version.address);
+            if is_inserted {
+                return None;
+            }
         }
-        // If the hash index still holds the resolved address, that slot belongs to this key, and the hash has
-        // no collision bucket.
-        let before = match before {
-            Some(known) if self.slots.replace_at(slot, hash, known.address, version.address) => before,
-            _ => self.place_by_lookup(change, space, key, hash),
+
+        // The fast path for an overwrite. `before` is the version that was looked up before the commit. If
+        // the hash index still holds its address, that slot belongs to this key, and the hash has no
+        // collision bucket.
+        let is_replaced = match before {
+            Some(before) => self.slots.replace_at(slot, hash, before.address, version.address),
+            None => false,
         };
-        before.filter(|before| !before.is_tombstone())
+        let previous =
+            if is_replaced { before } else { self.make_newest_by_lookup(change, space, key, hash) };
+        previous.filter(|previous| !previous.is_tombstone())
     }
 
-    /// The slow path of [`Self::place`], which looks the key up. The key is new, or its resolved version is stale: an
-    /// earlier commit of the group replaced it, compaction moved it, or garbage collection removed it.
+    /// The slow path of [`Self::make_newest`], which looks the key up and returns its previous version.
+    /// Either the key is new, or `change.before` is stale: an earlier commit of the group replaced that
+    /// version, compaction moved it, or garbage collection removed it.
     #[inline(never)]
-    fn place_by_lookup(&self, change: &Change<'_>, space: Space, key: &[u8], hash: u64) -> Option<Version> {
+    fn make_newest_by_lookup(
+        &self,
+        change: &Change<'_>,
+        space: Space,
+        key: &[u8],
+        hash: u64,
+    ) -> Option<Version> {
         let address = change.version.address;
         let rank = change.rank;
-        let in_bucket = self.buckets.change(hash, |bucket| bucket.set(space, key, address, rank));
-        if let Some(before) = in_bucket {
-            return before.and_then(|before| self.version_at(before));
+
+        // If the hash has a collision bucket, that bucket holds all its keys.
+        let bucket_result = self.buckets.change(hash, |bucket| bucket.set(space, key, address, rank));
+        if let Some(previous_address) = bucket_result {
+            return self.version_at(previous_address?);
         }
-        let mut before = None;
-        let is_match = |address| {
-            let is_same_key = self.entries.show(address, |entry| {
+
+        // The table stores no keys, so it asks whether each candidate has this key. The read that finds the
+        // key also yields its previous version.
+        let mut previous = None;
+        let is_match = |candidate| {
+            let is_same_key = self.entries.show(candidate, |entry| {
                 let is_same_key = entry.is(space, key);
                 if is_same_key {
-                    before = Some(Version::of(address, entry));
+                    previous = Some(Version::of(candidate, entry));
                 }
                 is_same_key
             });
             is_same_key.unwrap_or(false)
         };
-        match self.slots.set(hash, address, is_match, |address| self.hash_at(address)) {
-            Set::Replaced(_) => before,
+        match self.slots.set(hash, address, is_match, |other| self.hash_at(other)) {
+            Set::Replaced(_) => previous,
             Set::Inserted => None,
             Set::Overflow => {
                 self.move_to_bucket(change);
@@ -157,17 +204,23 @@ impl<E: Entries> Index<E> {
     /// key of `change`.
     pub(super) fn move_to_bucket(&self, change: &Change<'_>) {
         let Change { space, key, hash, version, rank, .. } = *change;
+
+        // The candidates may repeat, and may have other hashes, because a slot stores only a few bits of its
+        // hash.
         let mut colliding = Vec::new();
         self.slots.candidates(hash, |address| colliding.push(address));
         colliding.sort_unstable();
         colliding.dedup();
         colliding.retain(|address| self.hash_at(*address) == Some(hash));
+
         let mut bucket = Bucket::default();
         for &address in &colliding {
             let rank = self.entries.rank(address).unwrap_or_default();
             self.entries.show(address, |entry| bucket.set(entry.space, entry.key, address, rank));
         }
         bucket.set(space, key, version.address, rank);
+
+        // Add the bucket before the slots are cleared, so that each key is in one of the two at all times.
         self.buckets.list(hash, bucket);
         for address in colliding {
             self.slots.remove(hash, address);

@@ -1,8 +1,16 @@
 //! Freezes the index for a checkpoint while writes continue, and restores it from a checkpoint at open.
 //!
-//! Invariant: a frozen index holds no half-applied commit; the caller of [`Index::freeze`] ensures this. No
-//! view exists at open. So the versions that only older views saw are omitted, or lead to no entry after
+//! **Writing.** [`Index::freeze`] captures the small parts, and shares the *runs*, the sorted arrays of the
+//! ordered index. The hash index is too large to copy, so [`Index::take_group`] encodes it later, one *group*
+//! of pages at a time, as it was at the freeze. [`Index::thaw`] ends the freeze.
+//!
+//! **Reading.** [`Index::of_parts`] leaves the hash index and most runs in the mapped file. They are verified
+//! and loaded at their first use, or earlier by the methods here that copy, preload or verify them.
+//!
+//! No view exists at open. So the versions that only older views saw are omitted, or lead to no entry after
 //! loading.
+//!
+//! Invariant: a frozen index holds no half-applied commit; the caller of [`Index::freeze`] ensures this.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -27,54 +35,69 @@ const PRELOADED_BYTES_MIN: u64 = 4 << 20;
 /// until [`Index::thaw`].
 #[derive(Debug)]
 pub(crate) struct FrozenIndex {
+    /// The size of the hash index.
     slots: TableHeader,
-    /// The current runs of each space, newest first.
+    /// This list and the next four hold the runs of each *space*, or kind of key, newest first. Runs that
+    /// only older views need are left out.
     pub(crate) keys: List,
     pub(crate) hashes: List,
     pub(crate) system: List,
     pub(crate) named: List,
     pub(crate) named_hashes: List,
+    /// The counts, sizes and deadlines of the live keys.
     pub(crate) live_keys: FrozenLiveKeys,
-    /// The keys in collision buckets.
+    /// The keys in collision buckets, which the hash index does not hold.
     pub(crate) buckets: Vec<BucketEntry>,
-    /// The hashes and addresses of the tombstones that only the views of that moment needed.
+    /// The hashes and addresses of the tombstones in the garbage queue. The pages of the hash index may still
+    /// hold them, so an open queues them again.
     pub(crate) tombstones: Vec<(u64, Address)>,
     /// The range tombstones that still hide a version.
     pub(crate) ranges: Vec<RangeId>,
-    /// By segment slot, the bytes that count as live but that only the views of that moment needed.
+    /// The bytes in the garbage queue, by the *slot* of their segment, its number in an address. They count
+    /// as live until the older views end, but an open does not need them.
     pub(crate) waiting_bytes: Vec<u64>,
 }
 
 /// The parts of an index, as loaded from a checkpoint.
 #[derive(Debug)]
 pub(crate) struct IndexParts {
+    /// The size of the hash index.
     pub(crate) slots: TableHeader,
+    /// The source of the pages of the hash index.
     pub(crate) groups: Arc<dyn Groups>,
-    /// The runs of the system entries, newest first, and the source of all other runs.
+    /// The runs of the system entries, newest first.
     pub(crate) system: Vec<Run>,
+    /// The source of the runs of all other spaces.
     pub(crate) runs: Arc<dyn Runs>,
+    /// The total size of the live entries in each keyspace.
     pub(crate) sizes: super::Sizes,
-    /// See [`FrozenLiveKeys::counts`] and [`FrozenLiveKeys::deadlines`].
+    /// For each keyspace with keys: its number, its keys, and its keys with a deadline.
     pub(crate) counts: Vec<[u64; 3]>,
+    /// Three words for each key with a deadline, ascending: the deadline, the hash and the keyspace.
     pub(crate) deadlines: Slab<u64>,
+    /// The keys in collision buckets.
     pub(crate) buckets: Vec<BucketEntry>,
+    /// The hashes and addresses of the tombstones that were in the garbage queue.
     pub(crate) tombstones: Vec<(u64, Address)>,
 }
 
 impl FrozenIndex {
+    /// The runs of all spaces.
+    fn runs(&self) -> impl Iterator<Item = &Arc<Run>> {
+        [&self.keys, &self.hashes, &self.system, &self.named, &self.named_hashes].into_iter().flatten()
+    }
+
     /// The number of records in its runs.
     pub(crate) fn records(&self) -> u64 {
-        let spaces = [&self.keys, &self.hashes, &self.system, &self.named, &self.named_hashes];
-        spaces.into_iter().flatten().map(|run| length_u64(run.len())).sum()
+        self.runs().map(|run| length_u64(run.len())).sum()
     }
 
     /// Whether its runs and deadlines are free of damage. Reads those that are in files.
     pub(crate) fn is_intact(&self) -> bool {
-        let spaces = [&self.keys, &self.hashes, &self.system, &self.named, &self.named_hashes];
-        spaces.into_iter().flatten().all(|run| run.is_intact()) && self.live_keys.is_intact()
+        self.runs().all(|run| run.is_intact()) && self.live_keys.is_intact()
     }
 
-    /// The state of the hash index, and how many entries it has.
+    /// The state word of the hash index, which encodes its number of pages, and its number of entries.
     pub(crate) fn slots(&self) -> (u64, u64) {
         (self.slots.state, self.slots.len)
     }
@@ -120,24 +143,27 @@ impl<E: Entries> Index<E> {
         self.slots.thaw();
     }
 
-    /// Reads the whole hash index from its checkpoint, if this many changes would need most of it anyway.
+    /// Copies the whole hash index from its checkpoint into memory, if `count` changes would need most of it
+    /// anyway.
     pub(crate) fn expect_changes(&self, count: usize) {
         self.slots.expect_changes(count);
     }
 
-    /// Copies the groups of the hash index that are only in its checkpoint.
+    /// Copies the whole hash index from its checkpoint into memory.
     pub(crate) fn copy_all_slots(&self) {
         self.slots.expect_changes(usize::MAX);
     }
 
-    /// Lets lookups copy the hash index of the checkpoint, if it is small or takes at most `bytes_max`. Returns
-    /// whether the copy is worth a preload task.
+    /// Lets lookups copy their groups of the hash index into memory, if the whole table is small or takes at
+    /// most `bytes_max`. Returns whether a background task should preload the other groups.
     pub(crate) fn copy_slots_within(&self, bytes_max: u64) -> bool {
         let bytes = self.slots.source_bytes();
-        if bytes <= bytes_max || bytes < PRELOADED_BYTES_MIN {
+        let is_small = bytes < PRELOADED_BYTES_MIN;
+        let fits = bytes <= bytes_max;
+        if fits || is_small {
             self.slots.copy_on_lookup();
         }
-        (PRELOADED_BYTES_MIN..=bytes_max).contains(&bytes)
+        fits && !is_small
     }
 
     /// Loads the runs of a space from the checkpoint, unless that has happened.
@@ -159,18 +185,19 @@ impl<E: Entries> Index<E> {
         self.slots.in_demand()
     }
 
-    /// Reads the rest of the hash index, if lookups have needed a part of it. Returns early when `continues`
-    /// returns `false`.
+    /// Copies the rest of the hash index into memory, if lookups have needed enough of it. Returns early when
+    /// `continues` returns `false`.
     pub(crate) fn preload_slots(&self, continues: &dyn Fn() -> bool) {
         self.slots.preload(continues);
     }
 
-    /// Whether a space has runs that should be replaced by maps of a checkpoint.
+    /// Whether a space has runs for which [`Self::map_runs`] would free much memory, or an older checkpoint.
     pub(crate) fn has_runs_to_map(&self, space: Space) -> bool {
         self.ordered(space).current().iter().any(|run| run.is_worth_mapping(self.entries.scratch()))
     }
 
-    /// Replaces these runs by their copies in a checkpoint. Nothing may be relocated meanwhile.
+    /// Replaces runs of a space by their `copies`, which are mapped from a checkpoint. A run that has changed
+    /// since the checkpoint stays. Compaction must not change addresses meanwhile.
     pub(crate) fn map_runs(&self, space: Space, copies: Vec<Run>) {
         let ordered = self.ordered(space);
         let mut runs = ordered.current();
@@ -189,9 +216,13 @@ impl<E: Entries> Index<E> {
     pub(crate) fn of_parts(secret: u64, entries: E, parts: IndexParts, helpers: Helpers) -> Option<Self> {
         let IndexParts { slots, groups, sizes, counts, deadlines, buckets, .. } = parts;
         let mut index = Self::new(secret, entries);
+
+        // The live keys and the hash index.
         *index.live_keys() = LiveKeys::restore(&counts, deadlines, index.entries.scratch())?;
         index.live_keys().sizes = sizes;
         index.slots = SlotTable::of_checkpoint(secret, slots, groups, helpers)?;
+
+        // The ordered indexes. All but the system space load their runs at their first use.
         index.system = OrderedIndex::of_runs(parts.system);
         for space in Space::ALL.into_iter().filter(|space| *space != Space::System) {
             if parts.runs.lengths(space).iter().any(|records| *records > 0) {
@@ -199,10 +230,12 @@ impl<E: Entries> Index<E> {
             }
             *index.ordered_mut(space) = OrderedIndex::deferring(Arc::clone(&parts.runs), space);
         }
+
         index.restore_buckets(buckets)?;
         let mut garbage = index.writer();
         for (hash, address) in parts.tombstones {
-            // The bytes of the tombstone are not counted as live any more.
+            // With sequence 0, the next garbage collection removes the tombstone from the hash index. It
+            // frees 0 bytes, because the checkpoint does not count the tombstone as live.
             garbage.push_tombstone(Sequence(0), hash, Extent { address, bytes: 0 });
         }
         drop(garbage);
@@ -214,13 +247,15 @@ impl<E: Entries> Index<E> {
         let mut by_hash: HashMap<u64, Bucket> = HashMap::new();
         for BucketEntry { hash, address, rank } in entries {
             let bucket = by_hash.entry(hash).or_default();
-            let is_set = self.entries.show(address, |entry| {
-                if !entry.is_damaged {
-                    bucket.set(entry.space, entry.key, address, rank);
+            // A checkpoint stores no keys of buckets, so each key is read from the log.
+            let is_readable = self.entries.show(address, |entry| {
+                if entry.is_damaged {
+                    return false;
                 }
-                !entry.is_damaged
-            });
-            if is_set != Some(true) {
+                bucket.set(entry.space, entry.key, address, rank);
+                true
+            })?;
+            if !is_readable {
                 return None;
             }
         }

@@ -1,7 +1,16 @@
 //! Garbage collection: drops the versions that no view can see, and reports how much space old views hold.
 //!
-//! Invariant: the oldest snapshot is raised before a version is dropped, so a reader with an unregistered view
-//! can detect that it must retry.
+//! Commits and maintenance call [`Index::collect`] with the *oldest snapshot*, the oldest view in use. It
+//! first *reaps* the keys that have expired for that view, which takes them out of the count of live keys.
+//! Then it repeats three steps on slices of items, and releases the writer lock between slices:
+//!
+//! 1. Reaped keys enter the *garbage queue*, where commits have already put replaced versions and tombstones.
+//! 2. The queue gives up the *due* items, whose commits the oldest snapshot includes.
+//! 3. Due tombstones and expired versions leave the hash index. Each due version is reported as *dropped*, so
+//!    that compaction can free its space.
+//!
+//! Invariant: the oldest snapshot is raised before a version is dropped, so a reader with an unregistered
+//! view can detect that it must retry.
 
 use super::entries::Entries;
 use super::gc::GarbageItem;
@@ -10,12 +19,12 @@ use super::version::{Extent, View};
 use crate::format::address::Address;
 use crate::numbers::Sequence;
 
-/// How many tombstones ahead their slots are prefetched.
+/// The slot of a tombstone in the hash index is prefetched this many items before its turn.
 const PREFETCH_AHEAD: usize = 16;
 
 impl<E: Entries> Index<E> {
-    /// Drops the versions that no view at or after `oldest_snapshot` can see, and calls `dropped` for each. The cost
-    /// depends on their number, not on the number of keys.
+    /// Drops the versions that no view at or after `oldest_snapshot` can see, and calls `dropped` for each.
+    /// The cost depends on their number, not on the number of keys.
     pub(crate) fn collect(&self, oldest_snapshot: View, dropped: &mut dyn FnMut(&Extent)) {
         let oldest_snapshot = self.raise_oldest_snapshot(oldest_snapshot);
         self.reap(oldest_snapshot.time);
@@ -23,12 +32,13 @@ impl<E: Entries> Index<E> {
             // Lock first, so that a checkpoint finds each expired key among the live keys or in the queue.
             let mut garbage = self.writer();
             let expired = self.live_keys().take_expired(oldest_snapshot.time, SLICE);
-            self.fetch_expired(&expired);
+            self.prefetch_expired(&expired);
             for &deadline in &expired {
-                for version in self.newest_until(deadline) {
+                for version in self.newest_with_deadline(deadline) {
                     garbage.push_expired(version.commit_position, deadline);
                 }
             }
+
             let due = garbage.take(oldest_snapshot, SLICE);
             if expired.is_empty() && due.is_empty() {
                 break;
@@ -52,9 +62,10 @@ impl<E: Entries> Index<E> {
                 dropped(extent);
             }
             GarbageItem::Expired(deadline) => {
-                // If the version was replaced meanwhile, its successor has queued it. Keys with the same hash and
-                // deadline are queued separately.
-                for version in self.newest_until(*deadline) {
+                // The item has no address, so look the version up again. If a commit has replaced it
+                // meanwhile, that commit has queued it. Another key with the same hash and deadline may be
+                // too new to drop; it has its own item in the queue.
+                for version in self.newest_with_deadline(*deadline) {
                     if oldest_snapshot.includes(version.commit_position) {
                         self.forget(deadline.hash, version.address);
                         dropped(&version.extent());
@@ -64,13 +75,18 @@ impl<E: Entries> Index<E> {
         }
     }
 
-    /// Removes the version at `address` from the hash index, or from its collision bucket. Returns whether it was there.
+    /// Removes the version at `address` from the hash index, or from the collision bucket of its hash if
+    /// there is one. Returns whether the version was there.
     pub(super) fn forget(&self, hash: u64, address: Address) -> bool {
-        let in_bucket = self.buckets.change(hash, |bucket| {
-            let shown = self.entries.show(address, |entry| bucket.remove(entry.space, entry.key, address));
-            shown.unwrap_or_else(|| bucket.search_and_remove(address))
+        let bucket_result = self.buckets.change(hash, |bucket| {
+            let by_key = self.entries.show(address, |entry| bucket.remove(entry.space, entry.key, address));
+            // If the segment is gone, the key is unknown, and only a scan of the bucket finds the address.
+            by_key.unwrap_or_else(|| bucket.search_and_remove(address))
         });
-        in_bucket.unwrap_or_else(|| self.slots.remove(hash, address))
+        match bucket_result {
+            Some(was_removed) => was_removed,
+            None => self.slots.remove(hash, address),
+        }
     }
 
     /// The total size of the replaced, deleted and expired versions that are kept only for older views.
@@ -89,17 +105,22 @@ impl<E: Entries> Index<E> {
     /// `None` if there are not that many bytes.
     pub(crate) fn due_for(&self, bytes: u64) -> Option<Sequence> {
         let garbage = self.writer();
-        let mut hidden = 0;
         let ranges = self.range_tombstones();
-        let mut by_range = None;
+
+        // The first range delete at which the deleted ranges and the queue together reach `bytes`.
+        let mut range_bytes = 0;
+        let mut due_with_ranges = None;
         for range in ranges.iter() {
             let (sequence, _) = range.id;
-            hidden += range.bytes;
-            if hidden + garbage.bytes_until(sequence) >= bytes {
-                by_range = Some(sequence);
+            range_bytes += range.bytes;
+            if range_bytes + garbage.bytes_until(sequence) >= bytes {
+                due_with_ranges = Some(sequence);
                 break;
             }
         }
-        garbage.due_for(bytes).into_iter().chain(by_range).min()
+
+        // The queue alone may reach `bytes` earlier.
+        let due_without_ranges = garbage.due_for(bytes);
+        due_without_ranges.into_iter().chain(due_with_ranges).min()
     }
 }

@@ -1,5 +1,10 @@
 //! The interface through which the index reads the log.
 //!
+//! The index stores only *addresses*: the segment and the offset of each entry. To compare a key or to learn
+//! a deadline, it reads the [`Entry`] at an address. The store implements the two traits here, and the tests
+//! of the index implement them with a fake log. [`Entries::show`] reads any entry. A [`LogReader`] is the
+//! fast path for common entries.
+//!
 //! Invariant: the entry at an address never changes while its segment exists. Compaction removes a segment
 //! only after it has moved every needed entry and updated the index. So an address without an entry is stale,
 //! and the caller must repeat the lookup. If the lookup returns the same address, no view needs the entry.
@@ -17,16 +22,20 @@ use crate::numbers::Sequence;
 /// The parts of a log entry that the index needs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Entry<'a> {
+    /// The kind of key.
     pub(crate) space: Space,
-    /// The key. For a hash-only entry, the hash as 8 big-endian bytes.
+    /// The key, or the hash in 8 big-endian bytes if the entry was stored under a hash alone. In a namespace,
+    /// the number of the namespace comes first.
     pub(crate) key: &'a [u8],
+    /// Whether the entry is a tombstone or a value, and its deadline.
     pub(crate) kind: VersionKind,
     /// The size on disk of the whole entry.
     pub(crate) bytes: u64,
-    /// The length of its value as it is stored, wherever that is.
+    /// The length of the value after any compression, even if the value is in another file.
     pub(crate) stored_length: u64,
+    /// The place of the entry in the order of commits, which decides whether a view includes it.
     pub(crate) commit_position: CommitPosition,
-    /// The key revision, if the entry records it.
+    /// The commit that created the key and the number of versions since, if the entry records them.
     pub(crate) revision: Option<KeyRevision>,
     /// The value, if it is stored contiguously after the key. The index only passes it on.
     pub(crate) value: Option<MappedValue<'a>>,
@@ -41,11 +50,16 @@ impl Entry<'_> {
         !self.is_damaged && self.space == space && self.key == key
     }
 
-    /// The [size of the entry under a bound](super::entry_size).
+    /// The bytes with which the entry counts towards a size bound of the store; see
+    /// [`entry_size`](super::entry_size).
     #[inline]
     pub(crate) fn size(&self) -> u64 {
-        let expanded = self.value.filter(|value| value.is_compressed).and_then(|value| value.length_hint());
-        super::size_in(self.space, self.key, expanded.unwrap_or(self.stored_length))
+        // A compressed value counts with its original length.
+        let expanded_length = match self.value {
+            Some(value) if value.is_compressed => value.length_hint(),
+            _ => None,
+        };
+        super::size_in(self.space, self.key, expanded_length.unwrap_or(self.stored_length))
     }
 
     /// The hash under which the hash index stores the entry.
@@ -64,7 +78,7 @@ pub(crate) trait Entries: Debug + Send + Sync {
     /// Calls `read` with the entry at `address`. Returns `None` if its segment was removed.
     fn show<R>(&self, address: Address, read: impl FnOnce(&Entry<'_>) -> R) -> Option<R>;
 
-    /// The allocator of large arrays.
+    /// The allocator of the large arrays of the index, which may put them into temporary files.
     fn scratch(&self) -> &Scratch {
         Scratch::unbounded()
     }
@@ -77,7 +91,7 @@ pub(crate) trait Entries: Debug + Send + Sync {
         self.reader()
     }
 
-    /// The rank of the entry at `address`. Returns `None` if its segment was removed or its frame is
+    /// The write order of the entry at `address`. Returns `None` if its segment was removed or its frame is
     /// unreadable. Scans a few kilobytes of the log.
     fn rank(&self, address: Address) -> Option<Rank>;
 }
@@ -91,12 +105,13 @@ pub(crate) trait LogReader: Debug {
     /// the caller must use [`Entries::show`].
     fn plain(&self, address: Address) -> Option<Entry<'_>>;
 
-    /// The commit position of an entry in a log segment, or else the last commit of its compacted segment. Does not
-    /// read the entry. Returns `None` if this reader lacks the segment.
+    /// An upper bound on the commit position of an entry, without reading the entry. It is exact in a log
+    /// segment. In a compacted segment, it is the last commit of that segment. Returns `None` if this reader
+    /// lacks the segment.
     fn latest_position(&self, address: Address) -> Option<CommitPosition>;
 
-    /// Prefetches the memory that an immediate read of this entry needs besides its first cache line, so that
-    /// the cache misses overlap.
+    /// Call this just before reading an entry. Prefetches the cache lines after its first, so that the cache
+    /// misses overlap.
     fn reach(&self, address: Address);
 
     /// The key revision of an entry that does not record one. Returns `None` if this reader lacks its

@@ -7,7 +7,8 @@
 //!
 //! **Layout.** A hash is mixed with the [`secret`] of the store, and then divided:
 //!
-//! - The top bits choose a [`page`] of 4 KiB, by linear hashing (Litwin 1980). The [`state`] says how many.
+//! - The top bits choose a [`page`] of 4 KiB, by linear hashing (Litwin 1980). The [`state`] says how many
+//!   bits.
 //! - The next 12 bits are the fingerprint in the [`slot`]. About one lookup in seventy reads the entry of
 //!   another key.
 //! - The lowest six bits choose the *home line*, a cache line of eight slots in the page. If it is full, the
@@ -17,9 +18,13 @@
 //!
 //! **Growth.** The table [`split`]s one page at a time, in order. That takes a few microseconds about every
 //! sixty insertions, so growth causes no pause. A split takes the deciding bit from the fingerprint. It reads
-//! the log only for entries whose fingerprints are used up, and for the few that are too far from home to
-//! store their distance. A round of splits begins at a load factor of 0.72. It ends when the last unsplit
-//! page has reached 0.84, and all pages are then at 0.42.
+//! the log only for entries whose fingerprints are used up, and for the few that are too far from their home
+//! line to store that distance. A *round* splits every page once, and so doubles the table. It begins at a
+//! load factor of 0.72. It ends when the last unsplit page has reached 0.84, and all pages are then at 0.42.
+//!
+//! **Probing.** The last slot of a line is filled last and emptied first. So a lookup that finds it empty can
+//! stop at that line. If a removal frees the last slot while an entry further on still depends on it, the
+//! slot is marked as *deleted* instead.
 //!
 //! **Why a reader misses nothing.** Call an entry *present* if it is in the table during a whole lookup, even
 //! if its address is replaced. The lookup must find it.
@@ -32,18 +37,18 @@
 //!    home of an entry and its own line at its insertion. A last slot becomes empty only when no remaining
 //!    entry has passed its line; until then it is marked as deleted. So a lookup always reaches a present
 //!    entry.
-//! 3. A split of page p creates page q in four steps. It copies the moving entries into q, which no reader
-//!    uses yet. It stores the state "p is being split". It rewrites p slot by slot: the remaining entries
-//!    change their fingerprints and follow rule 1, and the other slots become free by rule 2. It stores the
-//!    state "p is split".
-//!    - From the first of these states on, a lookup of a moving hash reads q. The load of the state acquires
-//!      the stores to q.
+//! 3. A split of page p creates page q in four steps. First, it copies the moving entries into q, which no
+//!    reader uses yet. Second, it stores the state "p is being split". Third, it rewrites p slot by slot: the
+//!    remaining entries change their fingerprints and follow rule 1, and the other slots become free as
+//!    rule 2 says. Fourth, it stores the state "p is split".
+//!    - From the state "p is being split" on, a lookup of a moving hash reads q. The load of the state
+//!      acquires the stores to q.
 //!    - Between the two states, a lookup of a remaining hash reads p, and accepts both the old and the new
 //!      fingerprint.
 //!    - An earlier lookup may read p while it is rewritten. Slots are stored with `Release` and loaded with
 //!      `Acquire`. So a lookup that has loaded a rewritten slot sees the new state when it reloads the state.
-//!      A miss therefore counts only if the state still sends the hash to the same place; otherwise the lookup
-//!      starts again. A lookup that has loaded no rewritten slot has seen p as it was.
+//!      A miss therefore counts only if the state still sends the hash to the same place; otherwise the
+//!      lookup starts again. A lookup that has loaded no rewritten slot has seen p as it was.
 //!
 //! No lookup waits for the writer. It starts again only when a split of its own page begins or ends, and the
 //! table doubles between two splits of that page.
@@ -52,9 +57,10 @@
 //! removes a key and sets it again, a lookup in between may find it absent. To avoid that, the caller
 //! replaces the entry.
 //!
-//! **Checkpoints.** Lookups read the pages of a checkpoint in place ([`mapped`]). The writer copies a group of
-//! pages into memory before it changes one. So a lookup that finds no copy reads the page as it was then.
-//! While a checkpoint is written, [`freeze`] preserves the old contents of the changed pages.
+//! **Checkpoints.** Lookups read the pages of a checkpoint in place ([`mapped`]). The writer copies a group
+//! of pages into memory before it changes one. So a lookup that finds no copy reads a page that has not
+//! changed since the checkpoint. While a checkpoint is written, [`freeze`] preserves the old contents of the
+//! changed pages.
 //!
 //! **Collisions.** No split can separate keys with the same 64-bit hash. The table holds sixteen of them, and
 //! answers [`Set::Overflow`] for the next. The caller then moves them to the collision [`buckets`].
