@@ -1,7 +1,17 @@
-//! The number of live keys in each keyspace, now and for pinned views.
+//! The number of live keys in each keyspace, now and for older views. A snapshot gets its length from here
+//! without a scan.
 //!
-//! The first change of a count after a commit saves the old number, with the commits and times for which it
-//! holds. So a commit touches only the keyspaces that it changes, and a snapshot copies nothing.
+//! Two things change a count: a commit, and *reaping*, which removes a key after its deadline.
+//!
+//! 1. The first change of a count after a published commit saves the old number, with the commits and times
+//!    for which that number holds.
+//! 2. Further changes only update the count.
+//! 3. When the next commit is published, the count holds from that commit on. Saved numbers are dropped once
+//!    no view in use needs them.
+//!
+//! For example, a keyspace has 5 keys from commit 10 on, and commit 13 adds a key. Then the number 5 is saved
+//! for the commits 10 to 12. So a commit touches only the keyspaces that it changes, and a snapshot copies
+//! nothing.
 //!
 //! Invariant: the saved numbers of a keyspace have ascending, disjoint ranges of commits.
 
@@ -35,9 +45,12 @@ pub(super) enum Step {
 /// The counts of all keyspaces.
 #[derive(Debug, Default)]
 pub(crate) struct KeyCounts {
+    /// The store's default keyspace.
     own: Counter,
-    /// A namespace enters with its first key, and leaves with its sweep.
+    /// The namespaces. Each enters with its first key, and leaves when it was dropped and its keys were
+    /// swept.
     named: HashMap<Keyspace, Counter>,
+    /// The live keys of all keyspaces.
     total: u64,
     /// The part of `total` that has a deadline.
     total_expiring: u64,
@@ -49,21 +62,25 @@ pub(crate) struct KeyCounts {
     changed: Vec<Keyspace>,
 }
 
+/// The current count of one keyspace, and its earlier counts.
 #[derive(Debug, Default)]
 struct Counter {
     count: Count,
     status: Status,
+    /// Whether the keyspace is a dropped namespace.
     is_dropped: bool,
     /// The first commit that was published with this count.
     since: Sequence,
     /// The latest deadline that was reaped.
     last_reaped: Timestamp,
-    saved: Vec<Validity>,
+    /// The earlier numbers, oldest first.
+    saved: Vec<CountForViews>,
 }
 
-/// How a count differs from its value at the last published commit.
+/// How a count differs from its value at the last published commit. A later variant overrides an earlier one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Status {
+    /// Nothing has changed the count.
     #[default]
     Published,
     /// Only expiries have changed the count.
@@ -74,14 +91,17 @@ enum Status {
 
 /// A number of live keys, and the views that see exactly this number.
 #[derive(Debug)]
-struct Validity {
+struct CountForViews {
     live: u64,
     commits: RangeInclusive<Sequence>,
+    /// Views before this time still see a key that `live` no longer counts.
     from: Timestamp,
+    /// From this time on, a key that `live` counts may have expired. `None` if no such key has a deadline.
     until: Option<Timestamp>,
 }
 
-impl Validity {
+impl CountForViews {
+    /// The number, if it holds for `view`.
     fn live_at(&self, view: View) -> Option<u64> {
         let is_in_time = self.from <= view.time && self.until.is_none_or(|until| view.time < until);
         (is_in_time && self.commits.contains(&view.sequence)).then_some(self.live)
@@ -89,8 +109,10 @@ impl Validity {
 }
 
 impl Counter {
-    fn validity(&self, published: Sequence, next_deadline: Option<Timestamp>) -> Validity {
-        Validity {
+    /// The current number and the views for which it holds. `published` is the last published commit, and
+    /// `next_deadline` is the first deadline in any keyspace that was not reaped.
+    fn current_for_views(&self, published: Sequence, next_deadline: Option<Timestamp>) -> CountForViews {
+        CountForViews {
             live: self.count.live,
             commits: self.since..=published,
             from: self.last_reaped,
@@ -125,6 +147,8 @@ impl Counter {
     fn prune(&mut self, is_needed: impl Fn(&RangeInclusive<Sequence>) -> bool) {
         if self.saved.len() == self.saved.capacity() {
             self.saved.retain(|saved| is_needed(&saved.commits));
+            // Leave at least as many free places as items, so that the next pruning is far away, but free a
+            // capacity beyond four times the items.
             self.saved.shrink_to(4 * self.saved.len());
             self.saved.reserve(self.saved.len());
         }
@@ -137,15 +161,19 @@ impl KeyCounts {
         self.counter(keyspace).is_some_and(|counter| counter.last_reaped > time)
     }
 
-    /// Changes a count. No key of the keyspace had a deadline before `next_deadline` until now.
+    /// Changes a count. Before this change, no counted key of the keyspace had a deadline before
+    /// `next_deadline`.
     pub(super) fn apply(&mut self, keyspace: Keyspace, step: Step, next_deadline: Option<Timestamp>) {
         let counter = if keyspace.is_own() { &mut self.own } else { self.named.entry(keyspace).or_default() };
         if counter.status == Status::Published {
+            // This is the first change since the last published commit, so save the number that views still
+            // see.
             self.changed.push(keyspace);
             if let Some(published) = &self.published {
-                counter.saved.push(counter.validity(*published.end(), next_deadline));
+                counter.saved.push(counter.current_for_views(*published.end(), next_deadline));
             }
         }
+
         let before = counter.count;
         counter.apply(step);
         self.total = self.total - before.live + counter.count.live;
@@ -155,6 +183,7 @@ impl KeyCounts {
         }
     }
 
+    /// Notes that a namespace was dropped. Its keys still count in [`Self::total`] until they are swept.
     pub(crate) fn mark_dropped(&mut self, keyspace: Keyspace) {
         if let Some(counter) = self.named.get_mut(&keyspace)
             && !counter.is_dropped
@@ -164,8 +193,8 @@ impl KeyCounts {
         }
     }
 
-    /// Assigns the changes so far to the commit `sequence`, before a view can include it. `is_pinned` tells
-    /// whether a view of one of some commits is in use.
+    /// Assigns the changes so far to the commit `sequence`, before a view can include it. `is_pinned` says
+    /// whether a view in use belongs to a range of commits.
     pub(crate) fn publish(
         &mut self,
         sequence: Sequence,
@@ -182,16 +211,18 @@ impl KeyCounts {
             let Some(counter) = counter else { continue };
             counter.status = Status::Published;
             counter.since = sequence;
-            // Readers can still pin the previous commit.
+            // Until `sequence` is visible, a new view gets the previous commit, so its number must stay.
             counter.prune(|commits| Some(*commits.end()) == previous || is_pinned(commits));
         }
     }
 
-    /// Forgets a swept namespace. Its count stays if damaged or unreaped keys remain.
+    /// Forgets a dropped namespace after its keys were swept. Its count stays if damaged or unreaped keys
+    /// remain.
     pub(crate) fn remove(&mut self, keyspace: Keyspace) {
-        if self.live(keyspace) == 0
-            && let Some(counter) = self.named.remove(&keyspace)
-        {
+        if self.live(keyspace) > 0 {
+            return;
+        }
+        if let Some(counter) = self.named.remove(&keyspace) {
             self.total_expiring -= counter.count.expiring;
         }
     }
@@ -211,11 +242,13 @@ impl KeyCounts {
         self.total_expiring
     }
 
+    /// The live keys of all keyspaces but the dropped namespaces.
     pub(crate) fn total_without_dropped(&self) -> u64 {
         self.total - self.total_dropped
     }
 
-    /// The live keys that a view sees in a keyspace, if their number is known.
+    /// The live keys that a view sees in a keyspace, if their number is known. `next_deadline` is the first
+    /// deadline in any keyspace that was not reaped.
     pub(super) fn live_at(
         &self,
         keyspace: Keyspace,
@@ -224,11 +257,15 @@ impl KeyCounts {
     ) -> Option<u64> {
         let published = self.published.as_ref().filter(|published| published.contains(&view.sequence))?;
         let Some(counter) = self.counter(keyspace) else { return Some(0) };
+
+        // The current count may serve the view, unless it has changes of an unpublished commit.
         if counter.status != Status::Written
-            && let Some(live) = counter.validity(*published.end(), next_deadline).live_at(view)
+            && let Some(live) = counter.current_for_views(*published.end(), next_deadline).live_at(view)
         {
             return Some(live);
         }
+
+        // Otherwise only the first saved number that reaches the commit of the view can serve it.
         let at = counter.saved.partition_point(|saved| *saved.commits.end() < view.sequence);
         counter.saved.get(at)?.live_at(view)
     }
@@ -259,11 +296,14 @@ mod tests {
     #[test]
     fn the_work_of_a_commit_depends_neither_on_other_namespaces_nor_on_snapshots() {
         const COMMITS: u64 = 10_000;
+        // Commit 1 gives each of 100,000 namespaces one key.
         let mut counts = KeyCounts::default();
         for keyspace in (1..=100_000).filter_map(Keyspace::numbered) {
             counts.apply(keyspace, Step::Plain(1), None);
         }
         counts.publish(Sequence(1), |_| false);
+
+        // Each later commit adds a key to one namespace. Every hundredth commit stays pinned.
         let busy = Keyspace::numbered(7).unwrap();
         let checks = Cell::new(0);
         for commit in 2..=COMMITS {
@@ -274,6 +314,9 @@ mod tests {
                 commits.end().0.is_multiple_of(100)
             });
         }
+
+        // Pruning checks few numbers for each commit, and keeps at most four for each of the 100 pinned
+        // commits.
         assert!(checks.get() < 3 * COMMITS, "{checks:?}");
         assert!(counts.named[&busy].saved.len() <= 400);
         for commit in (100..=COMMITS).step_by(100) {

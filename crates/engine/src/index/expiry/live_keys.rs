@@ -1,8 +1,17 @@
-//! Counts the live keys, and keeps the deadlines of the keys that expire.
+//! Counts the live keys, adds up their sizes, and keeps the deadlines of the keys that expire.
 //!
-//! An expiring key is stored as its deadline, its hash and its keyspace, 24 bytes. Two keys that agree in all
-//! three are counted twice but not distinguished, because they expire together. *Reaping* a key removes it from
-//! its count after its deadline.
+//! A commit collects its changes in [`Deltas`], and [`LiveKeys::apply_deltas`] applies them at once. A
+//! *plain* key, one without a deadline, only changes a count and a size. A key with a deadline passes through
+//! three states:
+//!
+//! 1. It counts as live, and its [`Deadline`] is in the set `deadlines`.
+//! 2. After its deadline it is *reaped*: it leaves the count, and moves to the set `expired`. Older views may
+//!    still see its version.
+//! 3. Garbage collection takes it from `expired` when it has expired for every view.
+//!
+//! A commit that replaces the key takes it out of either set. The sets hold no keys, only their deadlines,
+//! hashes and keyspaces. Two keys that agree in all three are counted twice but not distinguished, because
+//! they expire together.
 //!
 //! Invariant: a count is the number of keys whose newest version is a value, minus the reaped keys. Every key
 //! with a deadline is in `deadlines` exactly once until it is reaped. A commit is counted as a whole. Time
@@ -23,7 +32,8 @@ use crate::format::space::Space;
 use crate::index::version::{Version, VersionKind, View};
 use crate::numbers::{Sequence, Timestamp};
 
-const KEPT_ADDED_MAX: usize = 16;
+/// Between commits, the buffer for new deadlines keeps memory for this many.
+const BUFFER_CAPACITY_KEPT: usize = 16;
 
 /// The deadline of a key, with the hash and the keyspace of the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,6 +44,7 @@ pub(crate) struct Deadline {
 }
 
 impl Deadline {
+    /// The form in which the sets and checkpoints store a deadline. It sorts by time first.
     fn words(self) -> [u64; 3] {
         [self.at.0, self.hash, self.keyspace.number().into()]
     }
@@ -43,6 +54,7 @@ impl Deadline {
     }
 }
 
+/// The keyspace with the number `word`. A number that is no namespace means the default keyspace.
 fn keyspace_of(word: u64) -> Keyspace {
     u32::try_from(word).ok().and_then(Keyspace::numbered).unwrap_or(Keyspace::OWN)
 }
@@ -52,44 +64,50 @@ fn keyspace_of(word: u64) -> Keyspace {
 pub(crate) struct LiveKeys {
     pub(crate) counts: KeyCounts,
     pub(crate) sizes: Sizes,
-    /// The words of each [`Deadline`].
+    /// The deadline, the hash and the keyspace of each live key that expires.
     pub(crate) deadlines: Multiset<3>,
-    /// A buffer for the new deadlines of a commit. It is empty between commits, and keeps enough memory for a short commit.
+    /// A buffer for the new deadlines of a commit. It is empty between commits.
     added: Vec<[u64; 3]>,
-    /// The deadline and the size of each reaped version that may still be in the index.
+    /// The deadline, the hash, the keyspace and the bytes on disk of each reaped version that garbage
+    /// collection has not taken yet.
     pub(crate) expired: Multiset<4>,
-    /// The total size of the versions in `expired`.
+    /// The total bytes on disk of the versions in `expired`.
     expired_bytes: u64,
     /// The last commit that was counted.
     last_commit: Sequence,
+    /// The recent expiries, for watches.
     pub(crate) expiry_log: ExpiryLog,
 }
 
-/// A copy of the live keys for a checkpoint. Reaped keys that may still be in the index count as live.
+/// A copy of the live keys for a checkpoint. Reaped keys that may still be in the index count as live, so
+/// that they are reaped and collected again after an open.
 #[derive(Debug)]
 pub(crate) struct FrozenLiveKeys {
     /// The keys of all keyspaces.
     pub(crate) live: u64,
     pub(crate) sizes: Sizes,
+    /// The counts without the reaped keys.
     counts: Vec<(Keyspace, Count)>,
     deadlines: Snapshot<3>,
     expired: Snapshot<4>,
+    /// The reaped keys that have moved on from `expired` to the garbage queue, ascending.
     waiting: Vec<[u64; 3]>,
 }
 
 impl FrozenLiveKeys {
-    /// See [`Slab::is_intact`].
+    /// Whether the deadlines are free of damage. Reads those that are in files.
     pub(crate) fn is_intact(&self) -> bool {
         self.deadlines.is_intact() && self.expired.is_intact()
     }
 
     /// The deadline, the hash and the keyspace of each expiring key, ascending.
     pub(crate) fn deadlines(&self) -> impl Iterator<Item = [u64; 3]> {
-        ascending::<_, Box<dyn Iterator<Item = _>>>(vec![
+        let sources: Vec<Box<dyn Iterator<Item = [u64; 3]> + '_>> = vec![
             Box::new(self.deadlines.iter()),
             Box::new(self.expired()),
             Box::new(self.waiting.iter().copied()),
-        ])
+        ];
+        ascending(sources)
     }
 
     /// For each keyspace with keys, ascending: its number, its keys, and its keys with a deadline.
@@ -104,6 +122,7 @@ impl FrozenLiveKeys {
         counts.into_iter().map(|(keyspace, count)| [keyspace.number().into(), count.live, count.expiring])
     }
 
+    /// The items of `expired` without their bytes.
     fn expired(&self) -> impl Iterator<Item = [u64; 3]> {
         self.expired.iter().map(|[deadline @ .., _]| deadline)
     }
@@ -112,21 +131,23 @@ impl FrozenLiveKeys {
 /// The changes of a commit to the live keys, collected while the commit is applied.
 #[derive(Debug, Default)]
 pub(crate) struct Deltas {
-    /// The added keys without a deadline minus the removed ones, in the keyspace that changed last. Most
-    /// commits change one keyspace, and so allocate nothing. A sum of zero counts as a change, because the views
+    /// The added plain keys minus the removed ones, in the keyspace whose count changed last. Most commits
+    /// change one keyspace, and so allocate nothing. A sum of zero counts as a change, because the views
     /// between the commits of a group may differ.
-    plain: Option<(Keyspace, i64)>,
-    /// The earlier values of `plain`, for other keyspaces, in order.
-    earlier: Vec<(Keyspace, i64)>,
-    /// The change in the total size of the keys without a deadline, in the keyspace whose size changed last. An
-    /// overwrite changes the size, but no count.
-    growth: Option<(Keyspace, i64)>,
-    /// The earlier values of `growth`, for other keyspaces, in order.
-    earlier_growth: Vec<(Keyspace, i64)>,
+    last_count_change: Option<(Keyspace, i64)>,
+    /// The earlier values of `last_count_change`, in order.
+    earlier_count_changes: Vec<(Keyspace, i64)>,
+    /// The change in the total size of the plain keys, in the keyspace whose size changed last. An overwrite
+    /// changes the size, but no count.
+    last_size_change: Option<(Keyspace, i64)>,
+    /// The earlier values of `last_size_change`, in order.
+    earlier_size_changes: Vec<(Keyspace, i64)>,
     /// The added and removed keys with a deadline, in order.
     expiring: Vec<(Deadline, Transition)>,
 }
 
+/// A version becomes the newest of its key, or stops being that. `size` is what it counts towards a size
+/// bound, and `bytes` is what it takes on disk.
 #[derive(Clone, Copy, Debug)]
 enum Transition {
     Added { size: u64 },
@@ -134,7 +155,8 @@ enum Transition {
 }
 
 impl Deltas {
-    /// Records that the newest version of a key changed.
+    /// Records that the newest version of a key changed from `before` to `after`. `None` means no counted
+    /// version.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn replace(
         &mut self,
@@ -148,59 +170,78 @@ impl Deltas {
             Some(version) if is_plain(version) => version.size.cast_signed(),
             _ => 0,
         };
-        self.add_growth(keyspace, plain_size(after).wrapping_sub(plain_size(before)));
+        self.add_size_change(keyspace, plain_size(after).wrapping_sub(plain_size(before)));
         if before.is_some_and(is_plain) && after.is_some_and(is_plain) {
+            // An overwrite without deadlines changes nothing else.
             return;
         }
-        let mut note = |version: Version, keys, transition| match version.kind {
+        if let Some(Version { kind, size, bytes, .. }) = before {
+            self.add_transition(keyspace, hash, kind, Transition::Removed { size, bytes });
+        }
+        if let Some(Version { kind, size, .. }) = after {
+            self.add_transition(keyspace, hash, kind, Transition::Added { size });
+        }
+    }
+
+    /// Records that a version of this `kind` comes or goes.
+    #[cfg_attr(optimized, inline(always))]
+    fn add_transition(&mut self, keyspace: Keyspace, hash: u64, kind: VersionKind, transition: Transition) {
+        match kind {
             VersionKind::Value { deadline: Some(at) } => {
                 self.expiring.push((Deadline { at, hash, keyspace }, transition));
             }
-            VersionKind::Value { deadline: None } => self.add_plain(keyspace, keys),
+            VersionKind::Value { deadline: None } => {
+                let keys = if matches!(transition, Transition::Added { .. }) { 1 } else { -1 };
+                self.add_count_change(keyspace, keys);
+            }
             VersionKind::Tombstone => {}
-        };
-        if let Some(before) = before {
-            note(before, -1, Transition::Removed { size: before.size, bytes: before.bytes });
-        }
-        if let Some(after) = after {
-            note(after, 1, Transition::Added { size: after.size });
         }
     }
 
-    /// Appends the changes of `others`.
-    pub(crate) fn add(&mut self, others: Self) {
-        for (keyspace, keys) in others.plain() {
-            self.add_plain(keyspace, keys);
+    /// Appends the changes of `later`.
+    pub(crate) fn add(&mut self, later: Self) {
+        for (keyspace, keys) in later.count_changes() {
+            self.add_count_change(keyspace, keys);
         }
-        for (keyspace, bytes) in others.growth() {
-            self.add_growth(keyspace, bytes);
+        for (keyspace, bytes) in later.size_changes() {
+            self.add_size_change(keyspace, bytes);
         }
-        self.expiring.extend(others.expiring);
+        self.expiring.extend(later.expiring);
     }
 
     #[inline]
-    fn add_growth(&mut self, keyspace: Keyspace, bytes: i64) {
-        match &mut self.growth {
-            _ if bytes == 0 => {}
-            Some((last, sum)) if *last == keyspace => *sum = sum.saturating_add(bytes),
-            other => self.earlier_growth.extend(other.replace((keyspace, bytes))),
+    fn add_size_change(&mut self, keyspace: Keyspace, bytes: i64) {
+        if bytes == 0 {
+            return;
         }
+        if let Some((last_keyspace, sum)) = &mut self.last_size_change
+            && *last_keyspace == keyspace
+        {
+            *sum = sum.saturating_add(bytes);
+            return;
+        }
+        let previous = self.last_size_change.replace((keyspace, bytes));
+        self.earlier_size_changes.extend(previous);
     }
 
-    fn growth(&self) -> impl Iterator<Item = (Keyspace, i64)> {
-        self.earlier_growth.iter().copied().chain(self.growth)
+    fn size_changes(&self) -> impl Iterator<Item = (Keyspace, i64)> {
+        self.earlier_size_changes.iter().copied().chain(self.last_size_change)
     }
 
     #[inline]
-    fn add_plain(&mut self, keyspace: Keyspace, keys: i64) {
-        match &mut self.plain {
-            Some((last, sum)) if *last == keyspace => *sum += keys,
-            other => self.earlier.extend(other.replace((keyspace, keys))),
+    fn add_count_change(&mut self, keyspace: Keyspace, keys: i64) {
+        if let Some((last_keyspace, sum)) = &mut self.last_count_change
+            && *last_keyspace == keyspace
+        {
+            *sum += keys;
+            return;
         }
+        let previous = self.last_count_change.replace((keyspace, keys));
+        self.earlier_count_changes.extend(previous);
     }
 
-    fn plain(&self) -> impl Iterator<Item = (Keyspace, i64)> {
-        self.earlier.iter().copied().chain(self.plain)
+    fn count_changes(&self) -> impl Iterator<Item = (Keyspace, i64)> {
+        self.earlier_count_changes.iter().copied().chain(self.last_count_change)
     }
 }
 
@@ -218,17 +259,21 @@ impl LiveKeys {
         }
     }
 
-    /// Restores [`FrozenLiveKeys`]. Returns `None` if the counts and the deadlines contradict each other.
+    /// Restores the `counts` and `deadlines` that [`FrozenLiveKeys`] gave to a checkpoint. Returns `None` if
+    /// they contradict each other.
     pub(crate) fn restore(counts: &[[u64; 3]], deadlines: Slab<u64>, scratch: &Scratch) -> Option<Self> {
+        // Each expiring key must have exactly three words in `deadlines`.
         let mut uncounted_words = length_u64(deadlines.len());
         let mut restored = Self { deadlines: Multiset::new(deadlines, scratch), ..Self::new(scratch) };
         for &[keyspace, live, expiring] in counts {
             uncounted_words = uncounted_words.checked_sub(expiring.checked_mul(3)?)?;
+            // Refuse counts whose total would overflow.
             restored.counts.total().checked_add(live)?;
-            let plain = Step::Plain(live.checked_sub(expiring)?.try_into().ok()?);
-            for step in [plain, Step::Expiring(expiring.try_into().ok()?)] {
-                restored.counts.apply(keyspace_of(keyspace), step, None);
-            }
+            let plain_keys = i64::try_from(live.checked_sub(expiring)?).ok()?;
+            let expiring_keys = i64::try_from(expiring).ok()?;
+            let keyspace = keyspace_of(keyspace);
+            restored.counts.apply(keyspace, Step::Plain(plain_keys), None);
+            restored.counts.apply(keyspace, Step::Expiring(expiring_keys), None);
         }
         (uncounted_words == 0).then_some(restored)
     }
@@ -242,16 +287,18 @@ impl LiveKeys {
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn apply_deltas(&mut self, commit: Sequence, deltas: Deltas) {
         self.last_commit = self.last_commit.max(commit);
-        if deltas.growth.is_some() {
-            for (keyspace, bytes) in deltas.growth() {
+        if deltas.last_size_change.is_some() {
+            for (keyspace, bytes) in deltas.size_changes() {
                 self.sizes.add(keyspace, bytes);
             }
         }
-        if deltas.plain.is_none() && deltas.expiring.is_empty() {
+        if deltas.last_count_change.is_none() && deltas.expiring.is_empty() {
             return;
         }
+        // The counts save their old numbers for older views. Those numbers hold until the first deadline from
+        // before this commit.
         let next_deadline = self.next_deadline();
-        for (keyspace, keys) in deltas.plain() {
+        for (keyspace, keys) in deltas.count_changes() {
             self.counts.apply(keyspace, Step::Plain(keys), next_deadline);
         }
         if !deltas.expiring.is_empty() {
@@ -259,10 +306,11 @@ impl LiveKeys {
         }
     }
 
+    /// Applies the changes to keys with a deadline. The new deadlines are collected and inserted together.
     fn apply_expiring(&mut self, changes: Vec<(Deadline, Transition)>, next_deadline: Option<Timestamp>) {
         let mut added = std::mem::take(&mut self.added);
         added.reserve(changes.len());
-        // The keys of a load share their keyspace and their deadline, so they change the sums together.
+        // The keys of a bulk load share their keyspace and their deadline, so they change the sums together.
         for alike in
             changes.chunk_by(|(one, _), (next, _)| one.at == next.at && one.keyspace == next.keyspace)
         {
@@ -276,7 +324,8 @@ impl LiveKeys {
                         growth = growth.saturating_add_unsigned(size);
                     }
                     Transition::Removed { size, bytes } => {
-                        if self.remove_deadline(deadline, &mut added) {
+                        let was_counted = self.remove_deadline(deadline, &mut added);
+                        if was_counted {
                             keys -= 1;
                         } else {
                             self.release_expired(deadline, bytes);
@@ -290,12 +339,12 @@ impl LiveKeys {
             self.counts.apply(keyspace, Step::Expiring(keys), next_deadline);
         }
         self.deadlines.insert_all(&mut added);
-        added.shrink_to(KEPT_ADDED_MAX);
+        added.shrink_to(BUFFER_CAPACITY_KEPT);
         self.added = added;
     }
 
-    /// Forgets a reaped version that a commit replaces. Its key has already left the count, and the garbage queue counts
-    /// its bytes from now on.
+    /// Forgets a reaped version that a commit replaces. Its key has already left the count, and the garbage
+    /// queue counts its bytes from now on.
     fn release_expired(&mut self, deadline: Deadline, bytes: u64) {
         let [at, hash, keyspace] = deadline.words();
         if self.expired.remove([at, hash, keyspace, bytes]) {
@@ -303,7 +352,8 @@ impl LiveKeys {
         }
     }
 
-    /// Removes a deadline that is in the set, or that the same group has `added`.
+    /// Removes a deadline that is in the set, or that the same group of commits has `added`. Returns `false`
+    /// if it is in neither, because its key was reaped.
     fn remove_deadline(&mut self, deadline: Deadline, added: &mut Vec<[u64; 3]>) -> bool {
         if self.deadlines.remove(deadline.words()) {
             return true;
@@ -311,6 +361,7 @@ impl LiveKeys {
         if added.is_empty() {
             return false;
         }
+        // `added` is not sorted, so move it into the set and search there.
         self.deadlines.insert_all(added);
         self.deadlines.remove(deadline.words())
     }
@@ -325,20 +376,24 @@ impl LiveKeys {
         self.next_deadline().is_some_and(|first| first <= now)
     }
 
-    /// Removes about `limit` keys that have expired at `now` from the count, and returns them. One call
-    /// returns all equal deadlines. The caller must pass each to [`LiveKeys::hold_expired`].
+    /// Removes about `limit` keys that have expired at `now` from the count, and returns them in order. One
+    /// call returns all equal deadlines, even beyond `limit`. The caller must pass each to
+    /// [`LiveKeys::hold_expired`].
     pub(crate) fn reap(&mut self, now: Timestamp, limit: usize) -> Vec<Deadline> {
         let mut reaped: Vec<Deadline> = Vec::new();
-        while (reaped.len() < limit || self.deadlines.first() == reaped.last().map(|last| last.words()))
-            && let Some(deadline) = self.deadlines.pop_until(now.0).map(Deadline::of_words)
-        {
+        let next_equals_last = |deadlines: &Multiset<3>, reaped: &[Deadline]| {
+            deadlines.first() == reaped.last().map(|last| last.words())
+        };
+        while reaped.len() < limit || next_equals_last(&self.deadlines, &reaped) {
+            let Some(words) = self.deadlines.pop_until(now.0) else { break };
+            let deadline = Deadline::of_words(words);
             self.counts.apply(deadline.keyspace, Step::Reaped(deadline.at), Some(deadline.at));
             reaped.push(deadline);
         }
         reaped
     }
 
-    /// Records a reaped key whose version, of size `bytes`, may still be in the index.
+    /// Keeps a reaped key until garbage collection takes it. Its version takes `bytes` on disk.
     pub(crate) fn hold_expired(&mut self, deadline: Deadline, bytes: u64) {
         self.expired_bytes += bytes;
         let [at, hash, keyspace] = deadline.words();
@@ -353,9 +408,8 @@ impl LiveKeys {
     /// Removes and returns at most `limit` reaped keys whose deadlines are at or before `time`.
     pub(crate) fn take_expired(&mut self, time: Timestamp, limit: usize) -> Vec<Deadline> {
         let mut due = Vec::new();
-        while due.len() < limit
-            && let Some([deadline @ .., bytes]) = self.expired.pop_until(time.0)
-        {
+        while due.len() < limit {
+            let Some([deadline @ .., bytes]) = self.expired.pop_until(time.0) else { break };
             self.expired_bytes -= bytes;
             due.push(Deadline::of_words(deadline));
         }
@@ -401,10 +455,16 @@ mod tests {
     /// Otherwise a watch would report keys with the same hash and deadline twice.
     #[test]
     fn a_slice_does_not_end_between_equal_deadlines() {
+        // Six keys of the default keyspace, each as deadline, hash and keyspace. Three of them are equal.
         let deadlines = [[1, 7, 0], [2, 7, 0], [2, 7, 0], [2, 7, 0], [2, 8, 0], [3, 7, 0]];
         let deadlines = deadlines.as_flattened().to_vec().into();
         let mut live_keys = LiveKeys::restore(&[[0, 6, 6]], deadlines, Scratch::unbounded()).unwrap();
-        assert_eq!([(); 3].map(|()| live_keys.reap(Timestamp(2), 2).len()), [4, 1, 0]);
+
+        // The first slice exceeds the limit to take all three. The key with deadline 3 stays.
+        let limit = 2;
+        for expected in [4, 1, 0] {
+            assert_eq!(live_keys.reap(Timestamp(2), limit).len(), expected);
+        }
         assert_eq!(live_keys.counts.total(), 1);
     }
 }
