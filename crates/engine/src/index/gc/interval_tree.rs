@@ -1,7 +1,12 @@
-//! `IntervalTree`: an immutable search tree of range tombstones.
+//! An immutable search tree of range tombstones. Reads use it to find out whether a deleted range covers a
+//! key, or overlaps the range of a scan.
 //!
-//! The nodes are sorted by space and lower bound, and the middle of a slice is the root of that slice. Each node sums
-//! up its subtree, so a search skips subtrees that end too early or have the wrong commits.
+//! The tree is an array of nodes, sorted by *space* (the kind of key) and lower bound. The middle of a slice
+//! is the root of that slice, and the two halves are its subtrees. Each node summarizes its subtree: the
+//! range that ends last, and the commits of all its tombstones.
+//!
+//! A search skips a subtree if all its ranges end too early, or if all its commits are wrong. It skips the
+//! right half if the root already begins too late.
 
 use std::cmp::max_by_key;
 use std::sync::Arc;
@@ -12,21 +17,24 @@ use crate::format::space::Space;
 use crate::index::version::View;
 use crate::numbers::Sequence;
 
-/// The commits of one or more tombstones.
+/// A summary of the commits of one or more tombstones.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Commits {
+pub(super) struct CommitSummary {
+    /// The earliest commit.
     pub(super) first: Sequence,
+    /// The latest commit.
     pub(super) last: Sequence,
     /// A view that includes every version that one of the tombstones deletes.
     pub(super) before: View,
 }
 
-impl Commits {
+impl CommitSummary {
     fn of(tombstone: &RangeTombstone) -> Self {
         let (sequence, _) = tombstone.id;
         Self { first: sequence, last: sequence, before: tombstone.before }
     }
 
+    /// Widens the summary so that it covers `other` too.
     fn add(&mut self, other: Self) {
         self.first = self.first.min(other.first);
         self.last = self.last.max(other.last);
@@ -40,14 +48,16 @@ pub(super) struct Search<'k, L, C> {
     pub(super) space: Space,
     /// The range of the tombstone must end after this key.
     pub(super) key: &'k [u8],
-    /// Tests the lower bound of a tombstone. If it accepts a bound, it must also accept all lower bounds.
+    /// Whether a range with this lower bound begins early enough. If it accepts a bound, it must also accept
+    /// every smaller bound.
     pub(super) accepts_lower: L,
-    /// Tests the commits of a tombstone or a subtree. If it accepts a commit, it must also accept every subtree with
-    /// that commit.
+    /// Tests the commits of a tombstone or of a subtree. If it accepts a tombstone, it must also accept the
+    /// summary of every subtree with that tombstone.
     pub(super) accepts_commits: C,
 }
 
-/// The end of a range, in the order of the keys of all spaces.
+/// The exclusive end of a range. The order of the fields gives the order of ends: by space, then with an
+/// unbounded end after all keys of its space.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct End<'k> {
     space: Space,
@@ -67,11 +77,14 @@ struct Node {
     /// The tombstone of the subtree that ends last.
     furthest: Arc<RangeTombstone>,
     /// The commits of the subtree.
-    commits: Commits,
+    commits: CommitSummary,
 }
 
+/// Range tombstones, sorted by space and lower bound. Clones share the nodes.
 #[derive(Clone, Debug)]
-pub(super) struct IntervalTree(Arc<[Node]>);
+pub(super) struct IntervalTree {
+    nodes: Arc<[Node]>,
+}
 
 impl IntervalTree {
     pub(super) fn new(mut tombstones: Vec<Arc<RangeTombstone>>) -> Self {
@@ -79,47 +92,60 @@ impl IntervalTree {
             .sort_by(|a, b| (a.span.space, &a.span.lower, a.id).cmp(&(b.span.space, &b.span.lower, b.id)));
         let leaf = |tombstone: Arc<RangeTombstone>| Node {
             furthest: Arc::clone(&tombstone),
-            commits: Commits::of(&tombstone),
+            commits: CommitSummary::of(&tombstone),
             tombstone,
         };
         let mut nodes = Vec::from_iter(tombstones.into_iter().map(leaf));
-        sum_up(&mut nodes);
-        Self(nodes.into())
+        summarize(&mut nodes);
+        Self { nodes: nodes.into() }
     }
 
     pub(super) fn iter(&self) -> impl ExactSizeIterator<Item = &Arc<RangeTombstone>> {
-        self.0.iter().map(|node| &node.tombstone)
+        self.nodes.iter().map(|node| &node.tombstone)
     }
 }
 
-/// Fills the sums of a subtree, and returns its root.
-fn sum_up(nodes: &mut [Node]) -> Option<&Node> {
+/// Fills in `furthest` and `commits` for all nodes of a subtree, and returns its root.
+fn summarize(nodes: &mut [Node]) -> Option<&Node> {
     let (left, rest) = nodes.split_at_mut(nodes.len() / 2);
     let (root, right) = rest.split_first_mut()?;
-    for child in [sum_up(left), sum_up(right)].into_iter().flatten() {
+    for child in [summarize(left), summarize(right)].into_iter().flatten() {
         root.commits.add(child.commits);
-        root.furthest = Arc::clone(max_by_key(&root.furthest, &child.furthest, |one| End::of(&one.span)));
+        let furthest = max_by_key(&root.furthest, &child.furthest, |tombstone| End::of(&tombstone.span));
+        root.furthest = Arc::clone(furthest);
     }
     Some(root)
 }
 
-impl<L: Fn(&[u8]) -> bool, C: Fn(Commits) -> bool> Search<'_, L, C> {
+impl<L: Fn(&[u8]) -> bool, C: Fn(CommitSummary) -> bool> Search<'_, L, C> {
+    /// Whether the tree has a tombstone that meets all conditions.
     pub(super) fn finds_in(&self, tree: &IntervalTree) -> bool {
-        self.finds_below(&tree.0)
+        self.finds_in_subtree(&tree.nodes)
     }
 
-    fn finds_below(&self, nodes: &[Node]) -> bool {
+    fn finds_in_subtree(&self, nodes: &[Node]) -> bool {
         let (left, rest) = nodes.split_at(nodes.len() / 2);
         let Some((root, right)) = rest.split_first() else { return false };
-        let start = End { space: self.space, is_unbounded: false, key: self.key };
-        if !(self.accepts_commits)(root.commits) || End::of(&root.furthest.span) <= start {
+
+        // A wanted range must end after this point.
+        let key = End { space: self.space, is_unbounded: false, key: self.key };
+        let subtree_may_match = (self.accepts_commits)(root.commits) && End::of(&root.furthest.span) > key;
+        if !subtree_may_match {
             return false;
         }
+
         let span = &root.tombstone.span;
-        if span.space > self.space || (span.space == self.space && !(self.accepts_lower)(&span.lower)) {
-            return self.finds_below(left);
+        let begins_too_late = if span.space == self.space {
+            !(self.accepts_lower)(&span.lower)
+        } else {
+            span.space > self.space
+        };
+        if begins_too_late {
+            // The ranges on the right begin no earlier.
+            return self.finds_in_subtree(left);
         }
-        let is_wanted = End::of(span) > start && (self.accepts_commits)(Commits::of(&root.tombstone));
-        is_wanted || self.finds_below(left) || self.finds_below(right)
+
+        let is_wanted = End::of(span) > key && (self.accepts_commits)(CommitSummary::of(&root.tombstone));
+        is_wanted || self.finds_in_subtree(left) || self.finds_in_subtree(right)
     }
 }

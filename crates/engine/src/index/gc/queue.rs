@@ -1,11 +1,24 @@
-//! The garbage queue: versions that become invisible when the oldest snapshot passes a certain commit.
+//! The garbage queue: versions that wait until no view can see them. Commits push versions, and garbage
+//! collection takes the *due* ones: those whose commit the *oldest snapshot*, the oldest view in use,
+//! includes.
 //!
-//! The history keeps older commits readable, so many versions may wait here for long. Each takes 24 bytes, a
-//! tombstone 32, in arrays that [`Scratch`] may put into files.
+//! | item | waits for | kept in |
+//! | --- | --- | --- |
+//! | a replaced version | the commit that replaced it | a FIFO queue, 24 bytes each |
+//! | a tombstone | its own commit | a FIFO queue, 32 bytes each |
+//! | an expired key | the commit of its newest version | two heaps |
+//!
+//! A store may keep older commits readable, so many versions may wait here for long. [`Scratch`] may
+//! therefore put the two FIFO queues into files.
+//!
+//! Compaction asks whether a version is queued, and changes the addresses of those that it moves. An
+//! [`AddressIndex`] finds them. A query builds that index if necessary, but commits would wait for the pass
+//! over the whole queue. So compaction prepares it in short steps: `new_address_index`, `list` until it is
+//! done, `sort`, and `adopt`. At the end, `moves_are_done` frees it.
 //!
 //! Invariants: a version is queued once, when a newer version replaces it. A tombstone is queued when it is
 //! applied. So the oldest snapshot alone determines which versions are free. A collection takes all of them;
-//! no version blocks another. When compaction moves a queued version, the queue updates its address.
+//! no version blocks another.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap, HashMap};
@@ -18,8 +31,8 @@ use crate::index::memory::{bytes_of, shrink_heap, table_bytes};
 use crate::index::version::{CommitPosition, Extent, View};
 use crate::numbers::{LogOffset, Sequence};
 
-/// The words of a queued version: the commit that it waits for, its address, its size, and for a tombstone
-/// the hash of its key.
+// The words of a queued version: the commit that it waits for, its address, its bytes on disk, and for a
+// tombstone the hash of its key.
 const DUE: usize = 0;
 const ADDRESS: usize = 1;
 const BYTES: usize = 2;
@@ -39,12 +52,14 @@ pub(crate) enum GarbageItem {
 /// Versions in the order of the commits that they wait for.
 #[derive(Debug, Default)]
 pub(crate) struct GarbageQueue {
+    /// The replaced versions.
     older: ChunkedQueue<3>,
     tombstones: ChunkedQueue<4>,
-    /// Expired keys arrive in deadline order, so they wait in heaps: by the log offset of their version, or
-    /// by its sequence if compaction has moved it.
-    expired_at: BinaryHeap<Reverse<ExpiredKey>>,
-    expired_in: BinaryHeap<Reverse<ExpiredKey>>,
+    /// The expired keys whose versions are still in the log, by their offsets. Expired keys arrive in the
+    /// order of their deadlines and not of their commits, so they need a heap.
+    expired_by_offset: BinaryHeap<Reverse<ExpiredKey>>,
+    /// The expired keys whose versions compaction has moved, by their sequences.
+    expired_by_sequence: BinaryHeap<Reverse<ExpiredKey>>,
     /// Compaction builds and updates this on demand, so that commits do not pay for it, and drops it when
     /// done.
     address_index: AddressIndex,
@@ -54,7 +69,7 @@ pub(crate) struct GarbageQueue {
     bytes: u64,
 }
 
-/// A log offset or sequence, and the deadline of a key.
+/// The log offset or the sequence of an expired version, and the deadline, hash and keyspace of its key.
 type ExpiredKey = (u64, Deadline);
 
 /// One of the two queues of versions.
@@ -64,7 +79,8 @@ enum Queue {
     Tombstones = 1,
 }
 
-/// The queue of a version in the lowest bit, and its position in that queue in the other bits.
+/// Where a version is queued, packed into one word: the queue in the lowest bit, and the position in that
+/// queue in the other bits.
 #[derive(Clone, Copy, Debug)]
 struct Locator(u64);
 
@@ -98,6 +114,7 @@ pub(crate) struct AddressIndex {
 /// The part of the two queues that an [`AddressIndex`] covers.
 #[derive(Debug, Default)]
 struct Coverage {
+    /// The covered segments, by their numbers in an address.
     segment_slots: BTreeSet<usize>,
     /// For each [`Queue`], the position up to which it is indexed.
     ends: [u64; 2],
@@ -128,25 +145,27 @@ impl AddressIndex {
 }
 
 impl Coverage {
-    /// Advances over the next `limit` versions of a queue, and calls `show` with those in the covered segments.
+    /// Advances over the next `limit` versions of a queue, and calls `visit` with those in the covered
+    /// segments.
     fn advance<const N: usize>(
         &mut self,
         queue: Queue,
         versions: &ChunkedQueue<N>,
         limit: usize,
-        mut show: impl FnMut(Address, Locator),
+        mut visit: impl FnMut(Address, Locator),
     ) {
         let end = &mut self.ends[queue as usize];
         for (position, words) in versions.since(*end).take(limit) {
             *end = position + 1;
             let address = extent(words).address;
             if self.segment_slots.contains(&address.segment_slot()) {
-                show(address, Locator::new(queue, position));
+                visit(address, Locator::new(queue, position));
             }
         }
     }
 }
 
+/// The address and the size in the words of a queued version.
 fn extent(words: &[u64]) -> Extent {
     Extent { address: Address::new(words[ADDRESS]), bytes: words[BYTES] }
 }
@@ -160,7 +179,7 @@ fn push<const N: usize>(queue: &mut ChunkedQueue<N>, words: [u64; N]) {
 }
 
 /// The versions at the front of a queue whose commits the oldest snapshot includes.
-fn due<const N: usize>(
+fn due_versions<const N: usize>(
     queue: &ChunkedQueue<N>,
     oldest_snapshot: Sequence,
 ) -> impl Iterator<Item = &[u64; N]> {
@@ -187,8 +206,10 @@ impl GarbageQueue {
     /// Queues an expired key until every view includes its newest version.
     pub(crate) fn push_expired(&mut self, commit_position: CommitPosition, deadline: Deadline) {
         match commit_position {
-            CommitPosition::Offset(offset) => self.expired_at.push(Reverse((offset.0, deadline))),
-            CommitPosition::Sequence(sequence) => self.expired_in.push(Reverse((sequence.0, deadline))),
+            CommitPosition::Offset(offset) => self.expired_by_offset.push(Reverse((offset.0, deadline))),
+            CommitPosition::Sequence(sequence) => {
+                self.expired_by_sequence.push(Reverse((sequence.0, deadline)))
+            }
         }
     }
 
@@ -196,23 +217,24 @@ impl GarbageQueue {
     /// segment slot. Also returns the hashes and addresses of the tombstones that are still in the hash
     /// index.
     pub(crate) fn summary(&self) -> (Vec<u64>, Vec<(u64, Address)>) {
-        // Not a map: commits wait for this pass over the whole history.
-        let mut bytes = Vec::new();
-        let older = self.older.iter().map(|words| extent(words));
-        for extent in older.chain(self.tombstones.iter().map(|words| extent(words))) {
-            let slot = extent.address.segment_slot();
-            if slot >= bytes.len() {
-                bytes.resize(slot + 1, 0);
+        // A vector is faster than a map, and commits wait for this pass over the whole queue.
+        let mut bytes_by_slot = Vec::new();
+        let older_extents = self.older.iter().map(|words| extent(words));
+        let tombstone_extents = self.tombstones.iter().map(|words| extent(words));
+        for Extent { address, bytes } in older_extents.chain(tombstone_extents) {
+            let slot = address.segment_slot();
+            if slot >= bytes_by_slot.len() {
+                bytes_by_slot.resize(slot + 1, 0);
             }
-            bytes[slot] += extent.bytes;
+            bytes_by_slot[slot] += bytes;
         }
         let tombstones = self.tombstones.iter().map(|words| (words[HASH], extent(words).address));
-        (bytes, tombstones.collect())
+        (bytes_by_slot, tombstones.collect())
     }
 
     /// The deadlines of the queued expired keys.
     pub(crate) fn expired(&self) -> impl Iterator<Item = Deadline> {
-        self.expired_at.iter().chain(&self.expired_in).map(|Reverse((_, deadline))| *deadline)
+        self.expired_by_offset.iter().chain(&self.expired_by_sequence).map(|Reverse((_, deadline))| *deadline)
     }
 
     /// An empty address index for these segments, or `None` if the existing one covers them all.
@@ -243,7 +265,8 @@ impl GarbageQueue {
         self.older.since(older_end).next().is_some() || self.tombstones.since(tombstones_end).next().is_some()
     }
 
-    /// Installs a sorted address index, unless a relocation happened since its listing began.
+    /// Installs a sorted address index. Discards it if a version has moved since its listing began, because
+    /// it may lack the new address.
     pub(crate) fn adopt(&mut self, address_index: AddressIndex) {
         if address_index.moves == self.moves {
             self.address_index = address_index;
@@ -258,29 +281,49 @@ impl GarbageQueue {
     /// Updates the address and the size of a queued version.
     pub(crate) fn relocate(&mut self, from: Address, to: Extent) {
         let Some((locator, words)) = self.find(from) else { return };
-        let before = words[BYTES];
+        let old_bytes = words[BYTES];
         for (word, value) in [(ADDRESS, to.address.get()), (BYTES, to.bytes)] {
             match locator.queue() {
                 Queue::Older => self.older.set(locator.position(), word, value),
                 Queue::Tombstones => self.tombstones.set(locator.position(), word, value),
             }
         }
-        self.bytes = self.bytes - before + to.bytes;
+        self.bytes = self.bytes - old_bytes + to.bytes;
         self.moves += 1;
+        // The address index must know every queued version in the segments that it covers.
         if self.address_index.coverage.segment_slots.contains(&to.address.segment_slot()) {
             self.address_index.later.insert(to.address, locator);
         }
     }
 
-    /// The queued version at this address. Reads the whole queue if the address index does not cover its
-    /// segment.
+    /// The place and the words of the queued version at this address. Reads the whole queue if the address
+    /// index does not cover its segment.
     fn find(&mut self, address: Address) -> Option<(Locator, &[u64])> {
+        self.update_address_index(address.segment_slot());
+        let locator = self.address_index.find(address)?;
+        // The item of the index may be stale: its version may have been collected, or moved to another
+        // address.
+        let words: &[u64] = match locator.queue() {
+            Queue::Older => self.older.at(locator.position())?,
+            Queue::Tombstones => self.tombstones.at(locator.position())?,
+        };
+        (words[ADDRESS] == address.get()).then_some((locator, words))
+    }
+
+    /// Makes the address index cover this segment too, and both queues up to their ends.
+    #[inline]
+    fn update_address_index(&mut self, segment_slot: usize) {
         let Self { address_index, older, tombstones, .. } = self;
-        let is_stale = address_index.later.len() > 2 * (older.len() + tombstones.len());
-        let is_new_segment = address_index.coverage.segment_slots.insert(address.segment_slot());
-        if is_new_segment || is_stale {
-            *address_index = AddressIndex::of(std::mem::take(&mut address_index.coverage.segment_slots));
+
+        // Start again if the earlier passes skipped this segment, or if most items are stale.
+        let is_mostly_stale = address_index.later.len() > 2 * (older.len() + tombstones.len());
+        let is_new_segment = address_index.coverage.segment_slots.insert(segment_slot);
+        if is_new_segment || is_mostly_stale {
+            let segment_slots = std::mem::take(&mut address_index.coverage.segment_slots);
+            *address_index = AddressIndex::of(segment_slots);
         }
+
+        // Add the versions that the index has not seen yet.
         let AddressIndex { coverage, later, .. } = address_index;
         let ends = [older.end(), tombstones.end()];
         if coverage.ends != ends {
@@ -291,20 +334,14 @@ impl GarbageQueue {
             coverage.advance(Queue::Tombstones, tombstones, usize::MAX, &mut enter);
             coverage.ends = ends;
         }
-        let locator = address_index.find(address)?;
-        let words: &[u64] = match locator.queue() {
-            Queue::Older => older.at(locator.position())?,
-            Queue::Tombstones => tombstones.at(locator.position())?,
-        };
-        (words[ADDRESS] == address.get()).then_some((locator, words))
     }
 
-    /// The number of chunks in the longer queue.
+    /// The number of *chunks* in the longer queue. A chunk is an array of versions that may be in a file.
     pub(crate) fn chunk_count(&self) -> usize {
         self.older.chunks().len().max(self.tombstones.chunks().len())
     }
 
-    /// Verifies one chunk of each queue; see [`SpillVec::verify`].
+    /// Verifies one chunk of each queue, if it is in a file. Damage stops the store.
     pub(crate) fn verify_chunk(&self, number: usize) {
         for chunks in [self.older.chunks(), self.tombstones.chunks()] {
             if let Some(chunk) = chunks.get(number) {
@@ -313,6 +350,7 @@ impl GarbageQueue {
         }
     }
 
+    /// Verifies the sorted part of the address index, if it is in a file. Damage stops the store.
     pub(crate) fn verify_address_index(&self) {
         if let Some(sorted) = &self.address_index.sorted {
             sorted.verify();
@@ -324,36 +362,52 @@ impl GarbageQueue {
         self.address_index = AddressIndex::default();
     }
 
-    /// Removes and returns the items that no view at or after `oldest_snapshot` needs, at most `limit` of each kind.
+    /// Removes and returns the items that no view at or after `oldest_snapshot` needs, at most `limit` of
+    /// each kind.
     pub(crate) fn take(&mut self, oldest_snapshot: View, limit: usize) -> Vec<GarbageItem> {
         // Each commit asks, and most find nothing.
-        let firsts = [self.older.first().map(|it| it[DUE]), self.tombstones.first().map(|it| it[DUE])];
-        if firsts.into_iter().flatten().all(|due| due > oldest_snapshot.sequence.0)
-            && self.expired_at.is_empty()
-            && self.expired_in.is_empty()
-        {
+        if !self.may_have_due(oldest_snapshot.sequence) {
             return Vec::new();
         }
-        let older = due(&self.older, oldest_snapshot.sequence).take(limit);
+        let mut taken = self.take_versions(oldest_snapshot.sequence, limit);
+        let includes_offset = |commit_position: u64| {
+            oldest_snapshot.includes(CommitPosition::Offset(LogOffset(commit_position)))
+        };
+        let includes_sequence = |commit_position: u64| {
+            oldest_snapshot.includes(CommitPosition::Sequence(Sequence(commit_position)))
+        };
+        take_expired(&mut self.expired_by_offset, limit, includes_offset, &mut taken);
+        take_expired(&mut self.expired_by_sequence, limit, includes_sequence, &mut taken);
+        taken
+    }
+
+    /// Whether a version or a tombstone is due, or any expired key is queued.
+    #[inline]
+    fn may_have_due(&self, oldest_snapshot: Sequence) -> bool {
+        let is_older_due = self.older.first().is_some_and(|words| words[DUE] <= oldest_snapshot.0);
+        let is_tombstone_due = self.tombstones.first().is_some_and(|words| words[DUE] <= oldest_snapshot.0);
+        let has_expired = !self.expired_by_offset.is_empty() || !self.expired_by_sequence.is_empty();
+        is_older_due || is_tombstone_due || has_expired
+    }
+
+    /// Removes and returns the due replaced versions and tombstones, at most `limit` of each.
+    #[inline]
+    fn take_versions(&mut self, oldest_snapshot: Sequence, limit: usize) -> Vec<GarbageItem> {
+        let older = due_versions(&self.older, oldest_snapshot).take(limit);
         let mut taken: Vec<GarbageItem> = older.map(|words| GarbageItem::Older(extent(words))).collect();
-        let older = taken.len();
-        let tombstones = due(&self.tombstones, oldest_snapshot.sequence).take(limit);
+        let older_count = taken.len();
+
+        let tombstones = due_versions(&self.tombstones, oldest_snapshot).take(limit);
         taken.extend(
             tombstones.map(|words| GarbageItem::Tombstone { hash: words[HASH], extent: extent(words) }),
         );
-        self.older.discard(older);
-        self.tombstones.discard(taken.len() - older);
+        let tombstone_count = taken.len() - older_count;
+
+        self.older.discard(older_count);
+        self.tombstones.discard(tombstone_count);
         for extent in taken.iter().filter_map(GarbageItem::extent) {
             self.bytes -= extent.bytes;
         }
-        let by_offset = |commit_position: u64| {
-            oldest_snapshot.includes(CommitPosition::Offset(LogOffset(commit_position)))
-        };
-        let by_sequence = |commit_position: u64| {
-            oldest_snapshot.includes(CommitPosition::Sequence(Sequence(commit_position)))
-        };
-        take_expired(&mut self.expired_at, limit, by_offset, &mut taken);
-        take_expired(&mut self.expired_in, limit, by_sequence, &mut taken);
         taken
     }
 
@@ -364,8 +418,9 @@ impl GarbageQueue {
 
     /// The part of [`Self::bytes`] that an oldest snapshot at this sequence would free.
     pub(crate) fn bytes_until(&self, oldest_snapshot: Sequence) -> u64 {
-        let older = due(&self.older, oldest_snapshot).map(|words| words[BYTES]);
-        older.chain(due(&self.tombstones, oldest_snapshot).map(|words| words[BYTES])).sum()
+        let older = due_versions(&self.older, oldest_snapshot).map(|words| words[BYTES]);
+        let tombstones = due_versions(&self.tombstones, oldest_snapshot).map(|words| words[BYTES]);
+        older.chain(tombstones).sum()
     }
 
     /// The first commit that every view must include to free `bytes` of replaced versions. Returns `None` if
@@ -384,7 +439,10 @@ impl GarbageQueue {
     pub(crate) fn memory_bytes(&self) -> u64 {
         self.older.memory_bytes()
             + self.tombstones.memory_bytes()
-            + bytes_of(self.expired_at.capacity() + self.expired_in.capacity(), size_of::<ExpiredKey>())
+            + bytes_of(
+                self.expired_by_offset.capacity() + self.expired_by_sequence.capacity(),
+                size_of::<ExpiredKey>(),
+            )
             + table_bytes(self.address_index.later.capacity(), size_of::<(Address, Locator)>())
             + bytes_of(self.address_index.sorted.as_ref().map_or(0, SpillVec::memory_bytes), 1)
     }
@@ -400,7 +458,8 @@ impl GarbageItem {
     }
 }
 
-/// Takes at most `limit` expired keys whose versions the oldest snapshot includes.
+/// Moves at most `limit` expired keys from a heap to `taken`. `is_included` says whether the oldest snapshot
+/// includes the version with this log offset or sequence.
 fn take_expired(
     expired: &mut BinaryHeap<Reverse<ExpiredKey>>,
     limit: usize,
@@ -408,10 +467,12 @@ fn take_expired(
     taken: &mut Vec<GarbageItem>,
 ) {
     for _ in 0..limit {
-        if !expired.peek().is_some_and(|Reverse((commit_position, ..))| is_included(*commit_position)) {
+        let Some(&Reverse((commit_position, deadline))) = expired.peek() else { break };
+        if !is_included(commit_position) {
             break;
         }
-        taken.extend(expired.pop().map(|Reverse((_, deadline))| GarbageItem::Expired(deadline)));
+        expired.pop();
+        taken.push(GarbageItem::Expired(deadline));
     }
     shrink_heap(expired);
 }

@@ -1,5 +1,13 @@
 //! The list of range tombstones: commits that deleted all keys of a range with one entry.
 //!
+//! The deleted versions stay in the index at first, so every read checks the versions that it finds against
+//! this list. When every view includes the commit, maintenance *sweeps* the tombstone: it removes the hidden
+//! versions from the hash index, and then from the sorted runs of the ordered index. Only then does the
+//! tombstone leave the list.
+//!
+//! [`RangeTombstones`] holds the current list, and a change replaces that list as a whole. A reader takes a
+//! [`RangeTombstoneSet`], an immutable snapshot, without a lock.
+//!
 //! Invariants: a tombstone hides the earlier versions in its range from every view that includes its commit.
 //! It hides no write of that commit or a later one. It stays in the list until the index holds no version
 //! that it hides. So a reader takes the list first, and looks up versions afterwards. A key whose newest
@@ -11,7 +19,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
 
-use super::interval_tree::{Commits, IntervalTree, Search};
+use super::interval_tree::{CommitSummary, IntervalTree, Search};
 use crate::env::lock::{Mutex, MutexGuard};
 use crate::format::range::{KeySpan, RangeId};
 use crate::format::space::Space;
@@ -21,11 +29,13 @@ use crate::index::version::{CommitPosition, Version, View};
 /// A delete of a range of keys.
 #[derive(Clone, Debug)]
 pub(crate) struct RangeTombstone {
+    /// The sequence of the commit, and the number of the tombstone in that commit.
     pub(crate) id: RangeId,
+    /// The deleted range.
     pub(crate) span: KeySpan,
-    /// The view just before the commit of the delete.
+    /// The view just before the commit. The tombstone deletes exactly the versions that this view includes.
     pub(crate) before: View,
-    /// The total size of the live versions that the tombstone deleted.
+    /// The bytes on disk of the live versions that the tombstone deleted; 0 once it is swept.
     pub(crate) bytes: u64,
     /// Whether the hidden versions have left the hash index. The runs may still hold them.
     pub(crate) is_swept: bool,
@@ -39,13 +49,15 @@ impl RangeTombstone {
     }
 }
 
-/// Trees of falling sizes, which merge like the digits of a binary counter (J. Bentley and J. Saxe, 1980). So a new
+/// The tombstones, in immutable search trees of falling sizes. New tombstones absorb each tree that is no
+/// larger than they are together, like a carry in a binary counter (J. Bentley and J. Saxe, 1980). So a new
 /// list shares nearly everything with its predecessor.
 #[derive(Clone, Debug, Default)]
 struct List {
     trees: Vec<IntervalTree>,
     /// The sum of [`RangeTombstone::bytes`].
     bytes: u64,
+    /// Whether any tombstone is swept.
     has_swept: bool,
 }
 
@@ -66,34 +78,41 @@ impl List {
     }
 }
 
-/// A snapshot of the list of range tombstones.
+/// A snapshot of the list of range tombstones, or of a part of it. The default is the empty set.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct RangeTombstoneSet(Option<Arc<List>>);
+pub(crate) struct RangeTombstoneSet {
+    /// `None` if there are no tombstones.
+    list: Option<Arc<List>>,
+}
 
 impl RangeTombstoneSet {
     #[inline]
     fn trees(&self) -> &[IntervalTree] {
-        self.0.as_ref().map_or(&[], |list| &list.trees)
+        self.list.as_ref().map_or(&[], |list| &list.trees)
     }
 
+    /// Whether a tombstone meets all conditions of `search`.
     #[inline]
-    fn has(&self, search: Search<'_, impl Fn(&[u8]) -> bool, impl Fn(Commits) -> bool>) -> bool {
+    fn has_match(&self, search: Search<'_, impl Fn(&[u8]) -> bool, impl Fn(CommitSummary) -> bool>) -> bool {
         self.trees().iter().any(|tree| search.finds_in(tree))
     }
 
-    /// Whether the range of a tombstone with an accepted commit contains a key.
+    /// Whether `key` lies in the range of a tombstone that `accepts_commits` accepts. The search also calls
+    /// `accepts_commits` with the summary of several tombstones, their `first` and `last` commit and their
+    /// latest `before`, to skip them all at once.
     #[inline]
-    fn covers(&self, space: Space, key: &[u8], accepts_commits: impl Fn(Commits) -> bool) -> bool {
-        self.has(Search { space, key, accepts_lower: |lower: &[u8]| lower <= key, accepts_commits })
+    fn covers(&self, space: Space, key: &[u8], accepts_commits: impl Fn(CommitSummary) -> bool) -> bool {
+        self.has_match(Search { space, key, accepts_lower: |lower: &[u8]| lower <= key, accepts_commits })
     }
 
     /// Whether there are no range tombstones.
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_none()
+        self.list.is_none()
     }
 
-    /// Whether a range tombstone hides a version of this key from a view.
+    /// Whether the version of `key` at `commit_position` is hidden from `view`. That takes a tombstone that
+    /// the view includes, and that came after the version.
     #[inline]
     pub(crate) fn hides(
         &self,
@@ -107,8 +126,8 @@ impl RangeTombstoneSet {
         })
     }
 
-    /// Whether a range tombstone hides `version` from a view. An unreadable version is never hidden, because its key is
-    /// unknown.
+    /// Whether a range tombstone hides `version` from a view. An unreadable version is never hidden, because
+    /// its key is unknown.
     #[inline]
     pub(crate) fn hides_version(&self, space: Space, key: &[u8], version: &Version, view: View) -> bool {
         !self.is_empty() && version.is_readable() && self.hides(space, key, version.commit_position, view)
@@ -120,7 +139,7 @@ impl RangeTombstoneSet {
             && self.covers(space, key, |commits| commits.before.includes(version.commit_position))
     }
 
-    /// Whether a range tombstone that `view` does not include deletes a version of this key.
+    /// Whether a range tombstone that is newer than `view` deletes the version of `key` at `commit_position`.
     pub(crate) fn since(
         &self,
         space: Space,
@@ -133,7 +152,7 @@ impl RangeTombstoneSet {
         })
     }
 
-    /// Whether a tombstone whose commit a view includes may share a key with a range.
+    /// Whether a tombstone that `view` includes may overlap the range from `start` to `end`.
     #[inline]
     pub(crate) fn touches(
         &self,
@@ -141,6 +160,7 @@ impl RangeTombstoneSet {
         (start, end): (Bound<&[u8]>, Bound<&[u8]>),
         view: View,
     ) -> bool {
+        // The tombstone must end after the start of the range, and begin before its end.
         let key = match start {
             Bound::Included(key) | Bound::Excluded(key) => key,
             Bound::Unbounded => &[],
@@ -150,37 +170,38 @@ impl RangeTombstoneSet {
             Bound::Excluded(end) => lower < end,
             Bound::Unbounded => true,
         };
-        let accepts_commits = |commits: Commits| commits.first <= view.sequence;
-        self.has(Search { space, key, accepts_lower, accepts_commits })
+        let accepts_commits = |commits: CommitSummary| commits.first <= view.sequence;
+        self.has_match(Search { space, key, accepts_lower, accepts_commits })
     }
 
     /// Whether a tombstone may cover a key that begins with `prefix`.
     pub(crate) fn touches_prefix(&self, space: Space, prefix: &[u8]) -> bool {
         let accepts_lower = |lower: &[u8]| lower <= prefix || lower.starts_with(prefix);
-        self.has(Search { space, key: prefix, accepts_lower, accepts_commits: |_| true })
+        self.has_match(Search { space, key: prefix, accepts_lower, accepts_commits: |_| true })
     }
 
-    /// The set for a scan: an empty one, unless a tombstone [touches](Self::touches) its range.
+    /// The set for a scan of `bounds`. It is empty if no tombstone [touches](Self::touches) that range, so
+    /// that the scan need not check each row.
     pub(crate) fn for_scan(self, space: Space, bounds: (Bound<&[u8]>, Bound<&[u8]>), view: View) -> Self {
         if self.touches(space, bounds, view) { self } else { Self::default() }
     }
 
     /// The tombstones that were swept from the hash index.
     pub(crate) fn swept(&self) -> Self {
-        let has_swept = self.0.as_ref().is_some_and(|list| list.has_swept);
-        if has_swept { self.only(|one| one.is_swept) } else { Self::default() }
+        let has_swept = self.list.as_ref().is_some_and(|list| list.has_swept);
+        if has_swept { self.only(|tombstone| tombstone.is_swept) } else { Self::default() }
     }
 
     /// Copies the tombstones that `is_wanted` accepts.
     pub(crate) fn only(&self, is_wanted: impl Fn(&RangeTombstone) -> bool) -> Self {
         let mut list = List::default();
-        list.add(self.iter().filter(|one| is_wanted(one)).cloned());
-        Self((!list.trees.is_empty()).then(|| Arc::new(list)))
+        list.add(self.iter().filter(|tombstone| is_wanted(tombstone)).cloned());
+        if list.trees.is_empty() { Self::default() } else { Self { list: Some(Arc::new(list)) } }
     }
 
     /// The sum of [`RangeTombstone::bytes`].
     pub(crate) fn bytes(&self) -> u64 {
-        self.0.as_ref().map_or(0, |list| list.bytes)
+        self.list.as_ref().map_or(0, |list| list.bytes)
     }
 
     /// The tombstones in no order.
@@ -192,21 +213,23 @@ impl RangeTombstoneSet {
 /// The range tombstones of an index.
 #[derive(Debug, Default)]
 pub(crate) struct RangeTombstones {
-    /// Whether the list has an item. It spares most reads the load of the list.
+    /// Whether the list has an item. Most reads see `false`, and need not load the list.
     has_any: AtomicBool,
     list: ArcSwap<List>,
-    /// The deltas of the range tombstones in the commits that are being applied.
+    /// The changes to the count of live keys that new tombstones cause. They wait here until the rest of
+    /// their commits is applied.
     deleted: Mutex<Deltas>,
 }
 
 impl RangeTombstones {
+    /// A snapshot of the current list.
     #[inline]
     pub(crate) fn now(&self) -> RangeTombstoneSet {
         if !self.has_any.load(Ordering::Acquire) {
-            return RangeTombstoneSet(None);
+            return RangeTombstoneSet { list: None };
         }
         std::hint::cold_path();
-        RangeTombstoneSet(Some(self.list.load_full()))
+        RangeTombstoneSet { list: Some(self.list.load_full()) }
     }
 
     /// Adds tombstones. Only one caller at a time may add or change.
@@ -227,6 +250,7 @@ impl RangeTombstones {
 
     fn replace(&self, list: List) {
         let has_any = !list.trees.is_empty();
+        // In this order, the flag is never set while the list is empty.
         if has_any {
             self.list.store(Arc::new(list));
             self.has_any.store(true, Ordering::Release);
@@ -236,6 +260,7 @@ impl RangeTombstones {
         }
     }
 
+    /// Locks the pending changes to the count of live keys.
     pub(crate) fn deleted(&self) -> MutexGuard<'_, Deltas> {
         self.deleted.lock().expect("no thread panicked while changing the range tombstones")
     }
@@ -244,9 +269,11 @@ impl RangeTombstones {
 /// The live keys and bytes that a range tombstone removes.
 #[derive(Debug, Default)]
 pub(crate) struct DeletedTotals {
+    /// The changes to the counts, sizes and deadlines of the live keys.
     pub(crate) deltas: Deltas,
+    /// The bytes that the deleted versions take on disk.
     pub(crate) bytes: u64,
-    /// The sum of [`Version::size`].
+    /// The bytes with which the deleted versions counted towards a size bound.
     pub(crate) size: u64,
 }
 
