@@ -1,9 +1,13 @@
 //! Collision buckets: the keys of a hash that very many keys share.
 //!
 //! An attacker can craft keys that collide on all 64 bits of their hash. The hash index would compare them
-//! one by one. So when a hash has more than [`COLLISIONS_MAX`](super::table::COLLISIONS_MAX) keys, all of them move into a
-//! bucket of two B-trees. A lookup stays logarithmic, and so does the search for the key that was written
-//! last.
+//! one by one. So when a hash has more than [`COLLISIONS_MAX`](super::table::COLLISIONS_MAX) keys, all of
+//! them move into a bucket. The same happens if their page of the hash index is full and cannot be split.
+//!
+//! A bucket has two B-trees. One finds a key. The other orders the keys by *rank*, the order in which their
+//! newest versions were written, because a lookup by hash alone wants the key that was written last. Both
+//! searches are logarithmic. Nearly no hash has a bucket, so a small filter spares most calls the search for
+//! one.
 //!
 //! Invariant: once a hash has a bucket, the bucket has all its keys. Before that, the hash index has them. A
 //! bucket exists until the store is closed.
@@ -20,15 +24,16 @@ use crate::format::space::Space;
 use crate::index::entries::Rank;
 use crate::index::memory::{bytes_of, shared_key_bytes, tree_bytes};
 
+/// The size of the filter: 32 words, or 2,048 bits.
 const FILTER_WORDS: usize = 32;
 
-/// A key with its space.
+/// A key with its space, the kind of key.
 type Name = (Space, Arc<[u8]>);
 
 /// All collision buckets, by hash.
 #[derive(Debug, Default)]
 pub(crate) struct CollisionBuckets {
-    /// A Bloom filter with one bit for each bucket. Lookups of other hashes stay on the fast path.
+    /// A Bloom filter in which each hash with a bucket sets one bit. Bits are never cleared.
     filter: [AtomicU64; FILTER_WORDS],
     by_hash: DashMap<u64, Bucket>,
 }
@@ -36,17 +41,26 @@ pub(crate) struct CollisionBuckets {
 /// The keys of one hash.
 #[derive(Debug, Default)]
 pub(crate) struct Bucket {
+    /// The address and the rank of the newest version of each key.
     by_name: BTreeMap<Name, (Address, Rank)>,
+    /// The same versions in the order of their ranks.
     by_rank: BTreeMap<(Rank, Name), Address>,
 }
 
 impl CollisionBuckets {
-    /// `false` if the hash has no bucket.
+    /// Whether the hash may have a bucket. Only `false` is certain. Takes no lock.
     #[inline]
     pub(crate) fn may_have(&self, hash: u64) -> bool {
-        self.filter_word(hash).load(Ordering::Acquire) & 1 << (hash % 64) != 0
+        self.filter_word(hash).load(Ordering::Acquire) & Self::filter_bit(hash) != 0
     }
 
+    /// The lowest bits of a hash choose its bit in a word of the filter.
+    #[inline]
+    fn filter_bit(hash: u64) -> u64 {
+        1 << (hash % 64)
+    }
+
+    /// The upper half of a hash chooses its word of the filter.
     #[inline]
     fn filter_word(&self, hash: u64) -> &AtomicU64 {
         &self.filter[(hash >> 32) as usize % FILTER_WORDS]
@@ -80,11 +94,12 @@ impl CollisionBuckets {
 
     /// Adds the bucket of a hash.
     pub(crate) fn list(&self, hash: u64, bucket: Bucket) {
+        // The bucket must be in the map before its bit announces it.
         self.by_hash.insert(hash, bucket);
-        self.filter_word(hash).fetch_or(1 << (hash % 64), Ordering::Release);
+        self.filter_word(hash).fetch_or(Self::filter_bit(hash), Ordering::Release);
     }
 
-    /// Every key, with its hash.
+    /// The keys of all buckets, for a checkpoint. They are sorted by hash, and then by rank.
     pub(crate) fn all(&self) -> Vec<BucketEntry> {
         if self.is_empty() {
             return Vec::new();
@@ -92,12 +107,9 @@ impl CollisionBuckets {
         let mut all = Vec::new();
         for bucket in &self.by_hash {
             let hash = *bucket.key();
-            let ranked = bucket.by_rank.iter();
-            all.extend(ranked.map(|((rank, _), address)| BucketEntry {
-                hash,
-                address: *address,
-                rank: *rank,
-            }));
+            for ((rank, _), address) in &bucket.by_rank {
+                all.push(BucketEntry { hash, address: *address, rank: *rank });
+            }
         }
         all.sort_unstable_by_key(|entry| (entry.hash, entry.rank));
         all
@@ -122,12 +134,12 @@ impl Bucket {
         before
     }
 
-    /// The newest version of a key before a write.
+    /// The address of the newest version of a key.
     pub(crate) fn find(&self, space: Space, key: &[u8]) -> Option<Address> {
         self.by_name.get(&(space, Arc::from(key))).map(|(address, _)| *address)
     }
 
-    /// Removes a key if its newest version is at `address`.
+    /// Removes a key if its newest version is at `address`. Returns whether it did.
     pub(crate) fn remove(&mut self, space: Space, key: &[u8], address: Address) -> bool {
         if self.find(space, key) != Some(address) {
             return false;
@@ -135,15 +147,17 @@ impl Bucket {
         self.remove_name(&(space, Arc::from(key))).is_some()
     }
 
-    /// Removes the key whose newest version is at `address`, if the key cannot be read. Scans the whole
-    /// bucket.
+    /// Removes the key whose newest version is at `address`, and returns whether there was one. This scans
+    /// the whole bucket, so it is only for a caller that cannot read the key.
     pub(crate) fn search_and_remove(&mut self, address: Address) -> bool {
-        let Some((name, _)) = self.by_name.iter().find(|(_, (at, _))| *at == address) else { return false };
+        let found = self.by_name.iter().find(|(_, (newest, _))| *newest == address);
+        let Some((name, _)) = found else { return false };
         let name = name.clone();
         self.remove_name(&name).is_some()
     }
 
-    /// Changes the address of the newest version of a key.
+    /// Changes the address of the newest version of a key, and keeps its rank. Returns whether the key
+    /// exists.
     pub(crate) fn replace(&mut self, space: Space, key: &[u8], to: Address) -> bool {
         let name = (space, Arc::from(key));
         let Some((address, rank)) = self.by_name.get_mut(&name) else { return false };
@@ -157,6 +171,7 @@ impl Bucket {
         self.by_rank.iter().rev().map(|((_, name), address)| (name, *address))
     }
 
+    /// Removes a key from both trees, and returns its address.
     fn remove_name(&mut self, name: &Name) -> Option<Address> {
         let (address, rank) = self.by_name.remove(name)?;
         self.by_rank.remove(&(rank, name.clone()));
@@ -188,11 +203,14 @@ mod tests {
     fn a_few_buckets_affect_few_other_hashes() {
         let buckets = CollisionBuckets::default();
         let mut random = pentad_testkit::Random::new(1);
-        let listed = [(); 10].map(|()| random.bits());
-        for hash in listed.iter() {
-            buckets.list(*hash, Bucket::default());
+        let with_bucket = [(); 10].map(|()| random.bits());
+        for hash in with_bucket {
+            buckets.list(hash, Bucket::default());
         }
-        assert!(listed.iter().all(|hash| buckets.has(*hash)));
-        assert!((0..10_000).filter(|_| buckets.may_have(random.bits())).count() < 100);
+        assert!(with_bucket.iter().all(|hash| buckets.has(*hash)));
+
+        // Ten of 2,048 bits are set, so about 50 of 10,000 other hashes pass the filter.
+        let false_positives = (0..10_000).filter(|_| buckets.may_have(random.bits())).count();
+        assert!(false_positives < 100);
     }
 }

@@ -1,8 +1,8 @@
-//! Allocates the blocks of pages.
+//! Allocates the memory of the hash index. Its directory asks for one *block* of pages at a time, 64 KiB.
 //!
-//! The first blocks of a table are on the heap, because most tables are small. The others are in chunks that
-//! the system may back with huge pages. A lookup goes to a random page, so a large table would otherwise miss
-//! the TLB.
+//! The first blocks of a table are on the heap, because most tables are small. Later blocks are cut from
+//! *chunks* of 2 MiB, which the system may back with huge pages. A lookup goes to a random page, so a large
+//! table would otherwise miss the TLB. Models under loom use only the heap.
 //!
 //! Invariant: blocks never overlap, because a chunk hands out each part once.
 
@@ -34,7 +34,7 @@ mod off_heap {
 
     /// 2 MiB, the usual size of a huge page.
     const CHUNK_BYTES: usize = 2 << 20;
-    /// This many blocks are on the heap, 5 MiB, so that the unused rest of a chunk is a small part of the table.
+    /// The first blocks, 5 MiB, are on the heap. So the unused rest of a chunk is a small part of any table.
     const HEAP_BLOCKS: usize = 80;
 
     /// Allocates blocks, which fill the chunks in the order of their first use.
@@ -50,10 +50,11 @@ mod off_heap {
     }
 
     impl Chunks {
-        /// Allocates an empty block. Also returns the bytes of newly allocated memory.
+        /// Allocates an empty block. Also returns how many bytes this call took from the system: a block, a
+        /// whole chunk, or 0 if the newest chunk had space.
         pub(in crate::index::hash) fn block(&self) -> (Slab<Block>, usize) {
-            let Allocated { blocks, chunk } =
-                &mut *self.0.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+            let mut allocated = self.0.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+            let Allocated { blocks, chunk } = &mut *allocated;
             *blocks += 1;
             if *blocks <= HEAP_BLOCKS {
                 return on_heap();
@@ -61,7 +62,8 @@ mod off_heap {
             if let Some(block) = chunk.as_ref().and_then(|chunk| chunk.take(1)) {
                 return (block, 0);
             }
-            // If the system refuses a chunk, the heap may still have room.
+            // There is no chunk, or it is used up. If the system refuses a new one, the heap may still have
+            // space.
             *chunk = ZeroedArena::new(CHUNK_BYTES).ok();
             match chunk.as_ref().and_then(|chunk| chunk.take(1)) {
                 Some(block) => (block, CHUNK_BYTES),

@@ -1,7 +1,15 @@
-//! The directory of pages. It allocates blocks of pages on demand, and copies them from a checkpoint.
+//! The directory of the hash index: finds a page by its number.
 //!
-//! Every lookup reads the directory. A block has several pages to keep it small: at ten million keys it takes
-//! 30 KB, and stays in the cache.
+//! It has two levels. The root points to *leaves*, a leaf points to *blocks*, and a block holds 16 pages.
+//! Leaves and blocks are allocated at their first use. Every lookup reads the directory, and blocks keep it
+//! small: at ten million keys it takes 30 KB, and stays in the cache.
+//!
+//! After an open, the pages are only in the mapped checkpoint, the *source*. The pages of one block form a
+//! *group* there. A lookup can read a group in place. The group is copied into its block:
+//!
+//! - before the first change to one of its pages;
+//! - by a lookup, once `copy_on_lookup` was called;
+//! - together with all other groups, before a large batch of changes or by the background *preload*.
 //!
 //! Invariant: a page never moves. So the directory grows without a copy, and readers need no lock.
 
@@ -39,7 +47,7 @@ use size::{LEAF_BLOCKS, LEAVES};
 /// The largest number of pages: at the default size more than 8 * 10^9 slots, 64 GiB.
 pub(super) const PAGES_MAX: u64 = (BLOCK_PAGES * LEAF_BLOCKS * LEAVES) as u64;
 
-/// The preload starts when lookups have needed one in this many groups of the checkpoint. So a short-lived
+/// The preload starts when one in this many groups of the checkpoint has been copied. So a short-lived
 /// process does not load the whole table.
 const DEMAND_SHARE: u64 = 16;
 /// The preload asks the disk for this many groups ahead.
@@ -47,24 +55,29 @@ const GROUPS_AHEAD: u64 = 16;
 /// A helper thread copies this many groups at a time, about 2 MiB.
 const GROUPS_AT_ONCE: usize = 32;
 
-/// The second level of the directory: the blocks of consecutive pages.
+/// The second level of the directory: the blocks of consecutive pages. Each slab holds exactly one block.
 type Leaf = [OnceLock<Slab<Block>>; LEAF_BLOCKS];
 
 /// Maps page numbers to pages.
 #[derive(Debug)]
 pub(super) struct Directory {
+    /// The root of the directory.
     leaves: Box<[OnceLock<Box<Leaf>>; LEAVES]>,
     // Relaxed: the count protects no other memory.
     memory_bytes: AtomicU64,
+    /// Allocates the blocks.
     chunks: Chunks,
-    /// The pages of the checkpoint, until the store is closed, and their number.
+    /// The pages of the checkpoint, until the store is closed.
     source: ArcSwapOption<MappedPages>,
+    /// The number of pages in the checkpoint; 0 without one.
     source_pages: u64,
+    /// Lets other threads help to copy all groups.
     helpers: Helpers,
-    /// Whether lookups copy their groups too. Relaxed, because both ways give the same answers.
+    /// Whether a lookup copies its group, instead of reading it in place. Relaxed, because both ways give the
+    /// same answers.
     lookups_copy: AtomicBool,
-    /// The number of loaded groups. Relaxed, because it only decides when more are copied.
-    read_groups: AtomicU64,
+    /// The number of groups that were copied. Relaxed, because it only decides when more are copied.
+    copied_groups: AtomicU64,
     /// Wakes the task that calls [`Directory::preload`].
     pub(super) in_demand: Trigger,
 }
@@ -82,12 +95,12 @@ impl Directory {
             source_pages: 0,
             helpers: Helpers::default(),
             lookups_copy: AtomicBool::new(false),
-            read_groups: AtomicU64::new(0),
+            copied_groups: AtomicU64::new(0),
             in_demand: Trigger::default(),
         }
     }
 
-    /// A directory with the pages of a checkpoint.
+    /// A directory whose first `pages` pages are in the `groups` of a checkpoint.
     pub(super) fn of(pages: u64, groups: Arc<dyn Groups>, helpers: Helpers) -> Self {
         let source = ArcSwapOption::from_pointee(MappedPages::new(pages, groups));
         Self { source, source_pages: pages, helpers, ..Self::new() }
@@ -103,10 +116,12 @@ impl Directory {
     pub(super) fn in_memory(&self, number: u64) -> Option<&Page> {
         let PagePath { leaf, block, page } = PagePath::of(number);
         let leaf = likely_some!(self.leaves[leaf].get());
-        Some(&likely_some!(leaf[block].get())[0].pages[page])
+        let slab = likely_some!(leaf[block].get());
+        Some(&slab[0].pages[page])
     }
 
-    /// Calls `read` with a page, wherever it is.
+    /// Calls `read` with a page for a lookup. A page that is only in the checkpoint is read in place, unless
+    /// lookups copy their groups or the group cannot be read in place.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn with_page<T>(&self, number: u64, read: impl FnOnce(AnyPage<'_>) -> T) -> T {
         if self.in_memory(number).is_none()
@@ -126,39 +141,53 @@ impl Directory {
     /// If the page does not exist.
     #[cfg_attr(optimized, inline(always))]
     pub(super) fn page(&self, number: u64) -> &Page {
-        self.in_memory(number).unwrap_or_else(|| self.fetch(number))
+        self.in_memory(number).unwrap_or_else(|| self.copy_from_source(number))
     }
 
-    /// Copies a page from the checkpoint.
+    /// Copies the group of a page from the checkpoint, and returns the page.
     #[cold]
-    fn fetch(&self, number: u64) -> &Page {
+    fn copy_from_source(&self, number: u64) -> &Page {
         assert!(number < self.source_pages, "a page exists before the state refers to it");
         self.make(number)
     }
 
-    /// Returns a page, and allocates its block if necessary.
+    /// Returns a page. If its block does not exist yet, allocates it and fills it from the checkpoint.
     pub(super) fn make(&self, number: u64) -> &Page {
         let PagePath { leaf, block, page } = PagePath::of(number);
         let leaf = self.leaves[leaf].get_or_init(|| {
             self.account(size_of::<Leaf>());
             boxed(OnceLock::new)
         });
-        let block = leaf[block].get_or_init(|| self.block_of(number / BLOCK_PAGES as u64));
-        &block[0].pages[page]
+        let slab = leaf[block].get_or_init(|| self.new_block(number / BLOCK_PAGES as u64));
+        &slab[0].pages[page]
     }
 
-    /// Copies all pages of the checkpoint, if this many changes would need most of them anyway.
+    /// Copies all pages of the checkpoint, if `count` changes would need most of them anyway: if there are at
+    /// least as many changes as groups.
     pub(super) fn expect_changes(&self, count: usize) {
-        let end = self.source_groups();
-        if length_u64(count) >= end && self.read_groups.load(Ordering::Relaxed) < end {
-            self.helpers.each(&Vec::from_iter((0..end).step_by(GROUPS_AT_ONCE)), |first| {
-                for group in (*first..end).take(GROUPS_AT_ONCE) {
-                    self.make(group * BLOCK_PAGES as u64);
-                }
-            });
+        let groups = self.source_groups();
+        if length_u64(count) < groups || self.copied_groups.load(Ordering::Relaxed) >= groups {
+            return;
         }
+        let task_starts = Vec::from_iter((0..groups).step_by(GROUPS_AT_ONCE));
+        self.helpers.each(&task_starts, |first| {
+            for group in (*first..groups).take(GROUPS_AT_ONCE) {
+                self.copy_group(group);
+            }
+        });
     }
 
+    /// Copies a group of the checkpoint into memory, unless it is there already.
+    fn copy_group(&self, group: u64) {
+        self.make(group * BLOCK_PAGES as u64);
+    }
+
+    /// The preload is due when this many groups have been copied.
+    fn preload_threshold(&self) -> u64 {
+        self.source_groups().div_ceil(DEMAND_SHARE)
+    }
+
+    /// The number of groups in the checkpoint.
     fn source_groups(&self) -> u64 {
         self.source_pages.div_ceil(BLOCK_PAGES as u64)
     }
@@ -172,33 +201,36 @@ impl Directory {
     /// returns `false`.
     pub(super) fn preload(&self, continues: &dyn Fn() -> bool) {
         let Some(source) = self.source.load_full() else { return };
-        if self.read_groups.load(Ordering::Relaxed) < self.source_groups().div_ceil(DEMAND_SHARE) {
+        if self.copied_groups.load(Ordering::Relaxed) < self.preload_threshold() {
             return;
         }
         for group in (0..self.source_groups()).take_while(|_| continues()) {
             source.groups.will_read(group + GROUPS_AHEAD);
-            self.make(group * BLOCK_PAGES as u64);
+            self.copy_group(group);
         }
     }
 
     /// Allocates the block of a group, and fills it from the checkpoint if that has the group.
-    fn block_of(&self, group: u64) -> Slab<Block> {
-        let (block, taken) = self.chunks.block();
-        self.account(taken);
+    fn new_block(&self, group: u64) -> Slab<Block> {
+        let (block, allocated_bytes) = self.chunks.block();
+        self.account(allocated_bytes);
         let Some(bytes) = self.source_group(group) else { return block };
-        let read_groups = self.read_groups.fetch_add(1, Ordering::Relaxed) + 1;
-        if read_groups == self.source_groups().div_ceil(DEMAND_SHARE) {
+        let copied_groups = self.copied_groups.fetch_add(1, Ordering::Relaxed) + 1;
+        if copied_groups == self.preload_threshold() {
             self.in_demand.fire();
         }
-        let mut bytes = &bytes[..];
+
+        // The last group may have fewer pages than a block.
+        let mut undecoded = &bytes[..];
         for page in &block[0].pages {
-            let Some((words, rest)) = decode(bytes) else { break };
+            let Some((words, rest)) = decode(undecoded) else { break };
             page.fill(&words);
-            bytes = rest;
+            undecoded = rest;
         }
         block
     }
 
+    /// The verified bytes of a group; `None` if the checkpoint lacks it, has lost it, or was released.
     fn source_group(&self, group: u64) -> Option<Bytes> {
         if group >= self.source_groups() {
             return None;
@@ -206,17 +238,18 @@ impl Directory {
         self.source.load_full()?.groups.group(group)
     }
 
-    /// The bytes of a group in the checkpoint, if the group has no copy and has as many pages there as in a
-    /// table of `pages` pages.
+    /// The bytes of a group in the old checkpoint, if a new checkpoint of `pages` pages can reuse them. The
+    /// group must have no copy in memory, which may have changed, and must have as many pages in both
+    /// checkpoints.
     pub(super) fn uncopied_group(&self, group: u64, pages: u64) -> Option<Bytes> {
-        let is_same = pages_of(group, pages) == pages_of(group, self.source_pages);
-        if !is_same || self.in_memory(group * BLOCK_PAGES as u64).is_some() {
+        let has_same_pages = pages_of(group, pages) == pages_of(group, self.source_pages);
+        if !has_same_pages || self.in_memory(group * BLOCK_PAGES as u64).is_some() {
             return None;
         }
         self.source_group(group)
     }
 
-    /// See [`Groups::verify`].
+    /// Verifies all groups of the checkpoint now. The runs of the checkpoint must be loaded.
     pub(super) fn verify(&self) {
         if let Some(source) = self.source.load_full() {
             source.groups.verify();
@@ -234,6 +267,7 @@ impl Directory {
         self.memory_bytes.load(Ordering::Relaxed) + length_u64(mapped)
     }
 
+    /// Adds a new allocation to the memory of the directory.
     fn account(&self, bytes: usize) {
         self.memory_bytes.fetch_add(length_u64(bytes), Ordering::Relaxed);
     }

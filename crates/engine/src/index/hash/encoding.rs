@@ -1,16 +1,33 @@
-//! Encodes the pages of the table for a checkpoint, without their empty slots, and decodes them.
+//! Encodes the pages of the hash index for a checkpoint, without their empty slots, and decodes them.
 //!
-//! An encoded page has three parts (`docs/format.md` §13): a byte for each line, with a bit for each slot
-//! that holds an entry; a bit for each line whose last slot is marked as deleted; and the entries, 8 bytes
-//! each. A group is the pages of one block of the directory.
+//! A page has 64 *lines* of 8 slots. A slot holds an entry or is empty. The last slot of a line may also be
+//! marked as *deleted*, so that lookups continue past the line. An encoded page has three parts
+//! (`docs/format.md` §13):
 //!
-//! Invariant: a loaded page equals the written page, slot by slot. The bytes are verified before each
-//! copy. Forged bytes can produce entries that lead nowhere, but no extra pages.
+//! 1. `occupied`: a byte for each line, with a bit for each slot that holds an entry.
+//! 2. `deleted`: a bit for each line whose last slot is marked as deleted.
+//! 3. The entries in the order of their slots, 8 bytes each.
+//!
+//! A checkpoint stores and verifies the pages in *groups* of [`BLOCK_PAGES`] pages.
+//!
+//! Invariant: a loaded page equals the written page, slot by slot. The bytes are verified before each copy.
+//! Forged bytes can produce entries that lead nowhere, but no extra pages.
 
 use super::directory::BLOCK_PAGES;
 use super::page::{LAST, LINE_SLOTS, LINES, Words as Line};
 use super::slot::Slot;
 use super::state::State;
+
+/// The number of entries that fill the smallest sector of a disk, 512 bytes.
+const SECTOR_SLOTS: usize = 64;
+/// The size of the bitmap of occupied slots.
+pub(super) const OCCUPIED_BYTES: usize = LINES;
+/// The size of the bitmap of deleted last slots.
+pub(super) const DELETED_BYTES: usize = LINES.div_ceil(8);
+/// The size of both bitmaps, with which each encoded page begins.
+pub(super) const BITMAP_BYTES: usize = OCCUPIED_BYTES + DELETED_BYTES;
+/// The size of an encoded entry.
+pub(super) const ENTRY_BYTES: usize = 8;
 
 /// The slots of a page.
 pub(super) type Words = [Line; LINES];
@@ -18,7 +35,7 @@ pub(super) type Words = [Line; LINES];
 /// The metadata of a table in a checkpoint, without its pages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TableHeader {
-    /// The word of the state.
+    /// The state of linear hashing as one word, which encodes the number of pages.
     pub(crate) state: u64,
     /// How many entries there are.
     pub(crate) len: u64,
@@ -37,7 +54,8 @@ impl TableHeader {
 
     /// The number of entries in a table whose encoded pages take `bytes`.
     pub(crate) fn entries_in(self, bytes: u64) -> Option<u64> {
-        Some(bytes.checked_sub(self.pages()? * (OCCUPIED_BYTES + DELETED_BYTES) as u64)? / 8)
+        let bitmap_bytes = self.pages()? * BITMAP_BYTES as u64;
+        Some(bytes.checked_sub(bitmap_bytes)? / ENTRY_BYTES as u64)
     }
 
     /// Whether the bytes are exactly the pages of a group.
@@ -46,18 +64,12 @@ impl TableHeader {
     }
 }
 
-/// The number of pages in a group of a table with `pages` pages.
+/// The number of pages in group number `group` of a table with `pages` pages. The last group may be short.
 pub(super) fn pages_of(group: u64, pages: u64) -> usize {
-    let first = group.saturating_mul(BLOCK_PAGES as u64);
-    usize::try_from(pages.saturating_sub(first)).map_or(BLOCK_PAGES, |rest| rest.min(BLOCK_PAGES))
+    let first_page = group.saturating_mul(BLOCK_PAGES as u64);
+    let pages_from_there = usize::try_from(pages.saturating_sub(first_page)).unwrap_or(usize::MAX);
+    pages_from_there.min(BLOCK_PAGES)
 }
-
-/// The slots in the smallest sector of a disk.
-const SECTOR_SLOTS: usize = 64;
-/// The size of the bitmap of occupied slots.
-pub(super) const OCCUPIED_BYTES: usize = LINES;
-/// The size of the bitmap of deleted last slots.
-pub(super) const DELETED_BYTES: usize = LINES.div_ceil(8);
 
 /// Appends an encoded page to `out`.
 pub(super) fn encode(words: &Words, out: &mut Vec<u8>) {
@@ -78,25 +90,34 @@ pub(super) fn encode(words: &Words, out: &mut Vec<u8>) {
 
 /// The number of one bits in a bitmap.
 fn count_ones(bitmap: &[u8]) -> usize {
-    let (words, rest) = bitmap.as_chunks();
-    let words = words.iter().map(|word| u64::from_le_bytes(*word));
-    words.chain(rest.iter().copied().map(u64::from)).map(|bits| bits.count_ones() as usize).sum()
+    // Count eight bytes at a time.
+    let (words, tail) = bitmap.as_chunks::<8>();
+    let in_words: u32 = words.iter().map(|word| u64::from_le_bytes(*word).count_ones()).sum();
+    let in_tail: u32 = tail.iter().map(|byte| byte.count_ones()).sum();
+    (in_words + in_tail) as usize
 }
 
-/// Whether the bytes are exactly this number of pages, without a zeroed sector among their entries. Earlier
-/// releases could give such a sector a valid checksum.
+/// Whether the bytes are exactly this number of pages, without a zeroed sector among their entries. Files of
+/// earlier releases may have such a sector under a valid checksum.
 fn is_whole(mut bytes: &[u8], pages: usize) -> bool {
     for _ in 0..pages {
         let Some(occupied) = bytes.get(..OCCUPIED_BYTES) else { return false };
-        let entries = count_ones(occupied);
-        let Some(rest) = bytes.get(OCCUPIED_BYTES + DELETED_BYTES + 8 * entries..) else { return false };
-        let slots = &bytes[OCCUPIED_BYTES + DELETED_BYTES..].as_chunks().0[..entries];
-        if slots.iter().step_by(SECTOR_SLOTS).chain(slots.last()).any(|slot| *slot == [0; 8]) {
+        let page_bytes = BITMAP_BYTES + ENTRY_BYTES * count_ones(occupied);
+        let Some((page, later_pages)) = bytes.split_at_checked(page_bytes) else { return false };
+        if has_zeroed_sector(&page[BITMAP_BYTES..]) {
             return false;
         }
-        bytes = rest;
+        bytes = later_pages;
     }
     bytes.is_empty()
+}
+
+/// Looks for a zeroed sector in the encoded entries of a page. No entry is 0, so it is enough to test one
+/// entry in each sector's length, and the last entry.
+fn has_zeroed_sector(entry_bytes: &[u8]) -> bool {
+    let (entries, _) = entry_bytes.as_chunks::<ENTRY_BYTES>();
+    let mut samples = entries.iter().step_by(SECTOR_SLOTS).chain(entries.last());
+    samples.any(|entry| *entry == [0; ENTRY_BYTES])
 }
 
 /// Decodes a page, and returns it with the remaining bytes. Returns `None` if the page is truncated.
@@ -105,16 +126,19 @@ pub(super) fn decode(bytes: &[u8]) -> Option<(Words, &[u8])> {
     let (deleted, mut rest) = rest.split_at_checked(DELETED_BYTES)?;
     let mut words = [[Slot::EMPTY; LINE_SLOTS]; LINES];
     for (number, line) in words.iter_mut().enumerate() {
-        if deleted[number / 8] >> (number % 8) & 1 == 1 {
+        let is_last_deleted = (deleted[number / 8] >> (number % 8)) & 1 == 1;
+        if is_last_deleted {
             line[LAST] = Slot::DELETED;
         }
-        let mut left = occupied[number];
-        while left != 0 {
-            let (entry, remaining) = rest.split_first_chunk()?;
-            let slot = left.trailing_zeros() as usize;
+        // Each bit that is set, from the lowest on, takes the next entry.
+        let mut unfilled = occupied[number];
+        while unfilled != 0 {
+            let (entry, after_entry) = rest.split_first_chunk()?;
+            rest = after_entry;
+            let slot = unfilled.trailing_zeros() as usize;
+            unfilled &= unfilled - 1;
+            // A forged word that is no entry leaves the slot empty.
             line[slot % LINE_SLOTS] = Slot::of_entry(u64::from_le_bytes(*entry)).unwrap_or(Slot::EMPTY);
-            rest = remaining;
-            left &= left - 1;
         }
     }
     Some((words, rest))
@@ -125,11 +149,14 @@ mod tests {
     use super::{Slot, Words, decode, encode, is_whole};
     use crate::index::hash::page::{LAST, LINE_SLOTS, LINES};
 
+    /// A page with entries in about two thirds of its slots. Every fifth line ends with a deleted or empty
+    /// slot.
     fn page(seed: u64) -> Words {
         let mut words = [[Slot::EMPTY; LINE_SLOTS]; LINES];
         for (at, word) in words.iter_mut().flatten().enumerate() {
             let draw = (seed + at as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
             if !draw.is_multiple_of(3) {
+                // The two bits keep the fingerprint and the address from being 0, so the word is an entry.
                 *word = Slot(draw | 1 << 51 | 1);
             }
         }
@@ -147,6 +174,7 @@ mod tests {
             encode(page, &mut bytes);
         }
         assert!(is_whole(&bytes, 3) && !is_whole(&bytes, 2) && !is_whole(&bytes, 4));
+
         let mut rest = &bytes[..];
         for page in &pages {
             let (read, remaining) = decode(rest).unwrap();
@@ -154,6 +182,8 @@ mod tests {
             rest = remaining;
         }
         assert!(rest.is_empty());
+
+        // No truncated encoding is whole.
         for cut in 0..bytes.len() {
             assert!(!is_whole(&bytes[..cut], 3), "{cut}");
         }

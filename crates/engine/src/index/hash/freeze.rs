@@ -1,11 +1,20 @@
-//! Preserves the table as of one moment, so that a checkpoint can read it page by page while writes continue.
+//! Preserves the hash index as of one moment, so that a checkpoint can read it page by page while writes
+//! continue.
 //!
-//! A bulk load changes every page within moments. Copies of all pages would double the memory of the table,
-//! so the undo records hold single slots while they are few.
+//! 1. [`Freeze::begin`] fixes the moment. It copies no page.
+//! 2. Before the writer changes a page, it saves the old contents in the *undo records* of that page.
+//! 3. [`Freeze::take`] restores the pages in order from their undo records. A page that was taken needs no
+//!    more records.
+//! 4. [`Freeze::end`] frees all records.
+//!
+//! A bulk load changes every page within moments, and copies of all pages would double the memory of the
+//! table. So the undo records hold single slots while those are few. After that, or before a change of
+//! several slots, they get one copy of the whole page. To restore a page, take that copy or else the current
+//! page, and put the saved slots back, newest first.
 //!
 //! Invariant: the undo records can restore every frozen page that the checkpoint has not taken yet. So the
-//! writer calls [`Freeze::before_store`] or [`Freeze::before_change`] before it changes a page. Both sides
-//! hold the writer lock of the index; readers are not involved.
+//! writer calls [`Freeze::before_store`] or [`Freeze::before_change`] before it changes a page. The writer
+//! and the checkpoint both hold the writer lock of the index; readers are not involved.
 
 use std::collections::BTreeMap;
 
@@ -16,25 +25,30 @@ use crate::env::sync::Mutex;
 use crate::env::sync::atomic::{AtomicBool, Ordering};
 use crate::env::{Scratch, SpillVec, will_read};
 
-/// A page is copied when this many of its slots are saved, which take a quarter of its size.
+/// At most this many single slots are saved for a page. They take a quarter of the memory of a copy.
 const SLOTS_MAX: usize = 64;
 
 /// The undo records of a frozen table.
 #[derive(Debug)]
 pub(super) struct Freeze {
+    /// Whether `frozen` is set. The writer tests this flag before each store, without the mutex.
     // Relaxed: the writer lock of the index orders `begin` before later changes.
     is_on: AtomicBool,
     frozen: Mutex<Option<Frozen>>,
 }
 
+/// A freeze in progress.
 #[derive(Debug)]
 struct Frozen {
+    /// The state and the number of entries of the table at the freeze.
     header: TableHeader,
+    /// The number of pages at the freeze. The checkpoint omits later pages.
     pages: u64,
     /// The first page that was not taken yet.
-    next: u64,
-    /// The pages that changed since the freeze.
-    kept: BTreeMap<u64, UndoRecords>,
+    next_page: u64,
+    /// The undo records of the pages that changed since the freeze, by page number.
+    undo: BTreeMap<u64, UndoRecords>,
+    /// The copies of whole pages. This array may be in a file.
     copies: SpillVec<Words>,
 }
 
@@ -43,7 +57,7 @@ struct Frozen {
 struct UndoRecords {
     /// The slots that were overwritten, oldest first, each with its number in the page.
     slots: Vec<(usize, Slot)>,
-    /// The index in `Frozen::copies` of the page as it was after these stores.
+    /// The index in `Frozen::copies` of the page as it was after the stores that `slots` undoes.
     copy: Option<usize>,
 }
 
@@ -54,8 +68,13 @@ impl Freeze {
 
     /// Freezes the table in its current state.
     pub(super) fn begin(&self, header: TableHeader, pages: u64, scratch: &Scratch) {
-        *self.frozen() =
-            Some(Frozen { header, pages, next: 0, kept: BTreeMap::new(), copies: SpillVec::new(scratch) });
+        *self.frozen() = Some(Frozen {
+            header,
+            pages,
+            next_page: 0,
+            undo: BTreeMap::new(),
+            copies: SpillVec::new(scratch),
+        });
         self.is_on.store(true, Ordering::Relaxed);
     }
 
@@ -69,7 +88,7 @@ impl Freeze {
     #[inline]
     pub(super) fn before_store(&self, number: u64, page: &Page, position: SlotPosition) {
         if self.is_on.load(Ordering::Relaxed) {
-            self.keep(number, page, Some(position));
+            self.save(number, page, Some(position));
         }
     }
 
@@ -77,27 +96,30 @@ impl Freeze {
     #[inline]
     pub(super) fn before_change(&self, number: u64, page: &Page) {
         if self.is_on.load(Ordering::Relaxed) {
-            self.keep(number, page, None);
+            self.save(number, page, None);
         }
     }
 
+    /// Saves the slot at `position` of page `number`, or the whole page if `position` is `None`.
     #[cold]
-    fn keep(&self, number: u64, page: &Page, position: Option<SlotPosition>) {
+    fn save(&self, number: u64, page: &Page, position: Option<SlotPosition>) {
         let mut guard = self.frozen();
         let Some(frozen) = &mut *guard else { return };
-        if !(frozen.next..frozen.pages).contains(&number) {
+        let is_still_needed = (frozen.next_page..frozen.pages).contains(&number);
+        if !is_still_needed {
             return;
         }
-        let kept = frozen.kept.entry(number).or_default();
-        if kept.copy.is_some() {
+        let undo = frozen.undo.entry(number).or_default();
+        // The copy undoes all later changes.
+        if undo.copy.is_some() {
             return;
         }
         match position {
-            Some(SlotPosition { line, slot }) if kept.slots.len() < SLOTS_MAX => {
-                kept.slots.push((line * LINE_SLOTS + slot, page.line(line)[slot]));
+            Some(SlotPosition { line, slot }) if undo.slots.len() < SLOTS_MAX => {
+                undo.slots.push((line * LINE_SLOTS + slot, page.line(line)[slot]));
             }
             _ => {
-                kept.copy = Some(frozen.copies.len());
+                undo.copy = Some(frozen.copies.len());
                 frozen.copies.push(page.words());
             }
         }
@@ -108,25 +130,30 @@ impl Freeze {
         self.frozen().as_ref().map(|frozen| frozen.header)
     }
 
-    /// Calls `show` with the frozen contents of the next pages up to `end`. `now` returns the current
-    /// contents of a page.
-    pub(super) fn take(&self, end: u64, now: impl Fn(u64) -> Words, mut show: impl FnMut(&Words)) {
+    /// Calls `visit` with the frozen contents of each page that was not taken yet, up to but excluding page
+    /// `end`. `current_page` returns the current contents of a page.
+    pub(super) fn take(&self, end: u64, current_page: impl Fn(u64) -> Words, mut visit: impl FnMut(&Words)) {
         let mut guard = self.frozen();
         let Some(frozen) = &mut *guard else { return };
-        for copy in frozen.kept.range(..end).filter_map(|(_, kept)| kept.copy) {
+        // The copies may be in a file, so ask the disk for all of them first.
+        for copy in frozen.undo.range(..end).filter_map(|(_, undo)| undo.copy) {
             will_read(&frozen.copies[copy..=copy]);
         }
-        while frozen.next < end.min(frozen.pages) {
-            let UndoRecords { slots, copy } = frozen.kept.remove(&frozen.next).unwrap_or_default();
-            let mut words = copy.map_or_else(|| now(frozen.next), |copy| frozen.copies[copy]);
+        while frozen.next_page < end.min(frozen.pages) {
+            let UndoRecords { slots, copy } = frozen.undo.remove(&frozen.next_page).unwrap_or_default();
+            let mut words = match copy {
+                Some(copy) => frozen.copies[copy],
+                None => current_page(frozen.next_page),
+            };
             for (at, slot) in slots.into_iter().rev() {
                 words.as_flattened_mut()[at] = slot;
             }
-            show(&words);
-            frozen.next += 1;
+            visit(&words);
+            frozen.next_page += 1;
         }
-        if frozen.next == frozen.pages {
-            // The rest of the checkpoint takes long, and needs no copy.
+        if frozen.next_page == frozen.pages {
+            // Free the copies now, because the freeze lasts while the other parts of the checkpoint are
+            // written.
             frozen.copies = SpillVec::new(Scratch::unbounded());
         }
     }
@@ -134,7 +161,7 @@ impl Freeze {
     /// Skips the next pages up to `end`, none of which has changed.
     pub(super) fn skip(&self, end: u64) {
         if let Some(frozen) = &mut *self.frozen() {
-            frozen.next = end;
+            frozen.next_page = end;
         }
     }
 
@@ -146,7 +173,7 @@ impl Freeze {
 
     /// Whether one of these pages changed since the freeze.
     pub(super) fn has_kept(&self, pages: std::ops::Range<u64>) -> bool {
-        self.frozen().as_ref().is_some_and(|frozen| frozen.kept.range(pages).next().is_some())
+        self.frozen().as_ref().is_some_and(|frozen| frozen.undo.range(pages).next().is_some())
     }
 
     fn frozen(&self) -> crate::env::sync::MutexGuard<'_, Option<Frozen>> {

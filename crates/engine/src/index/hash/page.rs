@@ -1,7 +1,13 @@
-//! A page of the table: cache lines of slots, probed linearly from the home line of a hash.
+//! A page of the hash index: 64 *lines* of 8 slots, where a line is one cache line. A slot holds an *entry*:
+//! the address of a key's newest version, a *fingerprint* of a few hash bits, and its distance from the home
+//! line.
 //!
-//! A line is *closed* if its last slot is not empty. A lookup continues past closed lines only. The last slot
-//! is filled last.
+//! The lowest bits of a hash choose its *home line*. If that line is full, the entry goes into the next line
+//! with a free slot, and so *passes* the lines between. The last slot of a line is filled last. A line is
+//! *closed* if its last slot is not empty, and a lookup continues past closed lines only.
+//!
+//! A removal must not open a line that an entry has passed, or lookups would miss that entry. So it marks the
+//! last slot of such a line as *deleted*, which holds no entry but keeps the line closed.
 //!
 //! Invariants:
 //! - An entry is in its home line or a later one, wrapping around. All lines from its home up to its own are
@@ -22,6 +28,7 @@ use crate::format::address::Address;
 mod size {
     /// The number of slots in a cache line.
     pub(in crate::index::hash) const LINE_SLOTS: usize = 8;
+    /// The number of hash bits that choose the home line.
     pub(in crate::index::hash) const LINE_BITS: u32 = 6;
 }
 /// Small enough for a model checker to explore all interleavings.
@@ -69,7 +76,9 @@ impl SlotHint {
     /// Names no slot.
     pub(crate) const NONE: Self = Self(u32::MAX);
 
-    /// The slots after the first four billion get no hint, so that a hint fits into the padding of a change.
+    /// The hint for a slot of page number `page`. Slots after the first four billion get [`Self::NONE`],
+    /// because a hint has only 32 bits. It then fits into the padding of the `Change` that carries it through
+    /// a commit.
     #[inline]
     pub(super) fn new(page: u64, position: SlotPosition) -> Self {
         let number = page * PAGE_SLOTS + (position.line * LINE_SLOTS + position.slot) as u64;
@@ -115,12 +124,15 @@ pub(super) fn is_closed(words: &Words) -> bool {
 /// The first slot without an entry. The search avoids a branch for each slot, which would be mispredicted.
 #[inline]
 pub(super) fn first_free(words: &Words) -> Option<usize> {
-    let taken = words.iter().rev().fold(0_u32, |bits, slot| bits << 1 | u32::from(slot.is_entry()));
-    Some(taken.trailing_ones() as usize).filter(|slot| *slot < LINE_SLOTS)
+    // Bit n is set if slot n holds an entry.
+    let occupied = words.iter().rev().fold(0_u32, |bits, slot| (bits << 1) | u32::from(slot.is_entry()));
+    let slot = occupied.trailing_ones() as usize;
+    (slot < LINE_SLOTS).then_some(slot)
 }
 
 /// The lookups in a page, in memory or in a checkpoint.
 pub(super) trait Lines {
+    /// The slots of the line with this number.
     fn line(&self, line: usize) -> Words;
 
     /// The lines that a lookup reads, each with its distance from home, up to and including the first open
@@ -150,6 +162,7 @@ pub(super) trait Lines {
             let line = after(home, distance);
             let words = self.line(line);
             if let Some(slot) = fingerprint.among(&words).next() {
+                // The remainder changes nothing, but saves a bounds check.
                 return Some((words[slot % LINE_SLOTS].address(), SlotPosition { line, slot }));
             }
             if !is_closed(&words) {
@@ -185,6 +198,7 @@ pub(super) trait Lines {
 }
 
 impl Lines for Page {
+    /// Loads the last slot first, so that an entry that moves out of it is not missed.
     #[inline]
     fn line(&self, line: usize) -> Words {
         let mut words = [Slot::EMPTY; LINE_SLOTS];
@@ -206,10 +220,11 @@ impl Page {
         std::array::from_fn(|line| self.line(line))
     }
 
-    /// Stores all slots, in each line the last slot last.
+    /// Stores all slots. In each line the last slot comes last, so that an entry that leaves it is stored in
+    /// its new slot first.
     pub(super) fn fill(&self, words: &[Words; LINES]) {
-        for (line, words) in words.iter().enumerate() {
-            for (slot, word) in words.iter().enumerate() {
+        for (line, slots) in words.iter().enumerate() {
+            for (slot, word) in slots.iter().enumerate() {
                 self.store(SlotPosition { line, slot }, *word);
             }
         }
@@ -235,31 +250,42 @@ impl Page {
     pub(super) fn erase(&self, position: SlotPosition) {
         let words = self.line(position.line);
         let was_at_home = words[position.slot].distance() == 0;
-        if position.slot < LAST && words[LAST].is_entry() {
-            self.store(position, words[LAST]);
-        } else if position.slot < LAST {
-            self.store(position, Slot::EMPTY);
+        let is_line_full = words[LAST].is_entry();
+
+        // The last slot is emptied first. So in a full line, its entry moves into the hole.
+        if position.slot < LAST {
+            self.store(position, if is_line_full { words[LAST] } else { Slot::EMPTY });
         }
-        let is_last_vacated = position.slot == LAST || words[LAST].is_entry();
-        let was_opened = if is_last_vacated { self.vacate(position.line) } else { false };
-        if was_at_home && !was_opened {
-            return;
+        let mut was_opened = false;
+        if position.slot == LAST || is_line_full {
+            was_opened = self.vacate_last_slot(position.line);
         }
-        // Try to open the preceding lines: the entry passed them, or the line just opened kept them closed.
+
+        // Earlier lines may have been closed because the entry passed them, or because this line was closed.
+        if !was_at_home || was_opened {
+            self.open_lines_before(position.line);
+        }
+    }
+
+    /// Walks back from `start` over the closed lines, and clears each deleted mark that no entry needs any
+    /// more.
+    #[inline]
+    fn open_lines_before(&self, start: usize) {
         for distance in 1..LINES {
-            let line = before(position.line, distance);
+            let line = before(start, distance);
             let last = self.line(line)[LAST];
             if last.is_empty() {
                 break;
             }
             if !last.is_entry() {
-                self.vacate(line);
+                self.vacate_last_slot(line);
             }
         }
     }
 
-    /// Clears the last slot of a line. Returns whether that opens the line.
-    fn vacate(&self, line: usize) -> bool {
+    /// Empties the last slot of a line, or marks it as deleted if an entry may have passed the line. Returns
+    /// whether the line is open afterwards.
+    fn vacate_last_slot(&self, line: usize) -> bool {
         let is_passed = self.is_passed(line);
         self.store(SlotPosition { line, slot: LAST }, if is_passed { Slot::DELETED } else { Slot::EMPTY });
         !is_passed
@@ -267,9 +293,12 @@ impl Page {
 
     /// Whether an entry has, or may have, passed a line on its way from home.
     fn is_passed(&self, line: usize) -> bool {
-        self.probe(after(line, 1)).take(LINES - 1).any(|(between, words)| {
-            let needed = (between + 1).min(FAR);
-            words.iter().any(|slot| slot.is_entry() && slot.distance() >= needed)
+        let mut following_lines = self.probe(after(line, 1)).take(LINES - 1);
+        following_lines.any(|(lines_between, words)| {
+            // An entry here has passed `line` if it is at least this far from home. A slot stores no distance
+            // above `FAR`, so an entry with that distance may have passed any line.
+            let passing_distance = (lines_between + 1).min(FAR);
+            words.iter().any(|slot| slot.is_entry() && slot.distance() >= passing_distance)
         })
     }
 }

@@ -1,14 +1,24 @@
-//! The 64 bits of a slot.
+//! The 64 bits of a slot in the hash index. A slot is empty, is marked as deleted, or holds an *entry*:
 //!
 //! | bits | contents |
 //! | --- | --- |
-//! | 51 to 63 | the fingerprint: the next bits of the hash, then a one, then zeros |
-//! | 48 to 50 | the distance of the entry from its home line; 7 means 7 or more |
-//! | 0 to 47 | the address |
+//! | 51 to 63 | the *fingerprint*: up to 12 bits of the hash, then a one, then zeros |
+//! | 48 to 50 | the distance from the *home line*, the cache line that the hash chooses; 7 means 7 or more |
+//! | 0 to 47 | the address of the key's newest version in the log |
 //!
-//! The position of the final one encodes how many hash bits the fingerprint has. A split consumes the first
-//! bit with one shift. The count falls from 12, and the table refills the fingerprint before the last bit is
-//! gone.
+//! The leading bits of a hash choose its page, and are *consumed*. The fingerprint has the bits that follow,
+//! so that a lookup can rule out most other keys without reading the log.
+//!
+//! A split of the page consumes one more bit, and takes it from the fingerprint with one shift. The final
+//! one, the *end bit*, shows how many hash bits remain:
+//!
+//! ```text
+//! a new entry       abcdefghijkl1
+//! after one split   bcdefghijkl10
+//! after two splits  cdefghijkl100
+//! ```
+//!
+//! The table refills the fingerprint from the log before the last bit is gone.
 //!
 //! Invariant: a fingerprint is never 0, so an entry differs from the words 0 (empty) and 1 (deleted).
 
@@ -26,9 +36,10 @@ const ADDRESS_MASK: u64 = (1 << Address::BITS) - 1;
 
 /// The number of hash bits in the fingerprint of a new entry.
 pub(super) const HASH_BITS_MAX: u32 = FINGERPRINT_BITS - 1;
-/// The next split refills a fingerprint with fewer bits than this from the log. Only about one entry in
-/// 2^`HASH_BITS_MAX` goes through that many splits. Short fingerprints cost lookups little: with each split, an
-/// entry is a candidate twice as often, but half as many entries are that old.
+/// The next split refills a fingerprint with fewer bits than this from the log. That is rare: the table
+/// doubles between two splits of a page, so few entries are old enough. For the same reason, short
+/// fingerprints cost lookups little. With each split an entry matches twice as many hashes, but half as many
+/// entries are that old.
 pub(super) const HASH_BITS_MIN: u32 = 2;
 /// The largest stored distance. It also stands for all greater distances.
 pub(super) const FAR: usize = 7;
@@ -43,7 +54,7 @@ pub(super) struct Slot(pub(super) u64);
 pub(super) struct Fingerprint(u64);
 
 impl Fingerprint {
-    /// The fingerprint of a hash in a page that consumes `consumed` bits.
+    /// The fingerprint of a hash in a page that consumes `consumed` bits: the next 12 bits, and the end bit.
     #[inline]
     pub(super) fn new(mixed: Mixed, consumed: u32) -> Self {
         Self(((mixed.0 << consumed) >> FINGERPRINT_SHIFT) | 1)
@@ -52,10 +63,12 @@ impl Fingerprint {
     /// Whether a slot holds an entry that matches this fingerprint.
     #[inline]
     pub(super) fn matches(self, slot: Slot) -> bool {
-        let fingerprint = slot.0 >> FINGERPRINT_SHIFT;
-        // The lowest one bit ends the stored fingerprint. Only the bits above it must agree.
-        let end_bit = fingerprint & fingerprint.wrapping_neg();
-        (fingerprint ^ self.0) < 2 * end_bit
+        let stored = slot.0 >> FINGERPRINT_SHIFT;
+        // This isolates the lowest one bit. It is 0 for a slot without an entry, which then never matches.
+        let end_bit = stored & stored.wrapping_neg();
+        // Only the bits above the end bit must agree.
+        let differing = stored ^ self.0;
+        differing < 2 * end_bit
     }
 
     /// The slots of a line that match this fingerprint.
@@ -64,8 +77,9 @@ impl Fingerprint {
         #[cfg(not(loom))]
         {
             let wanted = u16::try_from(self.0).expect("a fingerprint has 13 bits");
-            // The mask has two bits for each slot, and one is enough.
-            SlotMask(u32::from(matching_fields(&slots.map(|slot| slot.0), wanted)) & 0x5555)
+            // The vector comparison sets two bits for each matching slot. Keep the lower bit of each pair.
+            let bit_pairs = matching_fields(&slots.map(|slot| slot.0), wanted);
+            SlotMask(u32::from(bit_pairs) & 0x5555)
         }
         #[cfg(loom)]
         {
@@ -75,11 +89,12 @@ impl Fingerprint {
     }
 }
 
-/// A set of slots of a line. Every second bit stands for a slot.
+/// A set of slots of a line: bit `2 * n` stands for slot `n`. It iterates over the numbers of its slots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SlotMask(u32);
 
 impl SlotMask {
+    /// The union of two sets.
     #[inline]
     pub(super) fn or(self, other: Self) -> Self {
         Self(self.0 | other.0)
@@ -95,6 +110,7 @@ impl Iterator for SlotMask {
         if self.0 == 0 {
             return None;
         }
+        // Clear the lowest bit that is set.
         self.0 &= self.0 - 1;
         Some(bit / 2)
     }
@@ -102,15 +118,16 @@ impl Iterator for SlotMask {
 
 impl Slot {
     pub(super) const EMPTY: Self = Self(0);
-    /// Holds no entry, but keeps its line closed.
+    /// Holds no entry, but lets lookups continue past its line.
     pub(super) const DELETED: Self = Self(1);
 
-    /// Decodes an entry. Returns `None` if the word is not one.
+    /// Decodes an entry. Returns `None` if its fingerprint or its address is 0.
     pub(super) fn of_entry(word: u64) -> Option<Self> {
         let is_entry = word & FINGERPRINT_MASK != 0 && word & ADDRESS_MASK != 0;
         is_entry.then_some(Self(word))
     }
 
+    /// An entry that lies `distance` lines after its home line.
     pub(super) fn new(fingerprint: Fingerprint, distance: usize, address: Address) -> Self {
         let distance = u64::try_from(distance.min(FAR)).expect("a distance is small");
         Self((fingerprint.0 << FINGERPRINT_SHIFT) | (distance << Address::BITS) | address.get())
@@ -142,7 +159,7 @@ impl Slot {
         HASH_BITS_MAX - (self.0 >> FINGERPRINT_SHIFT).trailing_zeros()
     }
 
-    /// The first bit of the fingerprint: whether the next split of the page moves the entry.
+    /// Whether the next split moves the entry to the new page. The first bit of the fingerprint decides that.
     pub(super) fn moves(self) -> bool {
         self.0 >> 63 == 1
     }
@@ -185,6 +202,7 @@ mod tests {
             let slots: [Slot; 8] = std::array::from_fn(|_| match random.below(5) {
                 0 => Slot::EMPTY,
                 1 => Slot::DELETED,
+                // An entry of a random hash, which rarely matches.
                 2 => Slot::new(
                     Fingerprint::new(Mixed(random.below(u64::MAX)), 3),
                     9,
@@ -193,7 +211,8 @@ mod tests {
                 _ => {
                     // An entry with a shorter fingerprint that matches.
                     let dropped = u32::try_from(random.below(u64::from(HASH_BITS_MAX))).unwrap();
-                    let fingerprint = Fingerprint((wanted.0 >> 1 >> dropped << 1 | 1) << dropped);
+                    let hash_bits = (wanted.0 >> 1) >> dropped;
+                    let fingerprint = Fingerprint(((hash_bits << 1) | 1) << dropped);
                     Slot::new(fingerprint, 0, Address::new(1 + random.below(1 << 47)))
                 }
             });

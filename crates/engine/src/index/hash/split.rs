@@ -1,9 +1,17 @@
-//! Splits a page in two: plans both pages first, and then stores them.
+//! Splits a page of the hash index in two, so that the table grows.
+//!
+//! A page consists of *lines* of slots. An entry lies in the *home line* of its hash, or has *passed* full
+//! lines to reach a later one. Lookups continue past a line only if it is *closed*: if its last slot is not
+//! empty. Each entry stores a *fingerprint*, the bits of its hash after those that chose the page.
+//!
+//! 1. [`Split::plan`] computes both pages. The first bit of each fingerprint decides whether the entry moves
+//!    to the new page or stays. The fingerprint then loses that bit.
+//! 2. [`Split::fill`] stores the new page, and [`Split::rewrite`] stores the old one. The table calls both,
+//!    and changes its state after each.
 //!
 //! Invariants: the plan is complete before anything is stored, so a panic in a callback leaves the table
 //! unchanged. An entry that stays keeps its line. A line stays closed if such an entry has passed it. The new
-//! page is filled as if by insertions, so it has no deleted slot. The table orders the stores of the pages
-//! and the state.
+//! page is filled as if by insertions, so it has no deleted slot.
 
 use std::hint::select_unpredictable;
 
@@ -12,12 +20,15 @@ use super::secret::Mixed;
 use super::slot::{FAR, Fingerprint, HASH_BITS_MIN, Slot};
 use crate::format::address::Address;
 
+/// The slots of a whole page.
 type Plan = [Words; LINES];
 
 /// The planned contents of the two pages.
 pub(super) struct Split {
-    stays: Plan,
-    moves: Plan,
+    /// The entries that stay.
+    old_page: Plan,
+    /// The entries that move.
+    new_page: Plan,
 }
 
 /// What a split does with one entry.
@@ -30,64 +41,86 @@ struct PlannedEntry {
     home: usize,
 }
 
+impl PlannedEntry {
+    /// Plans the entry `slot`, which lies in `line`. Returns `None` if it needs a hash that is unavailable.
+    #[cfg_attr(optimized, inline(always))]
+    fn of(
+        slot: Slot,
+        line: usize,
+        consumed: u32,
+        hash_of: &mut impl FnMut(Address) -> Option<Mixed>,
+    ) -> Option<Self> {
+        // A used-up fingerprint needs new bits. A moving entry needs its home line, which a distance of `FAR`
+        // does not reveal.
+        let needs_hash = slot.hash_bits() < HASH_BITS_MIN || (slot.distance() == FAR && slot.moves());
+        if !needs_hash {
+            return Some(Self {
+                moves: slot.moves(),
+                slot: slot.shifted(),
+                home: before(line, slot.distance()),
+            });
+        }
+        let mixed = hash_of(slot.address())?;
+        let refilled = slot.with_fingerprint(Fingerprint::new(mixed, consumed + 1));
+        Some(Self { moves: mixed.bit(consumed), slot: refilled, home: home(mixed) })
+    }
+}
+
 impl Split {
-    /// Plans the split of a page that consumes `consumed` bits. `hash_of` reads a hash from the log. It is
-    /// called for entries with too short a fingerprint, and for moving entries whose home is unknown. Returns
-    /// `None` if a hash is unavailable, because an entry in the wrong page would be lost.
+    /// Plans the split of a page that the first `consumed` bits of a hash choose. `hash_of` reads a hash from
+    /// the log. It is called for entries with too short a fingerprint, and for moving entries whose home is
+    /// unknown. Returns `None` if a hash is unavailable, because an entry in the wrong page would be lost.
     pub(super) fn plan(
         page: &Page,
         consumed: u32,
         mut hash_of: impl FnMut(Address) -> Option<Mixed>,
     ) -> Option<Self> {
         let empty = [[Slot::EMPTY; LINE_SLOTS]; LINES];
-        let mut split = Self { stays: empty, moves: empty };
+        let mut split = Self { old_page: empty, new_page: empty };
+        // For each line of the old page, whether an entry that stays has passed it.
         let mut passed = [false; LINES];
+        // For each line of the new page, its number of entries.
         let mut filled = [0; LINES];
         for line in 0..LINES {
             let words = page.line(line);
-            // Half of the entries move, so a branch on that would be mispredicted half of the time.
+            // The entries of this line that move, each with its home line.
             let mut moving = [(Slot::EMPTY, 0); LINE_SLOTS];
-            let mut count = 0;
+            let mut moving_count = 0;
+            // The greatest distance from home among the entries of this line that stay.
             let mut farthest = 0;
             for (at, slot) in words.into_iter().enumerate().filter(|(_, slot)| slot.is_entry()) {
-                let needs_hash = slot.hash_bits() < HASH_BITS_MIN || (slot.distance() == FAR && slot.moves());
-                let entry = if needs_hash {
-                    let mixed = hash_of(slot.address())?;
-                    let slot = slot.with_fingerprint(Fingerprint::new(mixed, consumed + 1));
-                    PlannedEntry { moves: mixed.bit(consumed), slot, home: home(mixed) }
-                } else {
-                    PlannedEntry {
-                        moves: slot.moves(),
-                        slot: slot.shifted(),
-                        home: before(line, slot.distance()),
-                    }
-                };
-                moving[count] = (entry.slot, entry.home);
-                count += usize::from(entry.moves);
-                split.stays[line][at] = select_unpredictable(entry.moves, Slot::EMPTY, entry.slot);
-                farthest = farthest.max(split.stays[line][at].distance());
+                let entry = PlannedEntry::of(slot, line, consumed, &mut hash_of)?;
+                // Half of the entries move, so a branch on that would often be mispredicted. Instead each
+                // entry is written to `moving`, but counts there only if it moves.
+                moving[moving_count] = (entry.slot, entry.home);
+                moving_count += usize::from(entry.moves);
+                let staying = select_unpredictable(entry.moves, Slot::EMPTY, entry.slot);
+                split.old_page[line][at] = staying;
+                farthest = farthest.max(staying.distance());
             }
-            for (entry, home) in &moving[..count] {
-                put(&mut split.moves, &mut filled, *entry, *home);
+            for (entry, home) in &moving[..moving_count] {
+                put(&mut split.new_page, &mut filled, *entry, *home);
             }
             mark_passed(&mut passed, page, line, farthest);
         }
-        repair_last_slots(&mut split.stays, passed);
+        repair_last_slots(&mut split.old_page, passed);
         Some(split)
     }
 
     /// Stores the entries that move, in their new page.
     pub(super) fn fill(&self, page: &Page) {
-        page.fill(&self.moves);
+        page.fill(&self.new_page);
     }
 
     /// Stores the entries that stay in the old page.
     pub(super) fn rewrite(&self, page: &Page) {
-        page.fill(&self.stays);
+        page.fill(&self.old_page);
     }
 }
 
-/// In each line with a free slot, frees the last slot. Marks it as deleted if an entry has passed the line.
+/// Only a full line may have an entry in its last slot. So in each other line, this moves that entry to a
+/// free slot. It then marks the last slot as deleted if an entry has passed the line, which keeps the line
+/// closed.
 #[inline]
 fn repair_last_slots(page: &mut Plan, passed: [bool; LINES]) {
     for (words, is_passed) in page.iter_mut().zip(passed) {
@@ -101,20 +134,22 @@ fn repair_last_slots(page: &mut Plan, passed: [bool; LINES]) {
     }
 }
 
-/// Marks the lines that an entry passed on its way from home. For a far entry, marks all that it may have
-/// passed.
+/// Marks the lines that an entry in `line` has passed on its way from home, `distance` lines earlier.
 fn mark_passed(passed: &mut [bool; LINES], page: &Page, line: usize, distance: usize) {
     for step in 1..LINES {
         let earlier = before(line, step);
-        if step > distance && (distance < FAR || !is_closed(&page.line(earlier))) {
+        // The distance `FAR` means that or more, so such an entry may have passed every closed line before
+        // it.
+        let may_have_passed = step <= distance || (distance >= FAR && is_closed(&page.line(earlier)));
+        if !may_have_passed {
             break;
         }
         passed[earlier] = true;
     }
 }
 
-/// Puts an entry into the first free slot from its home on. The entries come from one page, so they always
-/// fit.
+/// Puts an entry into the first free slot from its home on. `filled` counts the entries of each line. The
+/// entries come from one page, so they always fit.
 fn put(page: &mut Plan, filled: &mut [usize; LINES], entry: Slot, home: usize) {
     let distance = (0..LINES).find(|distance| filled[after(home, *distance)] < LINE_SLOTS);
     let distance = distance.expect("no more entries move than a page has slots");
