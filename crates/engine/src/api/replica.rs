@@ -1,4 +1,8 @@
-//! The methods for programs that replicate a store: system entries, read-only handles and log positions.
+//! The methods of `Store` for programs that replicate a store, such as `pentad-cluster-backend`.
+//!
+//! They give out read-only handles, read system entries, identify the store, and report positions in its log.
+//! A *system entry* is a key and a value that a batch writes beside the user's keys. Ordinary reads and
+//! counts do not see it, so a replica can record its own progress in the same commit as the data.
 
 use bytes::Bytes;
 
@@ -29,7 +33,7 @@ impl Store {
         Self { reads_only: true, ..self.clone() }
     }
 
-    /// The value of a system entry, in place; see [`Batch::put_system`](crate::Batch::put_system).
+    /// Reads a system entry without copying its value; see [`Batch::put_system`](crate::Batch::put_system).
     ///
     /// ```
     /// # let dir = tempfile::tempdir()?;
@@ -66,15 +70,17 @@ impl Store {
         self.state().log.identity.incarnation
     }
 
-    /// The wall clock at the last restore of this store from a backup; `None` if it was never restored. A restored
-    /// store uses the sequences of its lost commits again. So a program that keeps a sequence elsewhere should keep
-    /// this value with it, and start anew when the value changes. The replicas of a cluster agree on it.
+    /// The wall clock at the last restore of this store from a backup; `None` if it was never restored. The
+    /// replicas of a cluster agree on this value.
+    ///
+    /// A restored store uses the sequences of its lost commits again. So a program that keeps a sequence
+    /// elsewhere should keep this value with it, and start anew when the value changes.
     pub fn restored_at(&self) -> Option<Timestamp> {
         self.state().log.identity.restored_at()
     }
 
-    /// Records [`Store::clock_offset`] as permanent, so that replicas of this store use it too. The store must
-    /// not be shared.
+    /// Records [`Store::clock_offset`], the lead of store time over the wall clock, as permanent, so that
+    /// replicas of this store use it too. The store must not be shared between processes.
     #[doc(hidden)]
     pub fn make_clock_offset_permanent(&self) -> Result<()> {
         let store = self.writable()?.current();
@@ -88,16 +94,18 @@ impl Store {
         self.state().published.tail()
     }
 
-    /// For the command: the bytes of the retained commits. It searches the log for the oldest one.
+    /// For the `pentad` command: the bytes of the commits that the log retains. The call searches the log for
+    /// the oldest of these commits.
     #[doc(hidden)]
     pub fn retained_bytes(&self) -> Result<u64> {
         Ok(self.state().retained_bytes(self.tail())?.unwrap_or(0))
     }
 
-    /// The next store time at which an entry of any keyspace expires; `None` if no entry has a deadline. It
-    /// can be the deadline of an entry that has been replaced since; such a deadline is reported at most
-    /// once, and forgotten when it has passed. The call takes time in proportion to the deadlines that have
-    /// passed since the last call.
+    /// The next store time at which an entry of any keyspace expires; `None` if no entry has a deadline.
+    ///
+    /// The result can be the deadline of an entry that has been replaced since. Such a stale deadline is
+    /// reported at most once, and forgotten when it has passed. The call takes time in proportion to the
+    /// number of deadlines that have passed since the last call.
     pub fn next_deadline(&self) -> Option<Timestamp> {
         self.state().index.next_deadline(self.now())
     }

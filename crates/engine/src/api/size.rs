@@ -1,4 +1,10 @@
-//! The size of a store, and its bound.
+//! The methods of `Store` that report its size and its size bound.
+//!
+//! A store with a *size bound* keeps its live data below a limit. At the limit it either refuses writes, or
+//! *evicts*: it deletes its oldest entries, except those in *protected* namespaces and those with a lease.
+//!
+//! A single store does that by itself. In a cluster the leader decides for all replicas. It uses the hidden
+//! methods of this file to choose the entries, and to keep the statistics of its store up to date.
 
 use std::sync::atomic::Ordering;
 
@@ -10,13 +16,14 @@ use crate::state::size::status::SizeStatus;
 
 /// # The size
 impl Store {
-    /// The bound of the options, or else the recorded one; `None` if the store has none.
+    /// The size bound that the options of this open have set, or else the bound that the store has recorded;
+    /// `None` if the store has no bound.
     pub fn size_bound(&self) -> Option<SizeBound> {
         self.state().size.bound
     }
 
-    /// The size that a [`SizeBound`] limits: the keys and values of the live entries in all namespaces, without
-    /// compression, and 12 bytes for each entry. Waits for a running commit.
+    /// The size that a [`SizeBound`] limits: the keys and values of the live entries in all namespaces,
+    /// without compression, and 12 bytes for each entry. Waits for a running commit.
     ///
     /// # Errors
     ///
@@ -25,24 +32,33 @@ impl Store {
         let store = self.handle.current();
         let _no_commit = store.committer.writer();
         let bytes = store.state.size_bytes();
-        store.state.lifecycle.check_open().map(|()| bytes)
+        store.state.lifecycle.check_open()?;
+        Ok(bytes)
     }
 
-    /// For the command: the bytes of the live entries on the disk. `None` if only a sample can tell, because the count
-    /// still includes a deleted range or a dropped namespace.
+    /// For the `pentad` command: the bytes of the live entries on the disk.
+    ///
+    /// Returns `None` while the store's running total still includes a deleted range or a dropped namespace.
+    /// The caller must then estimate the size from a sample.
     #[doc(hidden)]
     pub fn live_disk_bytes(&self) -> Option<u64> {
         let state = self.state();
-        if state.index.range_tombstones().iter().any(|range| !range.is_swept && range.bytes == 0)
-            || !state.namespaces.unswept(state.published.sequence()).is_empty()
-        {
+        // A sweep removes the keys of a deleted range or a dropped namespace from the index. Until then, only
+        // a range whose size was measured has been subtracted from the total.
+        let has_unmeasured_range =
+            state.index.range_tombstones().iter().any(|range| !range.is_swept && range.bytes == 0);
+        if has_unmeasured_range || !state.namespaces.unswept(state.published.sequence()).is_empty() {
             return None;
         }
         state.note_expiries();
-        Some(state.live_bytes().saturating_sub(state.index.held_bytes()) + state.stream_bytes(|_| true))
+        // `live_bytes` includes the replaced, deleted and expired versions that older views still need.
+        let entry_bytes = state.live_bytes().saturating_sub(state.index.held_bytes());
+        let every_keyspace = |_| true;
+        Some(entry_bytes + state.stream_bytes(every_keyspace))
     }
 
-    /// For the command: the evictions since the open. `None` while another process leads the store, and so evicts.
+    /// For the `pentad` command: the number of entries that this process has evicted since the open. Returns
+    /// `None` if this process does not write the log itself, because only the writing process evicts.
     #[doc(hidden)]
     pub fn own_evictions(&self) -> Option<u64> {
         let state = self.state();
@@ -52,45 +68,52 @@ impl Store {
         Some(state.size.evicted_entries.load(Ordering::Relaxed))
     }
 
-    /// For servers: the state at the last measurement; `None` without a bound. It never waits.
+    /// For servers: how full the store was at its last measurement; `None` without a bound. The call never
+    /// waits.
     #[doc(hidden)]
     pub fn size_status(&self) -> Option<SizeStatus> {
         self.state().size.status()
     }
 
-    /// For the leader of replicas: it has refused a write that adds `bytes`.
+    /// For the leader of a cluster: records that the leader has refused a write that would add `bytes`.
     #[doc(hidden)]
     pub fn note_size_refusal(&self, bytes: u64) {
         self.state().size.note_refusal(bytes);
     }
 
-    /// For the leader of replicas: it has evicted entries.
+    /// For the leader of a cluster: adds `entries` to the count of evicted entries.
     #[doc(hidden)]
     pub fn note_eviction(&self, entries: u64) {
         self.state().size.evicted_entries.fetch_add(entries, Ordering::Relaxed);
     }
 
-    /// For the leader of evicting replicas: the size of the protected namespaces.
+    /// For the leader of a cluster: the size of the protected namespaces, which no eviction can free.
     #[doc(hidden)]
     pub fn protected_bytes(&self) -> u64 {
         self.state().protected_bytes()
     }
 
-    /// For the leader of replicas: the entries to evict next, up to `bytes` or as many as suit one commit.
+    /// For the leader of a cluster: the entries to evict next, oldest first. The list ends when it has
+    /// `bytes`, or as many entries as suit one commit. Waits for a running commit.
     #[doc(hidden)]
     pub fn oldest_entries(&self, bytes: u64) -> Result<Vec<OldEntry>> {
         let store = self.handle.current();
         let _no_commit = store.committer.writer();
-        let entries = store.state.oldest_entries(bytes, |_| false);
-        store.state.lifecycle.check_open().map(|()| entries)
+        let spare_no_key = |_| false;
+        let entries = store.state.oldest_entries(bytes, spare_no_key);
+        store.state.lifecycle.check_open()?;
+        Ok(entries)
     }
 
-    /// For `pentad-cluster-backend`: whether the keys with a lease leave `bytes` to evict.
+    /// For the leader of a cluster: whether `bytes` can be evicted although the keys with a lease must stay.
+    /// Waits for a running commit.
     #[doc(hidden)]
     pub fn leases_leave(&self, bytes: u64) -> Result<bool> {
         let store = self.handle.current();
         let _no_commit = store.committer.writer();
-        let has_enough = store.state.leases_leave(bytes, |_| false);
-        store.state.lifecycle.check_open().map(|()| has_enough)
+        let spare_no_key = |_| false;
+        let has_enough = store.state.leases_leave(bytes, spare_no_key);
+        store.state.lifecycle.check_open()?;
+        Ok(has_enough)
     }
 }

@@ -1,4 +1,14 @@
 //! Statistics of an open store, for operators.
+//!
+//! `Store::stats` adds up the sizes of all segments, and reads the counters of the other parts of the store.
+//! Commits go on meanwhile, so the numbers need not belong to one moment.
+//!
+//! The fields use these terms:
+//!
+//! - The *batch log* is the end of the log, whose commits programs can still read by sequence.
+//! - The *history* is the series of recent commits at which `Store::at` can read the store.
+//! - A *checkpoint* is a file with both indexes. It saves the next open from reading the whole log.
+//! - A *stream segment* is a file with one long value.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -10,6 +20,7 @@ use crate::format::{identity, names};
 use crate::log::reserve::DiskSpace;
 use crate::log::segment::Segment;
 use crate::numbers::{LogOffset, Sequence};
+use crate::processes::handle::CurrentState;
 use crate::progress::Progress;
 
 /// Sizes and counts of an open store. Sizes are in bytes. Counters of work start at 0 when the store is
@@ -21,7 +32,7 @@ pub struct Stats {
     pub keys: u64,
     /// The last visible commit.
     pub sequence: Sequence,
-    /// The oldest commit in the batch log.
+    /// The oldest commit in the batch log, the part of the log that can still be read by sequence.
     pub oldest_batch: Option<Sequence>,
     /// The first commit of the history of this handle; see [`Store::oldest_readable`].
     pub oldest_readable: Option<Sequence>,
@@ -42,11 +53,11 @@ pub struct Stats {
     /// Why the last checkpoint could not be written, or, before the first one is written, why the store could
     /// not read an existing one. `None` if neither failed. No data is missing: the log has everything.
     pub checkpoint_failure: Option<String>,
-    /// The part of `disk_bytes` in segments that compaction has replaced. The checkpoint still refers to them,
-    /// and the next checkpoint frees them.
+    /// The part of `disk_bytes` in segments that compaction has replaced. The checkpoint still refers to
+    /// them, and the next checkpoint frees them.
     pub obsolete_bytes: u64,
-    /// Bytes of replaced files that this writer keeps for the opens, backups and streams of other processes. They
-    /// are not part of `disk_bytes`.
+    /// Bytes of replaced files that this writer keeps for the opens, backups and streams of other processes.
+    /// They are not part of `disk_bytes`.
     pub pinned_bytes: u64,
     /// The part of `disk_bytes` that readers can still reach, through older sequences too.
     pub live_bytes: u64,
@@ -75,9 +86,10 @@ pub struct Stats {
     pub stream_segments: u64,
     /// Commits since the store was opened.
     pub commits: u64,
-    /// Entries that this process has evicted at the [size bound](crate::SizeBound) since the store was opened.
+    /// Entries that this process has evicted at the [size bound](crate::SizeBound) since the store was
+    /// opened.
     pub evicted_entries: u64,
-    /// Groups in which these commits were written.
+    /// The number of group commits since the store was opened. One group writes one or more of `commits`.
     pub groups: u64,
     /// Syncs of the log since the store was opened.
     pub syncs: u64,
@@ -93,7 +105,7 @@ pub struct Stats {
     pub snapshots: u64,
     /// The oldest commit that a snapshot or range in use sees.
     pub oldest_snapshot: Option<Sequence>,
-    /// How long the oldest of these views has been in use.
+    /// How long the view of `oldest_snapshot` has been in use.
     pub oldest_snapshot_age: Option<Duration>,
     /// Finished compactions since the store was opened. A long compaction counts as several.
     pub compactions: u64,
@@ -130,6 +142,7 @@ struct SegmentTotals {
     stream_bytes: u64,
     linked_bytes: u64,
     hiding_bytes: u64,
+    /// The compression dictionaries in the segments. They are neither live entries nor garbage.
     dictionary_bytes: u64,
     /// The memory of the segments, which counts towards [`Stats::index_bytes`].
     memory_bytes: u64,
@@ -145,13 +158,13 @@ impl SegmentTotals {
         } else {
             self.segments += 1;
         }
-        let bytes = match segment.kind {
+        let bytes_of_kind = match segment.kind {
             SegmentKind::Stream => &mut self.stream_bytes,
             SegmentKind::Log => &mut self.log_bytes,
             SegmentKind::Compacted => &mut self.compacted_bytes,
             SegmentKind::Linked => &mut self.linked_bytes,
         };
-        *bytes += segment.end();
+        *bytes_of_kind += segment.end();
     }
 }
 
@@ -160,20 +173,25 @@ impl Store {
     /// Sizes and counts of the store. Does not touch the disk.
     pub fn stats(&self) -> Stats {
         let state = self.state();
-        let maintenance = &state.0.maintenance;
+        let CurrentState(open_store) = &state;
+        let maintenance = &open_store.maintenance;
         let mut totals = SegmentTotals::default();
         for segment in state.log.segments.all() {
             totals.add(&segment);
         }
         let live_bytes = state.live_bytes();
-        let oldest = state.pins.oldest();
+        let entry_bytes = totals.log_bytes + totals.compacted_bytes + totals.linked_bytes;
+        let dead_bytes = entry_bytes.saturating_sub(live_bytes + totals.dictionary_bytes);
+        let (oldest_snapshot, oldest_pinned_since) = state.pins.oldest().unzip();
         let [commits, groups, syncs, compactions] = state.counters.read();
         let [compaction_read_bytes, compaction_written_bytes, compaction_reclaimed_bytes] =
             state.counters.compacted();
         let mut upkeep_failures = state.background_errors.failures();
-        upkeep_failures
-            .extend(state.scratch.failure().map(|error| format!("moving the index into files: {error}")));
-        let running = state.counters.compaction_progress();
+        if let Some(error) = state.scratch.failure() {
+            upkeep_failures.push(format!("moving the index into files: {error}"));
+        }
+        let compaction_progress = state.counters.compaction_progress();
+        let is_compacting = compaction_progress.total_bytes > 0;
         Stats {
             keys: self.len(),
             sequence: self.sequence(),
@@ -191,8 +209,7 @@ impl Store {
             live_bytes,
             held_bytes: state.index.held_bytes(),
             snapshot_bytes: state.snapshot_bytes(),
-            dead_bytes: (totals.log_bytes + totals.compacted_bytes + totals.linked_bytes)
-                .saturating_sub(live_bytes + totals.dictionary_bytes),
+            dead_bytes,
             hiding_bytes: totals.hiding_bytes,
             log_bytes: totals.log_bytes,
             compacted_bytes: totals.compacted_bytes,
@@ -208,14 +225,14 @@ impl Store {
             index_bytes: state.index.memory_bytes() + totals.memory_bytes,
             index_file_bytes: state.scratch.file_bytes(),
             snapshots: state.pins.count(),
-            oldest_snapshot: oldest.map(|(sequence, _)| sequence),
-            oldest_snapshot_age: oldest
-                .map(|(_, since)| Duration::from_nanos(state.time.now().0.saturating_sub(since.0))),
+            oldest_snapshot,
+            oldest_snapshot_age: oldest_pinned_since
+                .map(|since| Duration::from_nanos(state.time.now().0.saturating_sub(since.0))),
             compactions,
             compaction_read_bytes,
             compaction_written_bytes,
             compaction_reclaimed_bytes,
-            compaction_progress: (running.total_bytes > 0).then_some(running),
+            compaction_progress: is_compacting.then_some(compaction_progress),
             recovered_tail_bytes: state.counters.torn_bytes.load(Ordering::Relaxed),
             replayed_bytes: state.counters.replayed_bytes.load(Ordering::Relaxed),
             upkeep_failures,
@@ -235,8 +252,10 @@ impl Store {
     /// allocated but unwritten end of the last segment does not count.
     pub fn disk_bytes(&self) -> u64 {
         let state = self.state();
-        let maintenance = &state.0.maintenance;
+        let CurrentState(open_store) = &state;
+        let maintenance = &open_store.maintenance;
         let segments: u64 = state.log.segments.all().iter().map(|segment| segment.end()).sum();
+        // The store keeps several copies of its catalog.
         let catalogs = names::CATALOGS.len() as u64 * state.log.catalog.summary().encoded_length;
         let checkpoint = maintenance.checkpoints.current().map_or(0, |(bytes, _)| bytes);
         let obsolete = maintenance.obsolete_bytes.load(Ordering::Relaxed);

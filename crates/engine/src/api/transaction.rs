@@ -1,13 +1,24 @@
-//! Optimistic transactions: they read a snapshot, buffer their writes, and commit only if nothing that they
-//! read has changed.
+//! `Transaction`: an optimistic transaction. It reads a snapshot, buffers its writes, and commits only if
+//! nothing that it read has changed.
+//!
+//! 1. `Store::transaction` takes a snapshot.
+//! 2. Each call goes to the selected *scope*. A transaction has one scope for each *keyspace* that it uses:
+//!    the store's own keys, or a namespace. A scope holds the snapshot and a *draft*, which buffers the
+//!    writes and records the keys and ranges that were read. The commit *depends* on these reads.
+//! 3. `commit` turns the drafts into one batch. The group leader, the thread that commits for all waiting
+//!    callers, validates the reads and applies the writes in one step.
+//!
+//! This is validation at commit ("On Optimistic Methods for Concurrency Control", Kung and Robinson, 1981),
+//! with the group leader as its critical section. `Store::transact` repeats the steps after a conflict.
 //!
 //! Invariant: a committed transaction has the same effect as if it had run alone at the moment of its commit.
 //! Validation compares when a key was written, not its value, so a value that changed and changed back is a
-//! conflict. Deadlines are evaluated at the time of the snapshot: a key that has expired since is no
-//! conflict. In a shared store it is one, and a key that was added and deleted again is none.
+//! conflict. Two cases depend on whether several processes share the store:
 //!
-//! The algorithm is validation at commit ("On Optimistic Methods for Concurrency Control", Kung and Robinson,
-//! 1981); the group leader is its critical section.
+//! | since the snapshot | unshared store | shared store |
+//! | --- | --- | --- |
+//! | a key that was read has expired | no conflict | conflict |
+//! | a key was added and deleted again | conflict | no conflict |
 
 mod commit;
 mod retry;
@@ -33,6 +44,9 @@ use crate::options::Durability;
 use crate::read::snapshot::Snapshot;
 use crate::write::batch::{Expiry, Payload, PayloadSource, StoreKeyspace};
 
+/// The position of the first scope, which belongs to the handle that began the transaction.
+const HOME_SCOPE: usize = 0;
+
 /// A running transaction; see [`Store::transaction`].
 ///
 /// Dropping it discards its writes, which are in memory until the commit. It holds a snapshot, so keep it
@@ -42,16 +56,18 @@ pub struct Transaction {
     store: Store,
     /// One scope for each keyspace that was selected. The keyspace of `store` comes first.
     scopes: Vec<Scope>,
-    /// The positions of the other scopes.
+    /// For each keyspace except that of `store`, the position of its scope in `scopes`.
     positions: HashMap<StoreKeyspace, usize>,
     /// The position of the scope that the next calls use.
     selected: usize,
-    /// The newest namespace before the snapshot was taken.
+    /// The newest namespace before the snapshot was taken. Later namespaces have higher numbers.
     last_namespace: Keyspace,
-    /// Whether a selected namespace may have replaced one that the snapshot sees.
+    /// Whether a selected namespace may have been dropped and created again since the snapshot. The snapshot
+    /// would show that namespace as empty, so the commit reports a conflict.
     is_outdated: bool,
     /// The part of a range on which the commit depends. Applies to `range`, `prefix` and `iter`.
     dependency: Dependency,
+    /// `None` for the store's default.
     durability: Option<Durability>,
 }
 
@@ -79,7 +95,8 @@ impl Store {
 }
 
 impl Transaction {
-    /// For `pentad-local-backend`. The commit finds repeated keys, so the buffer keeps them up to the size of a batch.
+    /// How a draft uses memory. `pentad-local-backend` uses the same settings. The commit finds repeated
+    /// writes of a key anyway, so a draft need not look for them before it has the size of the largest batch.
     #[doc(hidden)]
     #[expect(clippy::cast_possible_truncation, reason = "the limit fits into 32 bits")]
     pub const MEMORY: Memory =
@@ -92,7 +109,7 @@ impl Transaction {
             store: store.clone(),
             scopes: vec![Scope::new(Snapshot::now(&state, store.keyspace())?)],
             positions: HashMap::new(),
-            selected: 0,
+            selected: HOME_SCOPE,
             last_namespace,
             is_outdated: false,
             dependency,
@@ -100,6 +117,7 @@ impl Transaction {
         })
     }
 
+    /// The scope that is selected.
     #[inline]
     fn scope(&mut self) -> &mut Scope {
         &mut self.scopes[self.selected]
@@ -107,11 +125,11 @@ impl Transaction {
 
     /// The last commit that the transaction sees.
     pub fn sequence(&self) -> Sequence {
-        self.scopes[0].snapshot.sequence()
+        self.scopes[HOME_SCOPE].snapshot.sequence()
     }
 
-    /// Applies the following calls to the keyspace of `handle`: a [namespace](Store::namespace) or the store's own
-    /// keyspace. All keyspaces are read at the same moment, and written in one commit.
+    /// Applies the following calls to the keyspace of `handle`: a [namespace](Store::namespace) or the
+    /// store's own keyspace. All keyspaces are read at the same moment, and written in one commit.
     ///
     /// ```
     /// # let store = pentad_engine::Store::in_memory()?;
@@ -127,18 +145,21 @@ impl Transaction {
     /// # Ok::<(), pentad_engine::Error>(())
     /// ```
     ///
-    /// The commit fails with [`ErrorKind::InvalidInput`] if `handle` belongs to another store. A commit with writes
-    /// fails with [`ErrorKind::KeyNotFound`] if the namespace was dropped. A namespace that was dropped and made
-    /// again since the transaction began is a conflict.
+    /// The commit fails with [`ErrorKind::InvalidInput`] if `handle` belongs to another store. A commit with
+    /// writes fails with [`ErrorKind::KeyNotFound`] if the namespace was dropped. A namespace that was
+    /// dropped and made again since the transaction began is a conflict.
     pub fn in_namespace(&mut self, handle: &Store) -> &mut Self {
-        let keyspace = handle.place();
-        let home = self.scopes[0].place();
+        // A *place* is a keyspace together with the incarnation that identifies its store.
+        let place = handle.place();
+        let home = self.scopes[HOME_SCOPE].place();
+        let new_position = self.scopes.len();
         self.selected =
-            if keyspace == home { 0 } else { *self.positions.entry(keyspace).or_insert(self.scopes.len()) };
-        if self.selected < self.scopes.len() {
+            if place == home { HOME_SCOPE } else { *self.positions.entry(place).or_insert(new_position) };
+        let has_scope = self.selected < new_position;
+        if has_scope {
             return self;
         }
-        if keyspace.incarnation == home.incarnation {
+        if place.incarnation == home.incarnation {
             self.add_scope(handle);
         } else {
             self.add_foreign_scope(handle);
@@ -148,12 +169,17 @@ impl Transaction {
 
     /// Adds the scope for another keyspace of the transaction's store.
     fn add_scope(&mut self, handle: &Store) {
-        let is_new = handle.keyspace() > self.last_namespace;
-        self.is_outdated |= is_new
-            && handle
-                .namespace_name()
-                .is_none_or(|name| !handle.state().namespaces.drops_after(self.sequence(), &name).is_empty());
-        let mut snapshot = self.scopes[0].snapshot.clone();
+        let is_created_later = handle.keyspace() > self.last_namespace;
+        if is_created_later {
+            let may_replace_dropped = match handle.namespace_name() {
+                Some(name) => !handle.state().namespaces.drops_after(self.sequence(), &name).is_empty(),
+                // Without the name, an earlier namespace of that name cannot be ruled out.
+                None => true,
+            };
+            self.is_outdated |= may_replace_dropped;
+        }
+        // All scopes read the same moment, so the new scope gets the same view in another keyspace.
+        let mut snapshot = self.scopes[HOME_SCOPE].snapshot.clone();
         snapshot.pinned.keyspace = handle.keyspace();
         self.scopes.push(Scope::new(snapshot));
     }
@@ -173,8 +199,8 @@ impl Transaction {
     ///
     /// # Errors
     ///
-    /// As [`Snapshot::get`]. [`ErrorKind::InvalidInput`] for a stream that the transaction itself has put; only
-    /// this error does not stop the commit.
+    /// As [`Snapshot::get`]. [`ErrorKind::InvalidInput`] for a stream that the transaction itself has put;
+    /// only this error does not stop the commit.
     pub fn get(&mut self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
         self.scope().get(key.as_ref())
     }
@@ -188,12 +214,12 @@ impl Transaction {
         self.scope().get_many(keys)
     }
 
-    /// The rows with keys in `bounds`, from either end: those of the snapshot, merged with the transaction's own
-    /// writes so far.
+    /// The rows with keys in `bounds`, from either end: those of the snapshot, merged with the transaction's
+    /// own writes so far.
     ///
     /// Under [`Store::transact`] the commit depends only on the part of the range that was read. After
-    /// [`Store::transaction`] it depends on the whole range, however many rows are taken: it fails if any of its
-    /// keys was written or added.
+    /// [`Store::transaction`] it depends on the whole range, however many rows are taken: it fails if any of
+    /// its keys was written or added.
     pub fn range<K: AsRef<[u8]>>(&mut self, bounds: impl RangeBounds<K>) -> Rows {
         self.rows(Cut::span(&bounds))
     }
@@ -262,6 +288,7 @@ impl Transaction {
         expiry: impl Into<Expiry>,
     ) -> &mut Self {
         let payload = value.into();
+        // The draft copies a borrowed value, and takes over a held one. `Value::of` chooses the cheaper way.
         let value = match &payload.0 {
             PayloadSource::Borrowed(bytes) => Value::Borrowed(bytes),
             PayloadSource::Bytes(bytes) => Value::of(bytes),
@@ -277,8 +304,9 @@ impl Transaction {
         self
     }
 
-    /// Deletes every key in `bounds` that exists at the commit, except those that the transaction puts later. The
-    /// call reads nothing, so it causes no conflict. [`Batch::delete_range`](crate::Batch::delete_range) has the cost.
+    /// Deletes every key in `bounds` that exists at the commit, except those that the transaction puts later.
+    /// The call reads nothing, so it causes no conflict. [`Batch::delete_range`](crate::Batch::delete_range)
+    /// has the cost.
     pub fn delete_range<K: AsRef<[u8]>>(&mut self, bounds: impl RangeBounds<K>) -> &mut Self {
         self.scope().draft.delete_range(Cut::span(&bounds));
         self

@@ -1,4 +1,10 @@
-//! The writes of a store: commits of batches, and shorthands for a batch of one operation.
+//! The write methods of `Store`: commits of batches, and shorthands for a batch of one operation.
+//!
+//! A commit takes three steps here:
+//!
+//! 1. `job` takes an empty batch, which the thread reuses if it can, and lets a closure fill it.
+//! 2. `job_of` binds the batch to the keyspace of the handle, and makes it a `Job` for the commit queue.
+//! 3. `run` passes the job to the store and waits for the outcome. `submit_job` returns a future instead.
 //!
 //! Invariant: each shorthand is one commit.
 
@@ -50,22 +56,24 @@ impl Store {
     /// # Errors
     ///
     /// [`ErrorKind::Poisoned`](crate::ErrorKind::Poisoned) means that the outcome is unknown until the store
-    /// is opened again. Behind the paused leader of a shared store, it is unknown until a later commit of this
-    /// handle succeeds. With every other kind nothing was written;
+    /// is opened again. If the process that leads a shared store is paused, the outcome is unknown until a
+    /// later commit of this handle succeeds. With every other kind nothing was written;
     /// [`ErrorKind::ConditionFailed`](crate::ErrorKind::ConditionFailed) is the kind for a condition of
     /// [`Batch::ensure`].
     pub fn commit(&self, batch: Batch) -> Result<Outcome> {
-        self.commit_with(|spare| *spare = batch)
+        self.commit_with(|empty_batch| *empty_batch = batch)
     }
 
-    /// For `pentad-local-backend`: commits the batch that `fill` fills. A short one needs no allocation.
+    /// For `pentad-local-backend`: lets `fill` fill an empty batch, and commits it. The batch is reused, so a
+    /// short commit needs no allocation.
     #[doc(hidden)]
     #[inline]
     pub fn commit_with(&self, fill: impl FnOnce(&mut Batch)) -> Result<Outcome> {
         self.run(self.job(fill))
     }
 
-    /// Commits the batch that `fill` fills. If `fill` fails, commits nothing and returns that error.
+    /// Lets `fill` fill an empty batch, and commits it. The outer error is that of `fill`, and means that no
+    /// commit was tried. The inner result is that of the commit.
     #[doc(hidden)]
     #[inline]
     pub fn try_commit_with<E>(
@@ -81,7 +89,8 @@ impl Store {
         self.writable()?.run(job)
     }
 
-    /// For `pentad-local-backend`: the recorded result of a request; `None` without one, or in a closed store.
+    /// For `pentad-local-backend`: the result that an earlier commit has recorded under the request id `id`.
+    /// Returns `None` if there is no such record, or if the store is closed.
     #[doc(hidden)]
     pub fn result_of_request(&self, id: Bytes) -> Option<Result<Outcome>> {
         let state = self.state();
@@ -99,7 +108,10 @@ impl Store {
     fn job_of(&self, mut batch: Box<Batch>) -> Job {
         batch.keyspace = self.keyspace;
         batch.contents.prepare_full_keys(self.keyspace);
-        batch.in_turn(batch.admission.turn.or_else(pentad_turns::turn_of_thread));
+        // A transaction that has a *turn* holds back other writes to its keys. A write by the thread that
+        // runs the transaction must not wait for that turn, so the batch names it.
+        let turn = batch.admission.turn.or_else(pentad_turns::turn_of_thread);
+        batch.in_turn(turn);
         Job::Commit(batch)
     }
 
@@ -112,26 +124,33 @@ impl Store {
     /// As [`Store::commit`], for all batches together, when the store accepts no writes.
     pub fn commit_all(&self, batches: Vec<Batch>) -> Result<Vec<Result<Outcome>>> {
         let handle = self.writable()?;
-        let mut refused = Vec::with_capacity(batches.len());
+        // Only the batches that pass the check become jobs. `refusals` has an element for every batch.
+        let mut refusals = Vec::with_capacity(batches.len());
         let mut jobs = Vec::with_capacity(batches.len());
-        for job in batches.into_iter().map(|batch| self.job_of(Box::new(batch))) {
+        for batch in batches {
+            let job = self.job_of(Box::new(batch));
             let checked = handle.check(&job);
             if checked.is_ok() {
                 jobs.push(job);
             }
-            refused.push(checked.err());
+            refusals.push(checked.err());
         }
-        let mut done = handle.run_all(jobs)?.into_iter();
-        let result = |refused: Option<Error>| match refused {
+
+        // Put the results of the jobs between the refusals, in the order of the batches.
+        let mut job_results = handle.run_all(jobs)?.into_iter();
+        let result_of_batch = |refusal: Option<Error>| match refusal {
             Some(error) => Err(error),
-            None => done.next().unwrap_or_else(|| Err(self.state().lifecycle.closed_error())),
+            None => job_results.next().unwrap_or_else(|| Err(self.state().lifecycle.closed_error())),
         };
-        Ok(refused.into_iter().map(result).collect())
+        Ok(refusals.into_iter().map(result_of_batch).collect())
     }
 
-    /// For `pentad-cluster-backend`: commits short batches of the main keyspace with one write and no sync. `record`
-    /// gets each result in order, and adds system entries that the store writes with that batch, or in place of a
-    /// refused one. It must not write to the store. If it fails or the disk is full, nothing is written.
+    /// For `pentad-cluster-backend`: commits short batches of the store's own keyspace with one write and no
+    /// sync.
+    ///
+    /// `record` gets the result of each batch in order, and may add system entries. The store writes these
+    /// entries with that batch, or in its place if the batch was refused. `record` must not write to the
+    /// store. If `record` fails or the disk is full, nothing is written.
     #[doc(hidden)]
     pub fn commit_recorded(&self, batches: &[Batch], record: &mut Recorder<'_>) -> Result<()> {
         let Handle::Locked(store) = self.writable()? else {
@@ -157,7 +176,7 @@ impl Store {
 
     /// Commits a batch without blocking. The work begins at the first poll; see [`CommitFuture`].
     pub fn submit(&self, batch: Batch) -> CommitFuture {
-        self.submit_with(|spare| *spare = batch)
+        self.submit_with(|empty_batch| *empty_batch = batch)
     }
 
     /// [`Store::commit_with`] without blocking.
@@ -176,12 +195,10 @@ impl Store {
     pub fn check_health(&self) -> Result<()> {
         self.writable()?;
         let lifecycle = &self.state().lifecycle;
-        // The state of a member that forwards its commits is read-only.
-        if lifecycle.is_read_only() && !self.is_read_only() {
-            lifecycle.check_open()
-        } else {
-            lifecycle.check_writable()
-        }
+        // In a shared store, a process may forward its commits to the leading process. Its own state is then
+        // read-only, although the handle can write.
+        let forwards_commits = lifecycle.is_read_only() && !self.is_read_only();
+        if forwards_commits { lifecycle.check_open() } else { lifecycle.check_writable() }
     }
 
     /// A writer for a value of any length. A batch of this store then puts the finished value.
