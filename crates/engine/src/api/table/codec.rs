@@ -1,4 +1,12 @@
-//! The encodings of the values of a table.
+//! Encodes and decodes the values of a typed table, for `TableDefinition`.
+//!
+//! The first byte of a stored value says how the value is encoded:
+//!
+//! | first byte | encoding |
+//! | --- | --- |
+//! | `0xf5` | postcard follows |
+//! | `0xf6` | raw bytes follow |
+//! | any other | the whole value is JSON |
 //!
 //! Invariant: a value names its own codec, so a table never decodes it with another one.
 
@@ -8,13 +16,13 @@ use serde::de::value::SeqDeserializer;
 
 use super::json;
 
-/// The first byte of a value in postcard. Neither JSON nor any other UTF-8 has it.
+/// The first byte of a value in postcard. UTF-8 never has this byte, so JSON cannot begin with it.
 const POSTCARD: u8 = 0xf5;
-/// The first byte of a raw value.
+/// The first byte of a raw value, which `TableDefinition` writes itself. UTF-8 never has this byte either.
 pub(super) const RAW: u8 = 0xf6;
 
-/// The encoding in which a table writes its values. Every table reads all of them, so you can change the codec of a
-/// table that has rows.
+/// The encoding in which a table writes its values. Every table reads all of them, so you can change the
+/// codec of a table that has rows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Codec {
@@ -25,66 +33,82 @@ pub enum Codec {
     Json,
     /// [postcard](https://docs.rs/postcard), which is compact because it has no field names.
     ///
-    /// So the fields of a type must never change; add a last variant to an enum instead. A write refuses a value
-    /// that it cannot read back, such as one with `#[serde(untagged)]`. Do not use `skip_serializing_if`.
+    /// So the fields of a type must never change; add a last variant to an enum instead. A write refuses a
+    /// value that it cannot read back, such as one with `#[serde(untagged)]`. Do not use
+    /// `skip_serializing_if`.
     Postcard,
 }
 
 /// [`decode`] for one type.
 pub(super) type Decoder<V> = fn(&[u8]) -> Result<V, String>;
 
-/// Encodes a value that reads back unchanged. The result may take over the empty `buffer`. An error
-/// continues a sentence about the value.
+/// Encodes `value`, and refuses it if it would not read back. With a `decoder`, the check includes a trial
+/// decoding. Postcard writes into `buffer`, which must be empty.
+///
+/// An error is the end of a sentence that begins with "the value for this row".
 pub(super) fn encode<V: Serialize>(
     codec: Codec,
     value: &V,
     decoder: Option<Decoder<V>>,
-    mut buffer: Vec<u8>,
+    buffer: Vec<u8>,
 ) -> Result<Vec<u8>, String> {
-    let read_back = |bytes: &[u8]| decoder.map(|decode| decode(bytes)).transpose();
     match codec {
-        Codec::Json => {
-            let refused = |error| format!("cannot be written as JSON: {error}");
-            let bytes = json::write(value).map_err(refused)?;
-            let copy = read_back(&bytes);
-            let nulls = json::lossy_nulls(value).map_err(refused)?;
-            if let Some(part) = nulls.first() {
-                // A type with its own `Deserialize` may restore these parts.
-                let is_restored = match &copy {
-                    Ok(Some(copy)) => json::lossy_nulls(copy).map_err(refused)? == nulls,
-                    _ => false,
-                };
-                if !is_restored {
-                    return Err(format!(
-                        "cannot be written as JSON: it contains {part}; use `Codec::Postcard`"
-                    ));
-                }
-            }
-            copy.map_err(|why| format!("cannot be read back from JSON: {why}"))?;
-            Ok(bytes)
-        }
-        Codec::Postcard => {
-            buffer.push(POSTCARD);
-            let bytes = postcard::to_extend(value, buffer)
-                .map_err(|error| format!("cannot be written as postcard: {error}"))?;
-            read_back(&bytes).map_err(|why| format!("needs `Codec::Json` to be read back: {why}"))?;
-            Ok(bytes)
-        }
+        Codec::Json => encode_json(value, decoder),
+        Codec::Postcard => encode_postcard(value, decoder, buffer),
     }
 }
 
-pub(super) fn decode<V: DeserializeOwned>(bytes: &[u8]) -> Result<V, String> {
-    if let [RAW, bytes @ ..] = bytes {
-        let bytes = SeqDeserializer::<_, serde::de::value::Error>::new(bytes.iter().copied());
-        return V::deserialize(bytes).map_err(|error| format!("it has raw bytes: {error}"));
+fn encode_json<V: Serialize>(value: &V, decoder: Option<Decoder<V>>) -> Result<Vec<u8>, String> {
+    let refused = |error| format!("cannot be written as JSON: {error}");
+    let bytes = json::write(value).map_err(refused)?;
+    let decoded = decoder.map(|decode| decode(&bytes));
+
+    // JSON writes some parts, such as NaN and `Some(None)`, as `null`, and so loses them.
+    let lossy_parts = json::lossy_nulls(value).map_err(refused)?;
+    if let Some(part) = lossy_parts.first() {
+        // A type with its own `Deserialize` may restore these parts.
+        let is_restored = match &decoded {
+            Some(Ok(copy)) => json::lossy_nulls(copy).map_err(refused)? == lossy_parts,
+            Some(Err(_)) | None => false,
+        };
+        if !is_restored {
+            return Err(format!("cannot be written as JSON: it contains {part}; use `Codec::Postcard`"));
+        }
     }
-    let [POSTCARD, bytes @ ..] = bytes else {
-        return json::read(bytes).map_err(|error| error.to_string());
-    };
-    match postcard::take_from_bytes(bytes) {
-        Ok((value, [])) => Ok(value),
-        Ok((_, rest)) => Err(format!("{} bytes follow its last field", rest.len())),
-        Err(error) => Err(error.to_string()),
+    if let Some(Err(why)) = decoded {
+        return Err(format!("cannot be read back from JSON: {why}"));
+    }
+    Ok(bytes)
+}
+
+fn encode_postcard<V: Serialize>(
+    value: &V,
+    decoder: Option<Decoder<V>>,
+    mut buffer: Vec<u8>,
+) -> Result<Vec<u8>, String> {
+    buffer.push(POSTCARD);
+    let bytes = postcard::to_extend(value, buffer)
+        .map_err(|error| format!("cannot be written as postcard: {error}"))?;
+    if let Some(decode) = decoder {
+        decode(&bytes).map_err(|why| format!("needs `Codec::Json` to be read back: {why}"))?;
+    }
+    Ok(bytes)
+}
+
+/// Decodes a stored value in the encoding that its first byte names. An error says why it is not a `V`.
+pub(super) fn decode<V: DeserializeOwned>(bytes: &[u8]) -> Result<V, String> {
+    match bytes {
+        [RAW, raw @ ..] => {
+            // The type sees a sequence of `u8`, so a table of `Vec<u8>` with a codec can read raw values too.
+            let sequence = SeqDeserializer::<_, serde::de::value::Error>::new(raw.iter().copied());
+            V::deserialize(sequence).map_err(|error| format!("it has raw bytes: {error}"))
+        }
+        [POSTCARD, encoded @ ..] => match postcard::take_from_bytes(encoded) {
+            Ok((value, [])) => Ok(value),
+            Ok((_, trailing)) => Err(format!("{} bytes follow its last field", trailing.len())),
+            Err(error) => Err(error.to_string()),
+        },
+        _ => json::read(bytes).map_err(|error| error.to_string()),
     }
 }
 
@@ -100,10 +124,14 @@ mod tests {
     fn the_bytes_of_values_do_not_change_and_every_table_reads_them() {
         let value = (300, "tea".to_owned());
         let postcard = JSON.with_codec(Codec::Postcard);
+        // In postcard, `ac 02` is 300 as a varint, and `03` is the length of the text.
         for (table, bytes) in [(JSON, &b"[300,\"tea\"]"[..]), (postcard, b"\xf5\xac\x02\x03tea")] {
-            assert_eq!(table.row(&1, &value).unwrap().1, bytes);
-            assert!([JSON, postcard].iter().all(|table| table.read_value(b"", bytes).unwrap() == value));
+            let (_key, stored) = table.row(&1, &value).unwrap();
+            assert_eq!(stored, bytes);
+            assert!([JSON, postcard].iter().all(|reader| reader.read_value(b"", bytes).unwrap() == value));
         }
+
+        // A value that is one byte too short, or one byte too long, is refused.
         for bytes in [&b"\xf5\xac\x02\x03te"[..], b"\xf5\xac\x02\x03teas"] {
             assert_eq!(postcard.read_value(b"", bytes).unwrap_err().kind(), ErrorKind::WrongType);
         }
@@ -112,11 +140,15 @@ mod tests {
     #[test]
     fn raw_values_follow_one_byte_and_a_table_can_change_to_them() {
         let json = TableDefinition::<u8, Vec<u8>>::new("t");
-        assert_eq!(json.raw().row(&1, &b"[1]".to_vec()).unwrap().1, b"\xf6[1]");
+        let (_key, stored) = json.raw().row(&1, &b"[1]".to_vec()).unwrap();
+        assert_eq!(stored, b"\xf6[1]");
+
+        // After the raw marker, `[1]` is three bytes. Without the marker, it is a JSON array of one byte.
         for table in [json, json.raw()] {
             assert_eq!(table.read_value(b"", b"\xf6[1]").unwrap(), b"[1]");
             assert_eq!(table.read_value(b"", b"[1]").unwrap(), [1]);
         }
+        // Raw bytes are no pair of a number and a text.
         assert_eq!(JSON.read_value(b"", b"\xf6[1]").unwrap_err().kind(), ErrorKind::WrongType);
     }
 

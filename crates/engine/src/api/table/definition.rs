@@ -1,4 +1,14 @@
-//! Table definitions: the name of a table, and the types and bytes of its rows.
+//! `TableDefinition`: converts the typed rows of a table to keys and values of the store, and back.
+//!
+//! A definition reads and writes no store. The table handles of this crate and of `pentad-any` call it for
+//! each row. A *stored key* is the key that a row has in the store:
+//!
+//! ```text
+//! table "stock", key "tea"   ->   stock\0tea
+//! ```
+//!
+//! So the rows of a table are one range of the store's keys. A stored value is either the output of a codec,
+//! or *raw*: a marker byte, followed by the bytes of the value.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -13,6 +23,12 @@ use super::key::TableKey;
 use super::key_text::describe_row;
 use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::format::keyspace::prefix_bounds;
+
+/// The room that a new stored key has after the name of its table: enough for the NUL and a short key.
+const KEY_CAPACITY_BYTES: usize = 16;
+
+/// The `is_last` argument of [`TableKey`] for a whole key: no further part follows it.
+const IS_LAST: bool = true;
 
 /// The name of a table and the types of its keys and values; usually a constant.
 ///
@@ -51,17 +67,20 @@ use crate::format::keyspace::prefix_bounds;
 /// ```
 pub struct TableDefinition<K, V> {
     name: &'static str,
+    /// The encoding of written values. Reads detect the encoding from the first byte of a value.
     codec: Codec,
-    /// Lets a write try to read its value. Writes need only `Serialize`, so `new` cannot set it.
+    /// If set, each write decodes its value again, to check that it can be read. `with_codec` sets the
+    /// decoder. `new` cannot, because it does not require `V: Deserialize`.
     decoder: Option<Decoder<V>>,
-    /// If set, this takes the place of the codec.
+    /// If set, values are written as raw bytes, and `codec` is ignored.
     raw: Option<RawCodec<V>>,
-    /// The type of the whole keys, if `K` is only their end.
+    /// The name of the type of the whole key, for messages. `pentad-any` sets it when a handle has fixed the
+    /// first parts of a tuple key, so that `K` is only the remaining parts.
     key_type: Option<&'static str>,
     types: PhantomData<fn(K) -> V>,
 }
 
-/// The conversions of a value to bytes and back.
+/// The conversions of a raw value to bytes and back.
 struct RawCodec<V> {
     as_bytes: fn(&V) -> &[u8],
     from_bytes: fn(Bytes) -> V,
@@ -92,8 +111,8 @@ impl<K, V> TableDefinition<K, V> {
         Self { name, codec: Codec::Json, decoder: None, raw: None, key_type: None, types: PhantomData }
     }
 
-    /// A definition of this table that writes its values with `codec`. Each write also decodes its value once, and refuses
-    /// the value if that fails.
+    /// A definition of this table that writes its values with `codec`. Each write also decodes its value
+    /// once, and refuses the value if that fails.
     #[must_use]
     pub const fn with_codec(self, codec: Codec) -> Self
     where
@@ -102,8 +121,8 @@ impl<K, V> TableDefinition<K, V> {
         Self { codec, decoder: Some(decode::<V>), raw: None, ..self }
     }
 
-    /// A definition of this table that writes the bytes of its values as they are. With values of the type `Bytes`, a read
-    /// through `pentad-any` copies nothing.
+    /// A definition of this table that writes the bytes of its values as they are. With values of the type
+    /// `Bytes`, a read through `pentad-any` copies nothing.
     #[must_use]
     pub const fn raw(self) -> Self
     where
@@ -119,7 +138,8 @@ impl<K, V> TableDefinition<K, V> {
         TableDefinition { name, codec, decoder, raw, key_type, types: PhantomData }
     }
 
-    /// For `pentad-any`: names the type of the whole keys.
+    /// For `pentad-any`: names the type of the whole key, of which `K` is only the last parts. Messages need
+    /// that type to show the key of a row.
     #[doc(hidden)]
     #[must_use]
     pub fn within(self, key_type: &'static str) -> Self {
@@ -131,9 +151,9 @@ impl<K, V> TableDefinition<K, V> {
         self.name
     }
 
-    /// The common prefix of all keys of the table.
+    /// The common prefix of all stored keys of the table: its name and a NUL.
     pub fn start(self) -> Vec<u8> {
-        let mut start = Vec::with_capacity(self.name.len() + 16);
+        let mut start = Vec::with_capacity(self.name.len() + KEY_CAPACITY_BYTES);
         start.extend_from_slice(self.name.as_bytes());
         start.push(0);
         start
@@ -149,7 +169,7 @@ impl<K: TableKey, V> TableDefinition<K, V> {
     /// The key of a row in the store.
     pub fn key(self, key: &K::Given<'_>) -> Vec<u8> {
         let mut bytes = self.start();
-        K::write(key, true, &mut bytes);
+        K::write(key, IS_LAST, &mut bytes);
         bytes
     }
 
@@ -162,12 +182,13 @@ impl<K: TableKey, V> TableDefinition<K, V> {
 
     /// The bounds of the rows with keys in `bounds`.
     pub fn range<'k>(self, bounds: &impl RangeBounds<K::Given<'k>>) -> (Bound<Vec<u8>>, Bound<Vec<u8>>) {
-        let (first, last) = self.all();
-        let bound = |bound: Bound<&K::Given<'k>>, open| match bound {
-            Bound::Unbounded => open,
+        let (table_start, table_end) = self.all();
+        // An unbounded side stops at the edge of the table, and not at the edge of the store.
+        let encode_bound = |bound: Bound<&K::Given<'k>>, table_edge| match bound {
+            Bound::Unbounded => table_edge,
             bound => bound.map(|key| self.key(key)),
         };
-        (bound(bounds.start_bound(), first), bound(bounds.end_bound(), last))
+        (encode_bound(bounds.start_bound(), table_start), encode_bound(bounds.end_bound(), table_end))
     }
 
     /// The bounds of the rows whose keys begin with `head`.
@@ -190,13 +211,14 @@ impl<K: TableKey, V: Serialize> TableDefinition<K, V> {
         Ok((key, value))
     }
 
-    /// For `pentad-any`: refuses a stored key beyond `limit`, which would fail its whole commit.
+    /// For `pentad-any`: refuses a stored key of more than `limit` bytes, which would fail its whole commit.
     #[doc(hidden)]
     pub fn check_key(key: &[u8], limit: usize) -> Result<()> {
+        // Any name will do, because the message takes the name of the table from the stored key.
         Self::new("unnamed").check_length(key, limit)
     }
 
-    /// For `pentad-any`: refuses a stored key of this table beyond `limit`, and names its row in the error.
+    /// For `pentad-any`: refuses a stored key of more than `limit` bytes, and names its row in the error.
     #[doc(hidden)]
     pub fn check_length(self, key: &[u8], limit: usize) -> Result<()> {
         if key.len() <= limit {
@@ -210,13 +232,13 @@ impl<K: TableKey, V: Serialize> TableDefinition<K, V> {
         Err(Error::new(ErrorKind::InvalidInput, text))
     }
 
-    /// For `pentad-any`: encodes the value for the stored key `key`.
+    /// For `pentad-any`: encodes `value` for the stored key `key`. Also refuses a key that is too long.
     #[doc(hidden)]
     pub fn write_value(self, key: &[u8], value: &V) -> Result<Vec<u8>> {
         self.write_value_with(Vec::new(), key, value)
     }
 
-    /// Encodes the value for the stored key `key`, and may reuse the memory of `buffer`.
+    /// Does the work of [`TableDefinition::write_value`], and may reuse the memory of `buffer`.
     #[doc(hidden)]
     pub fn write_value_with(self, mut buffer: Vec<u8>, key: &[u8], value: &V) -> Result<Vec<u8>> {
         self.check_length(key, crate::KEY_BYTES_MAX)?;
@@ -253,7 +275,8 @@ impl<K: TableKey, V: DeserializeOwned> TableDefinition<K, V> {
         })
     }
 
-    /// For `pentad-any`: whether [`TableDefinition::take_value`] saves a copy.
+    /// For `pentad-any`: whether the table writes raw values, so that [`TableDefinition::take_value`] saves a
+    /// copy.
     #[doc(hidden)]
     pub fn is_raw(self) -> bool {
         self.raw.is_some()
@@ -265,7 +288,7 @@ impl<K: TableKey, V: DeserializeOwned> TableDefinition<K, V> {
     pub fn take_value(self, key: &[u8], mut value: Bytes) -> Result<V> {
         match (self.raw, &value[..]) {
             (Some(RawCodec { from_bytes, .. }), [RAW, ..]) => {
-                value.advance(1);
+                value.advance(size_of_val(&RAW));
                 Ok(from_bytes(value))
             }
             _ => self.read_value(key, &value),
@@ -287,11 +310,12 @@ impl<K: TableKey, V: DeserializeOwned> TableDefinition<K, V> {
     ///
     /// As [`TableDefinition::read_value`].
     pub fn read_key(self, key: &[u8]) -> Result<K::Read> {
-        let mut rest = key.get(self.name.len() + 1..).unwrap_or_default();
-        if let Some(read) = K::read(&mut rest, true)
-            && rest.is_empty()
+        // Skip the name of the table and its NUL. `K::read` must consume all bytes after them.
+        let mut unread = key.get(self.name.len() + 1..).unwrap_or_default();
+        if let Some(decoded) = K::read(&mut unread, IS_LAST)
+            && unread.is_empty()
         {
-            return Ok(read);
+            return Ok(decoded);
         }
         let text = format!("{} is not a key of the table {:?}", escape_key(key), self.name);
         Err(Error::new(ErrorKind::WrongType, text))

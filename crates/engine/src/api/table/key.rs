@@ -1,4 +1,19 @@
-//! Keys of tables, and an encoding that sorts like the keys.
+//! `TableKey`: encodes the keys of tables as bytes that sort like the keys.
+//!
+//! The store compares keys as bytes, so each type needs an encoding that keeps its order:
+//!
+//! | type | encoding |
+//! | --- | --- |
+//! | unsigned integers, `char` | big-endian |
+//! | signed integers | big-endian, with the sign bit inverted |
+//! | floats | as the signed integer that sorts like `total_cmp` |
+//! | `bool`, byte arrays, `Uuid` | their bytes |
+//! | text and bytes at the end of a key | their bytes |
+//! | text and bytes before another part | their bytes with `00 ff` for each NUL, then `00 01` |
+//! | tuples | their parts, one after another |
+//!
+//! For example, `("ab", 7_u16)` becomes `61 62 00 01 00 07`. The argument `is_last` tells a type whether it
+//! is the last part of the key. Macros implement the trait for each family of types.
 //!
 //! Invariant: the encoding is part of the format (`docs/format.md`), so the encoding of a type never changes.
 
@@ -7,11 +22,11 @@ use uuid::Uuid;
 
 use super::key_type::KeyType;
 
-/// A type that can be the key of a table: numbers, `bool`, `char`, text, bytes, byte arrays, and tuples of two to four
-/// of these. The feature `uuid` adds `Uuid`.
+/// A type that can be the key of a table: numbers, `bool`, `char`, text, bytes, byte arrays, and tuples of
+/// two to four of these. The feature `uuid` adds `Uuid`.
 ///
-/// [`table_key!`](crate::table_key) implements it for a type such as `struct OrderId(u64)`. In an implementation of your
-/// own, the encoded keys must sort like the keys.
+/// [`table_key!`](crate::table_key) implements it for a type such as `struct OrderId(u64)`. In an
+/// implementation of your own, the encoded keys must sort like the keys.
 pub trait TableKey {
     /// The type that callers pass as a key, such as `&str` for a text key.
     type Given<'k>;
@@ -21,7 +36,8 @@ pub trait TableKey {
     /// The type of the keys in rows that are read.
     type Read;
 
-    /// The encoding, which `pentad-any` records with a table. The default is never refused, and refuses no other type.
+    /// The name of the encoding. `pentad-any` records it with a table, and refuses to use that table with
+    /// another key type. The default stands for an unknown encoding, and matches every type.
     const KEY_TYPE: KeyType = KeyType::UNKNOWN;
 
     /// Appends the encoded key to `out`. If more may follow (`is_last` is false), the encoding must mark its
@@ -66,6 +82,8 @@ macro_rules! table_key {
     ($name:ident($field:ty)) => {
         $crate::table_key!(@implement $name, $field, 'k, Self, |key| &key.0);
     };
+    // The three rules above end here. `$given` is the type that callers pass, with the lifetime `$life`.
+    // `$inner` turns such a key into the argument for the field's own `write`.
     (@implement $name:ident, $field:ty, $life:lifetime, $given:ty, |$key:ident| $inner:expr) => {
         impl $crate::TableKey for $name {
             type Given<$life> = $given;
@@ -89,53 +107,57 @@ macro_rules! table_key {
     };
 }
 
-/// The codes for a NUL, and for the end, of text or bytes that are followed by more. A NUL sorts after the
-/// end.
-const ESCAPED: [u8; 2] = [0, 0xff];
+/// Stands for a NUL within text or bytes that another part follows.
+const ESCAPED_NUL: [u8; 2] = [0, 0xff];
+/// Ends text or bytes that another part follows. It sorts before `ESCAPED_NUL` and before every other byte,
+/// so `"a"` comes before `"a\0"` and `"ab"`, whatever the next part is.
 const END: [u8; 2] = [0, 1];
 
+/// Appends text or bytes. The last part of a key needs neither escapes nor an end.
 fn write_bytes(bytes: &[u8], is_last: bool, out: &mut Vec<u8>) {
     if is_last {
         return out.extend_from_slice(bytes);
     }
     for byte in bytes {
         match byte {
-            0 => out.extend_from_slice(&ESCAPED),
+            0 => out.extend_from_slice(&ESCAPED_NUL),
             byte => out.push(*byte),
         }
     }
     out.extend_from_slice(&END);
 }
 
+/// Takes the output of `write_bytes` from the beginning of `bytes`; `None` if it is malformed.
 fn read_bytes(bytes: &mut &[u8], is_last: bool) -> Option<Vec<u8>> {
     if is_last {
         return Some(std::mem::take(bytes).to_vec());
     }
-    let mut read = Vec::new();
+    let mut decoded = Vec::new();
     loop {
-        let (first, rest) = bytes.split_first()?;
-        *bytes = rest;
-        if *first != 0 {
-            read.push(*first);
+        let [byte] = read_array::<1>(bytes)?;
+        if byte != 0 {
+            decoded.push(byte);
             continue;
         }
-        let (second, rest) = rest.split_first()?;
-        *bytes = rest;
-        match [0, *second] {
-            END => return Some(read),
-            ESCAPED => read.push(0),
+        let [after_nul] = read_array::<1>(bytes)?;
+        match [0, after_nul] {
+            END => return Some(decoded),
+            ESCAPED_NUL => decoded.push(0),
             _ => return None,
         }
     }
 }
 
+/// Takes `N` bytes from the beginning of `bytes`; `None` if there are fewer.
 fn read_array<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
-    let (read, rest) = bytes.split_first_chunk()?;
-    *bytes = rest;
-    Some(*read)
+    let (array, remaining) = bytes.split_first_chunk()?;
+    *bytes = remaining;
+    Some(*array)
 }
 
-/// Types with a fixed encoded length that callers pass and rows return by value.
+/// Implements `TableKey` for types with a fixed encoded length, which callers pass by value.
+///
+/// Each line has the form `type: |key| the key as a byte array, |bytes| that array as an optional key;`.
 macro_rules! fixed {
     ($($type:ty: |$key:ident| $write:expr, |$bytes:ident| $read:expr;)+) => {$(
         impl TableKey for $type {
@@ -161,7 +183,8 @@ macro_rules! fixed {
     )+};
 }
 
-/// Big-endian. The sign bit of signed numbers is inverted, so that negative numbers come first.
+/// Implements `TableKey` for pairs of an unsigned and a signed integer type. Both are big-endian.
+/// `^ Self::MIN` inverts the sign bit of a signed number, so that negative numbers come first.
 macro_rules! numbers {
     ($($unsigned:ty, $signed:ty;)+) => {
         fixed! {$(
@@ -179,14 +202,20 @@ numbers! {
     u128, i128;
 }
 
-/// Converts the bits of a float to a signed number that sorts like `total_cmp`, and back.
+/// Converts the bits of a float to a signed integer that sorts like `total_cmp`. A second use converts it
+/// back.
+///
+/// The bits of a negative float grow with its magnitude, which is the wrong direction. So the macro inverts
+/// all bits of a negative float except its sign, and leaves a positive float as it is.
 macro_rules! float_order {
     ($bits:expr, $signed:ty) => {{
         let bits: $signed = $bits;
-        bits ^ ((bits >> (<$signed>::BITS - 1)) & <$signed>::MAX)
+        let ones_if_negative = bits >> (<$signed>::BITS - 1);
+        bits ^ (ones_if_negative & <$signed>::MAX)
     }};
 }
 
+// A float becomes a signed integer through `float_order!`, and then has its sign bit inverted like one.
 fixed! {
     f32: |key| (float_order!(key.to_bits().cast_signed(), i32) ^ i32::MIN).to_be_bytes(),
         |bytes| Some(Self::from_bits(float_order!(i32::from_be_bytes(bytes) ^ i32::MIN, i32).cast_unsigned()));
@@ -221,7 +250,10 @@ impl<const N: usize> TableKey for [u8; N] {
     }
 }
 
-/// Text and bytes: callers pass references, rows return owned values.
+/// Implements `TableKey` for text and bytes: callers pass references, and rows return owned values.
+///
+/// Each line has the key type, the type that callers borrow, the type that rows return, and the name of the
+/// encoding. Then follow `|key| the key as bytes` and `|bytes| that vector as an optional key`.
 macro_rules! by_reference {
     ($($type:ty, $given:ty, $read:ty, $name:literal: |$key:ident| $write:expr, |$bytes:ident| $own:expr;)+) => {$(
         impl TableKey for $type {
@@ -254,6 +286,9 @@ by_reference! {
     Vec<u8>, [u8], Vec<u8>, "bytes": |key| key, |bytes| Some(bytes);
 }
 
+/// Implements `TableKey` for tuples. `A B => C` stands for `(A, B, C)`. Every part before the arrow has a
+/// successor, so it is written with `is_last` false. The last part inherits `is_last` from the tuple, because
+/// the tuple may be a part of another tuple.
 macro_rules! tuples {
     ($($first:ident $($middle:ident)* => $last:ident;)+) => {$(
         impl<$first: TableKey, $($middle: TableKey,)* $last: TableKey> TableKey for ($first, $($middle,)* $last) {
@@ -306,12 +341,13 @@ mod tests {
         K::Read: Debug,
         for<'k> K::Given<'k>: Debug,
     {
-        let bytes: Vec<Vec<u8>> = keys.iter().map(bytes_of::<K>).collect();
-        assert!(bytes.is_sorted_by(|one, next| one < next), "{keys:?} are written as {bytes:?}");
-        for (key, bytes) in keys.iter().zip(&bytes) {
-            let mut rest = &bytes[..];
-            let read = K::read(&mut rest, true).expect("it was just written");
-            assert_eq!((format!("{read:?}"), rest), (format!("{key:?}"), &b""[..]));
+        let encodings: Vec<Vec<u8>> = keys.iter().map(bytes_of::<K>).collect();
+        assert!(encodings.is_sorted_by(|one, next| one < next), "{keys:?} are written as {encodings:?}");
+        for (key, encoding) in keys.iter().zip(&encodings) {
+            let mut unread = &encoding[..];
+            let decoded = K::read(&mut unread, true).expect("it was just written");
+            // The given and the decoded key may have different types, so their debug texts are compared.
+            assert_eq!((format!("{decoded:?}"), unread), (format!("{key:?}"), &b""[..]));
         }
     }
 
@@ -348,10 +384,13 @@ mod tests {
     /// Existing stores depend on these bytes.
     #[test]
     fn the_bytes_of_keys_do_not_change() {
+        // The first text has an escaped NUL and an end, -2 is `7f fe`, 258 is `00 00 01 02`, and the last
+        // text stays as it is.
         assert_eq!(
             bytes_of::<(&str, i16, u32, &str)>(&("a\0b", -2, 258, "c\0")),
             b"a\0\xffb\0\x01\x7f\xfe\0\0\x01\x02c\0"
         );
+        // 1.0 is `3f f0 …` with the sign bit inverted. -1.0 is `bf 80 00 00` with all bits inverted.
         assert_eq!(bytes_of::<f64>(&1.0), [0xbf, 0xf0, 0, 0, 0, 0, 0, 0]);
         assert_eq!(bytes_of::<f32>(&-1.0), [0x40, 0x7f, 0xff, 0xff]);
         assert_eq!(bytes_of::<(bool, char)>(&(true, 'a')), [1, 0, 0, 0, 0x61]);

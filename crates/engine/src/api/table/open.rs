@@ -1,4 +1,15 @@
-//! Tables opened in a store, a snapshot, a transaction or a batch.
+//! The handles of a typed table in a store, a snapshot, a transaction or a batch.
+//!
+//! Each handle pairs a `TableDefinition` with a *target*, the object on which `table` was called. Every
+//! method works alike: the definition encodes the key and the value as bytes, the target does the read or the
+//! write, and the definition decodes the result. Opening a table touches no data.
+//!
+//! | handle | target | reads | writes |
+//! | --- | --- | --- | --- |
+//! | `Table` | `Store` | from the macro `reading!` | its own, each a commit |
+//! | `SnapshotTable` | `Snapshot` | from the macro `reading!` | none |
+//! | `TransactionTable` | `Transaction` | its own, which need `&mut self` | from the macro `writing!` |
+//! | `BatchTable` | `Batch` | none | from the macro `writing!` |
 
 use std::borrow::Borrow;
 use std::ops::RangeBounds;
@@ -92,7 +103,7 @@ macro_rules! reading {
 
             /// All rows in key order, from either end.
             pub fn iter(&self) -> impl DoubleEndedIterator<Item = Result<(K::Read, V)>> + use<K, V> {
-                self.rows(self.target.range(self.definition.all()))
+                self.decode_rows(self.target.range(self.definition.all()))
             }
 
             /// The rows with keys in `bounds`, in key order, from either end.
@@ -100,15 +111,18 @@ macro_rules! reading {
                 &self,
                 bounds: impl RangeBounds<K::Given<'k>>,
             ) -> impl DoubleEndedIterator<Item = Result<(K::Read, V)>> {
-                self.rows(self.target.range(self.definition.range(&bounds)))
+                self.decode_rows(self.target.range(self.definition.range(&bounds)))
             }
 
             /// The rows whose keys begin with `head`: the first part of a tuple, or the beginning of a text.
             pub fn prefix(&self, head: K::Head<'_>) -> impl DoubleEndedIterator<Item = Result<(K::Read, V)>> {
-                self.rows(self.target.range(self.definition.prefix(&head)))
+                self.decode_rows(self.target.range(self.definition.prefix(&head)))
             }
 
-            fn rows(&self, rows: Range) -> impl DoubleEndedIterator<Item = Result<(K::Read, V)>> + use<K, V> {
+            fn decode_rows(
+                &self,
+                rows: Range,
+            ) -> impl DoubleEndedIterator<Item = Result<(K::Read, V)>> + use<K, V> {
                 let definition = self.definition;
                 rows.map(move |row| row.and_then(|(key, value)| definition.read_row(&key, &value)))
             }
@@ -187,7 +201,7 @@ impl<K: TableKey, V: DeserializeOwned> TransactionTable<'_, K, V> {
     /// As [`Table::get`].
     pub fn first(&mut self) -> Result<Option<(K::Read, V)>> {
         let row = self.target.first(self.definition.start())?;
-        row.map(self.decoder()).transpose()
+        row.map(self.row_decoder()).transpose()
     }
 
     /// The last row; see [`Transaction::last`].
@@ -197,7 +211,7 @@ impl<K: TableKey, V: DeserializeOwned> TransactionTable<'_, K, V> {
     /// As [`Table::get`].
     pub fn last(&mut self) -> Result<Option<(K::Read, V)>> {
         let row = self.target.last(self.definition.start())?;
-        row.map(self.decoder()).transpose()
+        row.map(self.row_decoder()).transpose()
     }
 
     /// Deletes and returns the first row; see [`Transaction::pop_first`].
@@ -207,7 +221,7 @@ impl<K: TableKey, V: DeserializeOwned> TransactionTable<'_, K, V> {
     /// As [`Table::get`].
     pub fn pop_first(&mut self) -> Result<Option<(K::Read, V)>> {
         let row = self.target.pop_first(self.definition.start())?;
-        row.map(self.decoder()).transpose()
+        row.map(self.row_decoder()).transpose()
     }
 
     /// Deletes and returns the last row; see [`Transaction::pop_last`].
@@ -217,13 +231,13 @@ impl<K: TableKey, V: DeserializeOwned> TransactionTable<'_, K, V> {
     /// As [`Table::get`].
     pub fn pop_last(&mut self) -> Result<Option<(K::Read, V)>> {
         let row = self.target.pop_last(self.definition.start())?;
-        row.map(self.decoder()).transpose()
+        row.map(self.row_decoder()).transpose()
     }
 
     /// All rows in key order, from either end; see [`Transaction::range`].
     pub fn iter(&mut self) -> impl DoubleEndedIterator<Item = Result<(K::Read, V)>> + use<K, V> {
         let rows = self.target.range(self.definition.all());
-        self.rows(rows)
+        self.decode_rows(rows)
     }
 
     /// The rows with keys in `bounds`, in key order; see [`Transaction::range`].
@@ -232,21 +246,23 @@ impl<K: TableKey, V: DeserializeOwned> TransactionTable<'_, K, V> {
         bounds: impl RangeBounds<K::Given<'k>>,
     ) -> impl DoubleEndedIterator<Item = Result<(K::Read, V)>> {
         let rows = self.target.range(self.definition.range(&bounds));
-        self.rows(rows)
+        self.decode_rows(rows)
     }
 
     /// The rows whose keys begin with `head`; see [`Table::prefix`].
     pub fn prefix(&mut self, head: K::Head<'_>) -> impl DoubleEndedIterator<Item = Result<(K::Read, V)>> {
         let rows = self.target.range(self.definition.prefix(&head));
-        self.rows(rows)
+        self.decode_rows(rows)
     }
 
-    fn rows(&self, rows: Rows) -> impl DoubleEndedIterator<Item = Result<(K::Read, V)>> + use<K, V> {
-        let decode = self.decoder();
+    fn decode_rows(&self, rows: Rows) -> impl DoubleEndedIterator<Item = Result<(K::Read, V)>> + use<K, V> {
+        let decode = self.row_decoder();
         rows.map(move |row| decode(row?))
     }
 
-    fn decoder(&self) -> impl Fn((Bytes, Bytes)) -> Result<(K::Read, V)> + use<K, V> {
+    /// A function that decodes a stored row. It has its own copy of the definition, so an iterator that uses
+    /// the function does not borrow the table.
+    fn row_decoder(&self) -> impl Fn((Bytes, Bytes)) -> Result<(K::Read, V)> + use<K, V> {
         let definition = self.definition;
         move |(key, value)| definition.read_row(&key, &value)
     }

@@ -1,9 +1,18 @@
 //! Finds the parts of a value that JSON writes as `null`, although they are neither `None` nor `()`.
+//!
+//! Such a part does not read back as it was written, so the JSON codec of a table looks for them before each
+//! write. There are two kinds:
+//!
+//! - A float that is NaN or infinite.
+//! - `Some` of a value that is `null` itself. For example, `Some(None)` and `Some(())` read back as `None`.
+//!
+//! `Finder` is a serde serializer that writes nothing. It walks through the value, and notes these parts.
 
 use serde::ser::{self, Serialize, Serializer};
 use serde_json::{Error, Result};
 
-/// Describes each part of `value` that JSON would turn into `null`, in an order that does not depend on the order of a set.
+/// Describes each part of `value` that JSON would turn into `null`. The list is sorted, so equal values give
+/// equal lists even if a hash set in them iterates in another order.
 pub(crate) fn lossy_nulls<V: Serialize>(value: &V) -> Result<Vec<&'static str>> {
     let mut finder = Finder { lossy_parts: Vec::new() };
     value.serialize(&mut finder)?;
@@ -11,11 +20,13 @@ pub(crate) fn lossy_nulls<V: Serialize>(value: &V) -> Result<Vec<&'static str>> 
     Ok(finder.lossy_parts)
 }
 
-/// A serializer that returns whether a value is a true `null`.
+/// A serializer that collects the descriptions of lossy parts. Each of its methods returns whether JSON
+/// writes the visited value as the `null` of `None` or of a unit. `serialize_some` needs that answer.
 struct Finder {
     lossy_parts: Vec<&'static str>,
 }
 
+/// Implements the listed methods for values without parts. Each method returns `$is_null`.
 macro_rules! leaves {
     ($is_null:literal: $($method:ident($($argument:ty),*))*) => {$(
         fn $method(self, $(_: $argument),*) -> Result<bool> {
@@ -24,6 +35,7 @@ macro_rules! leaves {
     )*};
 }
 
+/// Implements the listed methods that begin a container. The `Finder` itself then visits the elements.
 macro_rules! containers {
     ($($kind:ident: $method:ident($($argument:ty),*))*) => {$(
         type $kind = Self;
@@ -66,6 +78,7 @@ impl Serializer for &mut Finder {
             _ if number.is_nan() => self.lossy_parts.push("NaN"),
             _ => {}
         }
+        // A lossy float is noted already, so a `Some` around it must not be noted too.
         Ok(false)
     }
 
@@ -88,10 +101,14 @@ impl Serializer for &mut Finder {
         _: &str,
         value: &T,
     ) -> Result<bool> {
-        value.serialize(self).map(|_| false)
+        value.serialize(self)?;
+        // JSON wraps the value in an object with the name of the variant, so the result is never `null`.
+        Ok(false)
     }
 }
 
+/// Implements the serde trait `$kind` for the inside of a container. Each listed method visits one element,
+/// and `$name` is the type of a field name that precedes the element. The container itself is never `null`.
 macro_rules! visit_elements {
     ($kind:ident: $($method:ident($($name:ty)?))*) => {
         impl ser::$kind for &mut Finder {

@@ -1,4 +1,15 @@
-//! Writes JSON that is not too deep for the reader, and in which the reader can tell the types of keys apart.
+//! Writes the value of a table row as JSON that reads back unchanged.
+//!
+//! `Format` is the compact format of `serde_json` with three changes:
+//!
+//! 1. It refuses a value that is nested too deeply for the parser.
+//! 2. It writes one particular `f32` with more digits; see `ROUNDS_TWICE`.
+//! 3. It keeps text keys apart from *scalar* keys, which are numbers and booleans.
+//!
+//! JSON quotes every key, so the scalar key `7` and the text key `"7"` look alike. A text key that looks like
+//! a scalar is *ambiguous*: where serde has forgotten the types, our reader takes it for a scalar. If a value
+//! has both scalar and ambiguous keys, `write` makes a second pass, which escapes the first character of each
+//! ambiguous key. `"\u0037"` is still the text `7`, but the reader no longer takes it for a number.
 
 use std::io::{self, Write};
 
@@ -7,13 +18,13 @@ use serde_json::ser::{CompactFormatter, Formatter, Serializer};
 
 use super::reader::is_scalar;
 
-/// The limit of `serde_json`'s parser.
+/// The deepest nesting that the parser of `serde_json` accepts.
 const DEPTH_MAX: u32 = 127;
-/// Inside a tagged enum, serde reads an `f32` by way of `f64`. The shortest text of this number then rounds to its neighbour.
+/// Inside a tagged enum, serde parses an `f32` as an `f64` and then narrows it. The shortest text of this
+/// number comes back from these two roundings as a neighbouring `f32`. So it is written as an `f64`.
 const ROUNDS_TWICE: f32 = 7.038531e-26;
 
-/// Writes compact JSON. JSON quotes every key, so if a value has keys such
-/// as `7` beside keys such as `"7"`, the texts get an escape: `"\u0037"`.
+/// Writes `value` as compact JSON.
 pub(crate) fn write<V: Serialize>(value: &V) -> serde_json::Result<Vec<u8>> {
     let mut format = Format::default();
     let mut bytes = Vec::with_capacity(128);
@@ -26,15 +37,18 @@ pub(crate) fn write<V: Serialize>(value: &V) -> serde_json::Result<Vec<u8>> {
     Ok(bytes)
 }
 
+/// The formatter. It also notes which kinds of keys pass through it.
 #[derive(Default)]
 struct Format {
+    /// The number of arrays and objects that are open.
     depth: u32,
-    /// Whether a key has begun, and has no text yet.
+    /// Whether a key has begun, and `write_string_fragment` has not been called for it yet.
     is_at_key: bool,
-    /// Whether a key had no text, like a number or a boolean.
+    /// Whether a key has ended without any text, as a number or a boolean does.
     has_scalar_key: bool,
     /// Whether a key was a text that looks like a number or a boolean.
     has_ambiguous_key: bool,
+    /// Set for the second pass.
     escapes_ambiguous_keys: bool,
 }
 
@@ -83,6 +97,7 @@ impl Formatter for &mut Format {
     }
 
     fn end_object_key<W: Write + ?Sized>(&mut self, _: &mut W) -> io::Result<()> {
+        // `serde_json` writes numbers and booleans through other methods, which leave `is_at_key` set.
         self.has_scalar_key |= self.is_at_key;
         self.is_at_key = false;
         Ok(())
@@ -93,6 +108,7 @@ impl Formatter for &mut Format {
         self.is_at_key = false;
         self.has_ambiguous_key |= is_ambiguous;
         if is_ambiguous && self.escapes_ambiguous_keys {
+            // The text of a scalar is ASCII, so its first byte is a whole character.
             return write!(out, "\\u{:04x}{}", text.as_bytes()[0], &text[1..]);
         }
         out.write_all(text.as_bytes())
