@@ -1,5 +1,23 @@
 //! Converts a transaction to a batch whose conditions are its reads, and commits it.
 //!
+//! A transaction has one *scope* for each keyspace: a snapshot, and a *draft* with the reads and the buffered
+//! writes. For each scope, the batch gets the deleted ranges, the other writes, and a check of the reads.
+//! That check has one of two forms:
+//!
+//! - A `Validation` lets the commit look for versions that are newer than the snapshot. It works only in the
+//!   process that holds the snapshot.
+//! - *Conditions* name the sequence of each key and the count of each range. A store that several processes
+//!   share needs them, because another process may run the commit.
+//!
+//! After a conflict, `Store::transact` runs again in a *turn*, during which other writes to the transaction's
+//! keys wait. A *claim* names these keys. No turn can hold back an expiry, so after further conflicts the
+//! turn is a *lock*. The commit then replaces its conditions on keys that may expire by a *fence*, a
+//! condition that never holds. The store removes the fence if the lock was *intact*: no other write can have
+//! touched its keys.
+//!
+//! `pentad-local-backend` keeps drafts of its own, and builds such a batch with the hidden methods of
+//! `Store`.
+//!
 //! Invariant: the snapshots stay pinned until the commit is decided.
 
 use std::sync::Arc;
@@ -25,34 +43,40 @@ pub(super) enum CommitAttempt {
     Conflict(Footprint),
 }
 
-/// The keys of a run that had a conflict.
+/// The keys that a transaction used in a run that ended in a conflict. Its next turn claims them.
 #[derive(Debug, Default)]
 pub(super) struct Footprint {
+    /// The keys and the parts of ranges that the run has read. After a run in a turn, also the written keys.
     keys: KeySet,
-    /// The whole ranges, of which the run may have read only parts.
+    /// The keys and the whole ranges that the run has asked for. It may have read only parts of the ranges.
     requested: KeySet,
 }
 
+/// The arguments of `Reads::spans`: only the parts of ranges that were read, or the ranges as requested.
+const PARTS_READ: bool = false;
+const WHOLE_RANGES: bool = true;
+
 impl Footprint {
-    /// The keys of these scopes that were read, together with the `written` keys.
+    /// The keys that `scopes` have read, together with the `written` keys.
     fn of(store: &Store, scopes: &[Scope], written: KeySet) -> Self {
         let mut footprint = Self { keys: written, requested: KeySet::default() };
         for scope in scopes {
-            let name = namespace_name(store, scope);
-            for span in scope.draft.reads.spans(false) {
-                footprint.keys.add(&name, span);
+            let namespace = namespace_name(store, scope);
+            for span in scope.draft.reads.spans(PARTS_READ) {
+                footprint.keys.add(&namespace, span);
             }
-            for span in scope.draft.reads.spans(true) {
-                footprint.requested.add(&name, span);
+            for span in scope.draft.reads.spans(WHOLE_RANGES) {
+                footprint.requested.add(&namespace, span);
             }
         }
         footprint
     }
 
-    pub(super) fn add_to(self, keys: &mut KeySet, has_whole_ranges: bool) {
-        keys.extend(self.keys);
+    /// Adds the footprint to the keys of the next turn, optionally with the unread parts of its ranges.
+    pub(super) fn add_to(self, claimed: &mut KeySet, has_whole_ranges: bool) {
+        claimed.extend(self.keys);
         if has_whole_ranges {
-            keys.extend(self.requested);
+            claimed.extend(self.requested);
         }
     }
 }
@@ -64,8 +88,9 @@ impl Transaction {
     /// # Errors
     ///
     /// As [`Store::commit`](crate::Store::commit). [`ErrorKind::Conflict`] when a key that was read has been
-    /// written since, or a key was added to a range that was read. Nothing was written then; run the transaction
-    /// again. If a read of the store has failed, the commit fails with that error, even without writes.
+    /// written since, or a key was added to a range that was read. Nothing was written then; run the
+    /// transaction again. If a read of the store has failed, the commit fails with that error, even without
+    /// writes.
     pub fn commit(self) -> Result<Outcome> {
         let text = "another commit changed data that the transaction read; nothing was written, run it again";
         match self.commit_in(None)? {
@@ -74,7 +99,7 @@ impl Transaction {
         }
     }
 
-    /// Commits in a turn, given by its id and its claim.
+    /// Commits the transaction. `turn` has the id and the claim of its turn, if it runs in one.
     pub(super) fn commit_in(self, turn: Option<(u64, &Claim)>) -> Result<CommitAttempt> {
         let Self { store, mut scopes, durability, is_outdated, dependency, .. } = self;
         if let Some(failure) = scopes.iter().find_map(|scope| scope.failure.get()) {
@@ -83,9 +108,13 @@ impl Transaction {
         if is_outdated {
             return Ok(CommitAttempt::Conflict(Footprint::default()));
         }
-        let lock = turn.map(|(_, claim)| claim).filter(|claim| claim.is_lock());
-        let mut batch = store.batch_of_transaction(durability, turn.map(|(id, _)| id));
-        if scopes.iter().any(|scope| !scope.draft.writes.is_empty()) {
+        let (turn_id, claim) = turn.unzip();
+        let lock = claim.filter(|claim| claim.is_lock());
+        let mut batch = store.batch_of_transaction(durability, turn_id);
+        // A transaction without writes has read one consistent view, so its batch stays empty.
+        let has_writes = scopes.iter().any(|scope| !scope.draft.writes.is_empty());
+        if has_writes {
+            // `require_reads_unchanged` clears this flag if a scope has read keys outside the lock.
             batch.admission.are_reads_locked = lock.is_some() && !store.handle.is_shared();
             for scope in &mut scopes {
                 let writes = scope.draft.take_writes();
@@ -94,8 +123,9 @@ impl Transaction {
                 require_reads_unchanged(&mut batch, &store, scope, lock, dependency)?;
             }
         }
-        // The commit takes the batch, and a first run should not pay for a list of its keys.
-        let written = turn.map(|_| written_keys(&store.state(), [&batch]));
+        // The commit consumes the batch, so the written keys must be listed before a conflict is known. A run
+        // without a turn, such as the first one, saves that cost.
+        let written = if turn.is_some() { Some(written_keys(&store.state(), [&batch])) } else { None };
         let outcome = store.commit(batch)?;
         if outcome.applied {
             return Ok(CommitAttempt::Committed(outcome));
@@ -104,12 +134,14 @@ impl Transaction {
     }
 }
 
-/// The name of the namespace of a scope. It is empty for the store's own keyspace, and for a dropped namespace.
+/// The name of the namespace of a scope. It is empty for the store's own keyspace, and for a dropped
+/// namespace.
 fn namespace_name(store: &Store, scope: &Scope) -> String {
     store.state().namespaces.name_of(scope.place().keyspace).unwrap_or_default()
 }
 
-/// Makes the batch depend on the reads of one scope. `lock` is the claim of the transaction's turn, if it is a lock.
+/// Makes the batch depend on the reads of one scope. `lock` is the claim of the transaction's turn, if it is
+/// a lock.
 #[inline]
 fn require_reads_unchanged(
     batch: &mut Batch,
@@ -119,15 +151,20 @@ fn require_reads_unchanged(
     dependency: Dependency,
 ) -> Result<()> {
     let reads = &scope.draft.reads;
-    let lock = lock.map(|claim| (claim, namespace_name(store, scope)));
-    let is_locked = |span| lock.as_ref().is_some_and(|(claim, name)| claim.covers(name, &span));
+    // A claim lists its keys under the names of their namespaces.
+    let named_lock = lock.map(|claim| (claim, namespace_name(store, scope)));
+    let is_locked =
+        |span| named_lock.as_ref().is_some_and(|(claim, namespace)| claim.covers(namespace, &span));
     if store.handle.is_shared() {
         add_conditions(batch, reads, &scope.snapshot, is_locked)?;
     } else if !reads.is_empty() {
         batch.require_unchanged(Validation::new(&scope.snapshot, reads));
-        // Only `transact` hides this conflict.
-        batch.deletes_live_since = (dependency == Dependency::PartRead).then_some(scope.snapshot.pinned.view);
-        batch.admission.are_reads_locked &= lock.is_some() && reads.spans(false).all(is_locked);
+        // The delete of a key that has expired meanwhile writes nothing, so two transactions could both take
+        // the same row. `deletes_live_since` makes such a delete a conflict. Only `transact` asks for that,
+        // because it retries by itself. It is also the only caller that begins with `PartRead`.
+        let is_retried = dependency == Dependency::PartRead;
+        batch.deletes_live_since = is_retried.then_some(scope.snapshot.pinned.view);
+        batch.admission.are_reads_locked &= lock.is_some() && reads.spans(PARTS_READ).all(is_locked);
     }
     Ok(())
 }
@@ -161,8 +198,11 @@ impl Store {
         batch.in_turn(turn);
     }
 
-    /// Adds the draft of one keyspace; that of this handle must come first. The keys keep the order of their first
-    /// writes. An expiry of a key that was read is a conflict, unless the batch is exclusive.
+    /// Adds the reads and the writes of one keyspace to `batch`. The draft for the keyspace of this handle
+    /// must come first. The keys keep the order of their first writes.
+    ///
+    /// If a key that was read has expired by the commit, that is a conflict, unless the batch is *exclusive*:
+    /// its transaction has locked whole namespaces.
     pub fn add_draft<V: HeldValue, E: Copy>(
         &self,
         batch: &mut Batch,
@@ -172,17 +212,20 @@ impl Store {
         expiry_of: impl Fn(E) -> Expiry,
     ) -> Result<()> {
         begin_keyspace(batch, snapshot, writes.deleted_ranges());
+        // Keep only the last write of each key.
         writes.last_writes();
         let payload_of =
             |value: V| value.to_bytes().expect("a draft with a stream commits as a batch").into();
         batch.contents.append_log(writes.into_log(), payload_of, expiry_of);
         if batch.admission.is_exclusive {
-            // Only an expiry or an eviction changes the keys of an intact lock.
+            // Only an expiry or an eviction changes the keys of an intact lock, so one fence replaces all
+            // checks of the reads.
             if !reads.is_empty() || self.handle.is_shared() {
-                batch.when("", Expect::Unmodified(Sequence(FENCE)));
+                add_fence(batch);
             }
         } else if !self.handle.can_validate(snapshot) {
-            add_conditions(batch, reads, snapshot, |_| false)?;
+            let nothing_is_locked = |_: Span| false;
+            add_conditions(batch, reads, snapshot, nothing_is_locked)?;
         } else if !reads.is_empty() {
             batch.require_unchanged(Validation {
                 is_expiry_a_conflict: true,
@@ -193,7 +236,9 @@ impl Store {
     }
 }
 
-/// Selects the keyspace of `snapshot`, and deletes ranges in it.
+/// Makes the following operations of `batch` apply to the keyspace of `snapshot`, and adds the deletes of
+/// ranges. These come first, because a draft keeps only those writes in a deleted range that followed the
+/// delete.
 fn begin_keyspace(batch: &mut Batch, snapshot: &Snapshot, deleted_ranges: Vec<Span>) {
     if snapshot.pinned.keyspace != batch.keyspace {
         batch.contents.enter(StoreKeyspace::of(snapshot));
@@ -204,8 +249,9 @@ fn begin_keyspace(batch: &mut Batch, snapshot: &Snapshot, deleted_ranges: Vec<Sp
     }
 }
 
-/// Adds a condition for each key and range that was read. A shared store needs these, because its leader may be another
-/// process, in which the snapshot pins nothing. An expiry would fail a condition, so locked keys get a fence instead.
+/// Adds a condition for each key and range that was read, which holds if that key or range is still as
+/// `snapshot` shows it. An expiry would fail such a condition. So one fence replaces the conditions on locked
+/// ranges, and on locked keys that have a deadline.
 fn add_conditions(
     batch: &mut Batch,
     reads: &Reads,
@@ -213,28 +259,38 @@ fn add_conditions(
     is_locked: impl Fn(Span) -> bool,
 ) -> Result<()> {
     let mut needs_fence = false;
-    // A longer key can never exist, and its condition would be refused.
-    for key in reads.keys().iter().filter(|key| key.len() <= crate::KEY_BYTES_MAX) {
-        let expected = match snapshot.entry_info(key)? {
-            Some(info) if info.deadline.is_some() && is_locked(Cut::around(Bytes::copy_from_slice(key))) => {
-                needs_fence = true;
-                continue;
-            }
-            Some(info) => Expect::Unmodified(info.sequence),
-            None => Expect::Absent,
+    for key in reads.keys().iter() {
+        // An overlong key can never exist, and its condition would be refused.
+        if key.len() > crate::KEY_BYTES_MAX {
+            continue;
+        }
+        let Some(entry) = snapshot.entry_info(key)? else {
+            batch.when(key, Expect::Absent);
+            continue;
         };
-        batch.when(key, expected);
+        if entry.deadline.is_some() && is_locked(Cut::around(Bytes::copy_from_slice(key))) {
+            needs_fence = true;
+        } else {
+            batch.when(key, Expect::Unmodified(entry.sequence));
+        }
     }
     for span in reads.ranges() {
         if is_locked(span.clone()) {
             needs_fence = true;
         } else {
             let bounds = Cut::bounds(span);
+            // The range must have as many keys as before, and none that is newer than the snapshot.
             batch.when_range(bounds.clone(), snapshot.count(bounds)?, snapshot.sequence());
         }
     }
     if needs_fence {
-        batch.when("", Expect::Unmodified(Sequence(FENCE)));
+        add_fence(batch);
     }
     Ok(())
+}
+
+/// Adds a fence. No commit has the sequence `FENCE`, so this condition never holds.
+#[inline]
+fn add_fence(batch: &mut Batch) {
+    batch.when("", Expect::Unmodified(Sequence(FENCE)));
 }

@@ -1,4 +1,8 @@
-//! Runs a transaction again until it commits without a conflict.
+//! `Store::transact`: runs a transaction again until it commits without a conflict.
+//!
+//! The first run is purely optimistic. After a conflict, the transaction waits for a *turn*: a short lease,
+//! during which other writes to its keys wait. `Retries` counts the runs, and decides on the *claim*, which
+//! names the keys and the length of the next turn.
 
 use std::any::Any;
 
@@ -16,9 +20,9 @@ impl Store {
     /// start. Returns the result of the run that was committed. An error from `run` ends the transaction, and
     /// nothing is written. To return errors of your own type, use [`Store::try_transact`].
     ///
-    /// After a conflict the transaction gets a *turn*: other writes to its keys wait for its next commit. So it
-    /// finishes within a few runs. A turn ends after three times the duration of the lost run, but it lasts at
-    /// least a second and at most a minute.
+    /// After a conflict the transaction gets a *turn*: other writes to its keys wait for its next commit. So
+    /// it finishes within a few runs. A turn ends after three times the duration of the lost run, but it
+    /// lasts at least a second and at most a minute.
     ///
     /// ```
     /// # let dir = tempfile::tempdir()?;
@@ -82,19 +86,27 @@ impl Store {
         mut run: impl FnMut(&mut Transaction) -> Result<T, E>,
     ) -> Result<T, E> {
         let mut retries = Retries::default();
-        let mut turn = None::<Turn>;
+        let mut turn: Option<Turn> = None;
         loop {
-            let id = turn.as_ref().map(|turn| turn.id);
+            let turn_id = turn.as_ref().map(|turn| turn.id);
             let mut transaction = Transaction::begin(self, Dependency::PartRead)?;
-            let result = holding(id, || run(&mut transaction))?;
+            // `run` may also write through the store. `holding` keeps such writes from waiting for our turn.
+            let result = holding(turn_id, || run(&mut transaction))?;
+
+            // `Retries` times each run, because the length of the next turn depends on that time.
             retries.begin_commit();
-            let footprint = match transaction.commit_in(id.zip(retries.claim()))? {
+            let turn_with_claim = turn_id.zip(retries.claim());
+            let footprint = match transaction.commit_in(turn_with_claim)? {
                 CommitAttempt::Committed(_) => return Ok(result),
                 CommitAttempt::Conflict(footprint) => footprint,
             };
+
+            // End this turn, and wait for one that also has the keys of the run that was just lost. `lose`
+            // fails after too many runs. It makes no claim for a transaction that keeps outlasting its turns.
             drop(turn);
-            let lost = retries.lose(|keys, has_whole_ranges| footprint.add_to(keys, has_whole_ranges));
-            lost.map_err(|text| Error::new(ErrorKind::Conflict, text))?;
+            retries
+                .lose(|keys, has_whole_ranges| footprint.add_to(keys, has_whole_ranges))
+                .map_err(|message| Error::new(ErrorKind::Conflict, message))?;
             turn = match retries.claim() {
                 Some(claim) => self.writable()?.turn_blocking(claim)?,
                 None => None,
@@ -103,17 +115,23 @@ impl Store {
         }
     }
 
-    /// For `pentad-local-backend`: waits for a turn. Returns its id, and a guard whose drop ends it.
+    /// For `pentad-local-backend`: waits for a turn. Returns its id, and a guard whose drop ends the turn.
+    /// Returns `None` if the store grants no turn.
     #[doc(hidden)]
     pub async fn turn(&self, claim: &Claim) -> Result<Option<(u64, Box<dyn Any + Send + Sync>)>> {
         if self.is_read_only() && !claim.is_exclusive() {
             return Ok(None);
         }
-        // No other process waits for an unshared store. But the client of a server may be paused, and keeps its limit.
+        // An exclusive claim locks whole namespaces. In an unshared store no other process waits for that
+        // lock, so a local caller may hold it without a time limit. The client of a server may be paused, and
+        // keeps its limit. A server grants only short turns, so a longer claim comes from a local caller.
         let is_local_lock = claim.is_exclusive() && claim.length() > Claim::SERVED_LENGTH_MAX;
-        let unlimited =
-            (is_local_lock && !self.handle.is_shared()).then(|| claim.clone().without_time_limit());
-        let turn = self.writable()?.turn(unlimited.as_ref().unwrap_or(claim)).await?;
+        let unlimited_claim = if is_local_lock && !self.handle.is_shared() {
+            Some(claim.clone().without_time_limit())
+        } else {
+            None
+        };
+        let turn = self.writable()?.turn(unlimited_claim.as_ref().unwrap_or(claim)).await?;
         Ok(turn.map(|turn| (turn.id, turn.guard)))
     }
 }

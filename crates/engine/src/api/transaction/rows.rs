@@ -1,7 +1,14 @@
-//! The ranges of a transaction: the rows of its snapshot, merged with its own writes.
+//! `Rows`: the iterator over a range in a transaction.
 //!
-//! Invariant: the commit depends on every key that a range has passed, and fails if the range could not read a
-//! row. A range that outlives the commit counts as read to its end.
+//! `Merge`, from `pentad-draft`, merges the rows of the snapshot with the transaction's own writes. It also
+//! records which keys each end of the range has passed. This file gives it the rows of the snapshot
+//! (`StoredRows`), and reports a failed read to the transaction (`Failure`).
+//!
+//! A `Span` is a range of keys. A *gap* is a span whose stored rows the transaction has all deleted, so that
+//! the merge can skip it with one seek.
+//!
+//! Invariant: the commit depends on every key that a range has passed, and fails if the range could not read
+//! a row. A range that outlives the commit counts as read to its end.
 
 use std::ops::Bound;
 use std::sync::{Arc, OnceLock};
@@ -19,7 +26,8 @@ use crate::read::range::Range;
 use crate::read::snapshot::Snapshot;
 use crate::write::batch::bounds_of_span;
 
-/// The first reason why a transaction must not commit. Its ranges share it, and may move to other threads.
+/// The first error that forbids a transaction to commit. The transaction shares it with its ranges, which may
+/// move to other threads.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Failure(Arc<OnceLock<Error>>);
 
@@ -44,7 +52,8 @@ impl Failure {
     }
 }
 
-/// The value that a transaction reads after its own put.
+/// The value that a transaction reads after its own put of `key`. `value` is `None` if the put was a stream,
+/// which cannot be read before the commit.
 pub(super) fn own_value(key: &[u8], value: Option<Bytes>) -> Result<Bytes> {
     value.ok_or_else(|| {
         let text = format!(
@@ -57,12 +66,13 @@ pub(super) fn own_value(key: &[u8], value: Option<Bytes>) -> Result<Bytes> {
 
 /// Rows as a transaction sees them: ascending with `next`, descending with `next_back` or `rev()`.
 ///
-/// The transaction may write during the iteration; those writes do not appear. If a stored row cannot be read,
-/// the transaction does not commit.
+/// The transaction may write during the iteration; those writes do not appear. If a stored row cannot be
+/// read, the transaction does not commit.
 #[derive(Debug)]
 pub struct Rows {
     pub(super) merge: Merge<StoredRows>,
-    /// The part of the range on which the commit depends, once the range is dropped.
+    /// The part of the range on which the commit depends once this iterator is dropped. Until then the commit
+    /// depends on the whole range, because the caller may still read on.
     pub(super) dependency: Dependency,
 }
 
@@ -86,6 +96,7 @@ impl Drop for Rows {
     }
 }
 
+/// The rows of the snapshot in one range, without the transaction's own writes.
 #[derive(Debug)]
 pub(super) struct StoredRows {
     pub(super) range: Range,
@@ -101,12 +112,15 @@ impl Source for StoredRows {
     }
 
     fn own_row(key: Bytes, value: Option<Bytes>) -> Result<Self::Row> {
-        own_value(&key, value).map(|value| (key, value))
+        let value = own_value(&key, value)?;
+        Ok((key, value))
     }
 
     fn poll_row(&mut self, end: End, _: &mut Context<'_>) -> Poll<Option<Result<Self::Row>>> {
-        let row = self.range.next_from(direction_of(end));
-        Poll::Ready(row.map(|row| self.failure.check(row).map(|(key, value)| (key, value.into()))))
+        // A snapshot never waits, so the row is always ready.
+        let Some(read) = self.range.next_from(direction_of(end)) else { return Poll::Ready(None) };
+        let row = self.failure.check(read).map(|(key, value)| (key, value.into()));
+        Poll::Ready(Some(row))
     }
 
     fn seek_past(&mut self, gap: &Span, end: End) {
@@ -119,7 +133,8 @@ impl Source for StoredRows {
 }
 
 impl Snapshot {
-    /// For `pentad-local-backend`: the stored rows for a range, a `first` or a pop of a transaction.
+    /// For `pentad-local-backend`: the stored rows in `span`. The range fetches only one row at first,
+    /// because a transaction often wants no more, as in `first` or a pop.
     #[doc(hidden)]
     pub fn rows_of_transaction(&self, span: &Span) -> Range {
         Range::new(self.pinned.clone(), bounds_of_span(span)).expecting_one_row()
@@ -130,11 +145,13 @@ impl Range {
     /// For `pentad-local-backend`: [`Range::restart`] with a span, which may be empty.
     #[doc(hidden)]
     pub fn restart_in(&mut self, span: &Span) {
-        let nothing = (Bound::Unbounded, Bound::Excluded(&[][..]));
-        self.restart(if span.is_empty() { nothing } else { Cut::borrowed_bounds(span) });
+        // No key sorts before the empty key.
+        let no_keys = (Bound::Unbounded, Bound::Excluded(&[][..]));
+        self.restart(if span.is_empty() { no_keys } else { Cut::borrowed_bounds(span) });
     }
 
-    /// For `pentad-local-backend`: moves one end past a gap that it has reached.
+    /// For `pentad-local-backend`: lets one `end` of the range skip the keys in `gap`. That end must have
+    /// reached the gap.
     #[doc(hidden)]
     pub fn seek_past(&mut self, gap: &Span, end: End) {
         let gap = KeySpan::new(Space::Keys, bounds_of_span(gap));

@@ -1,4 +1,8 @@
-//! A transaction in one keyspace: its draft over its snapshot.
+//! `Scope`: the part of a transaction in one keyspace. `Transaction` passes each read to its selected scope.
+//!
+//! A scope has a snapshot and a *draft*. The draft buffers the transaction's writes, and records its reads
+//! for the validation at the commit. A read first looks for a buffered write of its key. Without one, it
+//! records the key and reads the snapshot.
 //!
 //! Invariant: a read of the snapshot is recorded for the commit, and so is its failure.
 
@@ -16,15 +20,18 @@ use crate::write::batch::{Expiry, Payload, StoreKeyspace};
 pub(super) struct Scope {
     pub(super) snapshot: Snapshot,
     pub(super) draft: Draft<Payload<'static>, Expiry, StoredRows>,
+    /// The first error in this scope, such as a failed read. If it is set, the transaction does not commit.
     pub(super) failure: Failure,
 }
 
 impl Scope {
     pub(super) fn new(snapshot: Snapshot) -> Self {
+        // A value that is read from the draft gets the same alignment as the values of the store.
         let memory = Memory { alignment: snapshot.alignment_bytes(), ..Transaction::MEMORY };
         Self { snapshot, draft: Draft::new(memory), failure: Failure::default() }
     }
 
+    /// The keyspace of this scope, together with the identity of its store.
     pub(super) fn place(&self) -> StoreKeyspace {
         StoreKeyspace::of(&self.snapshot)
     }
@@ -38,26 +45,38 @@ impl Scope {
         Ok(stored.map(Bytes::from))
     }
 
+    /// Does the work of `get` for each key, with one read of the snapshot for all unwritten keys.
     pub(super) fn get_many<K: AsRef<[u8]>>(&mut self, keys: &[K]) -> Result<Vec<Option<Bytes>>> {
-        let keys = keys.iter().map(AsRef::as_ref);
         // For each key, the result of reading the transaction's own write, if it has one.
-        let written: Vec<_> =
-            keys.clone().map(|key| self.draft.writes.read(key).map(|own| read_own(key, own))).collect();
-        let unwritten: Vec<_> =
-            keys.zip(&written).filter(|(_, own)| own.is_none()).map(|(key, _)| key).collect();
-        for key in &unwritten {
-            self.draft.reads.add_key(key);
+        let mut own_reads = Vec::with_capacity(keys.len());
+        let mut unwritten_keys: Vec<&[u8]> = Vec::new();
+        for key in keys {
+            let key: &[u8] = key.as_ref();
+            let own_read = self.draft.writes.read(key).map(|own| read_own(key, own));
+            if own_read.is_none() {
+                self.draft.reads.add_key(key);
+                unwritten_keys.push(key);
+            }
+            own_reads.push(own_read);
         }
-        let mut stored = self.failure.check(self.snapshot.get_many(&unwritten))?.into_iter();
-        let mut next_stored = || Ok(stored.next().flatten().map(Bytes::from));
-        written.into_iter().map(|own| own.unwrap_or_else(&mut next_stored)).collect()
+        let mut stored_values = self.failure.check(self.snapshot.get_many(&unwritten_keys))?.into_iter();
+
+        // The stored values fill the holes between the own reads, in their order.
+        let values = own_reads.into_iter().map(|own_read| match own_read {
+            Some(result) => result,
+            None => Ok(stored_values.next().flatten().map(Bytes::from)),
+        });
+        values.collect()
     }
 
+    /// Begins a range. The commit depends on all of `span` while the range lives. When the range is dropped,
+    /// it narrows that to `dependency`.
     pub(super) fn rows(&mut self, span: Span, dependency: Dependency) -> Rows {
         let open = |span: &Span| stored_rows(&self.snapshot, span, &self.failure);
         Rows { merge: self.draft.rows(span, Dependency::WholeRange, open), dependency }
     }
 
+    /// Deletes and returns the row at one `end` of the keys that start with `prefix`.
     pub(super) fn pop(&mut self, prefix: &[u8], end: End) -> Result<Option<(Bytes, Bytes)>> {
         self.draft.pop(prefix, end, |span| stored_rows(&self.snapshot, span, &self.failure)).transpose()
     }
