@@ -1,11 +1,19 @@
 //! Backups: consistent copies of a store, taken while writes continue.
 //!
-//! A repository is a directory with the backups of one store. It has one record per backup, and one copy of
-//! each segment to which the records refer. Sealed segments never change, so a backup adds only the new ones:
-//! as hard links if the file system has them, otherwise as copies. The active segment is copied up to the end
-//! of the log. The record is written last and makes the backup valid.
+//! A *repository* is a directory with the backups of one store or cluster. It has one *record* per backup: a
+//! catalog that lists the backup's segments. Backups share the files of these segments. Sealed segments never
+//! change, so a backup adds only the new ones: as hard links if the file system has them, otherwise as
+//! copies. The active segment is copied up to the end of the log. The record is written last and makes the
+//! backup valid.
 //!
-//! Begin with `take`.
+//! There are three kinds of backups. They share this code, and `docs/format.md` §12 describes their files.
+//!
+//! - A *local* backup reads the files of a store that is open in this process.
+//! - A *received* backup gets its bytes from a sender, which *lends* its files for the time of the transfer.
+//! - A *continuous* backup begins with a full backup, its *base*. Each later *round* adds the new log. A
+//!   restore can then choose any state since the base.
+//!
+//! Begin with `take`, which shows the steps of a local backup.
 //!
 //! | module | contents |
 //! | --- | --- |
@@ -13,41 +21,47 @@
 //! | `point` | captures the point in the log at which a backup ends |
 //! | `plan` | decides which bytes the repository lacks |
 //! | `arriving` | verifies and writes these bytes, for every kind of backup |
-//! | `segment_check`, `file_check` | verify passing bytes, and files |
+//! | `segment_check`, `file_check` | verify a segment while it is copied, or from its file |
 //! | `markers` | remember the files on which no backup may build |
 //! | `verify`, `scrub` | verify a repository at once, or in small steps |
 //! | `retention` | removes backups and leftovers |
 //! | `transfer` | copies one file |
 //! | `repository` | opens the directory, locks it, and lists backups |
 //! | `restore` | makes a store from a backup and verifies it |
-//! | `destination` | moves that store into its place |
+//! | `destination` | moves the restored store into its place |
 //! | `lend` | lends the files of a backup to a server |
 //! | `receive` | receives a backup of a cluster's replica over a network |
 //! | `source` | lends backups of a directory that another process writes |
 //! | `continuous` | plans a round of a backup that follows the log |
 //! | `fork` | records and finds the places where a store has lost commits |
-//! | `continuous/bridge` | lets the backup of a new leader begin where that of the former one ends |
-//! | `cut` | ends the log of such a backup at the point of a restore |
+//! | `continuous/bridge` | lets the backup of a new leader begin where the former leader's backup ends |
+//! | `cut` | ends the log of a continuous backup at the point of a restore |
 //! | `report` | the public reports |
 //!
-//! Local, received and continuous backups share this code. `docs/format.md` §12 describes their files.
+//! # Verification
+//!
+//! *Old* bytes are those that the repository had before the present backup or round.
 //!
 //! | bytes | are verified |
 //! | --- | --- |
-//! | new ones | on their way, before they are written or linked |
-//! | a resumed file, or a received linked segment | by reading them back before the file gets its name |
-//! | old ones in a single backup or a first base, and those of a failed round | by reading them again before the record is written |
-//! | old ones in a continuous backup | by their lengths in each round, and by a slow scrub |
-//! | the newest backup, before a rule removes older ones | unless every state of the older ones needs them too |
+//! | new bytes | before they are written or linked |
+//! | a resumed copy, or a received linked segment | by reading the file back before it gets its name |
+//! | old bytes in a single backup or a first base | by reading them again before the record is written |
+//! | bytes that a failed round has left | by reading them again before the record is written |
+//! | old bytes in a continuous backup | by the lengths of the files in each round, and by a slow scrub |
+//! | the newest backup | before a rule removes older backups, except files that all their states need too |
 //! | the snapshot of a replica | by its receiver |
 //!
-//! A damaged file gets a marker, and the next attempt copies it again. If the store has compacted that
-//! segment, a continuous backup begins a new base. The damaged file stays until then, because a repair can
-//! save its sound entries.
+//! A damaged file gets a *marker*, an empty file that names it, and the next attempt copies it again. If the
+//! store has compacted that segment, a continuous backup begins a new base. The damaged file stays until
+//! then, because a repair can save its sound entries.
 //!
-//! A store that is set back to a copy writes other frames into the same segment. So each backup compares the
-//! end of the known log with the store. After a difference it begins anew, or fails if it would have to
-//! replace an earlier backup's file.
+//! # A store that was set back
+//!
+//! An operator may replace a store by an older copy of its directory. The store then writes other frames into
+//! a segment that the repository already has. So each backup compares the end of the repository's log with
+//! the store. After a difference the backup begins anew, or fails if it would have to replace a file of an
+//! earlier backup.
 
 mod arriving;
 mod continuous;

@@ -1,11 +1,20 @@
-//! Plans one round of a continuous backup, which follows the log of a store.
+//! `Round`: decides which records one run of a backup writes, and which segments it needs for them.
 //!
-//! A continuous backup begins as an ordinary one, its *base*. Each round adds the new log with its streams, and
-//! replaces the record. It never adopts a compaction, so every state since the base is a prefix of its log. `cut`
-//! restores such a prefix.
+//! A single backup is one round with one new record. A *continuous* backup begins in the same way, with a
+//! full copy that is called its *base*. Each later round adds the new log with its streams, and replaces the
+//! record. It never adopts a compaction, so every state since the base is a prefix of its log.
 //!
-//! Invariants: the log of a record has no hole. A new base begins exactly where its predecessor ends, unless the
-//! store has dropped log that no round has copied. No round extends a backup that lacks a file for good.
+//! `Round::continuous` takes the first of these cases that applies:
+//!
+//! 1. The repository has no continuous backup of this history: begin a base.
+//! 2. Another replica of the cluster made the last backup, and the sender's files reach back to its end:
+//!    begin a base that starts at that end. This is a *bridge*.
+//! 3. The sender's log does not continue the last backup: begin a base, and report the interruption.
+//! 4. Extend the last backup. If it has become too large or too old, also copy a share of the next base. The
+//!    round that copies the last share writes both records.
+//!
+//! Invariants: the log of a record has no hole. A new base begins exactly where its predecessor ends, unless
+//! the store has dropped log that no round has copied. No round extends a backup that lacks a file for good.
 
 pub(super) mod bridge;
 
@@ -21,9 +30,10 @@ use crate::format::identity::Identity;
 use crate::format::segment_header::{self, SegmentKind};
 use crate::numbers::{FrameNumber, Timestamp};
 
-/// A backup gets a successor when it exceeds twice the store by this much. That bounds the work of a restore.
+/// A backup gets a successor when it is larger than twice the store plus this many bytes. That bounds the
+/// work of a restore.
 const SLACK_BYTES: u64 = 1 << 30;
-/// The rounds of this time share the next base, so that the log does not wait for all of it.
+/// The copy of the next base is spread over about this time, so that no round delays the log for long.
 const BASE_PERIOD: Duration = Duration::from_secs(3_600);
 /// A round may always copy this much of the next base.
 const BASE_BYTES_PER_ROUND_MIN: u64 = 64 << 20;
@@ -33,13 +43,14 @@ const BASE_BYTES_PER_ROUND_MIN: u64 = 64 << 20;
 pub(super) struct Round {
     /// The record that this round extends, as it was before.
     pub(super) previous: Option<BackupRecord>,
-    /// The records to write, in this order.
+    /// The records to write, in this order. There are two if the round extends a backup and completes the
+    /// next base. The extended backup then comes first.
     pub(super) records: Vec<BackupRecord>,
     /// The segments that the store has, and that the repository must have afterwards.
     pub(super) segments: Vec<SegmentRecord>,
     /// The earlier backup that the store cannot continue.
     pub(super) interrupted: Option<BackupInfo>,
-    /// The end of the backup of another replica, if the new record [reaches back](bridge) to there.
+    /// The end of another replica's backup, if the new record is to start there.
     pub(super) bridged: Option<Start>,
     /// Whether some of `segments` belong to a base that later rounds complete.
     pub(super) is_preparing_base: bool,
@@ -58,43 +69,53 @@ impl Round {
         }
     }
 
-    /// The round that brings the continuous backup to the state `now`, which has the next free number.
+    /// The round that brings the continuous backup to `current`, the present state of the store. `current`
+    /// has the next free number. A backup that covers `span_max` gets a successor. `interval` is the time
+    /// between rounds.
     pub(super) fn continuous(
         backups: &Backups,
-        mut now: BackupRecord,
+        mut current: BackupRecord,
         span_max: Duration,
         interval: Duration,
     ) -> Result<Self> {
-        if now.catalog.time == Timestamp(0) {
+        if current.catalog.time == Timestamp(0) {
             // No frame has recorded a time yet. The backup must not seem to reach back to 1970.
-            now.catalog.time =
-                Timestamp(Identity::decode(&now.catalog.identity).map_or(0, |it| it.created_ns));
+            let identity = Identity::decode(&current.catalog.identity);
+            current.catalog.time = Timestamp(identity.map_or(0, |identity| identity.created_ns));
         }
-        let base = BackupRecord { start: Some(Start::of(&now.catalog)), ..now };
+        // The record of a new backup that would begin now.
+        let base = BackupRecord { start: Some(Start::of(&current.catalog)), ..current };
         let Some(Predecessor { record: previous, is_newest }) = newest_continuous(backups, &base)? else {
             return Ok(Self::of_new(base));
         };
         let markers = backups.markers()?;
-        if incarnation_of(&previous) != incarnation_of(&base)
-            && !markers.is_abandoned(&previous)
-            && backups.timelines()?.join(previous.number, base.number)
-            && bridge::reaches_back_to(&base.catalog, previous.catalog.last_sequence)
-        {
+        if can_bridge(backups, &markers, &previous, &base)? {
             return Ok(Self { bridged: Some(Start::of(&previous.catalog)), ..Self::of_new(base) });
         }
         let Some(extended) = extend_if_whole(backups, &markers, &previous, &base)? else {
             return Ok(Self { interrupted: Some(info(&previous)), ..Self::of_new(base) });
         };
+
         let excess_bytes = extended.bytes().saturating_sub(base.bytes().saturating_mul(2) + SLACK_BYTES);
         let span = Duration::from_nanos(extended.catalog.time.0.saturating_sub(info(&extended).first_time.0));
-        // A restore takes the highest number as the newest state, so a backup ends once it has a successor.
-        let is_base_due = (excess_bytes > 0 || span >= span_max || !is_newest)
-            && extended.catalog.last_frame == base.catalog.last_frame;
-        let segments =
-            extended.catalog.segments.iter().filter_map(|it| same_file(&base, it)).cloned().collect();
+        // A restore takes the highest number as the newest state. So a backup must also end once another
+        // backup has a higher number.
+        let needs_successor = excess_bytes > 0 || span >= span_max || !is_newest;
+        // The successor must begin exactly where the extended backup ends.
+        let is_base_due = needs_successor && extended.catalog.last_frame == base.catalog.last_frame;
+
+        // The store may have compacted some segments of the backup. The round asks only for the others.
+        let segments = extended
+            .catalog
+            .segments
+            .iter()
+            .filter_map(|segment| same_file(&base, segment))
+            .cloned()
+            .collect();
         let mut round = Self { previous: Some(previous), segments, ..Self::of_new(extended) };
         if is_base_due {
-            // The budget grows with the delay, so that the rounds overtake the compactions.
+            // The budget grows as the backup outgrows its limit. So the rounds finish the base even while
+            // compactions keep replacing its segments.
             let budget_bytes = share_of_round(base.bytes(), interval).saturating_add(excess_bytes);
             round.prepare_base(backups, &markers, base, budget_bytes)?;
         }
@@ -103,10 +124,13 @@ impl Round {
 
     /// Whether this round copies a base, or a part of one.
     pub(super) fn copies_base(&self) -> bool {
-        self.previous.is_none() || self.is_preparing_base || self.records.len() > 1
+        let begins_backup = self.previous.is_none();
+        let completes_next_base = self.records.len() > 1;
+        begins_backup || self.is_preparing_base || completes_next_base
     }
 
-    /// Adds the missing segments of `base` until they exceed the budget. With the last one, it adds the record.
+    /// Adds the missing segments of `base` to this round, until their size reaches `budget_bytes`. If no
+    /// segment is left over, it also adds the record of `base`.
     fn prepare_base(
         &mut self,
         backups: &Backups,
@@ -114,27 +138,29 @@ impl Round {
         base: BackupRecord,
         budget_bytes: u64,
     ) -> Result<()> {
-        let mut bytes = 0;
-        let mut prepared = Vec::new();
+        let mut planned_bytes = 0;
+        let mut copied_earlier = Vec::new();
         for segment in &base.catalog.segments {
-            if same_file(&self.records[0], segment).is_some() {
+            let is_in_extended_backup = same_file(&self.records[0], segment).is_some();
+            if is_in_extended_backup {
                 continue;
             }
             if backups.has_file(segment, markers)? {
-                prepared.push(segment);
+                copied_earlier.push(segment);
                 continue;
             }
-            if bytes >= budget_bytes {
+            if planned_bytes >= budget_bytes {
                 self.is_preparing_base = true;
                 return Ok(());
             }
-            bytes += length_of(segment);
+            planned_bytes += length_of(segment);
             self.segments.push(segment.clone());
         }
-        // The rest of the budget rereads the files that earlier rounds have copied. The scrub takes the others.
-        for segment in prepared {
-            bytes += length_of(segment);
-            if bytes <= budget_bytes {
+        // A file that exists is verified again if it is in `self.segments`. Spend the remaining budget on
+        // that. The scrub verifies the other files later.
+        for segment in copied_earlier {
+            planned_bytes += length_of(segment);
+            if planned_bytes <= budget_bytes {
                 self.segments.push(segment.clone());
             }
         }
@@ -143,7 +169,7 @@ impl Round {
     }
 }
 
-/// The bytes of a base that one round copies.
+/// The bytes of a base that one round copies: the same share of the base as `interval` is of `BASE_PERIOD`.
 fn share_of_round(base_bytes: u64, interval: Duration) -> u64 {
     let share = u128::from(base_bytes).saturating_mul(interval.as_millis()) / BASE_PERIOD.as_millis();
     u64::try_from(share).unwrap_or(u64::MAX).max(BASE_BYTES_PER_ROUND_MIN)
@@ -156,13 +182,15 @@ struct Predecessor {
     is_newest: bool,
 }
 
-/// The newest continuous backup in the history of `now`.
-fn newest_continuous(backups: &Backups, now: &BackupRecord) -> Result<Option<Predecessor>> {
+/// The newest continuous backup with the same history as `base`: that of the same cluster, or of the same
+/// incarnation of a store.
+fn newest_continuous(backups: &Backups, base: &BackupRecord) -> Result<Option<Predecessor>> {
     let mut is_newest = true;
     for number in backups.numbers()?.into_iter().rev() {
         match backups.record(number) {
-            Ok(record) if backups.history_id(&record) != backups.history_id(now) => {}
+            Ok(record) if backups.history_id(&record) != backups.history_id(base) => {}
             Ok(record) if record.start.is_some() => return Ok(Some(Predecessor { record, is_newest })),
+            // A single backup, which has no `start`.
             Ok(_) => is_newest = false,
             // A list or a restore reports the damage. It must not prevent new backups.
             Err(error) if error.kind() == ErrorKind::Damaged => is_newest = false,
@@ -172,43 +200,66 @@ fn newest_continuous(backups: &Backups, now: &BackupRecord) -> Result<Option<Pre
     Ok(None)
 }
 
-/// The segment of `record` that has the same file as `segment`.
-fn same_file<'a>(record: &'a BackupRecord, segment: &SegmentRecord) -> Option<&'a SegmentRecord> {
-    let listed = record.catalog.record(segment.id)?;
-    (listed.nonce == segment.nonce && length_of(listed) == length_of(segment)).then_some(listed)
+/// Whether `base` comes from another replica than `previous`, and can start where `previous` ends.
+fn can_bridge(
+    backups: &Backups,
+    markers: &Markers,
+    previous: &BackupRecord,
+    base: &BackupRecord,
+) -> Result<bool> {
+    let is_same_replica = incarnation_of(previous) == incarnation_of(base);
+    if is_same_replica || markers.is_abandoned(previous) {
+        return Ok(false);
+    }
+    // Within one timeline the cluster has lost no commit, so a sequence names the same state on all replicas.
+    let is_same_timeline = backups.timelines()?.join(previous.number, base.number);
+    Ok(is_same_timeline && bridge::reaches_back_to(&base.catalog, previous.catalog.last_sequence))
 }
 
-/// As [`extend`], but `None` also if the result needs a file that neither the repository nor the store has.
+/// The segment of `record` that has the same file as `segment`: the same id, nonce and length.
+fn same_file<'a>(record: &'a BackupRecord, segment: &SegmentRecord) -> Option<&'a SegmentRecord> {
+    let candidate = record.catalog.record(segment.id)?;
+    let is_same = candidate.nonce == segment.nonce && length_of(candidate) == length_of(segment);
+    is_same.then_some(candidate)
+}
+
+/// Calls [`extend`]. Also returns `None` if the store has abandoned the history of `previous`, or if the
+/// result needs a file that neither the repository nor the store has.
 fn extend_if_whole(
     backups: &Backups,
     markers: &Markers,
     previous: &BackupRecord,
-    now: &BackupRecord,
+    current: &BackupRecord,
 ) -> Result<Option<BackupRecord>> {
-    let Some(extended) = extend(previous, now) else { return Ok(None) };
+    let Some(extended) = extend(previous, current) else { return Ok(None) };
     if markers.is_abandoned(previous) {
         return Ok(None);
     }
     for segment in &extended.catalog.segments {
-        if same_file(now, segment).is_none() && !backups.has_file(segment, markers)? {
+        let is_in_store = same_file(current, segment).is_some();
+        if !is_in_store && !backups.has_file(segment, markers)? {
             return Ok(None);
         }
     }
     Ok(Some(extended))
 }
 
-/// `previous` with the later log of `now`; `None` if that log does not continue it.
-fn extend(previous: &BackupRecord, now: &BackupRecord) -> Option<BackupRecord> {
+/// The record `previous` with the later log of `current`; `None` if that log does not continue `previous`.
+fn extend(previous: &BackupRecord, current: &BackupRecord) -> Option<BackupRecord> {
     let old = &previous.catalog;
-    let new = &now.catalog;
-    if incarnation_of(previous) != incarnation_of(now) {
+    let new = &current.catalog;
+    if incarnation_of(previous) != incarnation_of(current) {
         return None;
     }
-    if (new.epoch, new.last_sequence) == (old.epoch, old.last_sequence) && new.last_frame < old.last_frame {
-        // An idle node sends its last snapshot, which can lack frames without a commit.
-        let last = new.of_kind(SegmentKind::Log).next_back()?;
-        return (old.record(last.id)?.nonce == last.nonce).then(|| previous.clone());
+    let has_same_commits = new.epoch == old.epoch && new.last_sequence == old.last_sequence;
+    if has_same_commits && new.last_frame < old.last_frame {
+        // An idle node sends its last snapshot, which can lack later frames that have no commit. The backup
+        // stays as it is, if the snapshot ends in one of its segments.
+        let new_last_log = new.of_kind(SegmentKind::Log).next_back()?;
+        let is_in_backup = old.record(new_last_log.id)?.nonce == new_last_log.nonce;
+        return is_in_backup.then(|| previous.clone());
     }
+    // The backup keeps its segments, and so also the commits and the versions that its base had retained.
     let mut catalog = Catalog {
         retention_watermark: old.retention_watermark,
         history: old.history,
@@ -217,36 +268,49 @@ fn extend(previous: &BackupRecord, now: &BackupRecord) -> Option<BackupRecord> {
         segments: old.segments.clone(),
         ..new.clone()
     };
-    let last = old.of_kind(SegmentKind::Log).next_back()?;
-    match new.record(last.id) {
-        Some(same) if length_of(same) >= length_of(last) => {}
+    let last_log = old.of_kind(SegmentKind::Log).next_back()?;
+    match new.record(last_log.id) {
+        Some(in_store) if length_of(in_store) >= length_of(last_log) => {}
         // A recovery drops an empty segment.
-        None if length_of(last) == segment_header::LENGTH => catalog.segments.retain(|it| it.id != last.id),
-        // Only a comparison of that segment shows that the store was not set back to a copy.
+        None if length_of(last_log) == segment_header::LENGTH => {
+            catalog.segments.retain(|segment| segment.id != last_log.id);
+        }
+        // The store lacks the end of the backup's log. Only a comparison of these bytes could show that the
+        // store was not set back to an older copy.
         Some(_) | None => return None,
     }
-    // Add the later log, which must have no hole, and the segments with values.
-    let mut last_frame = last_frame_of(last);
+    add_later_segments(&mut catalog, last_log, new)?;
+    Some(BackupRecord { taken_ns: current.taken_ns, catalog, ..*previous })
+}
+
+/// Adds to `catalog` the log of `new` from the segment `last_log` on, and the segments with its values.
+/// Returns `None` if that log has a hole, or if a segment contradicts `catalog`.
+fn add_later_segments(catalog: &mut Catalog, last_log: &SegmentRecord, new: &Catalog) -> Option<()> {
+    let mut last_frame = last_frame_of(last_log);
     for segment in &new.segments {
         match segment.kind {
             SegmentKind::Compacted => continue,
-            SegmentKind::Log if segment.id < last.id => continue,
-            SegmentKind::Log if segment.id > last.id && segment.first_frame != last_frame.next() => {
-                return None;
+            SegmentKind::Log if segment.id < last_log.id => continue,
+            SegmentKind::Log => {
+                let leaves_hole = segment.id > last_log.id && segment.first_frame != last_frame.next();
+                if leaves_hole {
+                    return None;
+                }
+                last_frame = last_frame_of(segment);
             }
-            SegmentKind::Log => last_frame = last_frame_of(segment),
             SegmentKind::Stream | SegmentKind::Linked => {}
         }
         match catalog.record_mut(segment.id) {
             None => catalog.add(segment.clone()),
             // After a crash, a store uses the ids of its lost compactions again.
-            Some(known) if known.nonce != segment.nonce => return None,
-            Some(known) if length_of(known) < length_of(segment) => known.clone_from(segment),
+            Some(existing) if existing.nonce != segment.nonce => return None,
+            // The segment has grown.
+            Some(existing) if length_of(existing) < length_of(segment) => existing.clone_from(segment),
             Some(_) => {}
         }
     }
-    let record = BackupRecord { taken_ns: now.taken_ns, catalog, ..*previous };
-    (last_frame == new.last_frame).then_some(record)
+    let reaches_end = last_frame == new.last_frame;
+    reaches_end.then_some(())
 }
 
 fn last_frame_of(segment: &SegmentRecord) -> FrameNumber {

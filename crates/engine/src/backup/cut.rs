@@ -1,9 +1,21 @@
-//! Cuts the log of a continuous backup at the point of a restore.
+//! `Cut`: ends the log of a continuous backup at the point of a restore.
 //!
-//! The backup has the base and all later frames, but none of the later compactions. One kind of frame relies on
-//! a compaction: the removal of a range tombstone. So the cut notes these removals, and writes the tombstones again.
+//! A continuous backup has a full copy of the store at its *start*, and all later frames of the log. A
+//! restore uses a `Cut` while it copies the segments into the new store:
 //!
-//! Invariant: no frame is changed, so a segment keeps its contents under its nonce. The tombstones get a new segment.
+//! 1. For each log segment in order, it asks `needs`, copies the file and calls `read`. `read` follows the
+//!    frames after the start, and truncates the file before the first frame that lies beyond the point.
+//! 2. For each other segment it asks `needs`. A stream or linked segment from after the start is needed only
+//!    if a remaining frame has a value in it.
+//! 3. `finish` records the new end of the log in the catalog.
+//!
+//! The backup has none of the compactions after its start, and one kind of frame relies on them. A store
+//! removes a *range tombstone*, the entry that deletes a range of keys, once compaction has dropped these
+//! keys. In the backup the keys would come back. So `read` notes such removals, and `finish` writes the
+//! tombstones again.
+//!
+//! Invariant: no frame is changed, so a segment keeps its contents under its nonce. The tombstones get a new
+//! segment.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -30,17 +42,19 @@ pub(super) struct Cut<'a> {
     environment: &'a Environment,
     dir: &'a Path,
     identity: &'a Identity,
+    /// The first state that the backup has. The frames up to this state always stay.
     start: Start,
-    /// `None` keeps the whole log.
+    /// The state to restore. `None` keeps the whole log.
     point: Option<RestorePoint>,
-    /// The state after the frames that stay.
+    /// The last frame that was kept so far, and the sequence and the store time after that frame.
     frame: FrameNumber,
     sequence: Sequence,
     time: Timestamp,
+    /// Whether a frame beyond the point was found, so that no further log is needed.
     is_reached: bool,
-    /// The streams and linked segments to which the frames that stay refer.
+    /// The streams and linked segments in which the kept frames have values.
     referenced: BTreeSet<SegmentId>,
-    /// The keys of the range tombstones that the frames that stay remove.
+    /// The keys of the range tombstones that the kept frames remove.
     removed_ranges: BTreeSet<Vec<u8>>,
 }
 
@@ -74,16 +88,17 @@ impl<'a> Cut<'a> {
             SegmentKind::Log => !self.is_reached,
             SegmentKind::Compacted => true,
             SegmentKind::Stream | SegmentKind::Linked => {
-                self.point.is_none()
-                    || segment.id < self.start.next_segment
-                    || self.referenced.contains(&segment.id)
+                let keeps_whole_log = self.point.is_none();
+                let existed_at_start = segment.id < self.start.next_segment;
+                keeps_whole_log || existed_at_start || self.referenced.contains(&segment.id)
             }
         }
     }
 
     /// Reads the copy of a log segment. If the point lies in it, shortens the file and the record.
     pub(super) fn read(&mut self, segment: &mut SegmentRecord) -> Result<()> {
-        if segment.sealed.unwrap_or_default().last_frame <= self.start.frame {
+        let ends_by_start = segment.sealed.unwrap_or_default().last_frame <= self.start.frame;
+        if ends_by_start {
             return Ok(());
         }
         let path = self.dir.join(names::segment(segment.id, segment.kind));
@@ -122,10 +137,11 @@ impl<'a> Cut<'a> {
                     self.is_reached = true;
                     break;
                 }
-                if !matches!(frames.verify(offset, VerifyDepth::Keys).map_err(io)?, FrameStatus::Valid(_)) {
+                let status = frames.verify(offset, VerifyDepth::Keys).map_err(io)?;
+                if !matches!(status, FrameStatus::Valid(_)) {
                     return Err(damaged());
                 }
-                frames.entries(offset, &header, &mut |head, _| self.note(head)).map_err(io)?;
+                frames.entries(offset, &header, &mut |head, _| self.note_entry(head)).map_err(io)?;
                 self.frame = header.number;
                 self.sequence = self.sequence.max(header.sequence);
                 self.time = self.time.max(header.time);
@@ -137,6 +153,7 @@ impl<'a> Cut<'a> {
         Ok(kept)
     }
 
+    /// Whether the frame `next`, which follows the kept frames, lies beyond the point of the restore.
     fn is_after_point(&self, next: &FrameHeader) -> bool {
         match self.point {
             None => false,
@@ -145,7 +162,8 @@ impl<'a> Cut<'a> {
         }
     }
 
-    fn note(&mut self, head: &EntryHead<'_>) {
+    /// Notes the segment that has the value of a kept entry, or the range tombstone that the entry removes.
+    fn note_entry(&mut self, head: &EntryHead<'_>) {
         match (head.place, head.subject) {
             (Place::External { segment, .. }, _) => {
                 self.referenced.insert(segment);
@@ -153,6 +171,7 @@ impl<'a> Cut<'a> {
             (Place::Linked(place), _) => {
                 self.referenced.insert(place.segment);
             }
+            // A range tombstone is a system entry, and an entry without a value deletes its key.
             (Place::None, Subject::System(key)) if key.starts_with(RANGES) => {
                 self.removed_ranges.insert(key.to_vec());
             }
@@ -176,22 +195,25 @@ impl<'a> Cut<'a> {
         Ok(())
     }
 
-    /// Writes a log segment with one frame, which has the removed range tombstones.
+    /// Writes a new log segment with one metadata frame, which puts the removed range tombstones again.
+    /// Returns the record of that segment.
     fn write_ranges(&self, catalog: &Catalog) -> Result<SegmentRecord> {
         let id = catalog.next_segment;
         let kind = SegmentKind::Log;
-        let number = catalog.last_frame.next();
+        let frame_number = catalog.last_frame.next();
         let path = self.dir.join(names::segment(id, kind));
         let mut nonce = [0; 16];
         self.environment.random.fill(&mut nonce).map_err(|e| Error::io("draw a nonce for", &path, &e))?;
-        let last = catalog.of_kind(kind).next_back();
-        let base = LogOffset(last.map_or(0, |last| last.base.0 + length_of(last)));
-        let header =
-            SegmentHeader { kind, id, nonce, store_id: self.identity.store_id, base, first_frame: number };
+        // The new segment begins at the log offset at which the last log segment ends.
+        let last_log = catalog.of_kind(kind).next_back();
+        let base = LogOffset(last_log.map_or(0, |log| log.base.0 + length_of(log)));
+        let store_id = self.identity.store_id;
+        let header = SegmentHeader { kind, id, nonce, store_id, base, first_frame: frame_number };
+        // The frame is no commit, so it has no sequence. The writer fills in `entries` and `body_length`.
         let frame = FrameHeader {
             kind: FrameKind::Metadata,
             entries: 0,
-            number,
+            number: frame_number,
             sequence: Sequence(0),
             time: catalog.time,
             durable_watermark: catalog.last_frame,
@@ -199,6 +221,7 @@ impl<'a> Cut<'a> {
             epoch: catalog.epoch,
             records_revisions: false,
         };
+        // The key of a range tombstone says everything, so its value is empty.
         let entries = self
             .removed_ranges
             .iter()
@@ -217,10 +240,10 @@ impl<'a> Cut<'a> {
             kind,
             nonce,
             base,
-            first_frame: number,
+            first_frame: frame_number,
             sealed: Some(Sealed {
                 length: frames.position(),
-                last_frame: number,
+                last_frame: frame_number,
                 last_sequence: Sequence(0),
             }),
             payload_checksum: 0,

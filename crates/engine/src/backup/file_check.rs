@@ -1,6 +1,14 @@
 //! `FileCheck`: reads the files of a backup and verifies them, in the repository or still in the store.
 //!
-//! Invariant: it changes nothing. A missing or short file is damage, and any other failed read is an error.
+//! Most segments carry their own checksums, so the check feeds the file to a `SegmentCheck`, piece by piece.
+//! A *linked* segment is different. It is a file of a record log in which the store has values, and only the
+//! entries in the store's log have the checksums of these values. So the check first collects these entries
+//! from the log, and then reads each value.
+//!
+//! `Reader` and `read_into` also serve the code that copies or scrubs files.
+//!
+//! Invariant: a check changes nothing. A missing or short file is damage, and any other failed read is an
+//! error.
 
 use std::path::{Path, PathBuf};
 
@@ -16,10 +24,13 @@ use crate::format::{checksum, names};
 /// How many bytes to read at a time.
 pub(super) const PIECE_BYTES: u64 = 1 << 20;
 
-/// Gets the length of each piece that was read. An error stops the work.
+/// The limit with which `read_into` reads to the end of the segment.
+const WHOLE_FILE: u64 = u64::MAX;
+
+/// A callback that gets the length of each piece that was read. An error from it stops the work.
 pub(super) type OnPiece<'a> = dyn FnMut(u64) -> Result<()> + 'a;
 
-/// A file whose bytes must exist.
+/// Reads a file in pieces, and reports missing bytes as damage.
 pub(super) struct Reader {
     path: PathBuf,
     file: Box<dyn File>,
@@ -42,6 +53,18 @@ impl Reader {
             return Err(CheckError::at(&self.path, start + read as u64, "the file ends too early"));
         }
         Ok(&self.buffer)
+    }
+
+    /// The checksum of the bytes from `start` to `end`.
+    fn checksum(&mut self, start: u64, end: u64) -> CheckResult<u32> {
+        let mut hasher = checksum::new_hasher();
+        let mut at = start;
+        while at < end {
+            let piece = self.piece(at, end)?;
+            hasher.update(piece);
+            at += piece.len() as u64;
+        }
+        Ok(hasher.finalize())
     }
 }
 
@@ -66,9 +89,9 @@ pub(super) fn read_into(
 pub(super) struct FileCheck<'a> {
     pub(super) backups: &'a Backups,
     pub(super) record: &'a BackupRecord,
-    /// The directory of the store, if the log is to be read there.
+    /// The directory of the store, if the files are to be read there and not in the repository.
     pub(super) store: Option<&'a Path>,
-    /// An earlier state of the backup. The linked values of its log need no check.
+    /// An earlier record of the same backup, whose linked values were verified already and are skipped.
     pub(super) since: Option<&'a BackupRecord>,
 }
 
@@ -92,46 +115,49 @@ impl<'a> FileCheck<'a> {
         let disk = self.backups.disk();
         let mut check = SegmentCheck::new(self.record, segment, path.to_owned(), 0)?;
         if segment.kind != SegmentKind::Linked {
-            return read_into(disk, &mut check, u64::MAX, on_piece);
+            return read_into(disk, &mut check, WHOLE_FILE, on_piece);
         }
         let mut reader = Reader::open(disk, path)?;
-        if self.since.is_none_or(|since| since.catalog.record(segment.id).is_none()) {
+        let is_new_segment = self.since.is_none_or(|since| since.catalog.record(segment.id).is_none());
+        if is_new_segment {
             check.feed(reader.piece(0, segment_header::LENGTH)?)?;
         }
         for LinkedValue { place, key } in self.linked_values(segment)? {
-            let mut hasher = checksum::new_hasher();
-            let mut at = u64::from(place.start);
-            while at < place.end() {
-                let piece = reader.piece(at, place.end())?;
-                hasher.update(piece);
-                at += piece.len() as u64;
-            }
-            if hasher.finalize() != place.checksum {
-                return Err(CheckError::of_value(path, place.start.into(), key));
+            let value_start = u64::from(place.start);
+            if reader.checksum(value_start, place.end())? != place.checksum {
+                return Err(CheckError::of_value(path, value_start, key));
             }
             on_piece(place.length.into())?;
         }
-        // A restore copies the whole length, also if no entry refers to the last bytes.
-        reader.piece(length_of(segment).saturating_sub(1), length_of(segment)).map(drop)
+        // A restore copies the whole length, even if no entry refers to the last bytes. So the last byte must
+        // exist.
+        let length = length_of(segment);
+        reader.piece(length.saturating_sub(1), length)?;
+        Ok(())
     }
 
-    /// Reads the log from the moment of the link on, up to the value with which `linked` ends.
+    /// Reads the log, and returns the values that its entries have in the segment `linked`.
     fn linked_values(&self, linked: &SegmentRecord) -> CheckResult<Vec<LinkedValue>> {
         let logs = Vec::from_iter(self.record.catalog.of_kind(SegmentKind::Log));
-        let first = logs.partition_point(|log| log.id < linked.id).saturating_sub(1);
+        // The first such entry can be in the log segment that was active when the store linked the file. That
+        // is the last log segment with a lower id.
+        let first_log = logs.partition_point(|log| log.id < linked.id).saturating_sub(1);
         let mut values = Vec::new();
-        let mut end = segment_header::LENGTH;
-        for log in &logs[first..] {
-            if end >= length_of(linked) {
+        let mut values_end = segment_header::LENGTH;
+        for log in &logs[first_log..] {
+            // The backup ends a linked segment after its last value, so no later entry refers to it.
+            if values_end >= length_of(linked) {
                 break;
             }
-            let start = self.since.and_then(|since| since.catalog.record(log.id)).map_or(0, length_of);
+            let verified_log = self.since.and_then(|since| since.catalog.record(log.id));
+            let start = verified_log.map_or(0, length_of);
             let mut check = SegmentCheck::new(self.record, log, self.path_of(log), start)?;
+            // A list makes the check collect the linked values of all entries that it passes.
             check.linked_values = Some(Vec::new());
-            read_into(self.backups.disk(), &mut check, u64::MAX, &mut |_| Ok(()))?;
+            read_into(self.backups.disk(), &mut check, WHOLE_FILE, &mut |_| Ok(()))?;
             for value in check.linked_values.into_iter().flatten() {
                 if value.place.segment == linked.id && value.place.end() <= length_of(linked) {
-                    end = end.max(value.place.end());
+                    values_end = values_end.max(value.place.end());
                     values.push(value);
                 }
             }

@@ -1,4 +1,12 @@
-//! Lends the files of a backup to a sender, without a copy. `receive` is the other end.
+//! `LentBackup`: the sending side of a backup. It reads the store's own files, so the sender makes no copy.
+//!
+//! 1. `Store::lend_backup` captures the end of the backup, and keeps compaction from removing files.
+//! 2. The sender passes the encoded `record` to the receiver, which answers with the parts that it lacks.
+//! 3. The sender `read`s these parts, and the receiver writes them into its repository.
+//!
+//! `BackupSource` lends the files of a store that another process writes. It cannot stop that process's
+//! compactions, so it *pins* each segment instead: it raises a flag that keeps the writer from removing the
+//! file.
 
 use std::collections::{HashMap, HashSet};
 use std::io;
@@ -20,15 +28,17 @@ use crate::numbers::{FrameNumber, SegmentId, Sequence};
 /// A backup whose files are still those of the store; see [`Store::lend_backup`].
 #[derive(Debug)]
 pub struct LentBackup {
+    /// The encoded record of the backup.
     record: Vec<u8>,
-    /// By their names in a backup.
+    /// The segments, by the names that their files have in a repository.
     segments: HashMap<String, LentSegment>,
     environment: Environment,
     position: BackupPosition,
-    /// Keeps another process from removing the files.
+    /// The pins on the segments, if another process writes the store.
     pins: Option<Flags>,
 }
 
+/// The file of a segment in the store. Only its first `length` bytes belong to the backup.
 #[derive(Debug)]
 struct LentSegment {
     id: SegmentId,
@@ -47,6 +57,7 @@ pub struct BackupPosition {
     pub segment: u64,
     /// The length of that segment.
     length: u64,
+    /// The last frame.
     frame: FrameNumber,
 }
 
@@ -60,26 +71,26 @@ impl BackupPosition {
         decode_sent(record).map(|record| Self::of(&record))
     }
 
-    /// Whether only sync markers follow `earlier`. They need no round: the capture of each round syncs the log of a
-    /// server, which then writes another marker.
+    /// Whether the log has gained nothing but sync markers since `earlier`.
+    ///
+    /// A continuous backup needs no round for these. Otherwise it would never rest: each round syncs the log
+    /// of a server, and the server then writes another marker.
     pub fn has_same_state_as(&self, earlier: &Self) -> bool {
-        let Some(frames) = self.frame.0.checked_sub(earlier.frame.0) else { return false };
-        let Some(bytes) = self.length.checked_sub(earlier.length) else { return false };
+        let Some(added_frames) = self.frame.0.checked_sub(earlier.frame.0) else { return false };
+        let Some(added_bytes) = self.length.checked_sub(earlier.length) else { return false };
+        let is_same_segment = self.incarnation == earlier.incarnation && self.segment == earlier.segment;
         // A sync marker is a frame header without a body.
-        let has_only_headers = frames.checked_mul(frame::LENGTH) == Some(bytes);
-        self.incarnation == earlier.incarnation
-            && self.segment == earlier.segment
-            && self.sequence == earlier.sequence
-            && has_only_headers
+        let has_only_headers = added_frames.checked_mul(frame::LENGTH) == Some(added_bytes);
+        is_same_segment && self.sequence == earlier.sequence && has_only_headers
     }
 
     fn of(record: &BackupRecord) -> Self {
-        let last = record.catalog.of_kind(SegmentKind::Log).next_back();
+        let last_log = record.catalog.of_kind(SegmentKind::Log).next_back();
         Self {
             incarnation: incarnation_of(record),
             sequence: record.catalog.last_sequence,
-            segment: last.map_or(0, |last| last.id.0),
-            length: last.map_or(0, length_of),
+            segment: last_log.map_or(0, |log| log.id.0),
+            length: last_log.map_or(0, length_of),
             frame: record.catalog.last_frame,
         }
     }
@@ -96,9 +107,10 @@ impl Store {
         self.handle.with_files(|store| {
             let state = &store.state;
             let environment = state.environment.clone();
-            let _compacting = state.exclude_compaction();
+            let _no_compaction = state.exclude_compaction();
             let BackupPoint { catalog, first_unsealed } = BackupPoint::capture(&store.committer, || ())?;
             let lent = LentBackup::new(&state.dir, catalog, environment);
+            // The capture has synced the log only if this process writes it.
             if let Some(first_unsealed) = first_unsealed
                 && state.lifecycle.is_read_only()
             {
@@ -108,8 +120,10 @@ impl Store {
         })
     }
 
-    /// Keeps the log from the segment `copied` on for the continuous backup with this name, for a limited time and
-    /// size. Returns whether the log has that segment. The hold binds only the compactions of this process.
+    /// Asks compaction to keep the log from the segment with the id `copied` on, for the continuous backup
+    /// with the name `backup`. Returns whether the log still has that segment.
+    ///
+    /// The hold is limited in time and size, and binds only the compactions of this process.
     #[doc(hidden)]
     pub fn hold_log(&self, backup: &str, copied: u64) -> bool {
         self.state().hold_log(backup, SegmentId(copied))
@@ -123,6 +137,7 @@ impl LentBackup {
             let path = dir.join(names::segment(segment.id, segment.kind));
             (names::backed_up(segment), LentSegment { id: segment.id, path, length: length_of(segment) })
         }));
+        // The number is a placeholder. The receiver replaces it by the next free number of its repository.
         let record = BackupRecord { number: 1, taken_ns: environment.clock.wall_ns(), catalog, start: None };
         let position = BackupPosition::of(&record);
         Self { record: record.encode(), segments, environment, position, pins: None }
@@ -133,21 +148,23 @@ impl LentBackup {
         Self { pins: Some(pins), ..self }
     }
 
-    /// Syncs the log that another process has written, so that a power cut takes no commit of this backup from the
-    /// store. The writer has synced the segments before `first_unsealed`.
+    /// Syncs the log that another process has written, so that a power cut takes no commit of this backup
+    /// from the store. The writer has synced the segments before `first_unsealed`.
     pub(super) fn sync_log(&self, dir: &Path, first_unsealed: SegmentId) -> Result<()> {
-        // Linux reports a failed writeback to every open file. Elsewhere this sync could hide it from the writer.
+        // Linux reports a failed writeback to every open file. On other systems this sync could consume the
+        // error, and so hide it from the writer.
         if !cfg!(target_os = "linux") {
             return Ok(());
         }
         let disk = &self.environment.disk;
-        let is_log = |path: &Path, id| path.ends_with(names::segment(id, SegmentKind::Log));
         for LentSegment { id, path, .. } in self.segments.values() {
-            if *id >= first_unsealed && is_log(path, *id) {
+            // Only the file name tells the kind of a lent segment.
+            if *id >= first_unsealed && path.ends_with(names::segment(*id, SegmentKind::Log)) {
                 let file = disk.open(path, Access::Read).map_err(|e| Error::io("open", path, &e))?;
                 file.sync_whole().map_err(|e| Error::io("sync", path, &e))?;
             }
         }
+        // The names of the later segments may not be durable yet either.
         if self.position.segment > first_unsealed.0 {
             uninterrupted(|| disk.sync_dir(dir)).map_err(|e| Error::io("sync the directory", dir, &e))?;
         }
@@ -197,7 +214,7 @@ impl LentBackup {
         Some(self.segments.get(segment)?.length)
     }
 
-    /// Fills `buffer` from a segment.
+    /// Fills `buffer` from the offset `at` of the segment with the name `segment`.
     ///
     /// # Errors
     ///

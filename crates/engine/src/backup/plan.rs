@@ -1,8 +1,18 @@
-//! Decides which bytes a backup needs from its store, and on which files of the repository it builds.
+//! `Plan`: decides which bytes a backup needs from its store, and on which files of the repository it builds.
 //!
-//! A name does not prove the contents of a log segment: a store that is set back to a copy writes other frames into
-//! the same segment. So the end of the known log is requested again, and compared. Earlier segments need no
-//! comparison, because the store drew the nonce of their successor after it had sealed them.
+//! `ArrivingBackup` makes a plan, and carries it out. For each segment, the plan takes the first way that
+//! works:
+//!
+//! 1. The repository has the file: reuse it.
+//! 2. It has a shorter copy from an earlier backup: extend that file.
+//! 3. It has the partial file of a failed backup: resume that copy.
+//! 4. Copy the whole segment.
+//!
+//! A name does not prove the contents of a log segment: a store that is set back to an older copy writes
+//! other frames into the same segment. So the plan also requests the end of the log that the repository has,
+//! in order to compare it. An extension or a resumption begins with such an overlap, and a reused log gets a
+//! part that only compares. Earlier segments need no comparison, because the store drew the random nonce of
+//! their successor after it had sealed them.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -21,7 +31,7 @@ use crate::format::frame::{self, FrameHeader};
 use crate::format::segment_header::{self, SegmentKind};
 use crate::format::{UNIT, names};
 
-/// The least number of bytes to compare.
+/// The least length of an overlap, unless the file is shorter.
 const COMPARED_BYTES: u64 = 64 << 10;
 
 /// What happens to the bytes of a part.
@@ -40,18 +50,21 @@ pub(super) enum Delivery {
 /// A range of a segment that the store must send.
 #[derive(Clone, Debug)]
 pub(super) struct Part {
+    /// The name of the segment and the offsets, as the sender gets them.
     pub(super) range: MissingPart,
     pub(super) segment: SegmentRecord,
     pub(super) delivery: Delivery,
     /// The file that gets the bytes.
     pub(super) path: PathBuf,
-    /// The bytes before this offset are compared, and the others are written.
+    /// The end of the bytes that the file has already. Bytes before this offset are compared, and later bytes
+    /// are written.
     pub(super) known: u64,
 }
 
 /// The work of one backup or round.
 #[derive(Debug, Default)]
 pub(super) struct Plan {
+    /// The parts in the order in which they must arrive.
     pub(super) parts: Vec<Part>,
     /// The segments with old bytes that must be read again before a record names them.
     pub(super) reread: Vec<SegmentRecord>,
@@ -60,43 +73,47 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// The plan for `round`, whose store has the segments of `sent`.
+    /// The plan for `round`. `sent` is the present catalog of the store.
     pub(super) fn of(backups: &Backups, round: &Round, sent: &Catalog, markers: &Markers) -> Result<Self> {
-        let mut planner = Planner { backups, round, markers, listed: None };
+        let mut planner = Planner { backups, round, markers, file_names: None };
         let mut plan = Self::default();
-        // The last log segment on which this backup builds, unless an extension compares it.
+        // The last reused log segment, which needs a comparison unless a later extension makes one.
         let mut last_reused_log = None;
         for segment in &round.segments {
             let is_log = segment.kind == SegmentKind::Log;
+            // The scrub of a continuous backup verifies the files in its record. Other old bytes, such as
+            // those that a failed round has left, must be read again.
+            let length_in_previous_round = planner.previous_of(segment).map(length_of);
             if backups.has_file(segment, markers)? {
                 plan.reused += 1;
                 if is_log {
                     last_reused_log = Some(segment);
                 }
-                // The scrub of a continuous backup reads the files of its record, but no leftover.
-                if planner.previous_of(segment).map(length_of) != Some(length_of(segment)) {
+                if length_in_previous_round != Some(length_of(segment)) {
                     plan.reread.push(segment.clone());
                 }
                 continue;
             }
-            let part = planner.copy_of(segment)?;
+            let part = planner.part_to_copy(segment)?;
             if part.delivery == Delivery::Extension {
                 if is_log {
                     last_reused_log = None;
                 }
-                if planner.previous_of(segment).map(length_of) != Some(part.known) {
+                if length_in_previous_round != Some(part.known) {
                     plan.reread.push(segment.clone());
                 }
             }
             plan.parts.push(part);
         }
         if let Some(log) = last_reused_log {
-            planner.compare_first(&mut plan, log, log)?;
+            planner.prepend_comparison(&mut plan, log, log)?;
         }
         // Also compare the newest log segment that both the store and the previous round have.
-        let mut logs = sent.of_kind(SegmentKind::Log).rev();
-        if let Some((log, stored)) = logs.find_map(|log| Some((log, planner.previous_of(log)?))) {
-            planner.compare_first(&mut plan, log, stored)?;
+        for log in sent.of_kind(SegmentKind::Log).rev() {
+            if let Some(stored) = planner.previous_of(log) {
+                planner.prepend_comparison(&mut plan, log, stored)?;
+                break;
+            }
         }
         Ok(plan)
     }
@@ -106,48 +123,54 @@ struct Planner<'a> {
     backups: &'a Backups,
     round: &'a Round,
     markers: &'a Markers,
-    /// The names of all segments, once they were needed.
-    listed: Option<BTreeSet<String>>,
+    /// The names of all segment files in the repository. They are listed at the first need.
+    file_names: Option<BTreeSet<String>>,
 }
 
 impl<'a> Planner<'a> {
-    /// The segment as the previous round has left it.
+    /// The entry for `segment` in the record of the previous round, where it may be shorter.
     fn previous_of(&self, segment: &SegmentRecord) -> Option<&'a SegmentRecord> {
         self.round.previous.as_ref()?.catalog.record(segment.id)
     }
 
-    /// The part that creates the file of `segment`.
-    fn copy_of(&mut self, segment: &SegmentRecord) -> Result<Part> {
-        if let Some((earlier, known)) = self.prefix_of(segment)? {
-            return self.part(segment, Delivery::Extension, earlier, known);
+    /// The part that creates the file of `segment`: an extension, a resumption or a whole copy.
+    fn part_to_copy(&mut self, segment: &SegmentRecord) -> Result<Part> {
+        if let Some((earlier_copy, length)) = self.extendable_copy(segment)? {
+            return self.part(segment, Delivery::Extension, earlier_copy, length);
         }
-        let partial = self.backups.segments().join(names::partial(segment));
+        let partial = self.backups.segments_dir().join(names::partial(segment));
         match length_at(self.backups.disk(), &partial)? {
-            Some(known) if (1..=length_of(segment)).contains(&known) => {
-                self.part(segment, Delivery::Resumption, partial, known)
+            Some(length) if (1..=length_of(segment)).contains(&length) => {
+                self.part(segment, Delivery::Resumption, partial, length)
             }
             _ => self.part(segment, Delivery::Whole, partial, 0),
         }
     }
 
-    /// Begins the plan with a comparison of `log` and the file of `stored`, unless another part makes it.
-    fn compare_first(&self, plan: &mut Plan, log: &SegmentRecord, stored: &SegmentRecord) -> Result<()> {
+    /// Begins the plan with a part that compares the store's segment `log` with `stored`, its copy in the
+    /// repository. Does nothing if they share no frame, if another part compares that file, or if the file is
+    /// unusable.
+    fn prepend_comparison(&self, plan: &mut Plan, log: &SegmentRecord, stored: &SegmentRecord) -> Result<()> {
         let path = self.backups.segment(stored);
-        let known = length_of(log).min(length_of(stored));
-        let is_needed = known > segment_header::LENGTH && plan.parts.iter().all(|part| part.path != path);
+        let common_length = length_of(log).min(length_of(stored));
+        let has_frames = common_length > segment_header::LENGTH;
+        let is_needed = has_frames && plan.parts.iter().all(|part| part.path != path);
         if is_needed && self.backups.has_file(stored, self.markers)? {
-            plan.parts.insert(0, self.part(log, Delivery::Comparison, path, known)?);
+            plan.parts.insert(0, self.part(log, Delivery::Comparison, path, common_length)?);
         }
         Ok(())
     }
 
+    /// A part for the file at `path`, which has the first `known` bytes of `segment`. The part begins before
+    /// `known`, so that the overlap can be compared.
     fn part(&self, segment: &SegmentRecord, delivery: Delivery, path: PathBuf, known: u64) -> Result<Part> {
         let mut start = known.saturating_sub(COMPARED_BYTES);
         if segment.kind == SegmentKind::Log && start > 0 {
-            // Two histories can end with the same long value. The header of its frame tells them apart.
+            // Two histories can end with the same long value. The header of its frame tells them apart, so
+            // the overlap must include that header.
             match self.last_frame_start(segment, &path, known) {
                 Ok(frame_start) => start = start.min(frame_start),
-                // The comparison meets this damage again, and marks it.
+                // A comparison of the whole file meets this damage again, and rejects the file.
                 Err(CheckError::Damage(_)) => start = 0,
                 Err(CheckError::Other(error)) => return Err(error),
             }
@@ -158,6 +181,9 @@ impl<'a> Planner<'a> {
     }
 
     /// The offset of the last frame header before `end`; 0 if there is none.
+    ///
+    /// The search goes backwards through the file, window by window. Frames begin at multiples of `UNIT`,
+    /// which is eight bytes, so it tries to decode a header at each such offset.
     fn last_frame_start(&self, segment: &SegmentRecord, path: &Path, end: u64) -> CheckResult<u64> {
         let mut reader = Reader::open(self.backups.disk(), path)?;
         let mut window_end = end - end % UNIT;
@@ -177,37 +203,44 @@ impl<'a> Planner<'a> {
     }
 
     /// The file and the length of an earlier copy that can be extended to `segment`.
-    fn prefix_of(&mut self, segment: &SegmentRecord) -> Result<Option<(PathBuf, u64)>> {
+    fn extendable_copy(&mut self, segment: &SegmentRecord) -> Result<Option<(PathBuf, u64)>> {
         let previous = self.previous_of(segment);
         let may_grow = match segment.kind {
+            // A later round looks for an earlier copy only if its previous record has the segment.
             SegmentKind::Log => previous.is_some() || self.round.previous.is_none(),
-            // Among the backups of a store, the earlier file may be the one that a record log writes to.
+            // A linked segment is a file of a record log. A local backup of a store may have a hard link to
+            // that very file, to which the record log still writes. The backups of a cluster have copies.
             SegmentKind::Linked => previous.is_some() && matches!(self.backups.owner, Owner::Cluster(_)),
             SegmentKind::Stream | SegmentKind::Compacted => false,
         };
         if !may_grow {
             return Ok(None);
         }
-        // The previous record saves a listing of all segments, unless another backup has extended the file.
+        // Try the file of the previous round first, which saves a listing of the directory. That fails if
+        // another backup has extended the file since.
         if let Some(previous) = previous {
             let path = self.backups.segment(previous);
             if self.can_extend(&path, length_of(previous), segment)? {
                 return Ok(Some((path, length_of(previous))));
             }
         }
-        if self.listed.is_none() {
-            self.listed = Some(self.backups.names_in(&self.backups.segments())?);
+        if self.file_names.is_none() {
+            self.file_names = Some(self.backups.names_in(&self.backups.segments_dir())?);
         }
-        let longest = self.listed.as_ref().and_then(|listed| names::longest_copy(listed, segment));
-        let Some((name, known)) = longest else { return Ok(None) };
-        let path = self.backups.segments().join(name);
-        Ok(self.can_extend(&path, known, segment)?.then_some((path, known)))
+        let longest =
+            self.file_names.as_ref().and_then(|file_names| names::longest_copy(file_names, segment));
+        let Some((name, length)) = longest else { return Ok(None) };
+        let path = self.backups.segments_dir().join(name);
+        Ok(self.can_extend(&path, length, segment)?.then_some((path, length)))
     }
 
-    /// Whether the file at `path` can be extended to `segment`. The file must end at `known`, because further bytes may
-    /// belong to another backup.
-    fn can_extend(&self, path: &Path, known: u64, segment: &SegmentRecord) -> Result<bool> {
+    /// Whether the file at `path` can be extended to `segment`. The file must end at `named_length`, the
+    /// length in its name, because further bytes may belong to another backup.
+    fn can_extend(&self, path: &Path, named_length: u64, segment: &SegmentRecord) -> Result<bool> {
         let is_marked = self.markers.has(Marker::Damaged, path) || self.markers.has(Marker::Abandoned, path);
-        Ok(!is_marked && known < length_of(segment) && length_at(self.backups.disk(), path)? == Some(known))
+        if is_marked || named_length >= length_of(segment) {
+            return Ok(false);
+        }
+        Ok(length_at(self.backups.disk(), path)? == Some(named_length))
     }
 }

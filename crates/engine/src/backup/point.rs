@@ -1,4 +1,12 @@
-//! Captures the point at which a backup ends: the catalog that the store would have if it were closed now.
+//! `BackupPoint`: captures the point at which a backup of an open store ends.
+//!
+//! The point is the catalog that the store would have if it were closed now. The catalog of a running store
+//! gives no length for the active segment. So the capture copies the catalog, and *seals* that segment in the
+//! copy: it records the segment's present length, last frame and last commit. The store itself goes on
+//! writing there.
+//!
+//! A writer knows these numbers, and syncs its log first. A store that is open for reading only finds the
+//! last frame by walking through the active segment.
 //!
 //! Invariant: every frame before the recorded end was acknowledged, and is durable in the store. If the store
 //! is open for reading only, some frames may become durable only in the copy.
@@ -24,26 +32,31 @@ pub(super) struct BackupPoint {
 }
 
 impl BackupPoint {
-    /// Captures the current state, and calls `note` at the same point. The caller must hold the compaction
-    /// lock, so that no file is removed.
+    /// Captures the current state. Calls `note` while the store has exactly that state, so that the caller
+    /// can read data that belongs to the backup. The caller must hold the compaction lock, so that no file is
+    /// removed.
     pub(super) fn capture(committer: &Committer, note: impl FnOnce()) -> Result<Self> {
         let mut point = if committer.state.lifecycle.is_read_only() {
-            // This state does not change: it holds a lock, or it was opened for the backup.
+            // The state of this reader does not change: the store either holds a lock, or was opened for the
+            // backup.
             let point = Self::of_reader(&committer.state)?;
             note();
             point
         } else {
             Self::of_writer(committer, note)?
         };
+        // The backup is a cleanly closed store without an active segment.
         let catalog = &mut point.catalog;
         catalog.closed = true;
         catalog.active_end = 0;
         Ok(point)
     }
 
+    /// Captures the state between two commits, while it holds the log writer.
     fn of_writer(committer: &Committer, note: impl FnOnce()) -> Result<Self> {
         let state = &committer.state;
-        // Commits would wait for this part of the sync.
+        // Sync and seal the full segments before taking the log writer, so that commits need not wait for
+        // that.
         committer.seal_full_segments()?;
         committer.with_log_writer(|writer| {
             writer.sync()?;
@@ -69,6 +82,7 @@ impl BackupPoint {
 
     fn of_reader(state: &StoreState) -> Result<Self> {
         state.lifecycle.check_open()?;
+        // The open has skipped damaged parts of the log.
         if !state.log.skipped.is_empty() {
             let text = format!(
                 "{} is damaged and was opened as far as it can be read; a backup would hide that. Repair it into a new \
@@ -80,16 +94,18 @@ impl BackupPoint {
         let mut catalog = state.log.catalog.current().clone();
         let mut first_unsealed = None;
         if let Some(active) = catalog.active() {
+            // A reader also follows segments that the writer has not yet sealed in the catalog on disk.
             let on_disk = unlisted::first_unsealed(&*state.environment.disk, &state.dir)?;
             first_unsealed = Some(on_disk.min(active.id));
         }
         if let Some(record) = catalog.segments.iter_mut().find(|record| record.sealed.is_none()) {
             let segment = state.log.segments.get(record.id).ok_or_else(|| state.lifecycle.closed_error())?;
-            let last = last_frame_of(state, &segment, FrameNumber(record.first_frame.0 - 1))?;
+            let frame_before = FrameNumber(record.first_frame.0 - 1);
+            let last_frame = last_frame_of(state, &segment, frame_before)?;
             let last_sequence = Sequence(segment.last_sequence());
-            record.sealed = Some(Sealed { length: segment.end(), last_frame: last, last_sequence });
-            catalog.last_frame = last;
-            catalog.durable_watermark = last;
+            record.sealed = Some(Sealed { length: segment.end(), last_frame, last_sequence });
+            catalog.last_frame = last_frame;
+            catalog.durable_watermark = last_frame;
         }
         catalog.retention_watermark = catalog.retention_watermark.max(state.batches.oldest_or_next());
         catalog.last_sequence = state.published.sequence();
@@ -99,19 +115,22 @@ impl BackupPoint {
     }
 }
 
-/// Ends each linked segment after its last value. The record log has synced these bytes, and never
-/// changes them.
+/// Records in `catalog` that each linked segment ends after its last value.
+///
+/// A *linked* segment is a file of a record log in which entries of the store have their values. Each log
+/// segment knows where its last such value ends. The record log has synced these bytes, and never changes
+/// them.
 fn measure_linked(state: &StoreState, catalog: &mut Catalog) {
-    let table = state.log.segments.held();
-    for log in table.logs().iter().filter(|log| log.linked_end() > 0) {
-        let record = table.linked_by(log).and_then(|linked| catalog.record_mut(linked.id));
+    let segments = state.log.segments.held();
+    for log in segments.logs().iter().filter(|log| log.linked_end() > 0) {
+        let record = segments.linked_by(log).and_then(|linked| catalog.record_mut(linked.id));
         if let Some(sealed) = record.and_then(|record| record.sealed.as_mut()) {
             sealed.length = sealed.length.max(log.linked_end());
         }
     }
 }
 
-/// The number of the last frame in a segment; `before` if there is none.
+/// The number of the last frame in a log segment; `before` if the segment has no frame.
 fn last_frame_of(state: &StoreState, segment: &Segment, before: FrameNumber) -> Result<FrameNumber> {
     debug_assert_eq!(segment.kind, SegmentKind::Log, "the active segment is one of the log");
     let map = segment.map()?;

@@ -1,4 +1,13 @@
-//! Begins to receive a backup piece by piece, from a server or a replica. `arriving` writes the pieces.
+//! Begins to receive a backup from a sender, such as a server or a replica of a cluster.
+//!
+//! The sender *lends* its files, and sends the *record* that lists them. `Backups::begin` then takes these
+//! steps:
+//!
+//! 1. It decides who owns the repository, a store or a cluster, and opens or creates the directory.
+//! 2. It locks the repository, and gives the record the next free number.
+//! 3. For a cluster, it records the *timeline*, which tells whether commits were lost since the last backup.
+//! 4. It plans a single backup or a round of a continuous backup, and returns an `ArrivingBackup`. The caller
+//!    writes the missing bytes into that.
 //!
 //! Invariant: file names are computed from the numbers in the record, never taken from the sender.
 
@@ -47,8 +56,8 @@ impl Backups {
         Self::receive_after_recovery(dir, cluster_id, &[], record, options)
     }
 
-    /// Like [`Backups::receive`], for a cluster that had the ids `former_ids` before its recoveries. `dir` may
-    /// have the backups of any of these ids.
+    /// Like [`Backups::receive`], for a cluster that had the ids `former_ids` before its recoveries. `dir`
+    /// may have the backups of any of these ids.
     ///
     /// # Errors
     ///
@@ -60,14 +69,13 @@ impl Backups {
         record: &[u8],
         options: &Options,
     ) -> Result<ArrivingBackup> {
-        Self::begin(dir.as_ref(), cluster_id, former_ids, record, options, |_, record| {
-            Ok(Round::of_new(record))
-        })
+        let plan = |_: &Self, record| Ok(Round::of_new(record));
+        Self::begin(dir.as_ref(), cluster_id, former_ids, record, options, plan)
     }
 
     /// Like [`Backups::receive_after_recovery`], for one round of a continuous backup. A backup that covers
-    /// `span_max` gets a successor. `interval` is the time between rounds. For a plain store, `cluster_id` is its
-    /// incarnation.
+    /// `span_max` gets a successor. `interval` is the time between rounds. For a plain store, `cluster_id` is
+    /// its incarnation.
     ///
     /// # Errors
     ///
@@ -86,8 +94,11 @@ impl Backups {
         Self::begin(dir, cluster_id, former_ids, record, options, plan)
     }
 
-    /// Records that the store still had the last state of the continuous `backup` when it lent `record`. A restore
-    /// then takes the times up to there. Returns `None` if the repository no longer has exactly that backup.
+    /// Advances the time of the continuous `backup` to that of the lent `record`, without a round. The caller
+    /// has found that the store has not changed since `backup`. A restore then accepts times up to that of
+    /// `record`.
+    ///
+    /// Returns the updated backup, or `None` if the repository no longer has exactly that backup.
     ///
     /// # Errors
     ///
@@ -97,18 +108,22 @@ impl Backups {
         let _lock = self.lock(LockMode::Exclusive)?;
         let mut stored = match self.record(backup.number) {
             Ok(stored) if info(&stored) == *backup => stored,
-            Err(error) if !matches!(error.kind(), ErrorKind::StoreNotFound | ErrorKind::Damaged) => {
-                return Err(error);
+            Ok(_) => return Ok(None),
+            Err(error) if matches!(error.kind(), ErrorKind::StoreNotFound | ErrorKind::Damaged) => {
+                return Ok(None);
             }
-            Ok(_) | Err(_) => return Ok(None),
+            Err(error) => return Err(error),
         };
         stored.taken_ns = decode_sent(record)?.taken_ns;
         self.write_record(&stored)?;
         Ok(Some(info(&stored)))
     }
 
-    /// The lent `record` with the time `asked`, at which its receiver asked for it. The sender reads its clock only
-    /// after the capture, and commits in between are missing. If the clocks differ, the time goes back by at most `waited`.
+    /// Sets the time of the lent `record` back to `asked`, the moment at which the receiver asked for it.
+    ///
+    /// The sender reads its clock only after it has captured the backup. So the record would claim a time
+    /// whose last commits it may lack. The two clocks may differ, so the time goes back by at most `waited`,
+    /// the duration of the request.
     ///
     /// # Errors
     ///
@@ -130,18 +145,21 @@ impl Backups {
         record: &BackupRecord,
         options: &Options,
     ) -> Owner {
+        // A recovered cluster has a new id, but its repository keeps the id with which it was created.
         let cluster = match Self::open_with(dir, options).map(|backups| backups.owner) {
             Ok(Owner::Cluster(id)) if former_ids.contains(&id) => id,
             // `open_or_create` reports the errors later.
             _ => cluster_id,
         };
         match Identity::decode(&record.catalog.identity) {
-            // The server of a plain store names itself by the incarnation. Its backups continue the local ones.
+            // The server of a plain store sends the store's incarnation in place of a cluster id. Its backups
+            // continue the local backups of that store.
             Ok(identity) if identity.incarnation == cluster_id => Owner::Store(identity.store_id),
             _ => Owner::Cluster(cluster),
         }
     }
 
+    /// Opens and locks the repository, and lets `plan` make the round for the sender's record.
     fn begin(
         dir: &Path,
         cluster_id: [u8; 16],
@@ -152,7 +170,9 @@ impl Backups {
     ) -> Result<ArrivingBackup> {
         let mut record = decode_sent(record)?;
         let owner = Self::owner_for(dir, cluster_id, former_ids, &record, options);
-        if let (Owner::Cluster(_), Ok(backups)) = (owner, Self::open_with(dir, options)) {
+        let existing = Self::open_with(dir, options);
+        if let (Owner::Cluster(_), Ok(backups)) = (owner, existing) {
+            // If the file that names the owner is lost, the directory may pass for that of a single store.
             backups.adopt_if_unowned(owner, &record)?;
         }
         let backups = Self::open_or_create(dir, owner, options)?;

@@ -1,4 +1,7 @@
-//! Reports of backups and restores.
+//! The public descriptions of backups, and the results of taking, verifying and restoring them.
+//!
+//! A *single* backup has one state of the store. A *continuous* backup has followed the log, and has every
+//! state between its first and its last commit. `RestorePoint` names one such state.
 
 use crate::check::report::Damage;
 use crate::numbers::{Sequence, Timestamp};
@@ -11,7 +14,7 @@ pub struct BackupInfo {
     pub number: u64,
     /// The last commit in the backup.
     pub sequence: Sequence,
-    /// The oldest commit in its batch log.
+    /// The oldest commit in the backup's batch log, the part of the log that a program can read by sequence.
     pub oldest: Sequence,
     /// The wall clock at the time of the backup.
     pub taken: Timestamp,
@@ -22,14 +25,16 @@ pub struct BackupInfo {
     /// The [incarnation](crate::Store::incarnation) of the source. Backups of the same incarnation share
     /// files.
     pub incarnation: [u8; 16],
-    /// Whether the backup has followed the log. If so, it has every state from `first_sequence` to `sequence`, and
-    /// from `first_time` to `last_time`. Any other backup has one state.
+    /// Whether the backup has followed the log. If so, it has every state from `first_sequence` to
+    /// `sequence`, and from `first_time` to `last_time`. Any other backup has one state, so both ranges are a
+    /// single point.
     pub is_continuous: bool,
-    /// The first commit after which the store can be restored.
+    /// The oldest commit whose state can be restored.
     pub first_sequence: Sequence,
     /// The first time to which the store can be restored.
     pub first_time: Timestamp,
-    /// The last time to which the store can be restored. It advances also while the backup sees no new commit.
+    /// The last time to which the store can be restored. It advances also while the backup sees no new
+    /// commit.
     pub last_time: Timestamp,
 }
 
@@ -59,13 +64,13 @@ pub enum RestorePoint {
 pub struct BackupReport {
     /// The new backup.
     pub backup: BackupInfo,
-    /// Copied files.
+    /// The number of files that were copied, completed or extended.
     pub copied: u64,
-    /// Copied bytes.
+    /// The bytes that were written to these files.
     pub copied_bytes: u64,
-    /// Files that were linked instead of copied. They share their blocks with the store.
+    /// The number of files that were hard-linked instead of copied. They share their blocks with the store.
     pub linked: u64,
-    /// Files that an earlier backup already had.
+    /// The number of files that the repository already had.
     pub reused: u64,
 }
 
@@ -87,7 +92,7 @@ pub struct RestoreReport {
     pub backup: BackupInfo,
     /// The last commit in the new store.
     pub sequence: Sequence,
-    /// Verified entries, including dead ones.
+    /// The number of entries that were verified, including replaced and deleted ones.
     pub entries: u64,
     /// The damage that was found. Always empty after [`Backups::restore`](super::Backups::restore), which
     /// refuses damaged backups.

@@ -1,8 +1,14 @@
-//! A repository: the directory that has the backups of one store or cluster.
+//! `Backups`: a *repository*, the directory that has the backups of one store or cluster. This file opens and
+//! locks it, reads and writes its records, and chooses the backup for a restore.
 //!
-//! Invariants: a segment in `segments` is complete and durable before a record refers to it. Segments without
-//! a record are leftovers. Writers lock the file `repository`. Records change atomically, so readers need not exclude
-//! a new backup. They share a lock on the directory `segments`, which a removal takes after the first lock.
+//! The file `repository`, the *header*, names the *owner*: a store or a cluster. If it is lost or damaged,
+//! the other files name the owner. Each backup has a *record*, `NNNNNNNN.backup`, which lists its files in
+//! the directory `segments`. A *history* is a series of backups that continue each other. A restored copy of
+//! a store has the same owner as the original, but begins another history.
+//!
+//! Invariants: a segment is complete and durable before a record refers to it. Segments without a record are
+//! leftovers. Records change atomically, so readers need not exclude a new backup. Writers lock the header.
+//! Readers share a lock on `segments`, which a removal takes after it has locked the header.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -28,6 +34,9 @@ use crate::log::frame_reader::{FileSource, Source as _};
 use crate::numbers::{Sequence, Timestamp};
 use crate::options::Options;
 
+/// The last argument of `write_file` for contents that must be durable.
+const SYNCED: bool = true;
+
 /// The backups of one store, or of one cluster, in a directory of their own.
 ///
 /// ```
@@ -52,7 +61,9 @@ pub struct Backups {
 
 /// The contents of the path of a repository.
 enum Contents {
+    /// The path does not exist.
     Nothing,
+    /// A directory that has at most the leftovers of an interrupted creation.
     Empty,
     Repository(Owner),
 }
@@ -70,12 +81,16 @@ impl Backups {
 
     /// Like [`Self::open`], with the environment of `options`.
     pub(super) fn open_with(dir: &Path, options: &Options) -> Result<Self> {
-        let none =
+        let not_found =
             || Error::new(ErrorKind::StoreNotFound, format!("there are no backups at {}", dir.display()));
-        let Contents::Repository(_) = identify(&*options.environment.disk, dir)? else { return Err(none()) };
+        let Contents::Repository(_) = identify(&*options.environment.disk, dir)? else {
+            return Err(not_found());
+        };
+        // `hold` binds the disk to this directory, even if it is renamed. The path may have changed before
+        // that, so the second look is the one that counts.
         let (resolved, options) = options.hold(dir, names::REPOSITORY)?;
         let Contents::Repository(owner) = identify(&*options.environment.disk, &resolved)? else {
-            return Err(none());
+            return Err(not_found());
         };
         Ok(Self { dir: resolved, owner, options })
     }
@@ -95,15 +110,7 @@ impl Backups {
             }
         };
         if found != owner {
-            let other = match found {
-                Owner::Store(_) => "another store",
-                Owner::Cluster(_) => "another cluster",
-            };
-            let mut text = format!("{} holds the backups of {other}; name another directory", dir.display());
-            if std::mem::discriminant(&found) != std::mem::discriminant(&owner) {
-                text.push_str(" (a cluster shares none with a store, even if it has grown from that store)");
-            }
-            return Err(Error::new(ErrorKind::InvalidInput, text));
+            return Err(wrong_owner(dir, found, owner));
         }
         let segments = resolved.join(names::BACKED_UP);
         if disk.kind(&segments).map_err(|e| Error::io("look at", &segments, &e))?.is_none() {
@@ -113,21 +120,22 @@ impl Backups {
         Ok(Self { dir: resolved, owner, options })
     }
 
-    /// Only the file `repository` names the cluster of backups by 0.1.1. If it is lost, a replica with a backup here
-    /// writes it again.
+    /// Writes a lost header again for `cluster`, if `arriving` comes from a replica that has a backup here.
+    ///
+    /// In the backups that version 0.1.1 took of a cluster, only the header names that cluster. Without the
+    /// header, they seem to belong to a single store.
     pub(super) fn adopt_if_unowned(&self, cluster: Owner, arriving: &BackupRecord) -> Result<()> {
         let is_of_replica = |number| {
             self.record(number).is_ok_and(|record| incarnation_of(&record) == incarnation_of(arriving))
         };
-        if matches!(self.owner, Owner::Store(_))
-            && self.has_lost_header()
-            && self.numbers()?.into_iter().any(is_of_replica)
-        {
+        let has_guessed_store = matches!(self.owner, Owner::Store(_)) && self.has_lost_header();
+        if has_guessed_store && self.numbers()?.into_iter().any(is_of_replica) {
             create(self.disk(), &self.dir, cluster)?;
         }
         Ok(())
     }
 
+    /// Whether the header is missing or damaged.
     pub(super) fn has_lost_header(&self) -> bool {
         read_header(self.disk(), &self.dir).is_err_and(|error| is_loss(&error))
     }
@@ -155,56 +163,62 @@ impl Backups {
         Self { dir: self.dir.clone(), owner: self.owner, options: self.options.clone() }
     }
 
-    /// The newest backup. A restored copy diverges from the original, so if both have backups here, the
-    /// newest one is ambiguous and this fails.
+    /// The number of the newest backup. Fails if there are several histories, each with its newest backup.
     pub(super) fn newest(&self) -> Result<u64> {
-        let mut newest: BTreeMap<[u8; 16], BackupRecord> = BTreeMap::new();
         let numbers = self.numbers()?;
         let Some(&last) = numbers.last() else {
             let text = format!("there is no backup in {} yet", self.dir.display());
             return Err(Error::new(ErrorKind::StoreNotFound, text));
         };
+        let mut newest_by_history: BTreeMap<[u8; 16], u64> = BTreeMap::new();
         // An unreadable record is reported when its backup is restored.
         for record in numbers.into_iter().filter_map(|number| self.record(number).ok()) {
-            newest.insert(self.history_id(&record), record);
+            newest_by_history.insert(self.history_id(&record), record.number);
         }
-        if newest.len() < 2 {
+        if newest_by_history.len() < 2 {
             return Ok(last);
         }
-        let mut numbers: Vec<u64> = newest.values().map(|record| record.number).collect();
-        numbers.sort_unstable();
-        let numbers: Vec<String> = numbers.iter().map(u64::to_string).collect();
+        let mut candidates = Vec::from_iter(newest_by_history.into_values());
+        candidates.sort_unstable();
+        let candidates: Vec<String> = candidates.iter().map(u64::to_string).collect();
         let text = format!(
             "{} holds backups of a store and of restored copies of it, whose newest are {}; say which, by its number",
             self.dir.display(),
-            numbers.join(" and ")
+            candidates.join(" and ")
         );
         Err(Error::new(ErrorKind::InvalidInput, text))
     }
 
-    /// The newest backup that has the state at `point`. As for the newest backup, restored copies are ambiguous.
+    /// The number of the newest backup that has the state at `point`. Fails if several histories have such a
+    /// state, or if the store may have used the sequence of `point` twice.
     pub(super) fn covering(&self, point: RestorePoint) -> Result<u64> {
-        let mut found: BTreeMap<[u8; 16], u64> = BTreeMap::new();
+        let mut choice_by_history: BTreeMap<[u8; 16], u64> = BTreeMap::new();
+        // A damaged record matters only if no other backup has the point.
         let mut unreadable = None;
         for number in self.numbers()? {
-            match self.record(number) {
-                Ok(record) if info(&record).covers(point) => {
-                    let history = self.history_id(&record);
-                    // After a rollback, the later backup takes the time of the lost commits for a quiet one.
-                    if let RestorePoint::Time(_) = point
-                        && let Some(&earlier) = found.get(&history)
-                        && self.may_have_lost_commits(earlier, &record)?
-                    {
-                        continue;
-                    }
-                    found.insert(history, number);
+            let record = match self.record(number) {
+                Ok(record) => record,
+                Err(error) if error.kind() == ErrorKind::Damaged => {
+                    unreadable = Some(error);
+                    continue;
                 }
-                Ok(_) => {}
-                Err(error) if error.kind() == ErrorKind::Damaged => unreadable = Some(error),
                 Err(error) => return Err(error),
+            };
+            if !info(&record).covers(point) {
+                continue;
             }
+            let history = self.history_id(&record);
+            // If the store has lost commits, the later backup shows no writes during their time. The earlier
+            // backup has the state that the store really had then, so it stays the choice.
+            if let RestorePoint::Time(_) = point
+                && let Some(&earlier) = choice_by_history.get(&history)
+                && self.may_have_lost_commits(earlier, &record)?
+            {
+                continue;
+            }
+            choice_by_history.insert(history, number);
         }
-        let mut numbers = Vec::from_iter(found.into_values());
+        let mut numbers = Vec::from_iter(choice_by_history.into_values());
         numbers.sort_unstable();
         match numbers[..] {
             [number] => {
@@ -229,7 +243,8 @@ impl Backups {
         }
     }
 
-    /// Whether the store may have lost commits between the backup with the number `earlier` and the `later` one.
+    /// Whether the store may have lost commits between the backup with the number `earlier` and the `later`
+    /// one.
     fn may_have_lost_commits(&self, earlier: u64, later: &BackupRecord) -> Result<bool> {
         let earlier = self.record(earlier)?;
         let markers = self.markers()?;
@@ -237,18 +252,21 @@ impl Backups {
         Ok(reused_sequences(&earlier, later, &markers, &timelines).is_some())
     }
 
-    /// Fails if the store may have given `sequence` to two commits. The backup `covering` has one of them.
+    /// Fails if the store may have lost the commit `sequence`, and given its sequence to another commit. The
+    /// check compares consecutive backups in the history of the backup `covering`, which has such a commit.
     fn check_used_once(&self, sequence: Sequence, covering: u64) -> Result<()> {
         let history = self.history_id(&self.record(covering)?);
         let markers = self.markers()?;
         let timelines = self.timelines()?;
-        // Of the backups so far, this one has ended last.
+        // Of the backups so far, the one that was taken last. It need not have the highest number, because a
+        // continuous backup can go on after a single backup.
         let mut latest: Option<BackupRecord> = None;
         for number in self.numbers()? {
             let record = match self.record(number) {
                 Ok(record) if self.history_id(&record) == history => record,
-                Err(error) if error.kind() != ErrorKind::Damaged => return Err(error),
-                Ok(_) | Err(_) => continue,
+                Ok(_) => continue,
+                Err(error) if error.kind() == ErrorKind::Damaged => continue,
+                Err(error) => return Err(error),
             };
             if let Some(earlier) = &latest
                 && reused_sequences(earlier, &record, &markers, &timelines)
@@ -293,10 +311,12 @@ impl Backups {
         Err(Error::new(ErrorKind::LimitExceeded, text))
     }
 
-    /// The record of a backup.
+    /// Reads the record of the backup `number`. The error is `StoreNotFound` if there is no such backup, and
+    /// `Damaged` if the record is not what was written.
     pub(super) fn record(&self, number: u64) -> Result<BackupRecord> {
         let path = self.dir.join(names::backup(number));
-        // A round may replace the record at any moment, so both reads must use the same open file.
+        // A continuous backup may replace the record at any moment. So the length and the bytes of the record
+        // must come from the same open file.
         let file = match self.disk().open(&path, Access::Read) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Err(self.no_such_backup(number)),
             opened => opened.map_err(|e| Error::io("read", &path, &e))?,
@@ -315,28 +335,28 @@ impl Backups {
         Error::new(ErrorKind::StoreNotFound, format!("there is no backup {number} in {}", self.dir.display()))
     }
 
-    /// Completes a backup by writing its record.
+    /// Completes a backup by writing its record, atomically and durably.
     pub(super) fn write_record(&self, record: &BackupRecord) -> Result<()> {
         let name = names::backup(record.number);
         let path = self.dir.join(&name);
         let temporary = self.dir.join(name + names::UNFINISHED);
-        write_file(self.disk(), &temporary, &record.encode(), true)?;
+        write_file(self.disk(), &temporary, &record.encode(), SYNCED)?;
         self.disk().rename(&temporary, &path).map_err(|e| Error::io("write", &path, &e))?;
-        self.sync(&self.dir)
+        self.sync_dir(&self.dir)
     }
 
     /// The directory of the segments.
-    pub(super) fn segments(&self) -> PathBuf {
+    pub(super) fn segments_dir(&self) -> PathBuf {
         self.dir.join(names::BACKED_UP)
     }
 
-    /// The path of a segment in a record.
+    /// The path of the file that has this segment in the repository.
     pub(super) fn segment(&self, record: &SegmentRecord) -> PathBuf {
-        self.segments().join(names::backed_up(record))
+        self.segments_dir().join(names::backed_up(record))
     }
 
-    /// Identifies the backups that continue each other. For a store this is the incarnation, which a restore
-    /// changes. The replicas of a cluster count as one.
+    /// The history of a backup. For a store this is the incarnation, which a restore changes. All replicas of
+    /// a cluster share one history.
     pub(super) fn history_id(&self, record: &BackupRecord) -> [u8; 16] {
         match self.owner {
             Owner::Store(_) => incarnation_of(record),
@@ -348,7 +368,7 @@ impl Backups {
         &*self.options.environment.disk
     }
 
-    /// Locks the file `repository`. If that file is lost, this first writes it again.
+    /// Locks the header, and waits up to the lock timeout. If the header is lost, this first writes it again.
     pub(super) fn lock(&self, mode: LockMode) -> Result<Box<dyn Lock>> {
         if self.has_lost_header() && owner_by_records(self.disk(), &self.dir) == Some(self.owner) {
             create(self.disk(), &self.dir, self.owner)?;
@@ -364,15 +384,15 @@ impl Backups {
         })
     }
 
-    /// Keeps all files in place until the result is dropped.
+    /// Keeps removals from running until the result is dropped. A restore or a verification calls this.
     pub(super) fn prevent_removals(&self) -> Result<Option<Box<dyn Lock>>> {
         self.options.while_locked(|| self.lock_segments(LockMode::Shared))
     }
 
-    /// Locks the directory of the segments, without waiting. Returns `None` if the directory has no lock; a removal can
-    /// then make a restore fail.
+    /// Locks the directory of the segments, without waiting. Returns `None` if the directory has no lock; a
+    /// removal can then make a restore fail.
     pub(super) fn lock_segments(&self, mode: LockMode) -> Result<Option<Box<dyn Lock>>> {
-        let dir = self.segments();
+        let dir = self.segments_dir();
         match self.disk().lock_dir(&dir, mode) {
             Ok(None) => {
                 let user = match mode {
@@ -389,12 +409,12 @@ impl Backups {
         }
     }
 
-    pub(super) fn sync(&self, dir: &Path) -> Result<()> {
+    pub(super) fn sync_dir(&self, dir: &Path) -> Result<()> {
         uninterrupted(|| self.disk().sync_dir(dir)).map_err(|e| Error::io("sync the directory", dir, &e))
     }
 }
 
-/// The bytes that a record claims to have, and one more if the file is longer.
+/// Reads the length that a record claims. One more byte is read from a longer file, so that decoding fails.
 fn read_record(file: &dyn File) -> io::Result<Vec<u8>> {
     let mut source = FileSource::new(file, None);
     let claimed = BackupRecord::claimed_length(source.slice(0, BackupRecord::HEAD_BYTES)?);
@@ -447,6 +467,7 @@ fn identify(disk: &dyn Disk, dir: &Path) -> Result<Contents> {
         Ok(owner) => return Ok(Contents::Repository(owner)),
         Err(error) => error,
     };
+    // The directory has no valid header. It may be a repository that has lost it, a store, or something else.
     if is_loss(&error)
         && let Some(owner) = owner_by_records(disk, dir)
     {
@@ -458,13 +479,26 @@ fn identify(disk: &dyn Disk, dir: &Path) -> Result<Contents> {
     if let Ok(Directory::Store(_)) = inspect(disk, dir) {
         return refused("it is a store");
     }
-    let listed = disk.list(dir).map_err(|e| Error::io("list", dir, &e))?;
-    // The leftovers of an interrupted creation.
+    let file_names = disk.list(dir).map_err(|e| Error::io("list", dir, &e))?;
+    // An interrupted creation leaves these names.
     let is_ours = |name: &OsStr| name == names::BACKED_UP || name == names::REPOSITORY_NEW;
-    match listed.iter().find(|name| !is_ours(name) && !is_incidental(name)) {
+    match file_names.iter().find(|name| !is_ours(name) && !is_incidental(name)) {
         None => Ok(Contents::Empty),
         Some(_) => refused("it holds other things"),
     }
+}
+
+/// The error for a repository that belongs to `found`, and not to `expected`.
+fn wrong_owner(dir: &Path, found: Owner, expected: Owner) -> Error {
+    let other = match found {
+        Owner::Store(_) => "another store",
+        Owner::Cluster(_) => "another cluster",
+    };
+    let mut text = format!("{} holds the backups of {other}; name another directory", dir.display());
+    if std::mem::discriminant(&found) != std::mem::discriminant(&expected) {
+        text.push_str(" (a cluster shares none with a store, even if it has grown from that store)");
+    }
+    Error::new(ErrorKind::InvalidInput, text)
 }
 
 fn not_backups(dir: &Path, what: &str) -> Error {
@@ -480,11 +514,13 @@ fn read_header(disk: &dyn Disk, dir: &Path) -> Result<Owner> {
         }
         opened => opened.map_err(|e| Error::io("read", &path, &e))?,
     };
+    // One byte more than a header, so that a longer file fails to decode.
     let mut bytes = [0; REPOSITORY_LENGTH + 1];
     let length =
         file.read_full_at(&mut bytes, 0).map_err(|e| CheckError::of_read(&path, 0, &e).into_error())?;
     decode_repository(&bytes[..length]).map_err(|fault| match fault {
         BackupFault::Version(version) => newer(&path, version),
+        // Beside our own records, a header without our magic is damaged, and not foreign.
         BackupFault::Foreign if owner_by_records(disk, dir).is_none() => {
             not_backups(dir, "its `repository` file was written by another program")
         }
@@ -494,19 +530,22 @@ fn read_header(disk: &dyn Disk, dir: &Path) -> Result<Owner> {
     })
 }
 
+/// Whether an error of `read_header` means that the header is missing or damaged.
 fn is_loss(error: &Error) -> bool {
     matches!(error.kind(), ErrorKind::StoreNotFound | ErrorKind::Damaged)
 }
 
-/// The owner that the other files name; `None` if none of them can be read. The backups that 0.1.1 took of a cluster
-/// have no timeline, so they count as those of their replicas.
+/// The owner according to the files other than the header; `None` if none of them can be read.
+///
+/// A cluster leaves *timeline* files, whose names have its id. Without them, the newest readable record names
+/// a store. Version 0.1.1 wrote no timelines, so its backups of a cluster count as those of a replica.
 fn owner_by_records(disk: &dyn Disk, dir: &Path) -> Option<Owner> {
-    let listed =
+    let file_names =
         BTreeSet::from_iter(disk.list(dir).ok()?.into_iter().filter_map(|name| name.into_string().ok()));
-    if let Some(id) = Timelines::among(&listed).first_cluster() {
+    if let Some(id) = Timelines::among(&file_names).first_cluster() {
         return Some(Owner::Cluster(id));
     }
-    listed.iter().rev().filter(|name| names::parse_backup(name).is_some()).find_map(|name| {
+    file_names.iter().rev().filter(|name| names::parse_backup(name).is_some()).find_map(|name| {
         let file = disk.open(&dir.join(name), Access::Read).ok()?;
         let bytes = read_record(&*file).ok()?;
         let record = BackupRecord::decode(&bytes).ok()?;
@@ -515,8 +554,8 @@ fn owner_by_records(disk: &dyn Disk, dir: &Path) -> Option<Owner> {
     })
 }
 
-/// Creates a repository in `dir`, which is empty or has leftovers of an earlier attempt. The file
-/// `repository` is written last.
+/// Creates a repository in `dir`, or writes its lost header again. The header is written last, so a directory
+/// that has one is complete.
 fn create(disk: &dyn Disk, dir: &Path, owner: Owner) -> Result<()> {
     let segments = dir.join(names::BACKED_UP);
     match disk.create_dir(&segments) {
@@ -528,13 +567,14 @@ fn create(disk: &dyn Disk, dir: &Path, owner: Owner) -> Result<()> {
     };
     sync(dir)?;
     let temporary = dir.join(names::REPOSITORY_NEW);
-    write_file(disk, &temporary, &encode_repository(owner), true)?;
+    write_file(disk, &temporary, &encode_repository(owner), SYNCED)?;
     let path = dir.join(names::REPOSITORY);
     disk.rename(&temporary, &path).map_err(|e| Error::io("write", &path, &e))?;
     sync(dir)?;
     sync_name(disk, dir)
 }
 
+/// The error for a file in the format of a newer version.
 fn newer(path: &Path, version: u32) -> Error {
     let text = format!(
         "{} has format version {version} and this program reads version {}; use a newer Pentad",

@@ -1,4 +1,11 @@
-//! Restores a store from a backup.
+//! Restores a store from a backup. Each public method sets up a `Restore`, which takes these steps:
+//!
+//! 1. It keeps removals out of the repository, and chooses the backup.
+//! 2. It copies the segments into a *staging* directory. The log of a continuous backup is cut at the
+//!    requested point.
+//! 3. It writes the catalog, and an identity with a new *incarnation*, which tells the copy from its source.
+//! 4. It verifies the whole new store.
+//! 5. It moves the store into its place. After an error it removes the staging directory instead.
 //!
 //! Invariants: the store gets its name only after all its bytes were read back from its own files, verified,
 //! and are durable. Until then no store is at its path. The repository is only read. File names are computed
@@ -57,15 +64,15 @@ impl Backups {
         Restore::of(self).run(number, to.as_ref(), &mut flow)
     }
 
-    /// Like [`Backups::restore`], but the new store has the state at `point`. Without a `number`, the newest backup
-    /// that [covers](crate::BackupInfo::covers) the point is used. Entries keep their deadlines, so those that have
-    /// expired since are absent.
+    /// Like [`Backups::restore`], but the new store has the state at `point`. Without a `number`, the newest
+    /// backup that [covers](crate::BackupInfo::covers) the point is used. Entries keep their deadlines, so
+    /// those that have expired since are absent.
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::NotRetained`] if no backup has that state. [`ErrorKind::InvalidInput`] without a `number`, if the
-    /// backups show that the store may have lost that commit and used its sequence again. Otherwise as
-    /// [`Backups::restore`].
+    /// [`ErrorKind::NotRetained`] if no backup has that state. [`ErrorKind::InvalidInput`] without a
+    /// `number`, if the backups show that the store may have lost that commit and used its sequence again.
+    /// Otherwise as [`Backups::restore`].
     pub fn restore_at<A: Answer>(
         &self,
         number: Option<u64>,
@@ -105,11 +112,14 @@ impl Backups {
     }
 }
 
+/// The settings of one restore.
 struct Restore<'a> {
     backups: &'a Backups,
+    /// Whether damage is only reported, and does not stop the restore.
     accepts_damage: bool,
+    /// Whether the new store is a replica, and so is not marked as restored.
     is_replica: bool,
-    /// `None` for the end of the backup.
+    /// The state to restore; `None` for the end of the backup.
     point: Option<RestorePoint>,
 }
 
@@ -120,16 +130,7 @@ impl<'a> Restore<'a> {
 
     fn run(&self, number: Option<u64>, to: &Path, progress: &mut OnProgress<'_>) -> Result<RestoreReport> {
         let _lock = self.backups.prevent_removals()?;
-        let number = match (number, self.point) {
-            (Some(number), _) => number,
-            (None, Some(point)) => self.backups.covering(point)?,
-            (None, None) => self.backups.newest()?,
-        };
-        let record = self.backups.record(number)?;
-        if let Some(point) = self.point.filter(|point| !info(&record).covers(*point)) {
-            let text = format!("backup {number} in {} lacks {}", self.backups.dir.display(), describe(point));
-            return Err(Error::new(ErrorKind::NotRetained, text));
-        }
+        let record = self.choose_backup(number)?;
         let destination = Destination::prepare(self.backups, to)?;
         let (sequence, verified) = match self.fill_and_commit(&record, &destination, progress) {
             Ok(restored) => restored,
@@ -141,7 +142,8 @@ impl<'a> Restore<'a> {
             }
         };
         let VerifyReport { entries, damage, .. } = verified;
-        let moved = |damage: Damage| {
+        // The verification has named the files in the staging directory.
+        let at_destination = |damage: Damage| {
             let file = damage.file.file_name().map_or_else(|| damage.file.clone(), |name| to.join(name));
             Damage { file, ..damage }
         };
@@ -149,28 +151,48 @@ impl<'a> Restore<'a> {
             backup: info(&record),
             sequence,
             entries,
-            damage: damage.into_iter().map(moved).collect(),
+            damage: damage.into_iter().map(at_destination).collect(),
         })
     }
 
-    /// Creates the store in the staging directory, and moves it into place unless its damage is refused. Returns its last
-    /// commit, and the result of its verification.
+    /// The record of the backup `number`. Without a number, it chooses the newest backup that has the point.
+    fn choose_backup(&self, number: Option<u64>) -> Result<BackupRecord> {
+        let number = match (number, self.point) {
+            (Some(number), _) => number,
+            (None, Some(point)) => self.backups.covering(point)?,
+            (None, None) => self.backups.newest()?,
+        };
+        let record = self.backups.record(number)?;
+        if let Some(point) = self.point
+            && !info(&record).covers(point)
+        {
+            let text = format!("backup {number} in {} lacks {}", self.backups.dir.display(), describe(point));
+            return Err(Error::new(ErrorKind::NotRetained, text));
+        }
+        Ok(record)
+    }
+
+    /// Creates the store in the staging directory, and moves it into place. Fails before the move if the
+    /// store has damage that is not accepted. Returns the store's last commit, and the result of its
+    /// verification.
     fn fill_and_commit(
         &self,
         record: &BackupRecord,
         destination: &Destination,
         progress: &mut OnProgress<'_>,
     ) -> Result<(Sequence, VerifyReport)> {
+        // The destination's handle of the repository gives new files to the owner of an existing directory.
         let restore = Restore { backups: &destination.backups, ..*self };
         let (sequence, verified) = restore.fill(record, &destination.staging, progress)?;
         if !self.accepts_damage && !verified.damage.is_empty() {
-            return Err(self.damaged(record, &verified.damage));
+            return Err(self.damage_error(record, &verified.damage));
         }
         destination.commit()?;
         Ok((sequence, verified))
     }
 
-    /// Creates the store in `dir`, the identity last, and verifies all of it. Also returns its last commit.
+    /// Creates the store in `dir`, and verifies all of it. Returns its last commit, and the result of the
+    /// verification. The identity file is written last, because it makes the directory a store.
     fn fill(
         &self,
         record: &BackupRecord,
@@ -179,7 +201,7 @@ impl<'a> Restore<'a> {
     ) -> Result<(Sequence, VerifyReport)> {
         let disk = self.backups.disk();
         make_lock(disk, &dir.join(names::LOCK))?;
-        // Every byte is written once and read once.
+        // The copy is the first half of the progress, and the verification is the second half.
         let total_bytes = record.bytes().saturating_mul(2);
         let mut transfer = Transfer {
             disk,
@@ -188,20 +210,22 @@ impl<'a> Restore<'a> {
             total_bytes,
             activity: format!("the restoration of backup {}", record.number),
         };
-        let identity = self.identity(record)?;
+        let identity = self.new_identity(record)?;
         let mut catalog = self.copy_segments(record, &identity, dir, &mut transfer)?;
         catalog.identity = identity.encode();
         catalog_file::replace(disk, dir, &catalog).map_err(WriteFailure::into_error)?;
-        write_file(disk, &dir.join(names::IDENTITY), &identity.encode(), true)?;
+        let must_sync = true;
+        write_file(disk, &dir.join(names::IDENTITY), &identity.encode(), must_sync)?;
         uninterrupted(|| disk.sync_dir(dir)).map_err(|e| Error::io("sync the directory", dir, &e))?;
-        let mut verifying = |done: Progress| {
+        let mut progress_of_verification = |done: Progress| {
             progress(Progress {
                 done_bytes: (total_bytes / 2 + done.done_bytes).min(total_bytes),
                 total_bytes,
             })
         };
-        let mut verified = verify(dir, &self.backups.options, &mut verifying)?;
-        // This costs no data, and the restored store replaces such a file by itself.
+        let mut verified = verify(dir, &self.backups.options, &mut progress_of_verification)?;
+        // A compacted segment has two copies of its compression dictionary. One damaged copy costs no data,
+        // and the restored store replaces such a file by itself.
         verified.damage.retain(|damage| damage.what != ONE_IS_DAMAGED);
         Ok((catalog.last_sequence, verified))
     }
@@ -218,6 +242,7 @@ impl<'a> Restore<'a> {
             let to = dir.join(names::segment(segment.id, segment.kind));
             transfer.copy(&self.backups.segment(segment), &to, length_of(segment))
         };
+        // Only a continuous backup has a start. Any other backup is copied as it is.
         let Some(start) = record.start else {
             for segment in &record.catalog.segments {
                 copy(segment)?;
@@ -247,8 +272,9 @@ impl<'a> Restore<'a> {
         Ok(catalog)
     }
 
-    /// The identity of the new store: the backup's identity with a new incarnation, and the time of the restore.
-    fn identity(&self, record: &BackupRecord) -> Result<Identity> {
+    /// The identity of the new store: the backup's identity with a new incarnation, and the time of the
+    /// restore.
+    fn new_identity(&self, record: &BackupRecord) -> Result<Identity> {
         let path = self.backups.dir.join(names::backup(record.number));
         let identity = Identity::decode(&record.catalog.identity).map_err(|fault| match fault {
             IdentityFault::Version(_) | IdentityFault::Features(_) => {
@@ -275,6 +301,8 @@ impl<'a> Restore<'a> {
         let mut incarnation = [0; 16];
         let random = &self.backups.options.environment.random;
         random.fill(&mut incarnation).map_err(|e| Error::io("draw an incarnation for", &path, &e))?;
+        // A restored store keeps the time of its restore in `created_ns`. A replica keeps the value of its
+        // source.
         let mut identity = Identity { incarnation, ..identity };
         if !self.is_replica {
             identity.features.compatible |= Features::RESTORED;
@@ -283,7 +311,8 @@ impl<'a> Restore<'a> {
         Ok(identity)
     }
 
-    fn damaged(&self, record: &BackupRecord, damage: &[Damage]) -> Error {
+    /// The error that refuses a damaged backup. It describes the first damage.
+    fn damage_error(&self, record: &BackupRecord, damage: &[Damage]) -> Error {
         let first =
             damage.first().map(|damage| format!(", first at offset {}: {}", damage.offset, damage.what));
         let file = damage.first().and_then(|damage| damage.file.file_name()).unwrap_or_default();

@@ -1,14 +1,23 @@
 //! Removes backups, and the files that no backup needs.
 //!
-//! Invariants: a removal needs no free space. A rule removes a backup only in favour of a sound one. Records go
-//! first, and durably, so that no record outlives its files.
+//! A removal takes three steps under the lock of the repository:
+//!
+//! 1. It chooses the backups: by a rule (`keep_newest`, `keep_younger_than`), or by their numbers (`remove`).
+//! 2. Under a rule, it verifies the newest remaining backup, and stops if that backup is damaged.
+//! 3. It removes the records, and then every file that no remaining record lists.
+//!
+//! The rules apply to each *history* separately. The backups of a store are one history, and those of each
+//! restored copy of the store are another.
+//!
+//! Invariants: a removal needs no free space. A rule removes a backup only in favour of a sound one. Records
+//! go first, and durably, so that no record outlives its files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use super::file_check::FileCheck;
-use super::markers::Marker;
+use super::markers::{Marker, Markers};
 use super::repository::{Backups, info};
 use super::segment_check::{damage_in, error_of};
 use super::transfer::remove_if_present;
@@ -24,7 +33,8 @@ impl Backups {
     /// were removed. If a restored copy of the store has backups in the same place, `count` applies to the
     /// original and to the copy separately.
     ///
-    /// It first verifies those files of the newest backup that a removed one can be restored without.
+    /// It first verifies the newest backup. It skips the files that every restore of the removed backups
+    /// would need too, because these backups are no help if such a file is damaged.
     ///
     /// # Errors
     ///
@@ -33,19 +43,24 @@ impl Backups {
     /// [`Backups::remove`].
     pub fn keep_newest(&self, count: usize) -> Result<usize> {
         let _lock = self.lock(LockMode::Exclusive)?;
-        let mut kept: BTreeMap<[u8; 16], usize> = BTreeMap::new();
+        // The backups are visited from the newest to the oldest.
+        let mut seen_by_history: BTreeMap<[u8; 16], usize> = BTreeMap::new();
         let mut removed = BTreeSet::new();
         for number in self.numbers()?.into_iter().rev() {
             let is_removed = match self.record(number) {
                 Ok(record) => {
-                    let of_its_history = kept.entry(self.history_id(&record)).or_default();
-                    *of_its_history += 1;
-                    *of_its_history > count
+                    let seen = seen_by_history.entry(self.history_id(&record)).or_default();
+                    *seen += 1;
+                    *seen > count
                 }
-                Err(error) if error.kind() == ErrorKind::Damaged && kept.values().sum::<usize>() >= count => {
+                Err(error) => {
+                    // A damaged record has no known history. It goes if `count` readable backups are newer.
+                    let has_enough_newer = seen_by_history.values().sum::<usize>() >= count;
+                    if error.kind() != ErrorKind::Damaged || !has_enough_newer {
+                        return Err(error);
+                    }
                     true
                 }
-                Err(error) => return Err(error),
             };
             if is_removed {
                 removed.insert(number);
@@ -55,9 +70,10 @@ impl Backups {
         self.remove_locked(&removed)
     }
 
-    /// Removes the backups that are not needed to go back by `age`, with the files that only they needed. Returns
-    /// how many were removed. The last state of a backup may have lasted until its successor began, so its age counts
-    /// from then. The newest backup always stays, and so does the newest one of each restored copy.
+    /// Removes the backups that are not needed to go back by `age`, with the files that only they needed.
+    /// Returns how many were removed. The last state of a backup may have lasted until its successor began,
+    /// so its age counts from then. The newest backup always stays, and so does the newest one of each
+    /// restored copy.
     ///
     /// # Errors
     ///
@@ -66,25 +82,29 @@ impl Backups {
         let _lock = self.lock(LockMode::Exclusive)?;
         let now_ns = self.options.environment.clock.wall_ns();
         let is_expired = |end_ns: u64| Duration::from_nanos(now_ns.saturating_sub(end_ns)) > age;
-        let mut successor_starts = BTreeMap::new();
+        // The backups are visited from the newest to the oldest. For each history, this map has the time at
+        // which the backup that was visited last begins. That backup is the successor of the next one.
+        let mut successor_starts: BTreeMap<[u8; 16], u64> = BTreeMap::new();
         let mut removed = BTreeSet::new();
         for number in self.numbers()?.into_iter().rev() {
             let record = match self.record(number) {
-                // Its history is unknown, so each later history may have its successor.
-                Err(error)
-                    if error.kind() == ErrorKind::Damaged
-                        && successor_starts.values().max().copied().is_some_and(is_expired) =>
-                {
+                Ok(record) => record,
+                Err(error) => {
+                    // A damaged record has no known history, so its successor may be in any of them. It goes
+                    // only if even the latest of these successors began long enough ago.
+                    let latest_start = successor_starts.values().max().copied();
+                    if error.kind() != ErrorKind::Damaged || !latest_start.is_some_and(is_expired) {
+                        return Err(error);
+                    }
                     removed.insert(number);
                     continue;
                 }
-                record => record?,
             };
             // Store time can be ahead of the wall clock.
             let start_ns = info(&record).first_time.0.min(record.taken_ns);
-            let Some(successor_ns) = successor_starts.insert(self.history_id(&record), start_ns) else {
-                continue;
-            };
+            let successor_start = successor_starts.insert(self.history_id(&record), start_ns);
+            // The newest backup of a history has no successor, and always stays.
+            let Some(successor_ns) = successor_start else { continue };
             if is_expired(record.taken_ns.max(successor_ns)) {
                 removed.insert(number);
             }
@@ -93,15 +113,15 @@ impl Backups {
         self.remove_locked(&removed)
     }
 
-    /// Removes the backups with these numbers, even if no sound one remains, and all files that no remaining backup
-    /// needs. With no number, it removes only the leftovers of failed backups. It works on a full disk. Returns how
-    /// many backups were removed.
+    /// Removes the backups with these numbers, even if no sound one remains, and all files that no remaining
+    /// backup needs. With no number, it removes only the leftovers of failed backups. It works on a full
+    /// disk. Returns how many backups were removed.
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::StoreNotFound`] for an unknown number. [`ErrorKind::Locked`] while the repository is in use.
-    /// [`ErrorKind::Damaged`] when the record of a remaining backup is unreadable, because its files are then
-    /// unknown; remove that backup too. Nothing is removed in these cases.
+    /// [`ErrorKind::StoreNotFound`] for an unknown number. [`ErrorKind::Locked`] while the repository is in
+    /// use. [`ErrorKind::Damaged`] when the record of a remaining backup is unreadable, because its files are
+    /// then unknown; remove that backup too. Nothing is removed in these cases.
     pub fn remove(&self, numbers: &[u64]) -> Result<usize> {
         let _lock = self.lock(LockMode::Exclusive)?;
         let existing = self.numbers()?;
@@ -111,16 +131,20 @@ impl Backups {
         self.remove_locked(&numbers.iter().copied().collect())
     }
 
-    /// Removes the leftovers that a backup of `catalog` cannot use. The caller must hold the lock.
+    /// Removes the files that no record lists, except those on which a new backup of `catalog` can build:
+    /// whole, partial and shorter copies of its segments. The caller must hold the lock.
     pub(super) fn remove_leftovers(&self, catalog: &Catalog) -> Result<()> {
-        let listed = self.names_in(&self.segments())?;
+        let file_names = self.names_in(&self.segments_dir())?;
         let mut useful = BTreeSet::new();
         for segment in &catalog.segments {
             useful.extend([names::backed_up(segment), names::partial(segment)]);
-            useful.extend(names::longest_copy(&listed, segment).map(|(name, _)| name.to_owned()));
+            if let Some((name, _length)) = names::longest_copy(&file_names, segment) {
+                useful.insert(name.to_owned());
+            }
         }
         match self.remove_sparing(&BTreeSet::new(), useful) {
-            // A running restore or an unreadable record must not prevent a new backup. A later call removes the files.
+            // A running restore or an unreadable record must not prevent a new backup. A later call removes
+            // the files.
             Err(error)
                 if matches!(error.kind(), ErrorKind::Locked | ErrorKind::Damaged | ErrorKind::NotAStore) =>
             {
@@ -130,12 +154,14 @@ impl Backups {
         }
     }
 
-    /// Fails if the newest backup of a history is in a worse state than a removed one may be.
+    /// Verifies the newest remaining backup of each history that is about to lose backups. Fails if one is
+    /// damaged.
     fn check_successors(&self, removed: &BTreeSet<u64>) -> Result<()> {
         if removed.is_empty() {
             return Ok(());
         }
-        // The reads are in vain while a restore runs. They hold no lock, because a restore must not wait for them.
+        // Fail early if a restore is running, because the removal would be refused after all the reads. The
+        // reads themselves hold no lock, because a restore must not wait for them.
         drop(self.lock_segments(LockMode::Exclusive)?);
         let mut histories: BTreeMap<[u8; 16], Vec<BackupRecord>> = BTreeMap::new();
         for number in self.numbers()? {
@@ -147,34 +173,52 @@ impl Backups {
         }
         let markers = self.markers()?;
         for records in histories.values() {
-            let (old, kept): (Vec<_>, Vec<_>) =
+            let (outgoing, kept): (Vec<_>, Vec<_>) =
                 records.iter().partition(|record| removed.contains(&record.number));
-            if old.is_empty() {
+            if outgoing.is_empty() {
                 continue;
             }
             let Some(newest) = kept.last() else { continue };
-            for segment in &newest.catalog.segments {
-                let is_shared = old.iter().all(|old| is_in_every_state(old, segment));
-                if is_shared && self.has_file(segment, &markers)? {
-                    continue;
-                }
-                if let Some(damage) = damage_in(FileCheck::new(self, newest).run(segment, &mut |_| Ok(())))? {
-                    self.mark(Marker::Damaged, &damage.file)?;
-                    let context =
-                        format!("the older backups stay, because backup {} is not sound", newest.number);
-                    return Err(error_of(&damage).with_context(&context));
-                }
+            self.check_successor(newest, &outgoing, &markers)?;
+        }
+        Ok(())
+    }
+
+    /// Verifies the backup `newest`, which replaces the backups `outgoing`. Marks the first damaged file, and
+    /// then fails.
+    fn check_successor(
+        &self,
+        newest: &BackupRecord,
+        outgoing: &[&BackupRecord],
+        markers: &Markers,
+    ) -> Result<()> {
+        for segment in &newest.catalog.segments {
+            // Damage in a file that every older state needs would spoil the older backups too. So there is no
+            // gain in reading it.
+            let is_shared = outgoing.iter().all(|record| is_in_every_state(record, segment));
+            if is_shared && self.has_file(segment, markers)? {
+                continue;
+            }
+            let checked = FileCheck::new(self, newest).run(segment, &mut |_| Ok(()));
+            if let Some(damage) = damage_in(checked)? {
+                self.mark(Marker::Damaged, &damage.file)?;
+                let context =
+                    format!("the older backups stay, because backup {} is not sound", newest.number);
+                return Err(error_of(&damage).with_context(&context));
             }
         }
         Ok(())
     }
 
+    /// Removes these backups and all unused files, and returns the number of the backups. The caller must
+    /// hold the lock.
     fn remove_locked(&self, removed: &BTreeSet<u64>) -> Result<usize> {
         self.remove_sparing(removed, BTreeSet::new())?;
         Ok(removed.len())
     }
 
-    /// Removes backups, and all files that are neither in `spared` nor in a remaining backup.
+    /// Removes the backups `removed`, and all files that are neither named in `spared` nor in a remaining
+    /// backup.
     fn remove_sparing(&self, removed: &BTreeSet<u64>, mut spared: BTreeSet<String>) -> Result<()> {
         for number in self.numbers()?.into_iter().filter(|number| !removed.contains(number)) {
             let context = format!("no file can be removed unless backup {number} is readable or removed too");
@@ -189,8 +233,9 @@ impl Backups {
         for &number in removed {
             remove_if_present(self.disk(), &self.dir.join(names::backup(number)))?;
         }
-        // A power cut may restore removed or replaced records, so the segments are removed only after this sync.
-        self.sync(&self.dir)?;
+        // A power cut may restore removed or replaced records, so the segments are removed only after this
+        // sync.
+        self.sync_dir(&self.dir)?;
         for path in &unused {
             remove_if_present(self.disk(), path)?;
         }
@@ -200,9 +245,9 @@ impl Backups {
     /// The segments that are not in `spared`, their markers, and unfinished records.
     fn files_except(&self, spared: &BTreeSet<String>) -> Result<Vec<PathBuf>> {
         let mut files = Vec::new();
-        for name in self.names_in(&self.segments())? {
+        for name in self.names_in(&self.segments_dir())? {
             if names::is_backed_up(&name) && !spared.contains(&name) {
-                files.push(self.segments().join(name));
+                files.push(self.segments_dir().join(name));
             }
         }
         for name in self.names_in(&self.dir)? {
@@ -215,11 +260,13 @@ impl Backups {
     }
 }
 
-/// Whether every restore of `record` needs all of `segment`. An early state needs no later log.
+/// Whether every restore of `record` needs all of `segment`. A continuous backup can be restored to its
+/// start, and that state needs only the data that existed then.
 fn is_in_every_state(record: &BackupRecord, segment: &SegmentRecord) -> bool {
     if record.catalog.record(segment.id) != Some(segment) {
         return false;
     }
+    // A backup without a start has only one state.
     let Some(start) = record.start else { return true };
     match segment.kind {
         SegmentKind::Log => segment.sealed.unwrap_or_default().last_frame <= start.frame,

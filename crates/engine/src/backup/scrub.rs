@@ -1,7 +1,15 @@
 //! `BackupScrub`: rereads a repository in small steps, between the rounds of a continuous backup.
 //!
-//! It marks each damaged file, and the next round copies that file again or begins a new base. A pass begins at a
-//! random file, so that a program that often restarts still reaches all of them.
+//! A *pass* reads each file of all backups once. The caller spreads it over many calls of `step`, which does
+//! this:
+//!
+//! 1. If no pass is running, it queues all files. A pass begins at a random file, so that a program that
+//!    often restarts still reaches all of them.
+//! 2. It checks that the newest backup has all its files, without reading them.
+//! 3. It verifies queued files until its budget of bytes is spent. The next step goes on in the same file.
+//!
+//! The scrub writes a marker for each damaged file. The next round then copies that file again, or begins a
+//! new full backup.
 
 use std::collections::BTreeSet;
 
@@ -17,26 +25,29 @@ use crate::format::names;
 use crate::format::segment_header::SegmentKind;
 use crate::numbers::SegmentId;
 
-/// A shorter file counts as this long, because it costs a request too.
+/// A shorter file counts as this long in the budget, because it costs a request too.
 const FILE_BYTES_MIN: u64 = 64 << 10;
 
 /// The position of a slow verification of all backups.
 #[derive(Debug, Default)]
 pub struct BackupScrub {
-    /// The remaining files of this pass, the next one last. Each has the number of the newest backup that needs it.
+    /// The remaining files of this pass, the next file last. A file is named by the number of the newest
+    /// backup that needs it, and by the id of its segment.
     queue: Vec<(u64, SegmentId)>,
     /// The check of the next file, if a step has ended inside it.
     unfinished: Option<SegmentCheck>,
+    /// The size of all files of the pass, with at least `FILE_BYTES_MIN` for each.
     pass_bytes: u64,
-    /// The highest number of a backup at the last step.
+    /// The highest number of a backup at the last step. If the highest number falls, a record was lost.
     newest: Option<u64>,
-    /// Damage that no step has returned yet, because of an error.
+    /// Damage that no step has returned yet. It stays here if the step that found it fails.
     found: Vec<Damage>,
 }
 
 impl BackupScrub {
-    /// Looks for all files of the newest backup, and rereads about `bytes_max`. A linked segment is read as a whole.
-    /// If this returns damage, a round is due even for an idle store.
+    /// Checks that all files of the newest backup exist, and rereads about `bytes_max` of the repository. A
+    /// linked segment is read as a whole. If this returns damage, the backup needs a round even if the store
+    /// is idle.
     ///
     /// # Errors
     ///
@@ -45,24 +56,28 @@ impl BackupScrub {
         if self.queue.is_empty() && bytes_max > 0 {
             self.begin_pass(backups)?;
         }
-        let mut record = self.look_at_newest(backups)?;
+        // Consecutive files usually belong to the same backup, so the record that was read last is kept.
+        let mut loaded_record = self.check_newest_backup(backups)?;
         let mut budget = bytes_max;
         while budget > 0
             && let Some((number, id)) = self.queue.pop()
         {
             let unfinished = self.unfinished.take();
-            if record.as_ref().is_none_or(|record| record.number != number) {
-                record = self.load(backups, number)?;
+            if loaded_record.as_ref().is_none_or(|record| record.number != number) {
+                loaded_record = self.load_record(backups, number)?;
             }
-            let Some(record) = &record else { continue };
+            // Since the pass began, the backup may have been removed, or its record may have changed.
+            let Some(record) = &loaded_record else { continue };
             let Some(segment) = record.catalog.record(id) else { continue };
             let start = unfinished.as_ref().map_or(0, SegmentCheck::position);
-            let result = self.read(backups, record, segment, unfinished, budget);
-            budget = budget.saturating_sub(length_of(segment).saturating_sub(start).max(FILE_BYTES_MIN));
+            let result = self.verify_file(backups, record, segment, unfinished, budget);
+            let unread_bytes = length_of(segment).saturating_sub(start);
+            budget = budget.saturating_sub(unread_bytes.max(FILE_BYTES_MIN));
             if let Some(damage) = damage_in(result)? {
                 self.note(damage.clone());
                 if let Err(error) = backups.mark(Marker::Damaged, &damage.file) {
-                    // Without a marker the rounds go on building on this file.
+                    // Without a marker, the rounds would go on building on this file. So the next step tries
+                    // again.
                     self.queue.push((number, id));
                     return Err(error);
                 }
@@ -81,11 +96,12 @@ impl BackupScrub {
         self.queue.is_empty()
     }
 
+    /// Queues each file of all backups once, and rotates the queue to a random position.
     fn begin_pass(&mut self, backups: &Backups) -> Result<()> {
         let mut seen = BTreeSet::new();
         self.pass_bytes = 0;
         for number in backups.numbers()?.into_iter().rev() {
-            let Some(record) = self.load(backups, number)? else { continue };
+            let Some(record) = self.load_record(backups, number)? else { continue };
             for segment in &record.catalog.segments {
                 if seen.insert(names::backed_up(segment)) {
                     self.queue.push((number, segment.id));
@@ -101,18 +117,19 @@ impl BackupScrub {
         Ok(())
     }
 
-    /// Notes the files that the newest backup lacks, and returns its record.
-    fn look_at_newest(&mut self, backups: &Backups) -> Result<Option<BackupRecord>> {
-        let number = backups.numbers()?.pop();
-        let known = std::mem::replace(&mut self.newest, number);
-        if let Some(lost) = known
-            && number.is_none_or(|number| number < lost)
+    /// Notes a lost newest record, and the files that the newest backup lacks. Returns the record of that
+    /// backup, if it is readable.
+    fn check_newest_backup(&mut self, backups: &Backups) -> Result<Option<BackupRecord>> {
+        let newest = backups.numbers()?.pop();
+        let newest_at_last_step = std::mem::replace(&mut self.newest, newest);
+        if let Some(former) = newest_at_last_step
+            && newest.is_none_or(|number| number < former)
         {
             let what = "the record of the newest backup is missing".to_owned();
-            self.note(Damage { what, ..backups.damaged_record(lost) });
+            self.note(Damage { what, ..backups.damaged_record(former) });
         }
-        let Some(number) = number else { return Ok(None) };
-        let Some(record) = self.load(backups, number)? else { return Ok(None) };
+        let Some(number) = newest else { return Ok(None) };
+        let Some(record) = self.load_record(backups, number)? else { return Ok(None) };
         let markers = backups.markers()?;
         for segment in &record.catalog.segments {
             if !backups.has_file(segment, &markers)? {
@@ -129,8 +146,8 @@ impl BackupScrub {
         Ok(Some(record))
     }
 
-    /// The record of a backup; `None` if it is damaged or was removed.
-    fn load(&mut self, backups: &Backups, number: u64) -> Result<Option<BackupRecord>> {
+    /// The record of a backup; `None` if it was removed, or if it is damaged, which this notes.
+    fn load_record(&mut self, backups: &Backups, number: u64) -> Result<Option<BackupRecord>> {
         match backups.record(number) {
             Err(error) if error.kind() == ErrorKind::StoreNotFound => Ok(None),
             Err(error) if error.kind() == ErrorKind::Damaged => {
@@ -141,8 +158,9 @@ impl BackupScrub {
         }
     }
 
-    /// Reads up to `bytes_max` of a file, and queues its rest.
-    fn read(
+    /// Verifies up to `bytes_max` of a file, from where the check `unfinished` has stopped. If bytes remain,
+    /// it queues the file again, and keeps the check for the next step.
+    fn verify_file(
         &mut self,
         backups: &Backups,
         record: &BackupRecord,
@@ -150,13 +168,15 @@ impl BackupScrub {
         unfinished: Option<SegmentCheck>,
         bytes_max: u64,
     ) -> CheckResult {
+        // The checksums of a linked segment are in the log, so its check cannot be continued later.
         if segment.kind == SegmentKind::Linked {
             return FileCheck::new(backups, record).run(segment, &mut |_| Ok(()));
         }
         let path = backups.segment(segment);
         let mut check = match unfinished.filter(|check| check.segment.nonce == segment.nonce) {
             Some(mut check) => {
-                // A round may have extended the file under a new name. The check keeps its end, so that it finishes.
+                // A round may have extended the file under a new name. The check keeps its old end, so that
+                // it finishes even if the file grows in every round.
                 check.path = path;
                 check
             }
@@ -170,8 +190,9 @@ impl BackupScrub {
         Ok(())
     }
 
+    /// Adds `damage` to the result of the step, unless the result has damage in the same file.
     fn note(&mut self, damage: Damage) {
-        if self.found.iter().all(|known| known.file != damage.file) {
+        if self.found.iter().all(|noted| noted.file != damage.file) {
             self.found.push(damage);
         }
     }

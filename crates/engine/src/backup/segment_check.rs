@@ -1,7 +1,16 @@
 //! `SegmentCheck`: verifies the bytes of a segment in their order, as they are copied or read again.
 //!
-//! It splits the bytes into frames and chunks, and applies [the rules of `verify`](crate::check::segment) to them.
-//! It reads nothing itself, so it costs a bucket no request. It keeps at most one frame in memory.
+//! The caller passes pieces of any length to `feed`. The check buffers them until it has a whole *unit*,
+//! verifies that unit by the same rules as the verification of a store, and drops it. The first unit is the
+//! header of the segment. The further units depend on its kind:
+//!
+//! | kind of segment | units |
+//! | --- | --- |
+//! | log, compacted | frames; in a compacted segment, some have the two copies of a compression dictionary |
+//! | stream | the chunks of one long value, then a trailer that ends with their checksums |
+//! | linked | none; the bytes pass unchecked, because the checksums of the values are in the log |
+//!
+//! The check reads nothing itself, so it costs a bucket no request. It keeps at most one frame in memory.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -26,6 +35,7 @@ use crate::numbers::FrameNumber;
 /// Why a check did not pass.
 #[derive(Debug)]
 pub(super) enum CheckError {
+    /// The bytes are wrong or lost.
     Damage(Box<Damage>),
     /// The bytes could not be read, and may be sound.
     Other(Error),
@@ -38,12 +48,13 @@ impl CheckError {
         Self::Damage(Box::new(Damage::at(file, offset, what)))
     }
 
+    /// Damage in the value of `key`.
     pub(super) fn of_value(file: &Path, offset: u64, key: Option<Bytes>) -> Self {
         Self::Damage(Box::new(Damage::of_value(file, offset, key)))
     }
 
-    /// Converts this into the public error. It is not a `From`, because programs infer the error type of their closures
-    /// from the lack of one.
+    /// Converts this into the public error. An `impl From` would break programs: the compiler infers the
+    /// error type of their closures from the absence of such a conversion.
     pub(super) fn into_error(self) -> Error {
         match self {
             Self::Damage(damage) => error_of(&damage),
@@ -73,7 +84,7 @@ pub(super) fn error_of(damage: &Damage) -> Error {
     Error::damaged(&damage.file, damage.offset, &damage.what)
 }
 
-/// The damage that a check has found, if any.
+/// Splits the result of a check: `Ok` has the damage, if there is any, and `Err` is a failure to check.
 pub(super) fn damage_in<T>(result: CheckResult<T>) -> Result<Option<Damage>> {
     match result {
         Ok(_) => Ok(None),
@@ -95,14 +106,16 @@ pub(super) struct SegmentCheck {
     pub(super) path: PathBuf,
     pub(super) segment: SegmentRecord,
     identity: Identity,
-    /// All bytes before this offset have passed.
+    /// All bytes before this offset are verified. The next unit begins here.
     verified: u64,
-    /// The following bytes, which are not yet a whole frame or chunk.
+    /// The bytes after `verified` that were fed, but are not yet a whole unit.
     pending: Vec<u8>,
-    /// `None` before the first frame of a check that begins inside the segment.
+    /// The number that precedes that of the next frame. It is `None` before the first frame of a check that
+    /// begins inside the segment.
     last_frame: Option<FrameNumber>,
-    /// The damaged copies of the dictionary so far.
+    /// How many copies of the dictionary were found damaged so far.
     damaged_copies: usize,
+    /// In a stream, the checksums of the chunks so far. They are compared with the trailer.
     chunks: StreamChunks,
     /// If set, collects the values that the entries have in linked segments.
     pub(super) linked_values: Option<Vec<LinkedValue>>,
@@ -119,6 +132,7 @@ impl SegmentCheck {
         let identity = Identity::decode(&record.catalog.identity).map_err(|_| {
             Error::newer_format(format!("{} belongs to a store of an unknown format", path.display()))
         })?;
+        let frame_before_segment = FrameNumber(segment.first_frame.0.saturating_sub(1));
         Ok(Self {
             path,
             segment: segment.clone(),
@@ -126,7 +140,7 @@ impl SegmentCheck {
             verified: start,
             pending: Vec::new(),
             damaged_copies: 0,
-            last_frame: (start == 0).then(|| FrameNumber(segment.first_frame.0.saturating_sub(1))),
+            last_frame: if start == 0 { Some(frame_before_segment) } else { None },
             chunks: StreamChunks::default(),
             linked_values: None,
         })
@@ -157,6 +171,11 @@ impl SegmentCheck {
         if self.remaining_bytes() > 0 {
             return Ok(());
         }
+        self.verify_end()
+    }
+
+    /// Checks that the segment ends after a whole unit, and with the last frame that its record names.
+    fn verify_end(&self) -> CheckResult {
         if !self.pending.is_empty() {
             return Err(self.damage("the segment ends within a frame"));
         }
@@ -168,7 +187,8 @@ impl SegmentCheck {
         Ok(())
     }
 
-    /// Verifies the header, frame or chunk at the start of `bytes`. Returns its length; `None` if it is incomplete.
+    /// Verifies the unit at the start of `bytes`. Returns its length, or `None` if `bytes` has only a part of
+    /// it. The functions for each kind of unit return the same.
     fn verify_next(&mut self, bytes: &[u8]) -> CheckResult<Option<usize>> {
         match self.segment.kind {
             _ if self.verified == 0 => self.verify_header(bytes),
@@ -184,11 +204,14 @@ impl SegmentCheck {
         Ok(Some(bytes.len()))
     }
 
-    /// Verifies the copies in this frame of a dictionary, and returns its length. One sound copy restores all values.
+    /// Verifies those `copies` of the dictionary that lie in this frame, and returns the length of the frame.
+    /// One sound copy restores all values, so the check fails only if both are damaged.
     fn verify_dictionary(&mut self, frame: &[u8], copies: [Position; 2]) -> CheckResult<usize> {
-        let inside = copies.into_iter().filter(|copy| copy.frame == self.verified);
-        for (copy, bytes) in inside.zip(frame.chunks(dictionary::COPY_BYTES)) {
-            self.damaged_copies += usize::from(copy.decode(bytes, self.segment.nonce).is_none());
+        let copies_in_frame = copies.into_iter().filter(|copy| copy.frame == self.verified);
+        for (copy, bytes) in copies_in_frame.zip(frame.chunks(dictionary::COPY_BYTES)) {
+            if copy.decode(bytes, self.segment.nonce).is_none() {
+                self.damaged_copies += 1;
+            }
         }
         if self.damaged_copies == copies.len() {
             return Err(self.damage(dictionary::BOTH_ARE_DAMAGED));
@@ -202,6 +225,8 @@ impl SegmentCheck {
             return Ok(None);
         }
         let start = self.verified;
+        // The frames of a dictionary are recognized by their offsets, so that a damaged header does not fail
+        // the segment while the other copy is sound.
         if let Some(placement) = Placement::of_record(&self.segment) {
             let copies = placement.copies(self.segment.sealed.unwrap_or_default().length);
             if copies.iter().any(|copy| copy.frame == start) {
@@ -212,10 +237,18 @@ impl SegmentCheck {
         let Some((header, _)) = FrameHeader::decode(bytes, self.segment.nonce, start) else {
             return Err(self.damage("the header of a frame fails its checksum"));
         };
-        let Some(bytes) = prefix(bytes, header.frame_length()) else { return Ok(None) };
-        if let Some(last) = self.last_frame.replace(header.number) {
-            fail_at(order_damage(&self.path, start, &header, last))?;
+        let Some(frame_bytes) = prefix(bytes, header.frame_length()) else { return Ok(None) };
+        let previous_frame = self.last_frame.replace(header.number);
+        if let Some(previous) = previous_frame {
+            fail_at(order_damage(&self.path, start, &header, previous))?;
         }
+        self.verify_entries(&header, frame_bytes)?;
+        Ok(Some(frame_bytes.len()))
+    }
+
+    /// Verifies the keys and values of the next frame, which is `bytes`, and collects its linked values.
+    fn verify_entries(&mut self, header: &FrameHeader, bytes: &[u8]) -> CheckResult {
+        let start = self.verified;
         let mut frames = FrameReader {
             source: FrameBytes { start, bytes },
             kind: self.segment.kind,
@@ -227,14 +260,14 @@ impl SegmentCheck {
         let status = frames.verify(start, VerifyDepth::Payloads).map_err(io)?;
         fail_at(frame_damage(&self.path, &mut frames, start, &status).map_err(io)?)?;
         if let Some(values) = &mut self.linked_values {
-            let visited = frames.entries(start, &header, &mut |head, _| {
+            let visited = frames.entries(start, header, &mut |head, _| {
                 if let Place::Linked(place) = head.place {
                     values.push(LinkedValue { place, key: key_of(head) });
                 }
             });
             visited.map_err(io)?;
         }
-        Ok(Some(bytes.len()))
+        Ok(())
     }
 
     fn verify_stream(&mut self, bytes: &[u8]) -> CheckResult<Option<usize>> {
@@ -246,11 +279,12 @@ impl SegmentCheck {
             return Ok(Some(chunk.len()));
         }
         let Some(trailer) = prefix(bytes, length_of(&self.segment) - value_end) else { return Ok(None) };
-        let table = &trailer[trailer.len().saturating_sub(self.chunks.table_bytes())..];
-        fail_at(self.chunks.damage(&self.path, &self.segment, table))?;
+        let checksums = &trailer[trailer.len().saturating_sub(self.chunks.table_bytes())..];
+        fail_at(self.chunks.damage(&self.path, &self.segment, checksums))?;
         Ok(Some(trailer.len()))
     }
 
+    /// Damage in the unit that is being verified.
     fn damage(&self, what: impl Into<String>) -> CheckError {
         CheckError::at(&self.path, self.verified, what)
     }
@@ -269,7 +303,7 @@ fn prefix(bytes: &[u8], length: u64) -> Option<&[u8]> {
     bytes.get(..usize::try_from(length).ok()?)
 }
 
-/// One frame in memory, and its offset in the segment.
+/// One frame in memory, as a source for a `FrameReader`. `start` is the offset of the frame in its segment.
 struct FrameBytes<'a> {
     start: u64,
     bytes: &'a [u8],
@@ -278,7 +312,7 @@ struct FrameBytes<'a> {
 impl Source for FrameBytes<'_> {
     fn slice(&mut self, offset: u64, length: u64) -> io::Result<&[u8]> {
         let from = usize::try_from(offset - self.start).map_err(io::Error::other)?;
-        let rest = self.bytes.get(from..).unwrap_or_default();
-        Ok(prefix(rest, length).unwrap_or(rest))
+        let available = self.bytes.get(from..).unwrap_or_default();
+        Ok(prefix(available, length).unwrap_or(available))
     }
 }

@@ -1,9 +1,17 @@
 //! `BackupSource`: lends backups of a directory that another process writes, for a continuous backup.
 //!
-//! It usually builds no index. It reads the catalog, and the headers of the frames since its last call.
+//! Each round of that backup calls `lend`, copies the new bytes, and calls `release_before`. `lend` usually
+//! builds no index. It reads the catalog, and the headers of the frames since its last call, to find the end
+//! of the log.
 //!
-//! Invariants: a file of a lent backup stays pinned until that backup unpins it or is dropped. The log is held from
-//! the last durable round on; before the first one, all of it is.
+//! The source talks to the writer through *flags*, which are locks that other processes can see:
+//!
+//! - A *pin* (`Flag::Pin`) keeps the writer from removing the file of a segment.
+//! - A *hold* (`Flag::Backup`) asks the writer not to compact the log from a segment on. The writer may
+//!   overrule it.
+//!
+//! Invariants: a file of a lent backup stays pinned until that backup unpins it or is dropped. The log is
+//! held from the end of the last durable round on. Before the first such round, the whole log is held.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -33,15 +41,19 @@ use crate::state::log_holds::FREQUENT_INTERVAL_MAX;
 /// A directory whose log a continuous backup follows.
 #[derive(Debug)]
 pub struct BackupSource {
-    /// The path that the caller has named. Unlike `dir`, it does not follow a move.
+    /// The path that the caller has named. After a move of the store it leads elsewhere.
     path: PathBuf,
+    /// The directory that was opened. The disk of `options` resolves this path to it even after a move.
     dir: PathBuf,
     options: Options,
+    /// The flags that last as long as this source. Each lent backup has flags of its own for its pins.
     flags: Flags,
-    /// The segments in which the last durable round may have ended. The writer is asked not to compact them.
+    /// The segments in which the last durable round may have ended. Each has a hold.
     held: BTreeSet<SegmentId>,
-    /// The end of the last lent backup. It has a hold of its own, because the writer may have overruled the others.
+    /// The end of the last lent backup. Its segment has a hold too, because the writer may have overruled the
+    /// older holds.
     lent: Option<BackupPosition>,
+    /// Where the last call stopped reading frame headers, so that the next call can go on there.
     tail: Option<Tail>,
 }
 
@@ -49,8 +61,11 @@ pub struct BackupSource {
 #[derive(Clone, Copy, Debug)]
 struct Tail {
     segment: SegmentId,
+    /// The epoch of the store at that time. After a change of the epoch, the segment is read from its start.
     epoch: u32,
+    /// The offset, the frame and the commit at which the part ends.
     end: Sealed,
+    /// The store time of the last frame.
     time: Timestamp,
 }
 
@@ -62,13 +77,16 @@ impl BackupSource {
     /// There is no store, `to` is inside it, or processes cannot share a store on this system.
     pub fn open(dir: &Path, to: &Path, options: &Options) -> Result<Self> {
         let path = std::path::absolute(dir).map_err(|e| Error::io("resolve", dir, &e))?;
-        let (dir, mut options) = find_and_hold(dir, options, false)?;
+        let may_create = false;
+        let (dir, mut options) = find_and_hold(dir, options, may_create)?;
         options.shared = false;
         check_outside(&*options.environment.disk, &dir, to)?;
         let flags = open_flags(&dir, &options)?;
-        // The backup may have frames that the writer has not synced, so a recovery must leave them in their place.
+        // The backup may have frames that the writer has not synced, so a recovery must leave them in their
+        // place.
         flags.raise(Flag::Reader)?;
-        // An earlier command may have stopped anywhere in the log.
+        // An earlier run of this backup may have stopped anywhere in the log, so every log segment gets a
+        // hold.
         let catalog = catalog_file::load(&*options.environment.disk, &dir)?.catalog;
         let logs = catalog.iter().flat_map(|catalog| catalog.of_kind(SegmentKind::Log));
         let held: BTreeSet<SegmentId> = logs.map(|log| log.id).collect();
@@ -82,16 +100,17 @@ impl BackupSource {
     ///
     /// # Errors
     ///
-    /// The store is gone or damaged, or its writer admits no readers. [`ErrorKind::StoreNotFound`] if the path leads
-    /// to another directory now; a new source follows that one.
+    /// The store is gone or damaged, or its writer admits no readers. [`ErrorKind::StoreNotFound`] if the
+    /// path leads to another directory now; a new source follows that one.
     pub fn lend(&mut self) -> Result<LentBackup> {
         self.check_in_place()?;
-        // Read first, because the writer may seal a segment that the observation has found unsealed.
+        // The log from this segment on may not be durable. Read this before the observation: afterwards, the
+        // writer may have sealed a segment that the observation has found unsealed.
         let first_unsealed = unlisted::first_unsealed(&*self.options.environment.disk, &self.dir)?;
         let (observed, pins) = self.observe()?;
-        let Observed { mut catalog, frame, .. } = observed;
+        let Observed { mut catalog, frame: published_frame, .. } = observed;
         // The last frame is known if a writer has published it, or has closed the store.
-        let last_frame = frame.or(catalog.closed.then_some(catalog.last_frame));
+        let last_frame = published_frame.or(catalog.closed.then_some(catalog.last_frame));
         let lent = match last_frame {
             Some(last) if !lacks_linked_lengths(&catalog) => {
                 self.seal(&mut catalog, first_unsealed, last)?;
@@ -100,8 +119,10 @@ impl BackupSource {
             Some(_) | None => self.lend_by_opening()?,
         };
         let position = lent.position();
+        // The hold on the new end is raised before the hold on the former end is lowered.
         self.flags.raise(Flag::Backup(SegmentId(position.segment)))?;
-        if self.lent.is_none_or(|earlier| !position.has_same_state_as(&earlier)) {
+        let has_changed = self.lent.is_none_or(|earlier| !position.has_same_state_as(&earlier));
+        if has_changed {
             lent.sync_log(&self.dir, first_unsealed)?;
         }
         if let Some(earlier) = self.lent.replace(position) {
@@ -116,17 +137,17 @@ impl BackupSource {
     ///
     /// The system refuses a lock.
     pub fn release_before(&mut self, copied: BackupPosition) -> Result<()> {
-        let segment = SegmentId(copied.segment);
-        self.flags.raise(Flag::Backup(segment))?;
-        let earlier = std::mem::replace(&mut self.held, BTreeSet::from([segment]));
-        for segment in earlier {
+        let last_segment = SegmentId(copied.segment);
+        self.flags.raise(Flag::Backup(last_segment))?;
+        let formerly_held = std::mem::replace(&mut self.held, BTreeSet::from([last_segment]));
+        for segment in formerly_held {
             self.lower_unless_needed(segment)?;
         }
         Ok(())
     }
 
-    /// Tells the writer the time between rounds, or `None` while they fail. A requested compaction waits for a round
-    /// that comes soon.
+    /// Tells the writer whether the next round comes soon. If so, a compaction that a user requests waits for
+    /// that round. `interval` is the time between rounds, or `None` while they fail.
     #[doc(hidden)]
     pub fn announce_interval(&self, interval: Option<Duration>) -> Result<()> {
         if interval.is_some_and(|interval| interval <= FREQUENT_INTERVAL_MAX) {
@@ -136,6 +157,7 @@ impl BackupSource {
         }
     }
 
+    /// Fails if `path` no longer leads to the directory that was opened.
     fn check_in_place(&self) -> Result<()> {
         let is_in_place = is_held_at(&*self.options.environment.disk, &self.dir, &self.path);
         if is_in_place.map_err(|e| Error::io("look at", &self.path, &e))? {
@@ -146,6 +168,7 @@ impl BackupSource {
         Err(Error::new(ErrorKind::StoreNotFound, text))
     }
 
+    /// Ends the hold on `segment`, unless the last durable round or the last lent backup may end there.
     fn lower_unless_needed(&self, segment: SegmentId) -> Result<()> {
         if self.held.contains(&segment) || self.lent.is_some_and(|lent| lent.segment == segment.0) {
             return Ok(());
@@ -157,6 +180,8 @@ impl BackupSource {
     fn observe(&self) -> Result<(Observed, Flags)> {
         let pins = open_flags(&self.dir, &self.options)?;
         let observation = observe(&pins, &self.options)?;
+        // The observation has kept the writer from changing the active segment. The backup needs only the
+        // pins.
         pins.lower(Flag::Scanning)?;
         let log = observation.log.ok_or_else(|| {
             let text = format!("{} has no catalog; was the store removed?", self.dir.display());
@@ -165,33 +190,44 @@ impl BackupSource {
         Ok((log, pins))
     }
 
-    /// Opens the store to lend a backup. Only recovery can tell where the log of a killed writer ends, and where the
-    /// linked segments of a replica end.
+    /// Opens the store to lend a backup. Only recovery can tell where the log of a killed writer ends, and
+    /// where the linked segments of a replica end.
     fn lend_by_opening(&self) -> Result<LentBackup> {
         let pinned = PinnedStore::open(&self.dir, &self.options)?;
         let mut catalog = BackupPoint::capture(&pinned.store.committer, || ())?.catalog;
-        // The capture has the present time, but a new writer may already have commits before it.
+        // The capture has recorded the present time. But a new writer may already have made commits that this
+        // backup lacks, so the backup claims only the time of the log that it has read.
         catalog.time = pinned.log.time;
         // The open store would keep all files, so the backup takes over its pins.
         let pins = open_flags(&self.dir, &self.options)?;
+        // The open store would keep all files until it is dropped. So the backup gets pins of its own, which
+        // it can end one by one.
         for segment in &catalog.segments {
             pins.raise(Flag::Pin(segment.id))?;
         }
         Ok(LentBackup::new(&self.dir, catalog, self.options.environment.clone()).keeping(pins))
     }
 
-    /// Makes `catalog` that of a store that was closed after the frame `last`.
-    fn seal(&mut self, catalog: &mut Catalog, first_unsealed: SegmentId, last: FrameNumber) -> Result<()> {
+    /// Changes `catalog` to that of a store that was closed after the frame `last_visible`. For that, it
+    /// reads the frame headers of each log segment whose end is not fully known.
+    fn seal(
+        &mut self,
+        catalog: &mut Catalog,
+        first_unsealed: SegmentId,
+        last_visible: FrameNumber,
+    ) -> Result<()> {
         for log in catalog.segments.iter_mut().filter(|segment| segment.kind == SegmentKind::Log) {
-            let last = match log.sealed {
-                None => last,
-                // The observation has taken its end from the header of an unlisted segment.
+            let last_frame = match log.sealed {
+                // The active segment.
+                None => last_visible,
+                // A full segment that the catalog on disk does not seal yet. The observation has taken its
+                // last frame from the header of the next segment, and does not know its last commit.
                 Some(sealed) if log.id >= first_unsealed && sealed.last_sequence == Sequence(0) => {
                     sealed.last_frame
                 }
                 Some(_) => continue,
             };
-            let tail = self.read_tail(log, catalog.epoch, last)?;
+            let tail = self.read_tail(log, catalog.epoch, last_frame)?;
             self.tail = Some(tail);
             log.sealed = Some(tail.end);
             catalog.last_frame = tail.end.last_frame;
@@ -204,23 +240,26 @@ impl BackupSource {
         Ok(())
     }
 
-    fn read_tail(&self, active: &SegmentRecord, epoch: u32, last: FrameNumber) -> Result<Tail> {
+    /// Reads the frame headers of `log` up to the frame `last`. It goes on from `self.tail` if it can.
+    fn read_tail(&self, log: &SegmentRecord, epoch: u32, last: FrameNumber) -> Result<Tail> {
         let empty = Sealed {
             length: segment_header::LENGTH,
-            last_frame: FrameNumber(active.first_frame.0 - 1),
+            last_frame: FrameNumber(log.first_frame.0 - 1),
             last_sequence: Sequence(0),
         };
-        let known = self
-            .tail
-            .filter(|tail| tail.segment == active.id && tail.epoch == epoch && tail.end.last_frame <= last);
-        let mut tail = known.unwrap_or(Tail { segment: active.id, epoch, end: empty, time: Timestamp(0) });
-        let path = self.dir.join(names::segment(active.id, active.kind));
+        let can_resume =
+            |tail: &Tail| tail.segment == log.id && tail.epoch == epoch && tail.end.last_frame <= last;
+        let mut tail = match self.tail {
+            Some(tail) if can_resume(&tail) => tail,
+            _ => Tail { segment: log.id, epoch, end: empty, time: Timestamp(0) },
+        };
+        let path = self.dir.join(names::segment(log.id, log.kind));
         let io = |e| Error::io("read", &path, &e);
         let file = self.options.environment.disk.open(&path, Access::Read).map_err(io)?;
         let source = FileSource::new(&*file, None);
         let end = file.length().map_err(io)?;
-        // The alignment matters only for entries.
-        let mut frames = FrameReader { source, kind: active.kind, nonce: active.nonce, alignment: UNIT, end };
+        // Only headers are read, so the alignment of values does not matter.
+        let mut frames = FrameReader { source, kind: log.kind, nonce: log.nonce, alignment: UNIT, end };
         while tail.end.last_frame < last {
             let header = frames.header(tail.end.length).map_err(io)?.map(|(header, _)| header);
             let Some(header) = header.filter(|header| header.number == tail.end.last_frame.next()) else {
@@ -235,13 +274,16 @@ impl BackupSource {
     }
 }
 
-/// A store lists a linked segment before its first value, and never records a later length. A restore does.
+/// Whether the catalog does not tell where a linked segment ends. Such a segment is a file of a record log
+/// with values of the store. A store lists it while it has only a header, and never records a later length.
+/// Only a restore writes the real length.
 fn lacks_linked_lengths(catalog: &Catalog) -> bool {
     catalog.of_kind(SegmentKind::Linked).any(|linked| length_of(linked) == segment_header::LENGTH)
 }
 
 fn open_flags(dir: &Path, options: &Options) -> Result<Flags> {
-    Flags::open(&*options.environment.disk, dir, false)?.ok_or_else(|| {
+    let is_writer = false;
+    Flags::open(&*options.environment.disk, dir, is_writer)?.ok_or_else(|| {
         let text = format!(
             "a backup cannot follow {}; that needs Linux or macOS, and a local file system. Serve the store, \
              and follow the server",

@@ -1,11 +1,17 @@
-//! Takes backups of an open store.
+//! Takes backups of a store that is open in this process.
 //!
-//! It captures the backup point, and passes the files to an `ArrivingBackup`, as links or as bytes. Commits continue
-//! meanwhile. Compaction waits, because it removes files.
+//! 1. It opens and locks the repository, and keeps compaction from removing files. Commits continue.
+//! 2. It captures the *backup point*: the catalog and the end of the log between two commits.
+//! 3. An `ArrivingBackup` plans the *parts* of segments that the repository lacks. `LocalBackup` provides
+//!    each part as a hard link if it can, and otherwise as bytes.
+//! 4. The `ArrivingBackup` writes the record, which makes the backup valid.
+//!
+//! If a file in the repository turns out to be unusable, it is marked or removed, and steps 3 and 4 run
+//! again.
 
 use std::path::Path;
 
-use super::arriving::{ArrivingBackup, of_store};
+use super::arriving::{ArrivingBackup, error_of_store};
 use super::continuous::Round;
 use super::file_check::{FileCheck, Reader};
 use super::plan::{Delivery, Part};
@@ -24,7 +30,8 @@ use crate::processes::request::Command;
 use crate::progress::{Answer, OnProgress, Progress};
 use crate::state::store_state::StoreState;
 
-/// Each attempt can find one kind of unusable file in the repository: at the end of the log, partial, or reused.
+/// An attempt can fail at three kinds of unusable files in the repository: the end of the log, a partial
+/// file, and reused files. One attempt for each kind and a last one are usually enough.
 const ATTEMPTS_MAX: u32 = 4;
 
 /// Whether a backup verifies its files.
@@ -42,8 +49,8 @@ impl Store {
     /// call, and none partially. It is durable when this returns. Writes continue meanwhile; compaction
     /// waits.
     ///
-    /// Every byte of the backup is verified, also those that earlier backups have brought. A file that is lost or
-    /// damaged in `to` is copied again.
+    /// Every byte of the backup is verified, also those that earlier backups have brought. A file that is
+    /// lost or damaged in `to` is copied again.
     ///
     /// If `to` is on the same file system as the store, sealed files are linked and not copied. Such a backup
     /// survives the loss of the store's directory, but not the loss of the disk.
@@ -64,7 +71,8 @@ impl Store {
         to: impl AsRef<Path>,
         progress: &mut dyn FnMut(Progress) -> A,
     ) -> Result<BackupReport> {
-        self.take_backup(to.as_ref(), Verification::AllFiles, || (), &mut |done| progress(done).flow())
+        let note_nothing = || ();
+        self.take_backup(to.as_ref(), Verification::AllFiles, note_nothing, &mut |done| progress(done).flow())
     }
 }
 
@@ -81,8 +89,8 @@ impl Store {
         self.writable()?.command(&Command::SealSegment).map(drop)
     }
 
-    /// For a node on a full disk: keeps a part of the reserve free until the result is dropped, so that a snapshot
-    /// fits. Puts are refused meanwhile.
+    /// For a node on a full disk: frees a part of the *reserve*, the blocks that the store has set aside, so
+    /// that a snapshot fits. The part stays free until the result is dropped. Puts are refused meanwhile.
     #[doc(hidden)]
     pub fn lend_reserve(&self) -> Result<Box<dyn Send>> {
         self.handle.with_files(|store| {
@@ -96,7 +104,8 @@ impl Store {
     /// short and must not write to the store. It is not called if the backup fails earlier. The commits of
     /// another process do not wait.
     ///
-    /// A snapshot must be cheap, so this call does not verify the files. Their receiver or a restore does that.
+    /// A snapshot must be cheap, so this call does not verify the files. Their receiver or a restore does
+    /// that.
     ///
     /// # Errors
     ///
@@ -119,10 +128,9 @@ impl Store {
     ) -> Result<BackupReport> {
         self.handle.with_files(|store| {
             let state = &store.state;
-            // Not the store's own disk, because a failed sync of a directory elsewhere must not poison the store.
             let backups = open_outside(state, to)?;
             let _lock = backups.lock(LockMode::Exclusive)?;
-            let _compacting = state.exclude_compaction();
+            let _no_compaction = state.exclude_compaction();
             let number = backups.next_number()?;
             let BackupPoint { catalog, first_unsealed } = BackupPoint::capture(&store.committer, note)?;
             let taken_ns = state.environment.clock.wall_ns();
@@ -134,15 +142,15 @@ impl Store {
                 total_bytes: record.bytes(),
                 activity: format!("the backup of {}", state.dir.display()),
             };
-            LocalBackup {
+            let backup = LocalBackup {
                 backups: &backups,
                 dir: &state.dir,
                 record,
                 first_unsealed,
                 transfer,
                 may_link: true,
-            }
-            .run(verification)
+            };
+            backup.run(verification)
         })
     }
 }
@@ -150,27 +158,31 @@ impl Store {
 /// The repository at `to`, which must be outside the store.
 fn open_outside(state: &StoreState, to: &Path) -> Result<Backups> {
     check_outside(&*state.options.environment.disk, &state.dir, to)?;
+    // The repository uses the disk of the options. Through the store's own disk, a failed sync of the
+    // repository's directory would poison the store.
     Backups::open_or_create(to, Owner::Store(state.log.identity.store_id), &state.options)
 }
 
 /// Fails if `to` is inside the store in `dir`.
 pub(super) fn check_outside(disk: &dyn Disk, dir: &Path, to: &Path) -> Result<()> {
-    let mut around = match to.to_str().and_then(|to| to.split_once("://")) {
-        Some(("file", path)) => Some(Path::new(path)),
-        // The URL of a bucket would pass for a path in the current directory.
-        Some((scheme, _)) if scheme.bytes().all(|byte| byte.is_ascii_alphanumeric()) => None,
-        _ => Some(to),
+    let local_path = match to.to_str().and_then(|to| to.split_once("://")) {
+        Some(("file", path)) => Path::new(path),
+        // The URL of a bucket is never inside the store, but it would pass for a relative path.
+        Some((scheme, _)) if scheme.bytes().all(|byte| byte.is_ascii_alphanumeric()) => return Ok(()),
+        _ => to,
     };
-    while let Some(path) = around {
-        let here = if path.as_os_str().is_empty() { Path::new(".") } else { path };
-        if disk.kind(here).map_err(|e| Error::io("look at", here, &e))?.is_some() {
-            if disk.canonicalize(here).map_err(|e| Error::io("resolve", here, &e))?.starts_with(dir) {
-                let text = format!("{} is inside the store; backups go elsewhere", to.display());
-                return Err(Error::new(ErrorKind::InvalidInput, text));
-            }
-            break;
+    // Only a path that exists can be resolved, so the nearest existing ancestor decides.
+    for ancestor in local_path.ancestors() {
+        let path = if ancestor.as_os_str().is_empty() { Path::new(".") } else { ancestor };
+        if disk.kind(path).map_err(|e| Error::io("look at", path, &e))?.is_none() {
+            continue;
         }
-        around = path.parent();
+        let resolved = disk.canonicalize(path).map_err(|e| Error::io("resolve", path, &e))?;
+        if resolved.starts_with(dir) {
+            let text = format!("{} is inside the store; backups go elsewhere", to.display());
+            return Err(Error::new(ErrorKind::InvalidInput, text));
+        }
+        break;
     }
     Ok(())
 }
@@ -178,40 +190,49 @@ pub(super) fn check_outside(disk: &dyn Disk, dir: &Path, to: &Path) -> Result<()
 /// A backup whose store is in this process.
 struct LocalBackup<'a> {
     backups: &'a Backups,
+    /// The directory of the store.
     dir: &'a Path,
     record: BackupRecord,
+    /// From this segment on, the log of the store may still grow, or may not be durable.
     first_unsealed: Option<SegmentId>,
+    /// Reports the progress.
     transfer: Transfer<'a>,
+    /// Whether hard links are still worth trying.
     may_link: bool,
 }
 
 impl LocalBackup<'_> {
+    /// Makes attempts until one succeeds, or fails for a reason that another attempt would not avoid.
     fn run(mut self, verification: Verification) -> Result<BackupReport> {
         let mut attempts = 1;
         loop {
             let round = Round::of_new(self.record.clone());
+            // `take_backup` holds the lock of the repository across all attempts.
+            let lock = None;
             let mut arriving =
-                ArrivingBackup::new(self.backups.duplicate(), None, round, &self.record.catalog)?;
+                ArrivingBackup::new(self.backups.duplicate(), lock, round, &self.record.catalog)?;
             arriving.verifies = verification == Verification::AllFiles;
             let result = self.deliver(&mut arriving);
             let is_damaged = result.as_ref().is_err_and(|error| error.kind() == ErrorKind::Damaged);
-            if !is_damaged || !arriving.has_rejected_file || attempts == ATTEMPTS_MAX {
+            let retry_may_help = is_damaged && arriving.has_rejected_file;
+            if !retry_may_help || attempts == ATTEMPTS_MAX {
                 return result;
             }
             attempts += 1;
         }
     }
 
+    /// One attempt: links or copies each part of the plan, and completes the backup.
     fn deliver(&mut self, arriving: &mut ArrivingBackup) -> Result<BackupReport> {
         for (number, part) in arriving.plan.parts.clone().iter().enumerate() {
             let from = self.dir.join(names::segment(part.segment.id, part.segment.kind));
             if self.link(arriving, part, &from)? {
                 continue;
             }
-            let mut reader = Reader::open(self.backups.disk(), &from).map_err(of_store)?;
+            let mut reader = Reader::open(self.backups.disk(), &from).map_err(error_of_store)?;
             let mut at = part.range.start;
             while at < part.range.end {
-                let piece = reader.piece(at, part.range.end).map_err(of_store)?;
+                let piece = reader.piece(at, part.range.end).map_err(error_of_store)?;
                 arriving.write(number, piece)?;
                 at += piece.len() as u64;
                 self.transfer.advance(piece.len() as u64)?;
@@ -230,6 +251,9 @@ impl LocalBackup<'_> {
             return Ok(false);
         }
         let disk = self.backups.disk();
+        // The file must have the length of the record, with two exceptions. A record log goes on writing to a
+        // linked segment. And a disk that cannot truncate mapped files leaves the unused end of a log
+        // segment.
         let may_be_longer = match segment.kind {
             SegmentKind::Linked => true,
             SegmentKind::Log => !disk.truncates_mapped_files(),
@@ -241,13 +265,15 @@ impl LocalBackup<'_> {
         }
         if arriving.verifies {
             let check = FileCheck { store: Some(self.dir), ..FileCheck::new(self.backups, &self.record) };
-            check.run(segment, &mut |_| self.transfer.advance(0)).map_err(of_store)?;
+            // The bytes count as done after the link. Until then, `advance(0)` only lets the user cancel.
+            check.run(segment, &mut |_| self.transfer.advance(0)).map_err(error_of_store)?;
         }
         if arriving.link(from)? {
             self.transfer.advance(length_of(segment))?;
             return Ok(true);
         }
-        // Each further attempt would read its file twice.
+        // The file system has refused the link. If files are verified, each further failed link would read
+        // its file twice: for the verification, and for the copy.
         self.may_link = !arriving.verifies;
         Ok(false)
     }

@@ -1,4 +1,7 @@
-//! Copies whole files, and reports the progress of a backup, a restore or a verification.
+//! `Transfer`: copies whole files, and reports the progress of a backup, a restore or a verification.
+//!
+//! A copy is written under a temporary name, synced, and renamed. After each piece, `advance` calls the
+//! user's callback, which may cancel the work. Code that reads files by itself calls `advance` directly.
 //!
 //! Invariant: a file gets its name when it is complete and its contents are durable. The caller syncs the
 //! directory.
@@ -14,13 +17,13 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::format::names;
 use crate::progress::Progress;
 
-/// A series of file transfers.
+/// A series of file transfers with one common count of progress.
 pub(super) struct Transfer<'a> {
     pub(super) disk: &'a dyn Disk,
     pub(super) progress: &'a mut dyn FnMut(Progress) -> ControlFlow<()>,
     pub(super) done_bytes: u64,
     pub(super) total_bytes: u64,
-    /// The current activity, for the error message after a cancellation.
+    /// The subject of the error message after a cancellation, such as "the backup of /data".
     pub(super) activity: String,
 }
 
@@ -32,12 +35,13 @@ impl Transfer<'_> {
             .copy_into(from, &temporary, length)
             .and_then(|()| self.disk.rename(&temporary, to).map_err(|e| Error::io("write", to, &e)));
         if copied.is_err() {
-            // If this fails, the next backup removes the file, which it recognizes by its name.
+            // A failed removal is harmless. The next backup recognizes the file by its name, and removes it.
             drop(self.disk.remove_file(&temporary));
         }
         copied
     }
 
+    /// Writes the first `length` bytes of `from` into a new file at `temporary`, and syncs it.
     fn copy_into(&mut self, from: &Path, temporary: &Path, length: u64) -> Result<()> {
         let writing = |e| Error::io("write", temporary, &e);
         remove_if_present(self.disk, temporary)?;
@@ -53,7 +57,8 @@ impl Transfer<'_> {
         target.sync_whole().map_err(writing)
     }
 
-    /// Reports the progress. Fails if the callback stops the work.
+    /// Counts `bytes` as done, up to the total, and reports the progress. Fails if the callback stops the
+    /// work.
     pub(super) fn advance(&mut self, bytes: u64) -> Result<()> {
         self.done_bytes = self.done_bytes.saturating_add(bytes).min(self.total_bytes);
         match (self.progress)(Progress { done_bytes: self.done_bytes, total_bytes: self.total_bytes }) {
