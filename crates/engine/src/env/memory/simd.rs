@@ -1,5 +1,20 @@
 //! Compares the upper bits of eight words at once. Lookups in the hash index spend most of their instructions
-//! here.
+//! here: each word is a slot, and its upper 13 bits, the *field*, are the fingerprint of a key.
+//!
+//! A field holds a variable number of hash bits, then a one (the *end bit*), then zeros. The field matches a
+//! wanted fingerprint if both agree in all bits above the end bit. With fields of six bits:
+//!
+//! ```text
+//! field   101100    the hash bits 101, and the end bit
+//! wanted  101011    matches, because it begins with 101
+//! wanted  100011    does not match
+//! ```
+//!
+//! Every implementation takes the same steps:
+//!
+//! 1. `field & -field` isolates the end bit.
+//! 2. `field ^ wanted` has a one wherever the two differ.
+//! 3. They differ nowhere above the end bit exactly if that difference is less than twice the end bit.
 //!
 //! Invariant: all implementations give the same result. The target processor determines which one is
 //! compiled.
@@ -7,8 +22,8 @@
 /// The length of the compared field, which is at the upper end of each word.
 const FIELD_BITS: u32 = 13;
 
-/// Compares `wanted` with the field of each word, in all bits above the field's lowest one bit. The result
-/// has two equal bits per word. A field of 0 never matches. `wanted` has at most 13 bits.
+/// Compares `wanted`, which has at most 13 bits, with the field of each word. Bits `2 * n` and `2 * n + 1` of
+/// the result are both set if word `n` matches. A field of 0 never matches.
 #[inline]
 pub(crate) fn matching_fields(words: &[u64; 8], wanted: u16) -> u16 {
     #[cfg(any(
@@ -44,13 +59,21 @@ fn match_vector(words: &[u64; 8], wanted: u16) -> u16 {
     const SHIFT: i32 = (32 - FIELD_BITS).cast_signed();
     let [a, b, c, d, e, f, g, h] = words.map(u64::cast_signed);
     let pair = |low, high| _mm_castsi128_ps(_mm_set_epi64x(high, low));
-    let four = |one, other| _mm_srli_epi32::<SHIFT>(_mm_castps_si128(_mm_shuffle_ps::<UPPER>(one, other)));
-    let fields: __m128i = _mm_packs_epi32(four(pair(a, b), pair(c, d)), four(pair(e, f), pair(g, h)));
+    // The fields of two pairs of words, in four lanes of 32 bits.
+    let four_fields = |first_pair, second_pair| {
+        let upper_halves = _mm_castps_si128(_mm_shuffle_ps::<UPPER>(first_pair, second_pair));
+        _mm_srli_epi32::<SHIFT>(upper_halves)
+    };
+    // All fields, in eight lanes of 16 bits.
+    let fields: __m128i =
+        _mm_packs_epi32(four_fields(pair(a, b), pair(c, d)), four_fields(pair(e, f), pair(g, h)));
+
     let differing = _mm_xor_si128(fields, _mm_set1_epi16(wanted.cast_signed()));
-    let lowest = _mm_and_si128(fields, _mm_sub_epi16(_mm_setzero_si128(), fields));
+    let end_bits = _mm_and_si128(fields, _mm_sub_epi16(_mm_setzero_si128(), fields));
     // Twice a field fits into 15 bits, so a signed comparison is correct.
-    let agree = _mm_cmpgt_epi16(_mm_add_epi16(lowest, lowest), differing);
-    u16::try_from(_mm_movemask_epi8(agree)).expect("sixteen bits, one for each byte")
+    let matching = _mm_cmpgt_epi16(_mm_add_epi16(end_bits, end_bits), differing);
+    // The mask takes one bit from each byte, which makes two bits for each lane.
+    u16::try_from(_mm_movemask_epi8(matching)).expect("sixteen bits, one for each byte")
 }
 
 #[cfg(all(target_arch = "aarch64", target_feature = "neon"))]
@@ -67,11 +90,14 @@ fn match_vector(words: &[u64; 8], wanted: u16) -> u16 {
     // Two selections of the odd lanes leave the upper quarter of each word.
     let upper = vuzp2q_u16(vuzp2q_u16(pair(a, b), pair(c, d)), vuzp2q_u16(pair(e, f), pair(g, h)));
     let fields = vshrq_n_u16::<SHIFT>(upper);
+
     let differing = veorq_u16(fields, vdupq_n_u16(wanted));
-    let lowest = vandq_u16(fields, vsubq_u16(vdupq_n_u16(0), fields));
-    let agree = vcgtq_u16(vaddq_u16(lowest, lowest), differing);
-    // NEON has no instruction for a mask, so each lane adds its two bits.
-    vaddvq_u16(vandq_u16(agree, pair(0x00c0_0030_000c_0003, 0xc000_3000_0c00_0300)))
+    let end_bits = vandq_u16(fields, vsubq_u16(vdupq_n_u16(0), fields));
+    let matching = vcgtq_u16(vaddq_u16(end_bits, end_bits), differing);
+    // NEON has no instruction for a mask. Lane `n` of this constant is `0b11 << (2 * n)`, so the sum of the
+    // matching lanes is the result.
+    let result_bits = pair(0x00c0_0030_000c_0003, 0xc000_3000_0c00_0300);
+    vaddvq_u16(vandq_u16(matching, result_bits))
 }
 
 #[cfg(any(
@@ -82,16 +108,23 @@ fn match_vector(words: &[u64; 8], wanted: u16) -> u16 {
     ))
 ))]
 fn match_scalar(words: &[u64; 8], wanted: u16) -> u16 {
-    let agrees = |word: &u64| {
+    let mut mask = 0;
+    // The last word comes first, so that its bits end up highest.
+    for word in words.iter().rev() {
         let field = u16::try_from(word >> (u64::BITS - FIELD_BITS)).expect("thirteen bits");
-        field ^ wanted < 2 * (field & field.wrapping_neg())
-    };
-    words.iter().rev().fold(0, |all, word| all << 2 | if agrees(word) { 0b11 } else { 0 })
+        let end_bit = field & field.wrapping_neg();
+        let is_match = (field ^ wanted) < 2 * end_bit;
+        mask = mask << 2 | if is_match { 0b11 } else { 0 };
+    }
+    mask
 }
 
 #[cfg(all(test, not(loom)))]
 mod tests {
-    use super::{match_scalar, matching_fields};
+    use super::{FIELD_BITS, match_scalar, matching_fields};
+
+    /// The position of the field in a word.
+    const FIELD_SHIFT: u32 = u64::BITS - FIELD_BITS;
 
     #[test]
     fn the_vector_and_the_scalar_comparison_agree() {
@@ -99,14 +132,18 @@ mod tests {
         let mut next = || random.bits();
         let mut agreed = 0;
         for _ in 0..20_000 {
-            let wanted = u16::try_from(next() >> 51).unwrap() | 1;
+            // The fingerprint of a lookup has the full length, so its end bit is the lowest bit.
+            let wanted = u16::try_from(next() >> FIELD_SHIFT).unwrap() | 1;
             let words: [u64; 8] = std::array::from_fn(|_| match next() % 4 {
+                // An empty or a deleted slot, whose field is 0.
                 0 => next() % 2,
                 1 => next(),
-                // The upper bits of `wanted`, followed by a one.
+                // A matching field: the upper bits of `wanted`, followed by an end bit.
                 _ => {
-                    let dropped = next() % 13;
-                    ((u64::from(wanted) >> dropped | 1) << dropped) << 51 | next() >> 13
+                    let end_position = next() % u64::from(FIELD_BITS);
+                    let field = (u64::from(wanted) >> end_position | 1) << end_position;
+                    let lower_bits = next() >> FIELD_BITS;
+                    field << FIELD_SHIFT | lower_bits
                 }
             });
             agreed += matching_fields(&words, wanted).count_ones();
