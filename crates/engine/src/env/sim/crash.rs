@@ -1,13 +1,20 @@
-//! Computes the contents of a disk after a power cut.
+//! Computes the contents of a simulated disk after a power cut, for `SimDisk::crash` and `crash_exact`.
 //!
-//! Invariant: everything that was synced exists unchanged. For everything else, the [`CrashPolicy`] decides which
-//! sectors, lengths and names survive. A rename survives completely or not at all. Surviving changes of names
-//! keep their order, because other orders lead to no further states.
+//! Every file and directory (a *node*) has a *durable* state, which was synced, and a list of *pending*
+//! changes since. A pending change consists of *parts* that survive independently, and a [`CrashPolicy`]
+//! decides about each part.
+//!
+//! 1. From the root down, each directory gets its durable names plus the surviving changes of names.
+//! 2. Each file that still has a name gets its durable contents plus the surviving sectors and lengths.
+//! 3. Sectors of such a file that no write has reached may get garbage: the earlier contents of the disk.
+//!
+//! Invariant: everything that was synced exists unchanged. A rename survives completely or not at all.
+//! Surviving changes of names keep their order, because other orders lead to no further states.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use super::content::{pieces, size};
+use super::content::{Content, pieces, size};
 use super::crash_policy::CrashPolicy;
 use super::directory::{DirNode, NameChange, NodeId};
 use super::file::{Change, FileNode, Pending};
@@ -46,7 +53,7 @@ pub enum Part {
 
 /// The state after the power cut. `seed` is for the random choices of the new disk.
 pub(super) fn survive(before: &State, policy: &mut dyn CrashPolicy, seed: u64) -> State {
-    let paths = names_of(before);
+    let paths = node_paths(before);
     let mut after = State {
         nodes: BTreeMap::new(),
         next: before.next,
@@ -58,15 +65,20 @@ pub(super) fn survive(before: &State, policy: &mut dyn CrashPolicy, seed: u64) -
         ..State::new(Rng::new(seed).bits())
     };
     // Directories first, so that the policy is not asked about the contents of files whose names were lost.
-    let mut open = vec![ROOT];
+    let mut to_visit = vec![ROOT];
     let mut reached = BTreeSet::from([ROOT]);
     let mut files = Vec::new();
-    while let Some(id) = open.pop() {
+    while let Some(id) = to_visit.pop() {
         match &before.nodes[&id] {
             Node::Dir(dir) => {
-                let kept = surviving_directory(dir, &paths[&id], policy);
-                open.extend(kept.durable.values().copied().filter(|&child| reached.insert(child)));
-                after.nodes.insert(id, Node::Dir(kept));
+                let survivor = surviving_directory(dir, &paths[&id], policy);
+                for &child in survivor.durable.values() {
+                    // Hard links can lead to a file more than once.
+                    if reached.insert(child) {
+                        to_visit.push(child);
+                    }
+                }
+                after.nodes.insert(id, Node::Dir(survivor));
             }
             Node::File(file) => files.push((id, file)),
         }
@@ -77,23 +89,24 @@ pub(super) fn survive(before: &State, policy: &mut dyn CrashPolicy, seed: u64) -
     after
 }
 
-/// The path of every node: its live path, or else its last one.
-fn names_of(state: &State) -> BTreeMap<NodeId, PathBuf> {
+/// A path for every node, by which the policy can recognize it. Within a directory, the current (*live*) name
+/// of a node is preferred, then its durable name, then its name in a pending change.
+fn node_paths(state: &State) -> BTreeMap<NodeId, PathBuf> {
     let mut paths: BTreeMap<NodeId, PathBuf> = BTreeMap::from([(ROOT, PathBuf::from("/"))]);
-    let mut open = vec![ROOT];
-    while let Some(id) = open.pop() {
+    let mut to_visit = vec![ROOT];
+    while let Some(id) = to_visit.pop() {
         let Some(Node::Dir(dir)) = state.nodes.get(&id) else { continue };
-        let past = dir.pending.iter().filter_map(|pending| match &pending.change {
+        let live_and_durable_names = dir.live.iter().chain(&dir.durable).map(|(name, &node)| (name, node));
+        let pending_names = dir.pending.iter().filter_map(|pending| match &pending.change {
             NameChange::Create { name, node }
             | NameChange::Link { name, node }
             | NameChange::Remove { name, node } => Some((name, *node)),
             NameChange::Rename { .. } => None,
         });
-        let known = dir.live.iter().chain(&dir.durable).map(|(name, &node)| (name, node));
-        for (name, node) in known.chain(past) {
+        for (name, node) in live_and_durable_names.chain(pending_names) {
             if !paths.contains_key(&node) {
                 paths.insert(node, paths[&id].join(name));
-                open.push(node);
+                to_visit.push(node);
             }
         }
     }
@@ -115,51 +128,84 @@ fn surviving_directory(dir: &DirNode, path: &Path, policy: &mut dyn CrashPolicy)
     DirNode::durable(names)
 }
 
-fn surviving_file(node: &FileNode, path: &Path, policy: &mut dyn CrashPolicy) -> FileNode {
-    let sector = policy.sector_bytes();
-    let mut content = node.durable.clone();
-    // The numbers of the sectors with a write that survives, and with a write that is lost.
-    let mut kept = BTreeSet::new();
-    let mut lost = BTreeSet::new();
-    let mut order: Vec<&Pending> = node.pending.iter().collect();
-    policy.order(&mut order);
-    for Pending { operation, change } in order {
-        let part = |part| PendingPart { operation: *operation, path: path.to_owned(), part };
+/// What became of the pending writes to a file, by sector number. A sector with several writes can be in both
+/// sets.
+#[derive(Default)]
+struct WrittenSectors {
+    /// The sectors with a write that has survived.
+    kept: BTreeSet<u64>,
+    /// The sectors with a write that was lost.
+    lost: BTreeSet<u64>,
+}
+
+fn surviving_file(file: &FileNode, path: &Path, policy: &mut dyn CrashPolicy) -> FileNode {
+    let mut content = file.durable.clone();
+    let sectors = apply_surviving_changes(&mut content, &file.pending, path, policy);
+    add_garbage(&mut content, &file.durable, &sectors, policy);
+    // A write may have survived without the length that covers it.
+    content.cut();
+    FileNode::durable(content)
+}
+
+/// Asks the policy about each part of `changes`, and applies the surviving parts to `content`.
+fn apply_surviving_changes(
+    content: &mut Content,
+    changes: &[Pending],
+    path: &Path,
+    policy: &mut dyn CrashPolicy,
+) -> WrittenSectors {
+    let sector_bytes = policy.sector_bytes();
+    let mut sectors = WrittenSectors::default();
+    let mut ordered_changes: Vec<&Pending> = changes.iter().collect();
+    policy.order(&mut ordered_changes);
+    for Pending { operation, change } in ordered_changes {
+        let pending_part = |part| PendingPart { operation: *operation, path: path.to_owned(), part };
         match change {
             Change::Write { offset, bytes } => {
-                for (start, length) in pieces(*offset, bytes.len() as u64, sector) {
-                    if policy.keep(&part(Part::Data { offset: start, length })) {
-                        let from = size(start - offset);
-                        content.write(&bytes[from..from + size(length)], start);
-                        kept.insert(start / sector);
+                for (start, length) in pieces(*offset, bytes.len() as u64, sector_bytes) {
+                    if policy.keep(&pending_part(Part::Data { offset: start, length })) {
+                        content.write(&bytes[size(start - offset)..][..size(length)], start);
+                        sectors.kept.insert(start / sector_bytes);
                     } else {
-                        lost.insert(start / sector);
+                        sectors.lost.insert(start / sector_bytes);
                     }
                 }
             }
             Change::Grow { to } => {
-                if policy.keep(&part(Part::Length { to: *to })) {
+                if policy.keep(&pending_part(Part::Length { to: *to })) {
                     content.grow(*to);
                 } else if content.length() < *to {
-                    content.grow(policy.part_of(content.length(), *to));
+                    // The file may have grown a part of the way.
+                    content.grow(policy.partial_length(content.length(), *to));
                 }
             }
             Change::SetLength { to } => {
-                if policy.keep(&part(Part::Length { to: *to })) {
+                if policy.keep(&pending_part(Part::Length { to: *to })) {
                     content.set_length(*to);
                 }
             }
         }
     }
-    // New blocks whose data was lost show the previous contents of the disk.
-    let new = (node.durable.length() / sector)..content.length().div_ceil(sector);
-    let stale = new.chain(lost).filter(|at| !kept.contains(at)).collect::<BTreeSet<u64>>();
-    for at in stale {
-        if at * sector < content.length() && !node.durable.is_written(at * sector, sector) {
-            let Some(garbage) = policy.garbage(at * sector) else { break };
-            content.write(&garbage, at * sector);
+    sectors
+}
+
+/// Lets sectors show the earlier contents of the disk. This can happen to a sector by which the file has
+/// grown, or whose write was lost, but only if the sector holds neither a surviving write nor durable data.
+fn add_garbage(
+    content: &mut Content,
+    durable: &Content,
+    sectors: &WrittenSectors,
+    policy: &mut dyn CrashPolicy,
+) {
+    let sector_bytes = policy.sector_bytes();
+    let new_sectors = (durable.length() / sector_bytes)..content.length().div_ceil(sector_bytes);
+    let mut candidates = sectors.lost.clone();
+    candidates.extend(new_sectors);
+    for sector in candidates.difference(&sectors.kept) {
+        let offset = sector * sector_bytes;
+        if offset < content.length() && !durable.is_written(offset, sector_bytes) {
+            let Some(garbage) = policy.garbage(offset) else { break };
+            content.write(&garbage, offset);
         }
     }
-    content.cut();
-    FileNode::durable(content)
 }

@@ -1,5 +1,10 @@
-//! Decides what survives a power cut: with random choices from a seed, or by asking the test about every
-//! part.
+//! Decides which unsynced changes survive a power cut of the simulated disk.
+//!
+//! The computation of a crash splits the unsynced changes into *parts*: the bytes of a write within one
+//! sector, a new length, or a change of a name. It asks a [`CrashPolicy`] about each part. [`ExactPolicy`]
+//! passes the question on to the test, and [`RandomPolicy`] answers from a seed.
+
+use std::cmp::Ordering;
 
 use super::content::{PAGE, size};
 use super::crash::{Part, PendingPart};
@@ -14,13 +19,14 @@ pub(super) trait CrashPolicy {
     fn keep(&mut self, part: &PendingPart) -> bool;
     /// Arranges the changes of a file in the order in which they reach the medium.
     fn order(&mut self, changes: &mut [&Pending]);
-    /// How far an extension from `from` to `to` got, if it did not survive completely.
-    fn part_of(&mut self, from: u64, to: u64) -> u64;
-    /// The contents of the never-written sector at `offset` of a file; `None` for zeros from here on.
+    /// The length of a file whose growth from `from` to `to` bytes did not survive completely.
+    fn partial_length(&mut self, from: u64, to: u64) -> u64;
+    /// The contents of the never-written sector at `offset` of a file. `None` leaves this sector and the
+    /// later never-written sectors of the file zero.
     fn garbage(&mut self, offset: u64) -> Option<Vec<u8>>;
 }
 
-/// Asks the test.
+/// Asks the test about each part, and adds no other damage: no reordering, no partial growth, no garbage.
 pub(super) struct ExactPolicy<'a> {
     sector_bytes: u64,
     keep: &'a mut dyn FnMut(&PendingPart) -> bool,
@@ -43,7 +49,7 @@ impl CrashPolicy for ExactPolicy<'_> {
 
     fn order(&mut self, _changes: &mut [&Pending]) {}
 
-    fn part_of(&mut self, from: u64, _to: u64) -> u64 {
+    fn partial_length(&mut self, from: u64, _to: u64) -> u64 {
         from
     }
 
@@ -61,6 +67,15 @@ enum UnwrittenBlocks {
     Noise,
 }
 
+/// One half, as a chance per mille.
+const HALF: u64 = 500;
+/// One quarter, as a chance per mille.
+const QUARTER: u64 = 250;
+/// The chances per mille from which a profile draws the survival rate of each kind of part.
+const SURVIVAL_CHANCES: [u64; 7] = [0, 30, 200, 500, 800, 970, 1000];
+/// The most sectors that one power cut fills with garbage.
+const GARBAGE_SECTORS_MAX: u64 = 256;
+
 /// Decides with a seed.
 ///
 /// Each power cut first draws a profile, such as "almost nothing lost", "almost everything lost" or "an
@@ -69,41 +84,63 @@ enum UnwrittenBlocks {
 pub(super) struct RandomPolicy<'a> {
     rng: Rng,
     sector_bytes: u64,
+    /// The chance that a sector of a write survives.
     data_per_mille: u64,
+    /// The chance that a new length survives.
     length_per_mille: u64,
+    /// The chance that a change of a name survives.
     name_per_mille: u64,
-    /// Operations up to this one survive completely, later ones are lost, as on a disk that preserves the
-    /// order.
-    prefix: Option<u64>,
-    shuffled: bool,
+    /// If set, this replaces the three chances, as on a disk that preserves the order: the operations before
+    /// this number survive, later ones are lost, and each part of the operation itself has an even chance.
+    interrupted_operation: Option<u64>,
+    /// Whether the changes of a file reach the medium in a random order.
+    is_shuffled: bool,
     unwritten: UnwrittenBlocks,
     garbage_sectors_left: u64,
+    /// The pages of deleted files, each with its offset in its file.
     recycled: &'a [(u64, Vec<u8>)],
 }
 
 impl<'a> RandomPolicy<'a> {
-    /// The choices of `seed` after `operations` operations. `recycled` has the pages of deleted files.
+    /// Draws the profile of `seed`, for a disk that has performed `operations` operations. `recycled` has the
+    /// pages of deleted files.
     pub(super) fn new(seed: u64, recycled: &'a [(u64, Vec<u8>)], operations: u64) -> Self {
-        const CHANCES: [u64; 7] = [0, 30, 200, 500, 800, 970, 1000];
         let mut rng = Rng::new(seed);
-        let near = rng.chance(500);
+        // Unsynced operations are the latest ones, so the interesting interruptions are near the end.
+        let latest_operations = if rng.chance(HALF) { 8 } else { 64 };
         Self {
-            sector_bytes: if rng.chance(500) { 512 } else { 4096 },
-            data_per_mille: CHANCES[rng.index(CHANCES.len())],
-            length_per_mille: CHANCES[rng.index(CHANCES.len())],
-            name_per_mille: CHANCES[rng.index(CHANCES.len())],
-            // Unsynced operations are the latest ones, so the interesting points are near the end.
-            prefix: rng.chance(250).then(|| operations.saturating_sub(rng.below(if near { 8 } else { 64 }))),
-            shuffled: rng.chance(250),
+            sector_bytes: if rng.chance(HALF) { 512 } else { 4096 },
+            data_per_mille: SURVIVAL_CHANCES[rng.index(SURVIVAL_CHANCES.len())],
+            length_per_mille: SURVIVAL_CHANCES[rng.index(SURVIVAL_CHANCES.len())],
+            name_per_mille: SURVIVAL_CHANCES[rng.index(SURVIVAL_CHANCES.len())],
+            interrupted_operation: if rng.chance(QUARTER) {
+                Some(operations.saturating_sub(rng.below(latest_operations)))
+            } else {
+                None
+            },
+            is_shuffled: rng.chance(QUARTER),
             unwritten: match rng.below(4) {
                 0 | 1 => UnwrittenBlocks::Zeros,
                 2 => UnwrittenBlocks::Recycled,
                 _ => UnwrittenBlocks::Noise,
             },
-            garbage_sectors_left: 256,
+            garbage_sectors_left: GARBAGE_SECTORS_MAX,
             recycled,
             rng,
         }
+    }
+
+    /// Draws a page of a deleted file, if possible one that was at `page_offset` in its file. Returns `None`
+    /// if there are no such pages at any offset.
+    fn draw_recycled_page(&mut self, page_offset: u64) -> Option<&'a [u8]> {
+        let recycled = self.recycled;
+        let at_same_offset: Vec<_> = recycled.iter().filter(|(offset, _)| *offset == page_offset).collect();
+        let (_, page) = if at_same_offset.is_empty() {
+            recycled.get(self.rng.index(recycled.len()))?
+        } else {
+            at_same_offset[self.rng.index(at_same_offset.len())]
+        };
+        Some(page.as_slice())
     }
 }
 
@@ -113,8 +150,12 @@ impl CrashPolicy for RandomPolicy<'_> {
     }
 
     fn keep(&mut self, part: &PendingPart) -> bool {
-        if let Some(last) = self.prefix {
-            return part.operation < last || (part.operation == last && self.rng.chance(500));
+        if let Some(interrupted) = self.interrupted_operation {
+            return match part.operation.cmp(&interrupted) {
+                Ordering::Less => true,
+                Ordering::Equal => self.rng.chance(HALF),
+                Ordering::Greater => false,
+            };
         }
         let per_mille = match part.part {
             Part::Data { .. } => self.data_per_mille,
@@ -125,34 +166,31 @@ impl CrashPolicy for RandomPolicy<'_> {
     }
 
     fn order(&mut self, changes: &mut [&Pending]) {
-        if self.shuffled {
+        if self.is_shuffled {
             self.rng.shuffle(changes);
         }
     }
 
-    fn part_of(&mut self, from: u64, to: u64) -> u64 {
-        if self.rng.chance(500) {
+    fn partial_length(&mut self, from: u64, to: u64) -> u64 {
+        if self.rng.chance(HALF) {
             return from;
         }
         from + self.rng.below(to - from)
     }
 
     fn garbage(&mut self, offset: u64) -> Option<Vec<u8>> {
-        self.garbage_sectors_left = self.garbage_sectors_left.checked_sub(1)?;
+        if self.garbage_sectors_left == 0 {
+            return None;
+        }
+        self.garbage_sectors_left -= 1;
         let mut bytes = vec![0; size(self.sector_bytes)];
         match self.unwritten {
             UnwrittenBlocks::Zeros => return None,
             UnwrittenBlocks::Noise => self.rng.fill(&mut bytes),
             UnwrittenBlocks::Recycled => {
-                let page = offset / PAGE * PAGE;
-                let aligned: Vec<_> = self.recycled.iter().filter(|(at, _)| *at == page).collect();
-                let (_, old) = if aligned.is_empty() {
-                    self.recycled.get(self.rng.index(self.recycled.len()))?
-                } else {
-                    aligned[self.rng.index(aligned.len())]
-                };
-                let in_page = size(offset % PAGE);
-                bytes.copy_from_slice(&old[in_page..in_page + size(self.sector_bytes)]);
+                let in_page = offset % PAGE;
+                let page = self.draw_recycled_page(offset - in_page)?;
+                bytes.copy_from_slice(&page[size(in_page)..][..size(self.sector_bytes)]);
             }
         }
         Some(bytes)

@@ -1,4 +1,8 @@
-//! A simulated directory: its live names, its durable names, and the changes in between.
+//! A directory of the simulated disk: its live names, its durable names, and the changes in between.
+//!
+//! A change shows in the *live* names at once, and is queued as *pending*. A sync applies the queue to the
+//! *durable* names. A power cut or a failed sync applies only some of the queue, so every change must make
+//! sense even if earlier changes were lost.
 //!
 //! Invariant: a rename is a single change. So no crash shows only half of it, or one file under two names.
 
@@ -10,13 +14,23 @@ use super::random::Rng;
 /// Identifies a file or directory independently of its name.
 pub(super) type NodeId = u64;
 
+/// The entries of a directory.
 pub(super) type Names = BTreeMap<OsString, NodeId>;
 
+/// The chance per mille that a failed sync makes a pending change durable.
+const FAILED_SYNC_KEEPS_PER_MILLE: u64 = 500;
+
+/// A change of the entries of one directory.
 #[derive(Clone, Debug)]
 pub(super) enum NameChange {
+    /// Gives a new node its first name.
     Create { name: OsString, node: NodeId },
+    /// Gives a file a further name: a hard link.
     Link { name: OsString, node: NodeId },
+    /// Removes one name of a node.
     Remove { name: OsString, node: NodeId },
+    /// Gives a node the name `to`, and removes all its names except the hard links in `other_links`. The old
+    /// name is not recorded, because the node has a different one if an earlier rename was lost.
     Rename { to: OsString, node: NodeId, other_links: Vec<OsString> },
 }
 
@@ -34,10 +48,12 @@ impl NameChange {
     pub(super) fn apply(&self, names: &mut Names) {
         match self {
             Self::Create { name, node } => {
-                names.retain(|_, held| held != node);
+                names.retain(|_, named_node| named_node != node);
                 names.insert(name.clone(), *node);
             }
-            Self::Link { name, node } => drop(names.insert(name.clone(), *node)),
+            Self::Link { name, node } => {
+                names.insert(name.clone(), *node);
+            }
             // Removes only the intended entry. If an earlier rename was lost, an older file has this name.
             Self::Remove { name, node } => {
                 if names.get(name) == Some(node) {
@@ -45,7 +61,7 @@ impl NameChange {
                 }
             }
             Self::Rename { to, node, other_links } => {
-                names.retain(|name, held| held != node || other_links.contains(name));
+                names.retain(|name, named_node| named_node != node || other_links.contains(name));
                 names.insert(to.clone(), *node);
             }
         }
@@ -61,16 +77,21 @@ pub(super) struct PendingName {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct DirNode {
+    /// The names that lookups see.
     pub(super) live: Names,
+    /// The names on the medium.
     pub(super) durable: Names,
+    /// The changes since the last sync, oldest first.
     pub(super) pending: Vec<PendingName>,
 }
 
 impl DirNode {
+    /// A directory whose `names` are all durable.
     pub(super) fn durable(names: Names) -> Self {
         Self { live: names.clone(), durable: names, pending: Vec::new() }
     }
 
+    /// Changes the live names. The change stays pending until the next sync.
     pub(super) fn change(&mut self, operation: u64, change: NameChange) {
         change.apply(&mut self.live);
         self.pending.push(PendingName { operation, change });
@@ -82,10 +103,11 @@ impl DirNode {
         }
     }
 
-    /// A failed sync: some of the pending changes are durable, and the others are lost.
+    /// Simulates a failed sync: some of the pending changes become durable. The others stay in the live
+    /// names, but no later sync makes them durable.
     pub(super) fn fail_sync(&mut self, rng: &mut Rng) {
         for pending in self.pending.drain(..) {
-            if rng.chance(500) {
+            if rng.chance(FAILED_SYNC_KEEPS_PER_MILLE) {
                 pending.change.apply(&mut self.durable);
             }
         }

@@ -1,4 +1,11 @@
-//! The simulated disk: the operations of the [`Disk`] trait, and the controls for tests.
+//! The simulated disk: first the controls for tests, then the operations of the [`Disk`] trait.
+//!
+//! A test opens a store on a [`SimDisk`], lets it work, and calls [`SimDisk::crash`]. That returns a second
+//! disk, on which the test opens the store again. Reads see the *live* state of a file or directory. A sync
+//! makes that state *durable*. Until then a change is *pending*, and a crash may lose it.
+//!
+//! All data is in one `State` behind one lock. An operation takes the lock, is counted, suffers any injected
+//! fault, does its work, and is added to the trace.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -22,17 +29,19 @@ use super::trace::Traced;
 
 /// A disk in memory that can lose power. Clones share it.
 ///
-/// Paths begin at `/`, which always exists. There are no links.
+/// Paths begin at `/`, which always exists. There are no symbolic links.
 #[derive(Clone, Debug)]
 pub struct SimDisk {
     state: Arc<Mutex<State>>,
+    /// Under the rules of Windows: the removed files that were still in use. They have hidden names until a
+    /// later call can delete them.
     trash: Arc<Trash>,
 }
 
 impl SimDisk {
     /// An empty disk without a capacity limit. `seed` determines the result of failed syncs.
     pub fn new(seed: u64) -> Self {
-        Self::holding(State::new(seed))
+        Self::with_state(State::new(seed))
     }
 
     /// A disk with these files, all durable.
@@ -45,10 +54,10 @@ impl SimDisk {
         for (path, bytes) in image {
             state.add_durable_file(path, Content::of(bytes)).expect("an image is a tree of files");
         }
-        Self::holding(state)
+        Self::with_state(state)
     }
 
-    fn holding(state: State) -> Self {
+    fn with_state(state: State) -> Self {
         Self { state: Arc::new(Mutex::new(state)), trash: Arc::default() }
     }
 
@@ -61,11 +70,13 @@ impl SimDisk {
     /// The live contents of all files by absolute path.
     pub fn image(&self) -> BTreeMap<PathBuf, Vec<u8>> {
         let state = self.state();
-        let files = state.paths().into_iter().filter_map(|(path, node)| match &state.nodes[&node] {
-            Node::File(file) => Some((path, file.live.to_vec())),
-            Node::Dir(_) => None,
-        });
-        files.collect()
+        let mut image = BTreeMap::new();
+        for (path, node) in state.paths() {
+            if let Node::File(file) = &state.nodes[&node] {
+                image.insert(path, file.live.to_vec());
+            }
+        }
+        image
     }
 
     /// The disk after a power cut at this moment. A random subset of the unsynced changes survives: data per
@@ -73,17 +84,21 @@ impl SimDisk {
     /// contents of deleted files. `seed` determines the choices. This disk continues independently.
     pub fn crash(&self, seed: u64) -> Self {
         let state = self.state();
-        Self::holding(survive(&state, &mut RandomPolicy::new(seed, &state.recycled, state.operations), seed))
+        let mut policy = RandomPolicy::new(seed, &state.recycled, state.operations);
+        Self::with_state(survive(&state, &mut policy, seed))
     }
 
     /// The disk after a power cut. Exactly those pending parts survive for which `keep` returns true. Data is
     /// split at multiples of `sector_bytes`, and blocks that were never written are zero.
     pub fn crash_exact(&self, sector_bytes: u64, keep: &mut dyn FnMut(&PendingPart) -> bool) -> Self {
-        Self::holding(survive(&self.state(), &mut ExactPolicy::new(sector_bytes, keep), 0))
+        let mut policy = ExactPolicy::new(sector_bytes, keep);
+        let new_disk_seed = 0;
+        Self::with_state(survive(&self.state(), &mut policy, new_disk_seed))
     }
 
     /// Everything that a power cut could lose now, in the order in which [`SimDisk::crash_exact`] asks.
     pub fn pending(&self, sector_bytes: u64) -> Vec<PendingPart> {
+        // A crash asks about the parts. Only the questions matter here, and the crashed disk is dropped.
         let mut parts = Vec::new();
         self.crash_exact(sector_bytes, &mut |part| {
             parts.push(part.clone());
@@ -115,7 +130,7 @@ impl SimDisk {
             ..State::new(0)
         };
         after.drop_unreachable_nodes();
-        Self::holding(after)
+        Self::with_state(after)
     }
 
     /// The number of mutating operations so far (see [`Op::is_mutating`]), which is the number of crash
@@ -162,26 +177,28 @@ impl SimDisk {
 
     /// Sets whether the rules of Windows apply. The default is no, unless `PENTAD_SIM_WINDOWS` is set.
     ///
-    /// A map cannot exceed its file, and a mapped file cannot be truncated. A file that is open or mapped can be
-    /// neither deleted nor replaced, and its directory cannot move. [`Disk::remove_file`] renames it, as on the
-    /// real disk of Windows, and a later [`Disk::sync_dir`] or [`Disk::free_bytes`] deletes it.
+    /// A map cannot exceed its file, and a mapped file cannot be truncated. A file that is open or mapped can
+    /// be neither deleted nor replaced, and its directory cannot move. [`Disk::remove_file`] renames it, as
+    /// on the real disk of Windows, and a later [`Disk::sync_dir`] or [`Disk::free_bytes`] deletes it.
     pub fn set_windows(&self, windows: bool) {
         self.state().windows = windows;
     }
 
+    /// Deletes a file directly, without the trash.
     fn delete(&self, path: &Path) -> io::Result<()> {
         self.on_path(Op::Remove, path, |state| state.remove(path, PathKind::File))
     }
 
     /// The size of the used blocks in bytes, including reserved ones.
     pub fn used_bytes(&self) -> u64 {
-        // On the real disk, a timer does this.
+        // The real disk empties the trash on a timer. These deletions bypass `perform`, so that they are
+        // neither counted nor traced.
         self.trash.empty(Path::new("/"), |path| self.state().remove(path, PathKind::File));
         self.state().used_bytes()
     }
 
-    /// Changes a file on the medium and in every view without the store's knowledge, like corruption. Existing
-    /// slices of maps keep their bytes.
+    /// Changes a file on the medium and in every view without the store's knowledge, like corruption.
+    /// Existing slices of maps keep their bytes.
     ///
     /// # Panics
     ///
@@ -210,19 +227,21 @@ impl SimDisk {
         self.state().trace.clone()
     }
 
-    /// Performs an operation under the lock and adds it to the trace. The second argument of `act` says whether a fault
-    /// cuts the operation short.
+    /// Performs the operation that `traced` describes under the lock, and adds it to the trace. `act` does
+    /// the work, unless a fault fails the operation first. The second argument of `act` is true if a fault
+    /// asks for a short read or write.
     pub(super) fn perform<T>(
         &self,
         traced: Traced,
         act: impl FnOnce(&mut State, bool) -> io::Result<T>,
     ) -> io::Result<T> {
         let mut state = self.state();
-        let result = state.begin(traced.op).and_then(|short| act(&mut state, short));
+        let result = state.begin(traced.op).and_then(|is_short| act(&mut state, is_short));
         record(&mut state, traced, &result);
         result
     }
 
+    /// Calls [`Self::perform`] for an operation on a path, which cannot be short.
     fn on_path<T>(
         &self,
         op: Op,
@@ -233,6 +252,7 @@ impl SimDisk {
     }
 }
 
+/// Adds a finished operation to the trace, unless it is a read or a lookup.
 pub(super) fn record<T>(state: &mut State, mut traced: Traced, result: &io::Result<T>) {
     if !matches!(traced.op, Op::Read | Op::Look) {
         traced.error = result.as_ref().err().map(io::Error::kind);
@@ -286,7 +306,8 @@ impl Disk for SimDisk {
             state.file(node, path)?.handles += 1;
             Ok(node)
         })?;
-        Ok(Box::new(SimFile::new(self.clone(), node, path, access != Access::Read)))
+        let writable = access != Access::Read;
+        Ok(Box::new(SimFile::new(self.clone(), node, path, writable)))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -305,9 +326,12 @@ impl Disk for SimDisk {
         if !self.state().windows {
             return self.delete(path);
         }
+        // Windows deletes no file that is in use, but renames it. So the trash first gives the file a hidden,
+        // random name, and then deletes it at once or later.
         let unique = self.state().rng.bits();
         let rename = |to: &Path| self.on_path(Op::Remove, path, |state| state.rename(path, to));
-        self.trash.remove(path, unique, rename, |path| self.delete(path)).map(drop)
+        self.trash.remove(path, unique, rename, |renamed| self.delete(renamed))?;
+        Ok(())
     }
 
     fn remove_dir(&self, dir: &Path) -> io::Result<()> {
@@ -318,14 +342,16 @@ impl Disk for SimDisk {
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         self.trash.empty(dir, |path| self.delete(path));
         let mut state = self.state();
-        let result = sync_dir(&mut state, dir);
+        let result = sync_names(&mut state, dir);
         record(&mut state, Traced::of(Op::SyncDir, dir), &result);
         result
     }
 
     fn free_bytes(&self, dir: &Path) -> io::Result<Option<u64>> {
         self.trash.empty(dir, |path| self.delete(path));
-        self.on_path(Op::Look, dir, |state| Ok(state.capacity_bytes.map(|_| state.free_bytes())))
+        self.on_path(Op::Look, dir, |state| {
+            if state.capacity_bytes.is_some() { Ok(Some(state.free_bytes())) } else { Ok(None) }
+        })
     }
 
     fn truncates_mapped_files(&self) -> bool {
@@ -340,31 +366,37 @@ impl Disk for SimDisk {
     }
 
     fn lock(&self, path: &Path, mode: LockMode) -> io::Result<Option<Box<dyn Lock>>> {
-        let taken = self.on_path(Op::Lock, path, |state| {
+        let locked_node = self.on_path(Op::Lock, path, |state| {
             let node = state.resolve(path)?;
             let file = state.file(node, path)?;
-            let taken = file.take_lock(mode);
+            if !file.take_lock(mode) {
+                return Ok(None);
+            }
             // The lock keeps the file open.
-            file.handles += u32::from(taken);
-            Ok(taken.then_some(node))
+            file.handles += 1;
+            Ok(Some(node))
         })?;
-        Ok(taken.map(|node| Box::new(SimLock::new(self.clone(), node)) as Box<dyn Lock>))
+        Ok(locked_node.map(|node| Box::new(SimLock::new(self.clone(), node)) as Box<dyn Lock>))
     }
 }
 
-fn sync_dir(state: &mut State, dir: &Path) -> io::Result<()> {
+/// Syncs the directory at `path`. This cannot use [`SimDisk::perform`], because even a failed sync has an
+/// effect: it makes some pending changes durable, and drops the others.
+fn sync_names(state: &mut State, path: &Path) -> io::Result<()> {
     let entered = state.enter(Op::SyncDir)?;
-    let node = state.resolve(dir)?;
+    let node = state.resolve(path)?;
+    // `dir` borrows the whole state, so a failed sync draws from a copy of the generator and stores it back.
     let mut rng = state.rng.clone();
-    let names = state.dir(node, dir)?;
+    let dir = state.dir(node, path)?;
     match entered {
-        Entered::Whole | Entered::Short => names.sync(),
+        Entered::Whole | Entered::Short => dir.sync(),
         Entered::Failed(error) => {
-            names.fail_sync(&mut rng);
+            dir.fail_sync(&mut rng);
             state.rng = rng;
             return Err(error);
         }
     }
+    // No crash can bring back the files whose removal has just become durable.
     state.drop_unreachable_nodes();
     Ok(())
 }

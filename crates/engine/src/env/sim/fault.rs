@@ -1,4 +1,7 @@
-//! Faults that tests inject: which operation fails, when, how, and how often.
+//! Faults that tests inject into the simulated disk: which operation fails, when, how, and how often.
+//!
+//! For example, `disk.inject(Fault::error(Op::Sync, 2, kind))` lets the next sync succeed, and fails the sync
+//! after it. Each fault counts the operations of its kind down, and occurs when its count reaches 0.
 
 use std::io;
 
@@ -90,7 +93,8 @@ impl Fault {
     }
 }
 
-/// The waiting faults.
+/// The injected faults that have not occurred yet or that repeat, in the order of their injection. The `nth`
+/// of each fault is its remaining count.
 #[derive(Debug, Default)]
 pub(super) struct Faults {
     waiting: Vec<Fault>,
@@ -109,20 +113,17 @@ impl Faults {
         self.waiting.len()
     }
 
-    /// The effect on the operation that is starting. The first due fault wins.
+    /// Counts a starting operation against every fault of its kind, and returns the effect on the operation.
+    /// If several faults are due, the first one takes effect, and the others count as having occurred too.
     pub(super) fn next_effect(&mut self, op: Op) -> Option<Effect> {
-        let mut effect = None;
-        self.waiting.retain_mut(|fault| {
-            if fault.on != op {
-                return true;
+        for fault in &mut self.waiting {
+            if fault.on == op {
+                fault.nth = fault.nth.saturating_sub(1);
             }
-            fault.nth = fault.nth.saturating_sub(1);
-            if fault.nth > 0 {
-                return true;
-            }
-            effect = effect.or(Some(fault.effect));
-            fault.repeat == Repeat::Always
-        });
+        }
+        let is_due = |fault: &Fault| fault.on == op && fault.nth == 0;
+        let effect = self.waiting.iter().find(|fault| is_due(fault)).map(|fault| fault.effect);
+        self.waiting.retain(|fault| !is_due(fault) || fault.repeat == Repeat::Always);
         effect
     }
 }

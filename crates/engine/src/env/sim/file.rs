@@ -1,4 +1,8 @@
-//! A simulated file: its live contents, its durable contents, and the changes in between.
+//! A file of the simulated disk: its live contents, its durable contents, and the changes in between.
+//!
+//! A change shows at once in the *live* contents, which stand for the page cache, and is queued as *pending*.
+//! A sync applies the queue to the *durable* contents, which stand for the medium. A power cut applies only
+//! parts of the queue. The file also keeps track of its maps, handles and locks.
 //!
 //! Invariant: `live` is `durable` plus all pending changes, plus those that a failed sync has dropped.
 //! Dropped changes exist only in `live`, and no later sync writes them, as in a kernel that marks a page as
@@ -6,24 +10,21 @@
 
 use crate::env::{LockMode, Region};
 
-use super::content::{Content, PAGE, pieces, size};
+use super::content::{Content, PAGE, SECTOR, pieces, size};
 use super::random::Rng;
+
+/// A failed sync draws one of these chances per mille, and so keeps none, about half or all of the changes.
+const FAILED_SYNC_CHANCES: [u64; 3] = [0, 500, 1000];
 
 /// A change that may not be durable.
 #[derive(Clone, Debug)]
 pub(super) enum Change {
-    Write {
-        offset: u64,
-        bytes: Vec<u8>,
-    },
+    /// Stored these bytes. A write beyond the end also queues a `Grow`, which survives independently.
+    Write { offset: u64, bytes: Vec<u8> },
     /// Extended the file to at least this length.
-    Grow {
-        to: u64,
-    },
+    Grow { to: u64 },
     /// Set this length, shorter or longer.
-    SetLength {
-        to: u64,
-    },
+    SetLength { to: u64 },
 }
 
 #[derive(Clone, Debug)]
@@ -38,6 +39,7 @@ pub(super) struct Pending {
 pub(super) enum Holders {
     #[default]
     None,
+    /// This many holders share the lock.
     Shared(u32),
     Exclusive,
 }
@@ -46,11 +48,14 @@ pub(super) enum Holders {
 pub(super) struct FileNode {
     pub(super) live: Content,
     pub(super) durable: Content,
+    /// The changes since the last sync, oldest first.
     pub(super) pending: Vec<Pending>,
-    /// For how many bytes blocks are reserved.
+    /// Blocks are reserved for this many bytes from the start of the file.
     pub(super) allocated: u64,
-    /// The memory of all maps, one region per requested length. Every write changes it too.
+    /// The memory behind the maps of the file, one region for each requested length. A region is a copy of
+    /// the live contents, so every change must update the regions too.
     maps: Vec<Region>,
+    /// The number of open handles and held locks. They keep a removed file alive.
     pub(super) handles: u32,
     pub(super) holders: Holders,
 }
@@ -84,6 +89,7 @@ impl FileNode {
         self.write_to_maps(bytes, offset);
     }
 
+    /// Reserves blocks for the first `length` bytes, and extends a shorter file to that length.
     pub(super) fn allocate(&mut self, operation: u64, length: u64) {
         if length > self.live.length() {
             self.pending.push(Pending { operation, change: Change::Grow { to: length } });
@@ -93,11 +99,11 @@ impl FileNode {
     }
 
     pub(super) fn set_length(&mut self, operation: u64, length: u64) {
-        let before = self.live.length();
+        let old_length = self.live.length();
         self.live.set_length(length);
         self.allocated = self.allocated.min(length);
         self.pending.push(Pending { operation, change: Change::SetLength { to: length } });
-        if length < before {
+        if length < old_length {
             self.clear_maps(length);
         }
     }
@@ -111,21 +117,20 @@ impl FileNode {
                 Change::SetLength { to } => self.durable.set_length(to),
             }
         }
-        // Every sync writes the whole length, even after a failed one.
+        // The length becomes durable even if an earlier, failed sync has dropped its change.
         self.durable.set_length(self.live.length());
     }
 
-    /// A failed sync: some of the pending changes are durable, and the others are lost.
+    /// Simulates a failed sync: a random part of the pending sectors and lengths becomes durable, and the
+    /// others are dropped.
     pub(super) fn fail_sync(&mut self, rng: &mut Rng) {
-        let kept_per_mille = [0, 500, 1000][rng.index(3)];
+        let kept_per_mille = FAILED_SYNC_CHANCES[rng.index(FAILED_SYNC_CHANCES.len())];
         for pending in self.pending.drain(..) {
             match pending.change {
                 Change::Write { offset, bytes } => {
-                    for (start, length) in pieces(offset, bytes.len() as u64, 512) {
+                    for (start, length) in pieces(offset, bytes.len() as u64, SECTOR) {
                         if rng.chance(kept_per_mille) {
-                            let from = size(start - offset);
-                            let to = from + size(length);
-                            self.durable.write(&bytes[from..to], start);
+                            self.durable.write(&bytes[size(start - offset)..][..size(length)], start);
                         }
                     }
                 }
@@ -134,6 +139,7 @@ impl FileNode {
                 Change::Grow { .. } | Change::SetLength { .. } => {}
             }
         }
+        // A write may have been kept without the length that covers it.
         self.durable.cut();
     }
 
@@ -150,6 +156,7 @@ impl FileNode {
         Ok(region)
     }
 
+    /// Whether a map of the file is still alive. Each map holds a clone of its region.
     pub(super) fn is_mapped(&self) -> bool {
         self.maps.iter().any(Region::is_shared)
     }
@@ -163,6 +170,7 @@ impl FileNode {
         self.write_to_maps(bytes, 0);
     }
 
+    /// Takes the lock of the file. Returns `false` if its present holders prevent that.
     pub(super) fn take_lock(&mut self, mode: LockMode) -> bool {
         self.holders = match (self.holders, mode) {
             (Holders::None, LockMode::Exclusive) => Holders::Exclusive,
@@ -186,7 +194,7 @@ impl FileNode {
         }
     }
 
-    /// Clears every map from `from` on.
+    /// Zeroes every map from the offset `from` on.
     fn clear_maps(&self, from: u64) {
         for region in &self.maps {
             for (offset, length) in pieces(from, region.length().saturating_sub(from), PAGE) {
@@ -198,8 +206,8 @@ impl FileNode {
 
 /// Writes the part of `bytes` that is inside the region.
 fn write_to_region(region: &Region, bytes: &[u8], offset: u64) {
-    let there = region.length().saturating_sub(offset).min(bytes.len() as u64);
-    if there > 0 {
-        region.write(&bytes[..size(there)], offset);
+    let length_inside = region.length().saturating_sub(offset).min(bytes.len() as u64);
+    if length_inside > 0 {
+        region.write(&bytes[..size(length_inside)], offset);
     }
 }

@@ -1,4 +1,11 @@
 //! Open files and held locks on the simulated disk.
+//!
+//! A handle refers to its file by a node id, like an inode number, so it stays valid after a rename or a
+//! removal. The file itself is a [`FileNode`] in the state of the disk.
+//!
+//! Most operations run inside [`SimDisk::perform`], which locks that state, counts the operation, applies any
+//! injected fault, and records the operation in the trace. This file adds the refusals of a real file system:
+//! a read-only handle, a full disk, a map beyond the end, and the rules of Windows.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,12 +25,13 @@ use super::trace::Traced;
 pub(super) struct SimFile {
     disk: SimDisk,
     node: NodeId,
+    /// The path by which the file was opened, for errors and the trace.
     path: PathBuf,
     writable: bool,
 }
 
 impl SimFile {
-    /// A handle that was counted when the file was opened.
+    /// The caller has already added this handle to the `handles` of the file. The drop subtracts it.
     pub(super) fn new(disk: SimDisk, node: NodeId, path: &Path, writable: bool) -> Self {
         Self { disk, node, path: path.to_owned(), writable }
     }
@@ -46,8 +54,12 @@ impl SimFile {
         Err(io::Error::new(io::ErrorKind::PermissionDenied, text))
     }
 
+    /// Syncs the file. This cannot use [`Self::perform`], because even a failed sync has an effect: it makes
+    /// some pending changes durable, and drops the others.
     fn sync_in(&self, state: &mut State) -> io::Result<()> {
         let entered = state.enter(Op::Sync)?;
+        // `file` borrows the whole state, so a failed sync draws from a copy of the generator and stores it
+        // back.
         let mut rng = state.rng.clone();
         let file = state.file(self.node, &self.path)?;
         match entered {
@@ -60,23 +72,59 @@ impl SimFile {
         }
         Ok(())
     }
+
+    /// How many of `bytes` the free space of the disk accepts at `offset`. A nearly full file system accepts
+    /// a part of a write, so this halves the length until the write fits. Fails if no byte fits.
+    fn length_that_fits(&self, state: &mut State, bytes: &[u8], offset: u64) -> io::Result<usize> {
+        if state.capacity_bytes.is_none() || bytes.is_empty() {
+            return Ok(bytes.len());
+        }
+        let free_bytes = state.free_bytes();
+        let file = state.file(self.node, &self.path)?;
+        let mut length = bytes.len();
+        while length > 0 {
+            if space_for_write(file, &bytes[..length], offset) <= free_bytes {
+                return Ok(length);
+            }
+            length /= 2;
+        }
+        Err(disk_full(&self.path))
+    }
 }
 
-/// Half of `bytes`, but at least one.
-fn half(bytes: usize) -> usize {
-    (bytes / 2).max(1).min(bytes)
+/// The length of a short read or write: half of `length`, but at least 1 unless `length` is 0.
+fn short_length(length: usize) -> usize {
+    (length / 2).max(1).min(length)
 }
 
-fn full(path: &Path) -> io::Error {
+fn disk_full(path: &Path) -> io::Error {
     io::Error::new(io::ErrorKind::StorageFull, format!("no space left for {}", path.display()))
+}
+
+/// The disk space of a file, in bytes.
+fn used_space(file: &FileNode) -> u64 {
+    file.live.blocks_bytes(file.allocated)
+}
+
+/// The additional disk space that a write would need, in bytes.
+fn space_for_write(file: &FileNode, bytes: &[u8], offset: u64) -> u64 {
+    let mut after = file.live.clone();
+    after.write(bytes, offset);
+    after.blocks_bytes(file.allocated) - used_space(file)
+}
+
+/// The additional disk space that a reservation of the first `length` bytes would need, in bytes.
+fn space_for_allocation(file: &FileNode, length: u64) -> u64 {
+    file.live.blocks_bytes(length.max(file.allocated)) - used_space(file)
 }
 
 impl File for SimFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let traced = Traced { offset, length: buffer.len() as u64, ..Traced::of(Op::Read, &self.path) };
-        self.disk.perform(traced, |state, short| {
-            let length = if short { half(buffer.len()) } else { buffer.len() };
-            Ok(state.file(self.node, &self.path)?.live.read(&mut buffer[..length], offset))
+        self.disk.perform(traced, |state, is_short| {
+            let length = if is_short { short_length(buffer.len()) } else { buffer.len() };
+            let file = state.file(self.node, &self.path)?;
+            Ok(file.live.read(&mut buffer[..length], offset))
         })
     }
 
@@ -84,22 +132,10 @@ impl File for SimFile {
         let check = xxhash_rust::xxh3::xxh3_64(buffer);
         let traced =
             Traced { offset, length: buffer.len() as u64, check, ..Traced::of(Op::Write, &self.path) };
-        self.disk.perform(traced, |state, short| {
+        self.disk.perform(traced, |state, is_short| {
             self.check_writable()?;
-            let mut length = if short { half(buffer.len()) } else { buffer.len() };
-            if state.capacity_bytes.is_some() {
-                // Tries the write with half the length until it fits, because a full file system also accepts
-                // a part.
-                while length > 0
-                    && new_block_bytes(state, self.node, &self.path, &buffer[..length], offset)?
-                        > state.free_bytes()
-                {
-                    length /= 2;
-                }
-                if length == 0 && !buffer.is_empty() {
-                    return Err(full(&self.path));
-                }
-            }
+            let attempted = if is_short { short_length(buffer.len()) } else { buffer.len() };
+            let length = self.length_that_fits(state, &buffer[..attempted], offset)?;
             let operation = state.operations;
             state.file(self.node, &self.path)?.write(operation, &buffer[..length], offset);
             Ok(length)
@@ -113,20 +149,17 @@ impl File for SimFile {
                 let text = "the simulated file system reserves no blocks";
                 return Err(io::Error::new(io::ErrorKind::Unsupported, text));
             }
-            let free = state.free_bytes();
+            let free_bytes = state.free_bytes();
             let operation = state.operations;
             let file = state.file(self.node, &self.path)?;
-            let more = |file: &FileNode, length: u64| {
-                file.live.blocks_bytes(length.max(file.allocated)) - blocks_bytes(file)
-            };
-            let missing = more(file, length).saturating_sub(free);
-            if missing > 0 {
+            let missing_bytes = space_for_allocation(file, length).saturating_sub(free_bytes);
+            if missing_bytes > 0 {
                 // Like ext4, takes the remaining blocks and extends the file by them before it fails.
-                let part = length.next_multiple_of(PAGE).saturating_sub(missing);
-                if more(file, part) <= free {
-                    file.allocate(operation, part);
+                let partial_length = length.next_multiple_of(PAGE).saturating_sub(missing_bytes);
+                if space_for_allocation(file, partial_length) <= free_bytes {
+                    file.allocate(operation, partial_length);
                 }
-                return Err(full(&self.path));
+                return Err(disk_full(&self.path));
             }
             file.allocate(operation, length);
             Ok(())
@@ -142,9 +175,11 @@ impl File for SimFile {
         self.perform(Op::SetLength, length, |state| {
             self.check_writable()?;
             let operation = state.operations;
-            let windows = state.windows;
+            let is_windows = state.windows;
             let file = state.file(self.node, &self.path)?;
-            if windows && length < file.live.length() && file.is_mapped() {
+            let is_truncation = length < file.live.length();
+            // Windows refuses to truncate a mapped file.
+            if is_windows && is_truncation && file.is_mapped() {
                 return Err(io::ErrorKind::ResourceBusy.into());
             }
             file.set_length(operation, length);
@@ -180,17 +215,20 @@ impl File for SimFile {
     }
 
     fn map_private(&self, length: u64) -> io::Result<PrivateMap> {
+        // A private map is usually a copy in memory. Only a test that damages the map later asks for real
+        // files behind the maps.
         if self.disk.state().backing_files.is_none() {
             return PrivateMap::read(length, |buffer, offset| uninterrupted(|| self.read_at(buffer, offset)));
         }
         self.perform(Op::Map, length, |state| {
             let contents = state.file(self.node, &self.path)?.live.to_vec();
-            let contents = contents.get(..size(length)).ok_or(io::ErrorKind::UnexpectedEof)?;
-            state.backing_files.get_or_insert_default().map_private(self.node, contents)
+            let mapped_bytes = contents.get(..size(length)).ok_or(io::ErrorKind::UnexpectedEof)?;
+            state.backing_files.get_or_insert_default().map_private(self.node, mapped_bytes)
         })
     }
 
     fn map_ahead(&self, length: u64) -> io::Result<Map> {
+        // On Windows, a map cannot be longer than its file.
         if self.disk.state().windows {
             return Err(io::ErrorKind::Unsupported.into());
         }
@@ -201,24 +239,6 @@ impl File for SimFile {
 /// Memory that shows the current and future first `length` bytes of the file.
 fn map_of(file: &mut FileNode, length: u64) -> io::Result<Map> {
     file.map(length).map(Map::of_region)
-}
-
-fn blocks_bytes(file: &FileNode) -> u64 {
-    file.live.blocks_bytes(file.allocated)
-}
-
-/// How many bytes of new blocks a write would need.
-fn new_block_bytes(
-    state: &mut State,
-    node: NodeId,
-    path: &Path,
-    bytes: &[u8],
-    offset: u64,
-) -> io::Result<u64> {
-    let file = state.file(node, path)?;
-    let mut after = file.live.clone();
-    after.write(bytes, offset);
-    Ok(after.blocks_bytes(file.allocated) - blocks_bytes(file))
 }
 
 impl Drop for SimFile {
@@ -238,7 +258,7 @@ pub(super) struct SimLock {
 }
 
 impl SimLock {
-    /// A lock that was counted when it was taken.
+    /// The caller has already taken the lock and added it to the `handles` of the file. The drop undoes both.
     pub(super) fn new(disk: SimDisk, node: NodeId) -> Self {
         Self { disk, node }
     }

@@ -1,4 +1,8 @@
 //! A disk that calls a hook before each operation, so that a test can hold up a thread or act in its place.
+//!
+//! [`HookedDisk`] wraps another disk, and also wraps every file that it opens. Each method calls the hook
+//! with the kind of the operation and the path, and then passes the call on unchanged. A hook that blocks on
+//! `Op::Sync`, for example, stops a commit just before its sync.
 
 use std::ffi::OsString;
 #[cfg(unix)]
@@ -12,8 +16,15 @@ use crate::env::{Access, Disk, File, Lock, LockMode, Map, PathKind};
 
 type Callback = dyn Fn(Op, &Path) + Send + Sync;
 
+/// The callback of the test, shared by a disk and its files. The wrapper gives it a `Debug` implementation.
 #[derive(Clone)]
 struct Hook(Arc<Callback>);
+
+impl Hook {
+    fn call(&self, op: Op, path: &Path) {
+        (self.0)(op, path);
+    }
+}
 
 impl fmt::Debug for Hook {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -21,12 +32,14 @@ impl fmt::Debug for Hook {
     }
 }
 
-/// Another disk, real or simulated, with a hook. It has only the required methods of [`Disk`].
+/// Another disk, real or simulated, with a hook. It passes on the required methods of [`Disk`]. The optional
+/// methods keep their defaults, except as `sharing` says.
 #[derive(Debug)]
 pub struct HookedDisk {
     disk: Box<dyn Disk>,
     hook: Hook,
-    /// Has the descriptor of a shared directory.
+    /// Set by `sharing`: a disk that holds the directory of the store open. It only supplies the descriptor
+    /// of that directory, through which processes coordinate.
     #[cfg(unix)]
     holder: Option<Arc<dyn Disk>>,
 }
@@ -42,8 +55,8 @@ impl HookedDisk {
         }
     }
 
-    /// Lets the store in `dir`, a canonical path, coordinate with other processes through this disk. The arguments
-    /// are those of [`Disk::hold`].
+    /// Lets the store in `dir`, a canonical path, coordinate with other processes through this disk. The
+    /// arguments are those of [`Disk::hold`].
     ///
     /// # Errors
     ///
@@ -54,8 +67,9 @@ impl HookedDisk {
         Ok(Self { holder: self.disk.hold(dir, marker)?, ..self })
     }
 
+    /// Calls the hook, and then returns the wrapped disk for the operation itself.
     fn after_hook(&self, op: Op, path: &Path) -> &dyn Disk {
-        (self.hook.0)(op, path);
+        self.hook.call(op, path);
         &*self.disk
     }
 }
@@ -109,6 +123,7 @@ impl Disk for HookedDisk {
     }
 }
 
+/// An open file of a [`HookedDisk`]. The hook gets the path by which the file was opened.
 #[derive(Debug)]
 struct HookedFile {
     file: Box<dyn File>,
@@ -117,8 +132,9 @@ struct HookedFile {
 }
 
 impl HookedFile {
+    /// Calls the hook, and then returns the wrapped file for the operation itself.
     fn after_hook(&self, op: Op) -> &dyn File {
-        (self.hook.0)(op, &self.path);
+        self.hook.call(op, &self.path);
         &*self.file
     }
 }

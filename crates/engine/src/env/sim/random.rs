@@ -1,10 +1,17 @@
 //! Pseudorandom numbers from a seed, the same on every machine.
+//!
+//! Tests and the simulated disk draw from an [`Rng`]. [`SimRandom`] wraps one as the engine's source of
+//! randomness. A fuzzer can give an `Rng` a *script*: bytes that decide the first draws, before the seed
+//! takes over.
 
 use std::io;
 use std::sync::{Arc, PoisonError};
 
 use crate::env::Random;
 use crate::env::lock::Mutex;
+
+/// The step by which SplitMix64 advances its state: 2^64 divided by the golden ratio.
+const GOLDEN_GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// A small and fast generator with 64 bits of state, for tests only.
 ///
@@ -19,14 +26,18 @@ pub struct Rng {
 #[derive(Clone, Debug, Default)]
 struct Script {
     bytes: Arc<[u8]>,
+    /// The position of the first unused byte.
     at: usize,
 }
 
 impl Script {
-    /// The next `count` bytes as a big-endian number; `None` if none are left.
+    /// The next `count` bytes, or as many as are left, as a big-endian number; `None` if none are left.
     fn take(&mut self, count: usize) -> Option<u64> {
-        let rest = self.bytes.get(self.at..).filter(|rest| !rest.is_empty())?;
-        let taken = &rest[..count.min(rest.len())];
+        let unused = self.bytes.get(self.at..)?;
+        if unused.is_empty() {
+            return None;
+        }
+        let taken = &unused[..count.min(unused.len())];
         self.at += taken.len();
         Some(taken.iter().fold(0, |number, &byte| number << 8 | u64::from(byte)))
     }
@@ -36,7 +47,7 @@ impl Rng {
     /// The generator for `seed`. All seeds are equally good.
     pub fn new(seed: u64) -> Self {
         // Neighbouring seeds are common (0, 1, 2 …), so one step of the mixer separates them.
-        Self { state: mix(seed.wrapping_add(0x9e37_79b9_7f4a_7c15)), script: Script::default() }
+        Self { state: mix(seed.wrapping_add(GOLDEN_GAMMA)), script: Script::default() }
     }
 
     /// A generator whose draws follow `bytes`, and afterwards a seed. Each draw takes as few bytes as its
@@ -52,12 +63,12 @@ impl Rng {
 
     /// The next 64 bits.
     pub fn bits(&mut self) -> u64 {
-        self.script.take(8).unwrap_or_else(|| self.mixed())
+        self.script.take(8).unwrap_or_else(|| self.seeded_bits())
     }
 
-    /// The next 64 bits from the seed.
-    fn mixed(&mut self) -> u64 {
-        self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+    /// The next 64 bits from the seed, whatever the script says.
+    fn seeded_bits(&mut self) -> u64 {
+        self.state = self.state.wrapping_add(GOLDEN_GAMMA);
         mix(self.state)
     }
 
@@ -66,13 +77,14 @@ impl Rng {
         if bound == 0 {
             return 0;
         }
+        // A draw takes 1, 2 or 8 bytes of the script, as its bound needs. A bound of 1 leaves no choice.
         let scripted = match bound {
             1 => None,
             2..=0x100 => self.script.take(1),
             0x101..=0x1_0000 => self.script.take(2),
             _ => self.script.take(8),
         };
-        scripted.unwrap_or_else(|| self.mixed()) % bound
+        scripted.unwrap_or_else(|| self.seeded_bits()) % bound
     }
 
     /// An index into a sequence of `length` elements; 0 if it is empty.
@@ -88,7 +100,7 @@ impl Rng {
     /// Fills `buffer`. A script does not affect filler bytes.
     pub fn fill(&mut self, buffer: &mut [u8]) {
         for chunk in buffer.chunks_mut(8) {
-            let bytes = self.mixed().to_le_bytes();
+            let bytes = self.seeded_bits().to_le_bytes();
             chunk.copy_from_slice(&bytes[..chunk.len()]);
         }
     }
@@ -101,6 +113,7 @@ impl Rng {
     }
 }
 
+/// The output function of SplitMix64, with its published constants.
 fn mix(state: u64) -> u64 {
     let mut bits = state;
     bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -136,10 +149,13 @@ mod tests {
     #[test]
     fn a_script_decides_draw_by_draw_until_it_is_spent() {
         let mut rng = Rng::scripted(&[5, 1, 2, 0, 0, 0, 0, 0, 0, 0, 9, 0xff]);
+        // These draws take one byte (5 % 4), no byte, two bytes and eight bytes.
         assert_eq!(rng.below(4), 1);
         assert_eq!(rng.below(1), 0);
         assert_eq!(rng.below(1000), 0x0102);
         assert_eq!(rng.bits(), 9);
+
+        // Filling takes nothing from the script.
         rng.fill(&mut [0; 100]);
         assert!(!rng.is_spent());
         assert_eq!(rng.below(0x1_0000), 0xff, "the last byte alone");

@@ -1,5 +1,10 @@
-//! The state of the simulated disk behind its only lock: the tree of nodes, the counter of operations, and
-//! the waiting faults.
+//! The state of the simulated disk behind its only lock: the files and directories, the counter of
+//! operations, the waiting faults, and the settings.
+//!
+//! A *node* is a file or a directory, like an inode. A directory maps names to the ids of nodes. Each node
+//! has a *live* state, which operations see, a *durable* state, which was synced, and the *pending* changes
+//! in between. The methods here resolve paths and change names, with the errors of a real file system. A
+//! removed node is kept while it is open, or while a crash could bring its name back.
 //!
 //! Invariant: every operation begins with [`State::enter`], which counts it, applies its fault, and refuses
 //! it when the machine is off.
@@ -29,21 +34,28 @@ pub(super) enum Node {
     Dir(DirNode),
 }
 
-/// How an operation continues.
+/// How an operation continues after [`State::enter`].
 pub(super) enum Entered {
+    /// No fault applies.
     Whole,
+    /// A read or write must process only half of its bytes. Other operations ignore this.
     Short,
+    /// The operation must return this injected error. A sync first makes a part of its changes durable.
     Failed(io::Error),
 }
 
 #[derive(Debug)]
 pub(super) struct State {
     pub(super) nodes: BTreeMap<NodeId, Node>,
+    /// The id of the next new node.
     pub(super) next: NodeId,
     pub(super) rng: Rng,
+    /// The number of mutating operations so far. While such an operation runs, this is its number.
     pub(super) operations: u64,
+    /// The machine is off once `operations` has reached this number.
     pub(super) off_at: Option<u64>,
     pub(super) faults: Faults,
+    /// The size of the disk; `None` means unlimited.
     pub(super) capacity_bytes: Option<u64>,
     /// Whether the file system can reserve blocks.
     pub(super) reserves: bool,
@@ -51,10 +63,12 @@ pub(super) struct State {
     pub(super) links: bool,
     /// Whether the rules of Windows apply.
     pub(super) windows: bool,
-    /// Set if damage can reach private maps and scratch files.
+    /// The real files behind private maps and scratch files. Set only if a test wants to damage those maps.
     pub(super) backing_files: Option<BackingFiles>,
+    /// All operations so far, except reads and lookups.
     pub(super) trace: Vec<Traced>,
-    /// Pages of removed files with their offsets, as possible contents of reused blocks.
+    /// The latest pages of removed files, each with its offset in its file. After a crash, they may show in
+    /// blocks that were never written.
     pub(super) recycled: Vec<(u64, Vec<u8>)>,
 }
 
@@ -77,7 +91,8 @@ impl State {
         }
     }
 
-    /// Counts an operation and applies its fault.
+    /// Counts a mutating operation, and looks up the fault of any operation. Returns `Err` if the operation
+    /// must end without any effect, because the machine is off or the call is interrupted.
     pub(super) fn enter(&mut self, op: Op) -> io::Result<Entered> {
         if self.off_at.is_some_and(|at| self.operations >= at) {
             return Err(io::Error::other("the simulated machine is off"));
@@ -95,7 +110,8 @@ impl State {
         })
     }
 
-    /// Counts an operation that changes nothing when it fails, and applies its fault. Returns whether to do only half.
+    /// Calls [`Self::enter`] for an operation that changes nothing when it fails, so every failure is an
+    /// `Err`. Returns whether the operation is short.
     pub(super) fn begin(&mut self, op: Op) -> io::Result<bool> {
         match self.enter(op)? {
             Entered::Whole => Ok(false),
@@ -104,27 +120,31 @@ impl State {
         }
     }
 
+    /// The node that has `path` as its live path.
     pub(super) fn resolve(&self, path: &Path) -> io::Result<NodeId> {
+        self.walk(&split_path(path)?, path)
+    }
+
+    /// The directory of the path's last name, and that name. The name need not exist.
+    pub(super) fn resolve_parent(&self, path: &Path) -> io::Result<(NodeId, OsString)> {
+        let mut names = split_path(path)?;
+        let last_name = names.pop().ok_or_else(|| invalid(path, "is the root directory"))?;
+        let parent = self.walk(&names, path)?;
+        // This fails if the parent is a file.
+        self.live_names(parent, path)?;
+        Ok((parent, last_name))
+    }
+
+    /// Follows `names` from the root. Here and in the next three methods, `path` only serves the errors.
+    fn walk(&self, names: &[OsString], path: &Path) -> io::Result<NodeId> {
         let mut node = ROOT;
-        for part in parts(path)? {
-            node = *self.names(node, path)?.get(&part).ok_or_else(|| missing(path))?;
+        for name in names {
+            node = *self.live_names(node, path)?.get(name).ok_or_else(|| missing(path))?;
         }
         Ok(node)
     }
 
-    /// The directory of the path's last name, and that name.
-    pub(super) fn resolve_parent(&self, path: &Path) -> io::Result<(NodeId, OsString)> {
-        let mut parts = parts(path)?;
-        let name = parts.pop().ok_or_else(|| invalid(path, "is the root directory"))?;
-        let mut node = ROOT;
-        for part in parts {
-            node = *self.names(node, path)?.get(&part).ok_or_else(|| missing(path))?;
-        }
-        self.names(node, path)?;
-        Ok((node, name))
-    }
-
-    fn names(&self, node: NodeId, path: &Path) -> io::Result<&Names> {
+    fn live_names(&self, node: NodeId, path: &Path) -> io::Result<&Names> {
         match &self.nodes[&node] {
             Node::Dir(dir) => Ok(&dir.live),
             Node::File(_) => Err(io::Error::new(
@@ -150,6 +170,7 @@ impl State {
         }
     }
 
+    /// Adds the node `new` at `path`. Its name is pending until the directory is synced.
     pub(super) fn create(&mut self, path: &Path, new: Node) -> io::Result<NodeId> {
         let node = self.next;
         self.add_name(path, |name| NameChange::Create { name, node })?;
@@ -158,12 +179,16 @@ impl State {
         Ok(node)
     }
 
+    /// Gives the file at `from` the further name `to`.
     pub(super) fn link(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         let node = self.resolve(from)?;
+        // This fails for a directory, which cannot be linked.
         self.file(node, from)?;
         self.add_name(to, |name| NameChange::Link { name, node })
     }
 
+    /// Adds the last name of `path` to its directory, or fails if the name exists. `change` builds the change
+    /// from that name.
     fn add_name(&mut self, path: &Path, change: impl FnOnce(OsString) -> NameChange) -> io::Result<()> {
         let (parent, name) = self.resolve_parent(path)?;
         let operation = self.operations;
@@ -176,40 +201,54 @@ impl State {
         Ok(())
     }
 
+    /// Renames within one directory, and replaces any node at `to`.
     pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         let node = self.resolve(from)?;
-        let (old, old_name) = self.resolve_parent(from)?;
-        let (new, name) = self.resolve_parent(to)?;
-        if old != new {
+        let (old_parent, old_name) = self.resolve_parent(from)?;
+        let (parent, new_name) = self.resolve_parent(to)?;
+        if old_parent != parent {
             // A rename across directories would be two changes that must survive together. The engine never
             // makes one.
             let text = "the simulated disk renames within a directory only";
             return Err(io::Error::new(io::ErrorKind::CrossesDevices, text));
         }
-        let replaced = self.dir(new, to)?.live.get(&name).copied();
+
+        let replaced = self.dir(parent, to)?.live.get(&new_name).copied();
         if replaced == Some(node) {
+            // As in POSIX, nothing happens if both names lead to the same node.
             return Ok(());
         }
         if let Some(replaced) = replaced {
-            match (&self.nodes[&node], &self.nodes[&replaced]) {
-                (Node::File(_), Node::File(_)) => {}
-                (Node::Dir(_), Node::Dir(dir)) if dir.live.is_empty() => {}
-                (_, Node::Dir(dir)) if !dir.live.is_empty() => return Err(not_empty(to)),
-                (Node::File(_), Node::Dir(_)) => return Err(io::ErrorKind::IsADirectory.into()),
-                (Node::Dir(_), _) => return Err(io::ErrorKind::NotADirectory.into()),
-            }
+            self.check_can_replace(node, replaced, to)?;
             self.check_unused(replaced, to)?;
             self.recycle(replaced);
         }
+        // Windows renames a file that is in use, but not a directory that contains such a file.
         if let Node::Dir(_) = self.nodes[&node] {
             self.check_unused(node, from)?;
         }
+
         let operation = self.operations;
-        let dir = self.dir(new, to)?;
-        let others = dir.live.iter().filter(|(name, held)| **held == node && **name != old_name);
-        let other_links = others.map(|(name, _)| name.clone()).collect();
-        dir.change(operation, NameChange::Rename { to: name, node, other_links });
+        let dir = self.dir(parent, to)?;
+        let mut other_links = Vec::new();
+        for (name, &named_node) in &dir.live {
+            if named_node == node && *name != old_name {
+                other_links.push(name.clone());
+            }
+        }
+        dir.change(operation, NameChange::Rename { to: new_name, node, other_links });
         Ok(())
+    }
+
+    /// Fails unless a rename may put `node` in the place of `replaced`, which is at `path`. A file may
+    /// replace a file, and a directory may replace an empty directory.
+    fn check_can_replace(&self, node: NodeId, replaced: NodeId, path: &Path) -> io::Result<()> {
+        match (&self.nodes[&node], &self.nodes[&replaced]) {
+            (_, Node::Dir(dir)) if !dir.live.is_empty() => Err(not_empty(path)),
+            (Node::File(_), Node::File(_)) | (Node::Dir(_), Node::Dir(_)) => Ok(()),
+            (Node::File(_), Node::Dir(_)) => Err(io::ErrorKind::IsADirectory.into()),
+            (Node::Dir(_), Node::File(_)) => Err(io::ErrorKind::NotADirectory.into()),
+        }
     }
 
     /// Removes a name, which must be of the `expected` kind.
@@ -241,7 +280,7 @@ impl State {
         }
     }
 
-    /// Remembers the contents of a node for reused blocks.
+    /// Adds the pages of a file that is being removed to `recycled`, and forgets the oldest pages there.
     fn recycle(&mut self, node: NodeId) {
         if let Some(Node::File(file)) = self.nodes.get(&node) {
             self.recycled.extend(file.live.pages().map(|(offset, bytes)| (offset, bytes.to_vec())));
@@ -253,28 +292,30 @@ impl State {
     /// Removes nodes that are not open and have no name, not even after a crash.
     pub(super) fn drop_unreachable_nodes(&mut self) {
         let mut reached = BTreeSet::from([ROOT]);
-        let mut open = vec![ROOT];
-        while let Some(node) = open.pop() {
-            if let Some(Node::Dir(dir)) = self.nodes.get(&node) {
-                open.extend(dir.nodes().filter(|&child| reached.insert(child)));
+        let mut to_visit = vec![ROOT];
+        while let Some(id) = to_visit.pop() {
+            let Some(Node::Dir(dir)) = self.nodes.get(&id) else { continue };
+            for child in dir.nodes() {
+                if reached.insert(child) {
+                    to_visit.push(child);
+                }
             }
         }
-        self.nodes.retain(|node, content| match content {
-            Node::File(file) => file.handles > 0 || reached.contains(node),
-            Node::Dir(_) => reached.contains(node),
+        self.nodes.retain(|id, node| match node {
+            Node::File(file) => file.handles > 0 || reached.contains(id),
+            Node::Dir(_) => reached.contains(id),
         });
     }
 
     /// Every live path with its node. Directories come before their contents.
     pub(super) fn paths(&self) -> BTreeMap<PathBuf, NodeId> {
         let mut found = BTreeMap::from([(PathBuf::from("/"), ROOT)]);
-        let mut open = vec![(PathBuf::from("/"), ROOT)];
-        while let Some((path, node)) = open.pop() {
-            if let Node::Dir(dir) = &self.nodes[&node] {
-                for (name, &child) in &dir.live {
-                    found.insert(path.join(name), child);
-                    open.push((path.join(name), child));
-                }
+        let mut to_visit = vec![(PathBuf::from("/"), ROOT)];
+        while let Some((path, id)) = to_visit.pop() {
+            let Node::Dir(dir) = &self.nodes[&id] else { continue };
+            for (name, &child) in &dir.live {
+                found.insert(path.join(name), child);
+                to_visit.push((path.join(name), child));
             }
         }
         found
@@ -283,38 +324,47 @@ impl State {
     /// The size of the used blocks in bytes, including those of removed files that are still open. (Real maps
     /// also keep the blocks of a removed file; this is not simulated.)
     pub(super) fn used_bytes(&self) -> u64 {
-        let mut named = BTreeSet::new();
-        let mut open = vec![ROOT];
-        while let Some(node) = open.pop() {
-            if let Node::Dir(dir) = &self.nodes[&node] {
-                open.extend(dir.live.values().filter(|&&child| named.insert(child)));
-            }
-        }
-        let files = self.nodes.iter().filter_map(|(node, content)| match content {
-            Node::File(file) if file.handles > 0 || named.contains(node) => Some(file),
+        let named = self.nodes_with_live_names();
+        let files = self.nodes.iter().filter_map(|(id, node)| match node {
+            Node::File(file) if file.handles > 0 || named.contains(id) => Some(file),
             _ => None,
         });
         files.map(|file| file.live.blocks_bytes(file.allocated)).sum()
     }
 
-    /// The free space in bytes.
+    fn nodes_with_live_names(&self) -> BTreeSet<NodeId> {
+        let mut named = BTreeSet::new();
+        let mut to_visit = vec![ROOT];
+        while let Some(id) = to_visit.pop() {
+            let Node::Dir(dir) = &self.nodes[&id] else { continue };
+            for &child in dir.live.values() {
+                if named.insert(child) {
+                    to_visit.push(child);
+                }
+            }
+        }
+        named
+    }
+
+    /// The free space in bytes; `u64::MAX` if the disk has no limit.
     pub(super) fn free_bytes(&self) -> u64 {
         self.capacity_bytes.map_or(u64::MAX, |capacity| capacity.saturating_sub(self.used_bytes()))
     }
 
     /// Adds a durable file with all its directories.
     pub(super) fn add_durable_file(&mut self, path: &Path, content: Content) -> io::Result<()> {
-        let mut parts = parts(path)?;
-        let name = parts.pop().ok_or_else(|| invalid(path, "is the root directory"))?;
-        let mut dir = ROOT;
-        for part in parts {
-            dir = match self.names(dir, path)?.get(&part) {
+        let mut names = split_path(path)?;
+        let file_name = names.pop().ok_or_else(|| invalid(path, "is the root directory"))?;
+        let mut parent = ROOT;
+        for name in names {
+            parent = match self.live_names(parent, path)?.get(&name) {
                 Some(&node) => node,
-                None => self.add_durable_node(dir, part, Node::Dir(DirNode::default())),
+                None => self.add_durable_node(parent, name, Node::Dir(DirNode::default())),
             };
         }
-        self.names(dir, path)?;
-        self.add_durable_node(dir, name, Node::File(FileNode::durable(content)));
+        // This fails if the parent is a file.
+        self.live_names(parent, path)?;
+        self.add_durable_node(parent, file_name, Node::File(FileNode::durable(content)));
         Ok(())
     }
 
@@ -331,26 +381,26 @@ impl State {
 }
 
 /// The names along a path from the root. Relative paths begin at the root too.
-fn parts(path: &Path) -> io::Result<Vec<OsString>> {
-    let mut parts = Vec::new();
+fn split_path(path: &Path) -> io::Result<Vec<OsString>> {
+    let mut names = Vec::new();
     for component in path.components() {
         match component {
-            Component::Normal(name) => parts.push(name.to_owned()),
+            Component::Normal(name) => names.push(name.to_owned()),
             Component::ParentDir => {
-                parts.pop();
+                names.pop();
             }
             Component::RootDir | Component::CurDir => {}
             Component::Prefix(_) => return Err(invalid(path, "has a drive")),
         }
     }
-    Ok(parts)
+    Ok(names)
 }
 
-/// The absolute path.
+/// The path from the root, without `.` and `..`.
 pub(super) fn absolute(path: &Path) -> io::Result<PathBuf> {
-    let mut whole = PathBuf::from("/");
-    whole.extend(parts(path)?);
-    Ok(whole)
+    let mut absolute_path = PathBuf::from("/");
+    absolute_path.extend(split_path(path)?);
+    Ok(absolute_path)
 }
 
 fn missing(path: &Path) -> io::Error {
