@@ -1,5 +1,8 @@
 //! Shares work among short-lived threads while the caller waits for it, as an open does.
 //!
+//! The caller starts a few *helper* threads, and works along with them. Each thread takes the next item from
+//! a shared counter until no item is left.
+//!
 //! Invariant: no thread outlives the call. If none can be started, the caller does all the work.
 
 use std::num::NonZero;
@@ -10,31 +13,34 @@ use crate::env::lock::Mutex;
 
 /// More threads would only wait for the memory or the disk.
 const THREADS_MAX: usize = 8;
-/// The fewest items per thread. They take much longer than the start of a thread.
+/// The fewest items per thread. This many items take much longer than the start of a thread.
 const ITEMS_MIN: usize = 2;
 
-/// Whether other threads may help the caller.
+/// Runs a function on all items of a slice, on several threads if that is allowed.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Helpers {
+    /// False if the store must run without background threads. The caller then works alone.
     pub(in crate::env) are_allowed: bool,
 }
 
 impl Helpers {
-    /// Whether `check` is true for all items. It is called once for each, about in order, until it is false.
-    /// An item should take about as long as reading two MiB of memory.
+    /// Whether `check` is true for all items. The items are checked roughly in order, each at most once, and
+    /// the threads stop when a check fails. An item should take about as long as reading two MiB of memory.
     pub(crate) fn all<T: Sync>(self, items: &[T], check: impl Fn(&T) -> bool + Sync) -> bool {
         // Relaxed: the counter alone hands out each item once, and the result is read after the join.
         let next = AtomicUsize::new(0);
         let all_pass = AtomicBool::new(true);
         let work = || {
-            while all_pass.load(Ordering::Relaxed)
-                && let Some(item) = items.get(next.fetch_add(1, Ordering::Relaxed))
-            {
+            while all_pass.load(Ordering::Relaxed) {
+                let index = next.fetch_add(1, Ordering::Relaxed);
+                let Some(item) = items.get(index) else { break };
                 all_pass.fetch_and(check(item), Ordering::Relaxed);
             }
         };
         thread::scope(|scope| {
-            for _ in 1..self.threads(items.len()) {
+            let helper_count = self.thread_count(items.len()) - 1;
+            for _ in 0..helper_count {
+                // If the system refuses a thread, the other threads take its items.
                 drop(thread::Builder::new().name("pentad-helper".to_owned()).spawn_scoped(scope, work));
             }
             work();
@@ -52,12 +58,15 @@ impl Helpers {
 
     /// Calls `work` once for each item, which it may change.
     pub(crate) fn each_mut<T: Send>(self, items: &mut [T], work: impl Fn(&mut T) + Sync) {
-        let items = Vec::from_iter(items.iter_mut().map(Mutex::new));
-        self.each(&items, |item| work(&mut item.lock().expect("each item is locked once")));
+        // `each` passes shared references. A mutex turns one into a mutable reference, and is never
+        // contended.
+        let lockable_items = Vec::from_iter(items.iter_mut().map(Mutex::new));
+        self.each(&lockable_items, |item| work(&mut item.lock().expect("each item is locked once")));
     }
 
-    fn threads(self, items: usize) -> usize {
-        let useful = THREADS_MAX.min(items / ITEMS_MIN);
+    /// How many threads should work on `item_count` items, including the caller.
+    fn thread_count(self, item_count: usize) -> usize {
+        let useful = THREADS_MAX.min(item_count / ITEMS_MIN);
         if !self.are_allowed || useful < 2 {
             return 1;
         }
@@ -74,15 +83,20 @@ mod tests {
     #[test]
     fn every_item_is_checked_once_and_any_item_can_fail_the_call() {
         let helpers = Helpers { are_allowed: true };
-        let calls: Vec<_> = (0..1000).map(|_| AtomicUsize::new(0)).collect();
-        assert!(helpers.all(&calls, |calls| calls.fetch_add(1, Ordering::Relaxed) == 0));
-        assert!(calls.iter().all(|calls| calls.load(Ordering::Relaxed) == 1));
+
+        // Each item counts its own checks.
+        let counters: Vec<_> = (0..1000).map(|_| AtomicUsize::new(0)).collect();
+        assert!(helpers.all(&counters, |counter| counter.fetch_add(1, Ordering::Relaxed) == 0));
+        assert!(counters.iter().all(|counter| counter.load(Ordering::Relaxed) == 1));
+
         let items = Vec::from_iter(0..50);
-        assert!(items.iter().all(|bad| !helpers.all(&items, |item| item != bad)));
+        for failing in &items {
+            assert!(!helpers.all(&items, |item| item != failing));
+        }
     }
 
     #[test]
     fn without_permission_the_caller_works_alone() {
-        assert_eq!(Helpers { are_allowed: false }.threads(1000), 1);
+        assert_eq!(Helpers { are_allowed: false }.thread_count(1000), 1);
     }
 }

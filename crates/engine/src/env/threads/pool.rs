@@ -1,15 +1,20 @@
 //! [`Task`]: background work on the threads that all stores of a process share.
 //!
+//! A task is a closure, its *work*, which the pool calls again and again. A new task sleeps until
+//! [`Task::wake`] is called. A worker thread then calls the work, which returns either the delay until its
+//! next call, or `None` to sleep again. The threads are:
+//!
 //! | thread | work | number |
 //! | --- | --- | --- |
 //! | `pentad-timer` | fires timers and starts workers | one |
 //! | `pentad-urgent` | commits of futures, sync markers, watches, scrubs | one for each running task |
-//! | `pentad-index` | flushes of write buffers, merges, the preload of the hash index | at most one per processor, or four |
-//! | `pentad-bulk` | compactions, sorts, checkpoints, warming up | the same |
+//! | `pentad-index` | flushes of write buffers, merges, the preload of the hash index | limited |
+//! | `pentad-bulk` | compactions, sorts, checkpoints, warming up | limited |
 //!
-//! The workers of one name form a *lane*. Lanes are independent, so no compaction delays a sync marker of
-//! another store. If the bulk lane is full, a compaction under writes returns its thread after each part. A
-//! scrub keeps its thread for a whole pass.
+//! The workers of one name form a *lane*. A limited lane has at most one worker per processor, or four if
+//! that is more. Lanes are independent, so no compaction delays a sync marker of another store. The pool
+//! cannot interrupt a call, so long work must cooperate: if the bulk lane is full, a compaction that runs
+//! beside writes returns its thread after each part. A scrub keeps its thread for a whole pass.
 //!
 //! A worker ends after 1.5 seconds without work. The timer thread and one urgent worker stay until the last
 //! store is closed. An open for writing fails if it cannot start these two. If the system refuses a further
@@ -40,21 +45,26 @@ pub(crate) enum Lane {
     Urgent,
     /// For long work. The lane has at most one thread per processor, or four if that is more.
     Bulk,
-    /// Bounded like `Bulk`. For work on the indexes, because commits and reads slow down while it waits.
+    /// For work on the indexes, which needs a lane of its own because commits and reads slow down while it
+    /// waits. The lane has the same limit as `Bulk`.
     Index,
 }
 
 impl Lane {
-    /// Whether a task waits because the lane is full. Work without an end should then return its thread.
+    /// Whether a task waits because the lane is full. Work that could go on indefinitely should then return,
+    /// so that the waiting task gets its thread.
     pub(crate) fn has_backlog(self) -> bool {
         Pool::of_this_process().has_backlog(self)
     }
 }
 
-/// A handle of background work. Without handles, the task ends as soon as it has no further run.
+/// A handle of background work. Clones and wakers refer to the same task. Once all of them are dropped,
+/// nothing can wake the task, so it ends as soon as it would sleep.
 #[derive(Clone)]
 pub(crate) struct Task(Arc<Handle>);
 
+/// The part that all clones and wakers of a [`Task`] share. Its drop tells the pool that the last one is
+/// gone.
 struct Handle {
     pool: Arc<Pool>,
     id: TaskId,
@@ -72,7 +82,8 @@ impl Task {
     /// Starts the timer thread and one urgent thread, which both stay while any task exists. After a success,
     /// urgent tasks run even if the system refuses further threads.
     pub(crate) fn reserve_threads(&self) -> io::Result<()> {
-        self.0.pool.reserve_threads()
+        let Self(handle) = self;
+        handle.pool.reserve_threads()
     }
 
     /// Runs the task as soon as possible. A running task runs once more.
@@ -85,9 +96,11 @@ impl Task {
         Waker::from(Arc::clone(&self.0))
     }
 
-    /// Ends the task and drops its work. Waits for a running call, unless that call is the caller.
+    /// Ends the task and drops its work. If the work is running on another thread, waits until that call has
+    /// returned. Work that stops its own task does not wait, and is dropped when it returns.
     pub(crate) fn stop(&self) {
-        self.0.pool.stop(self.0.id);
+        let Self(handle) = self;
+        handle.pool.stop(handle.id);
     }
 }
 

@@ -1,18 +1,20 @@
-//! Locks that ThreadSanitizer can follow, for builds with `--cfg watched`.
+//! Locks that ThreadSanitizer can follow. In builds with `--cfg watched`, the engine uses them in place of
+//! the standard locks of the same names.
+//!
+//! The standard library is compiled without the sanitizer. The sanitizer therefore misses the ordering of a
+//! contended standard lock, and reports everything under the lock as a race. Each lock here wraps the
+//! standard lock, and repeats its ordering with an atomic that the sanitizer does see: a release write just
+//! before each unlock, and an acquire load just after each lock.
 //!
 //! Invariant: each lock here creates the same ordering between its holders as the standard lock inside it,
 //! and no other. So it hides no race that the standard lock would not prevent.
-//!
-//! The standard library is compiled without the sanitizer. The sanitizer therefore misses the ordering of a
-//! contended standard lock, and reports everything under the lock as a race. Each lock here repeats the
-//! ordering with an atomic in instrumented code. `lock.rs` and `sync.rs` decide which types the engine uses.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{self, LockResult, PoisonError, TryLockError, TryLockResult, WaitTimeoutResult};
 use std::time::Duration;
 
-/// The ordering between consecutive holders of a lock.
+/// The ordering between consecutive holders of a lock. The value of the atomic has no meaning.
 #[derive(Debug, Default)]
 struct HappensBefore(AtomicU64);
 
@@ -22,13 +24,15 @@ impl HappensBefore {
         self.0.load(Ordering::Acquire);
     }
 
-    /// Before unlocking.
+    /// Before unlocking: publishes everything that this thread has done so far. Unlike a plain store, the
+    /// addition preserves the earlier releases, so that a writer is ordered after all readers.
     fn release(&self) {
         self.0.fetch_add(1, Ordering::Release);
     }
 }
 
-fn map<T, U>(result: LockResult<T>, wrap: impl FnOnce(T) -> U) -> LockResult<U> {
+/// Wraps the guard in `result`, whether or not the lock is poisoned.
+fn wrap_guard<T, U>(result: LockResult<T>, wrap: impl FnOnce(T) -> U) -> LockResult<U> {
     match result {
         Ok(guard) => Ok(wrap(guard)),
         Err(poisoned) => Err(PoisonError::new(wrap(poisoned.into_inner()))),
@@ -62,21 +66,23 @@ impl<T> Mutex<T> {
     }
 
     pub(crate) fn lock(&self) -> LockResult<MutexGuard<'_, T>> {
-        map(self.inner.lock(), |inner| MutexGuard::of(inner, &self.ordering))
+        wrap_guard(self.inner.lock(), |inner| MutexGuard::after_lock(inner, &self.ordering))
     }
 
     pub(crate) fn try_lock(&self) -> TryLockResult<MutexGuard<'_, T>> {
-        let inner = match self.inner.try_lock() {
+        let locked = match self.inner.try_lock() {
             Ok(inner) => Ok(inner),
             Err(TryLockError::Poisoned(poisoned)) => Err(poisoned),
             Err(TryLockError::WouldBlock) => return Err(TryLockError::WouldBlock),
         };
-        map(inner, |inner| MutexGuard::of(inner, &self.ordering)).map_err(TryLockError::Poisoned)
+        wrap_guard(locked, |inner| MutexGuard::after_lock(inner, &self.ordering))
+            .map_err(TryLockError::Poisoned)
     }
 }
 
 impl<'a, T> MutexGuard<'a, T> {
-    fn of(inner: sync::MutexGuard<'a, T>, ordering: &'a HappensBefore) -> Self {
+    /// Wraps a standard guard that has just taken the lock, and acquires the ordering.
+    fn after_lock(inner: sync::MutexGuard<'a, T>, ordering: &'a HappensBefore) -> Self {
         ordering.acquire();
         Self { inner: Some(inner), ordering }
     }
@@ -104,6 +110,7 @@ impl<T> DerefMut for MutexGuard<'_, T> {
 
 impl<T> Drop for MutexGuard<'_, T> {
     fn drop(&mut self) {
+        // `into_inner` releases the ordering itself. Otherwise the field `inner` unlocks after this body.
         if self.inner.is_some() {
             self.ordering.release();
         }
@@ -123,7 +130,7 @@ impl Condvar {
 
     pub(crate) fn wait<'a, T>(&self, guard: MutexGuard<'a, T>) -> LockResult<MutexGuard<'a, T>> {
         let ordering = guard.ordering;
-        map(self.inner.wait(guard.into_inner()), |inner| MutexGuard::of(inner, ordering))
+        wrap_guard(self.inner.wait(guard.into_inner()), |inner| MutexGuard::after_lock(inner, ordering))
     }
 
     pub(crate) fn wait_timeout<'a, T>(
@@ -133,7 +140,7 @@ impl Condvar {
     ) -> LockResult<(MutexGuard<'a, T>, WaitTimeoutResult)> {
         let ordering = guard.ordering;
         let waited = self.inner.wait_timeout(guard.into_inner(), limit);
-        map(waited, |(inner, timeout)| (MutexGuard::of(inner, ordering), timeout))
+        wrap_guard(waited, |(inner, timeout)| (MutexGuard::after_lock(inner, ordering), timeout))
     }
 
     pub(crate) fn notify_one(&self) {
@@ -149,9 +156,10 @@ impl Condvar {
 #[derive(Debug, Default)]
 pub(crate) struct RwLock<T> {
     inner: sync::RwLock<T>,
-    /// Orders writers before everyone.
+    /// Writers release this, and everyone acquires it. So a writer is ordered before all later holders.
     written: HappensBefore,
-    /// Orders readers before writers, but not before each other.
+    /// Readers release this, and only writers acquire it. So readers are ordered before later writers, but
+    /// not before each other.
     read: HappensBefore,
 }
 
@@ -179,14 +187,14 @@ impl<T> RwLock<T> {
     }
 
     pub(crate) fn read(&self) -> LockResult<RwLockReadGuard<'_, T>> {
-        map(self.inner.read(), |inner| {
+        wrap_guard(self.inner.read(), |inner| {
             self.written.acquire();
             RwLockReadGuard { inner, read: &self.read }
         })
     }
 
     pub(crate) fn write(&self) -> LockResult<RwLockWriteGuard<'_, T>> {
-        map(self.inner.write(), |inner| {
+        wrap_guard(self.inner.write(), |inner| {
             self.written.acquire();
             self.read.acquire();
             RwLockWriteGuard { inner, written: &self.written }
@@ -232,6 +240,7 @@ impl<T> Drop for RwLockWriteGuard<'_, T> {
 #[derive(Debug)]
 pub(crate) struct OnceLock<T> {
     inner: sync::OnceLock<T>,
+    /// Set after `inner` has its value. Every reader acquires this flag before it reads the value.
     filled: AtomicBool,
     /// Held by the thread that sets the value.
     filling: sync::Mutex<()>,
@@ -268,15 +277,17 @@ impl<T> OnceLock<T> {
         if self.filled.load(Ordering::Acquire) { self.inner.get() } else { None }
     }
 
-    pub(crate) fn get_or_init(&self, value: impl FnOnce() -> T) -> &T {
+    pub(crate) fn get_or_init(&self, init: impl FnOnce() -> T) -> &T {
         if let Some(value) = self.get() {
             return value;
         }
+        // A thread that loses the race must wait here and then read through `get`. If it waited inside the
+        // standard `OnceLock`, it would get the value without acquiring `filled`.
         let _filling = self.filling.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(value) = self.get() {
             return value;
         }
-        let value = self.inner.get_or_init(value);
+        let value = self.inner.get_or_init(init);
         self.filled.store(true, Ordering::Release);
         value
     }
