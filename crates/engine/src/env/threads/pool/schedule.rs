@@ -1,4 +1,21 @@
-//! The tasks of a pool, their run queues and their timers. This file starts no thread and reads no clock.
+//! The tasks of the thread pool, their run queues and their timers. The pool calls this file under its lock.
+//! This file starts no thread and reads no clock.
+//!
+//! A task is a closure, its *work*. Each *lane*, a group of worker threads, has its own run queue. A task
+//! moves through these states:
+//!
+//! ```text
+//! Asleep  -> Ready     by a wakeup
+//! Delayed -> Ready     by a wakeup, or when its timer fires
+//! Ready   -> Running   a worker takes the work (begin_run)
+//! Running -> Ready     the call has returned (end_run), and a wakeup came meanwhile
+//! Running -> Delayed   otherwise, if the work has asked for another run
+//! Running -> Asleep    otherwise
+//! ```
+//!
+//! A task ends in two steps, because its work must not be dropped under the lock. First `end_run`, `stop` or
+//! `detach` returns the work, and leaves the task `Running`. The caller drops the work, and then calls
+//! `remove`.
 //!
 //! Invariant: a task is in a run queue exactly while it is `Ready`, and has a timer exactly while it is
 //! `Delayed`.
@@ -11,6 +28,7 @@ use super::Lane;
 
 pub(super) const LANES: [Lane; 3] = [Lane::Urgent, Lane::Bulk, Lane::Index];
 
+/// The closure of a task. It returns the delay until its next run, or `None` to sleep until a wakeup.
 pub(super) type Work = Box<dyn FnMut() -> Option<Duration> + Send>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,7 +51,9 @@ struct Entry {
     work: Option<Work>,
     /// Whether a wakeup came during the running call.
     is_woken: bool,
+    /// Whether the task must not run again.
     is_stopped: bool,
+    /// Whether a handle exists that can still wake the task.
     has_handle: bool,
 }
 
@@ -41,12 +61,15 @@ struct Entry {
 #[derive(Default)]
 pub(super) struct Schedule {
     tasks: BTreeMap<TaskId, Entry>,
+    /// The run queue of each lane, indexed by `lane as usize`.
     ready: [VecDeque<TaskId>; LANES.len()],
+    /// The delayed tasks with their due times, earliest first.
     timers: BTreeSet<(Duration, TaskId)>,
     last_id: u64,
 }
 
 impl Schedule {
+    /// Adds a sleeping task.
     pub(super) fn add(&mut self, lane: Lane, work: Work) -> TaskId {
         self.last_id += 1;
         let id = TaskId(self.last_id);
@@ -70,6 +93,7 @@ impl Schedule {
         !self.ready[lane as usize].is_empty()
     }
 
+    /// The time at which the earliest timer is due.
     pub(super) fn next_timer(&self) -> Option<Duration> {
         self.timers.first().map(|(time, _)| *time)
     }
@@ -97,8 +121,11 @@ impl Schedule {
         Some(lane)
     }
 
+    /// Makes all tasks ready whose timers are due. That also removes their timers.
     pub(super) fn fire_timers(&mut self, now: Duration) {
-        while let Some(&(_, id)) = self.timers.first().filter(|(time, _)| *time <= now) {
+        while let Some(&(due, id)) = self.timers.first()
+            && due <= now
+        {
             self.set_status(id, Status::Ready);
         }
     }
@@ -109,12 +136,18 @@ impl Schedule {
         Some((id, self.take_work(id)?))
     }
 
-    /// Takes the work back and schedules its `next` run. Returns the work if the task has ended.
-    pub(super) fn end_run(&mut self, id: TaskId, work: Work, next: Option<Duration>) -> Option<Work> {
+    /// Takes the work back after a call, and schedules its next run for the time `next_run`. Returns the work
+    /// instead if the task has ended.
+    pub(super) fn end_run(&mut self, id: TaskId, work: Work, next_run: Option<Duration>) -> Option<Work> {
         let Some(entry) = self.tasks.get_mut(&id) else { return Some(work) };
         let is_woken = std::mem::take(&mut entry.is_woken);
-        let status = if is_woken { Status::Ready } else { next.map_or(Status::Asleep, Status::Delayed) };
-        if entry.is_stopped || (status == Status::Asleep && !entry.has_handle) {
+        let status = match next_run {
+            _ if is_woken => Status::Ready,
+            Some(due) => Status::Delayed(due),
+            None => Status::Asleep,
+        };
+        let would_sleep_for_ever = status == Status::Asleep && !entry.has_handle;
+        if entry.is_stopped || would_sleep_for_ever {
             return Some(work);
         }
         entry.work = Some(work);
@@ -140,23 +173,34 @@ impl Schedule {
         self.tasks.remove(&id);
     }
 
+    /// Hands the work to the calling thread, which will call or drop it. Returns `None` if a thread has it
+    /// already.
     fn take_work(&mut self, id: TaskId) -> Option<Work> {
         let work = self.tasks.get_mut(&id)?.work.take()?;
         self.set_status(id, Status::Running(std::thread::current().id()));
         Some(work)
     }
 
+    /// Changes the status of a task, and updates the run queue and the timers to match.
     fn set_status(&mut self, id: TaskId, status: Status) {
         let Some(entry) = self.tasks.get_mut(&id) else { return };
         let ready = &mut self.ready[entry.lane as usize];
-        match std::mem::replace(&mut entry.status, status) {
-            Status::Delayed(time) => drop(self.timers.remove(&(time, id))),
-            Status::Ready if ready.front() == Some(&id) => drop(ready.pop_front()),
-            Status::Ready => ready.retain(|other| *other != id),
+        let old_status = std::mem::replace(&mut entry.status, status);
+        match old_status {
+            Status::Delayed(due) => {
+                self.timers.remove(&(due, id));
+            }
+            // A task usually leaves the queue at the front, which needs no search.
+            Status::Ready if ready.front() == Some(&id) => {
+                ready.pop_front();
+            }
+            Status::Ready => ready.retain(|queued| *queued != id),
             Status::Asleep | Status::Running(_) => {}
         }
         match status {
-            Status::Delayed(time) => drop(self.timers.insert((time, id))),
+            Status::Delayed(due) => {
+                self.timers.insert((due, id));
+            }
             Status::Ready => ready.push_back(id),
             Status::Asleep | Status::Running(_) => {}
         }

@@ -1,14 +1,20 @@
-//! The threads of a pool: the workers of each lane, and one timer thread.
+//! The threads of the pool that runs background tasks: the workers of each lane, and one timer thread.
 //!
-//! The timer thread fires timers and starts workers, so a wakeup does not pay for the start of a worker. A lane
-//! calls one worker at a time, and that worker calls the next one when it takes a task. So a burst of short
-//! tasks needs few threads.
+//! A task is a closure, its *work*. A *lane* is a group of workers with its own run queue. To *call* a worker
+//! is to unpark an idle one, or to start a new one. A task gets to run like this:
+//!
+//! 1. A wakeup or a timer puts the task into the run queue of its lane.
+//! 2. The waking thread calls an idle worker. If there is none, it unparks the timer thread, which starts a
+//!    worker. So a wakeup does not pay for the start of a worker.
+//! 3. The worker takes the task, and runs it without the lock. If more tasks are ready, it first calls the
+//!    next worker. A lane calls only one worker at a time, so a burst of short tasks needs few threads.
+//! 4. When the queue is empty, the worker parks. It ends if nobody calls it within [`KEEP_ALIVE`].
 //!
 //! Invariants:
 //! - A ready task has a worker on its way, unless its lane is full or the system refuses threads. The timer
 //!   thread retries after a refusal.
 //! - An idle pool keeps the timer thread and one urgent worker. A pool without tasks keeps no thread.
-//! - No work is called or dropped under the lock of the pool.
+//! - No work is run or dropped under the lock of the pool.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -27,28 +33,33 @@ use crate::env::{Clock, Process, SystemClock};
 const KEEP_ALIVE: Duration = Duration::from_millis(1500);
 /// The pause after the system has refused a thread.
 const SPAWN_RETRY: Duration = Duration::from_millis(50);
-/// The least limit of a bounded lane. Long work often pauses or waits for the disk.
+/// A bounded lane may have one busy worker per processor, but at least this many, because long work often
+/// pauses or waits for the disk.
 const LIMIT_MIN: usize = 4;
 
-/// Lock-free, because a fork may happen at any moment.
+/// The pool of this process. It has no lock, because a fork may happen at any moment, and would leave a held
+/// lock locked in the child.
 static CURRENT: ArcSwapOption<Pool> = ArcSwapOption::const_empty();
 
 /// The threads and tasks of one process.
 pub(super) struct Pool {
-    /// `None` if the system could not register fork handlers. No store opens then.
+    /// The process that created the pool, to recognize a forked child. `None` if the system could not
+    /// register fork handlers. No store opens then.
     process: Option<Process>,
     clock: SystemClock,
-    /// Counted on demand, because that reads several files.
+    /// The number of processors. It is counted on demand, because that reads several files.
     processors: OnceLock<usize>,
     state: Mutex<State>,
-    /// Wakes the callers of [`Pool::stop`].
+    /// Signalled when an ended task is removed. The callers of [`Pool::stop`] wait for that.
     removed: Condvar,
 }
 
 #[derive(Default)]
 pub(super) struct State {
     schedule: Schedule,
+    /// Indexed by `lane as usize`.
     lanes: [Workers; LANES.len()],
+    /// The timer thread, while it exists.
     timer: Option<Thread>,
     /// When the timer thread wakes by itself.
     timer_deadline: Option<Duration>,
@@ -56,10 +67,12 @@ pub(super) struct State {
     pub(super) refuses_threads: bool,
 }
 
+/// The workers of one lane.
 #[derive(Default)]
 struct Workers {
+    /// The number of workers, busy or idle.
     count: usize,
-    /// A stack, so that surplus workers stay idle and end.
+    /// The parked workers. A call takes the most recent one, so surplus workers stay idle and end.
     idle: Vec<Thread>,
     /// Whether a worker was started or unparked, and has not yet checked the run queue.
     is_called: bool,
@@ -78,18 +91,23 @@ impl Pool {
         })
     }
 
+    /// The pool of the calling process. The first call creates it, and so does the first call after a fork.
     pub(super) fn of_this_process() -> Arc<Self> {
         loop {
             let current = CURRENT.load_full();
-            if let Some(pool) = current.as_ref().filter(|pool| !pool.is_inherited()) {
+            if let Some(pool) = &current
+                && !pool.is_inherited()
+            {
                 return Arc::clone(pool);
             }
+            // Another thread may install its pool first. The next round returns whichever pool has won.
             CURRENT.compare_and_swap(&current, Some(Self::new()));
             // The tasks of an inherited pool own the stores of the parent, so the child must not drop them.
             std::mem::forget(current);
         }
     }
 
+    /// Whether the caller is a forked child, and this is the pool of its parent.
     fn is_inherited(&self) -> bool {
         self.process.is_some_and(|process| !process.is_current())
     }
@@ -100,7 +118,7 @@ impl Pool {
 
     /// `None` in a forked child, where a thread of the parent may hold the lock for ever.
     fn lock_unless_inherited(&self) -> Option<Locked<'_>> {
-        (!self.is_inherited()).then(|| self.lock())
+        if self.is_inherited() { None } else { Some(self.lock()) }
     }
 
     fn now(&self) -> Duration {
@@ -111,6 +129,7 @@ impl Pool {
         self.lock().schedule.add(lane, work)
     }
 
+    /// Starts the timer thread and one urgent worker, unless they exist.
     pub(super) fn reserve_threads(self: &Arc<Self>) -> io::Result<()> {
         let Some(mut state) = self.lock_unless_inherited() else { return Ok(()) };
         self.start_timer(&mut state)?;
@@ -123,11 +142,12 @@ impl Pool {
     pub(super) fn wake(self: &Arc<Self>, id: TaskId) {
         let Some(mut state) = self.lock_unless_inherited() else { return };
         let Some(lane) = state.schedule.wake(id) else { return };
-        // After a failure the task stays ready, and the next wakeup tries again.
+        // If the timer thread cannot start, the task stays ready, and the next wakeup tries again.
         drop(self.start_timer(&mut state));
         self.call_worker(state, lane);
     }
 
+    /// Ends a task. If another thread has its work, waits until that thread has dropped the work.
     pub(super) fn stop(&self, id: TaskId) {
         let Some(mut state) = self.lock_unless_inherited() else { return };
         if let Some(work) = state.schedule.stop(id) {
@@ -138,6 +158,8 @@ impl Pool {
         }
     }
 
+    /// Records that a task has lost its last handle. A sleeping task ends at once, because nothing can wake
+    /// it.
     pub(super) fn detach(&self, id: TaskId) {
         let Some(mut state) = self.lock_unless_inherited() else { return };
         if let Some(work) = state.schedule.detach(id) {
@@ -145,7 +167,8 @@ impl Pool {
         }
     }
 
-    /// Drops the work of an ended task, and then forgets the task.
+    /// Drops the work of an ended task, and then forgets the task. The lock is released during the drop,
+    /// which may call the pool again or panic.
     fn remove<'a>(&'a self, state: Locked<'a>, id: TaskId, work: Work) -> Locked<'a> {
         drop(state);
         drop(catch_unwind(AssertUnwindSafe(|| drop(work))));
@@ -153,6 +176,7 @@ impl Pool {
         state.schedule.remove(id);
         self.removed.notify_all();
         if state.schedule.is_empty() {
+            // A pool without tasks keeps no thread. The parked threads must wake up in order to end.
             let idle_workers = state.lanes.iter().flat_map(|lane| &lane.idle);
             for thread in idle_workers.chain(&state.timer) {
                 thread.unpark();
@@ -161,11 +185,16 @@ impl Pool {
         state
     }
 
+    /// Whether a lane has as many busy workers as it may have.
     fn is_full(&self, state: &State, lane: Lane) -> bool {
         let workers = &state.lanes[lane as usize];
         let busy = workers.count - workers.idle.len();
-        let processors = || thread::available_parallelism().map_or(0, usize::from);
-        lane != Lane::Urgent && busy >= LIMIT_MIN && busy >= *self.processors.get_or_init(processors)
+        if lane == Lane::Urgent || busy < LIMIT_MIN {
+            return false;
+        }
+        let processors =
+            self.processors.get_or_init(|| thread::available_parallelism().map_or(0, usize::from));
+        busy >= *processors
     }
 
     pub(super) fn has_backlog(&self, lane: Lane) -> bool {
@@ -175,10 +204,12 @@ impl Pool {
 
     /// Whether a lane needs another worker, and may have it.
     fn needs_worker(&self, state: &State, lane: Lane) -> bool {
-        state.schedule.has_ready(lane) && !state.lanes[lane as usize].is_called && !self.is_full(state, lane)
+        let has_worker_on_its_way = state.lanes[lane as usize].is_called;
+        state.schedule.has_ready(lane) && !has_worker_on_its_way && !self.is_full(state, lane)
     }
 
-    /// Releases the lock. If the lane needs a worker, unparks an idle one, or else the timer thread.
+    /// Releases the lock. If the lane needs a worker, unparks an idle one. Without an idle worker, unparks
+    /// the timer thread, which will start a new one.
     fn call_worker(&self, mut state: Locked<'_>, lane: Lane) {
         if self.needs_worker(&state, lane) {
             let thread = state.lanes[lane as usize].call_idle().or_else(|| state.timer.clone());
@@ -211,28 +242,33 @@ impl Pool {
         Ok(())
     }
 
+    /// The loop of the timer thread. It fires the due timers, calls a worker for each lane that needs one,
+    /// and parks until there is more to do.
     fn run_timer(self: &Arc<Self>) {
         let mut state = self.lock();
         while !state.schedule.is_empty() {
             let now = self.now();
             state.schedule.fire_timers(now);
-            let mut retry = None;
+
+            let mut retry_at = None;
             // The idle workers to unpark once the lock is released.
-            let mut called = [const { None }; LANES.len()];
+            let mut to_unpark = [const { None }; LANES.len()];
             for lane in LANES {
                 if !self.needs_worker(&state, lane) {
                     continue;
                 }
                 if let Some(idle) = state.lanes[lane as usize].call_idle() {
-                    called[lane as usize] = Some(idle);
+                    to_unpark[lane as usize] = Some(idle);
                 } else if self.start_worker(&mut state, lane).is_err() {
-                    retry = Some(now + SPAWN_RETRY);
+                    retry_at = Some(now + SPAWN_RETRY);
                 }
             }
-            let deadline = state.schedule.next_timer().into_iter().chain(retry).min();
+
+            // The earlier of the two times, as far as they exist.
+            let deadline = [state.schedule.next_timer(), retry_at].into_iter().flatten().min();
             state.timer_deadline = deadline;
             drop(state);
-            for worker in called.iter().flatten() {
+            for worker in to_unpark.iter().flatten() {
                 worker.unpark();
             }
             self.park_until(deadline);
@@ -241,56 +277,68 @@ impl Pool {
         state.timer = None;
     }
 
+    /// The loop of a worker. It runs tasks until the queue is empty, and then waits for the next call.
     fn run_worker(&self, lane: Lane) {
         let mut state = self.lock();
-        let mut is_called = true;
-        while is_called {
+        loop {
+            // The called worker has arrived, so the lane may call another one.
             state.lanes[lane as usize].is_called = false;
             while let Some((id, work)) = state.schedule.begin_run(lane) {
+                // This releases the lock, and calls the next worker if further tasks are ready.
                 self.call_worker(state, lane);
                 state = self.run_task(id, work);
             }
-            (state, is_called) = self.wait_for_call(state, lane);
+            let Some(locked) = self.wait_for_call(state, lane) else { return };
+            state = locked;
         }
-        state.lanes[lane as usize].count -= 1;
     }
 
+    /// Runs the work of a task without the lock. Then takes the lock, schedules the next run or removes the
+    /// task, and returns the lock.
     fn run_task(&self, id: TaskId, mut work: Work) -> Locked<'_> {
-        // The panic hook reports a panic.
+        // A panic ends the task. The panic hook has reported it.
         let Some(delay) = catch_unwind(AssertUnwindSafe(&mut work)).ok() else {
             return self.remove(self.lock(), id, work);
         };
-        let next = delay.map(|delay| self.now().saturating_add(delay));
+        let next_run = delay.map(|delay| self.now().saturating_add(delay));
         let mut state = self.lock();
-        if let Some(work) = state.schedule.end_run(id, work, next) {
-            return self.remove(state, id, work);
+        if let Some(ended_work) = state.schedule.end_run(id, work, next_run) {
+            return self.remove(state, id, ended_work);
         }
-        let is_earliest =
-            next.is_some_and(|next| state.timer_deadline.is_none_or(|deadline| next < deadline));
-        if is_earliest && let Some(timer) = &state.timer {
+        let timer_would_be_late = match (next_run, state.timer_deadline) {
+            (Some(next_run), Some(timer_deadline)) => next_run < timer_deadline,
+            (Some(_), None) => true,
+            (None, _) => false,
+        };
+        if timer_would_be_late && let Some(timer) = &state.timer {
             timer.unpark();
         }
         state
     }
 
-    /// Parks an idle worker. Returns `false` if the worker must end.
-    fn wait_for_call<'a>(&'a self, mut state: Locked<'a>, lane: Lane) -> (Locked<'a>, bool) {
-        let this = thread::current();
+    /// Parks an idle worker until it is called, and returns the lock. Returns `None` if the worker must end
+    /// instead; the lane then no longer counts it.
+    fn wait_for_call<'a>(&'a self, mut state: Locked<'a>, lane: Lane) -> Option<Locked<'a>> {
+        let this_thread = thread::current();
         let deadline = self.now() + KEEP_ALIVE;
-        state.lanes[lane as usize].idle.push(this.clone());
+        state.lanes[lane as usize].idle.push(this_thread.clone());
         loop {
             let has_tasks = !state.schedule.is_empty();
             let workers = &mut state.lanes[lane as usize];
-            let Some(position) = workers.idle.iter().rposition(|idle| idle.id() == this.id()) else {
-                return (state, true);
+            let Some(position) = workers.idle.iter().rposition(|idle| idle.id() == this_thread.id()) else {
+                // A caller has taken this worker from the idle ones.
+                return Some(state);
             };
-            let stays = lane == Lane::Urgent && workers.count == 1;
-            if !has_tasks || (!stays && self.now() >= deadline) {
+            // The last urgent worker has no timeout, because the system might refuse its replacement.
+            let can_time_out = lane != Lane::Urgent || workers.count != 1;
+            let must_end = !has_tasks || (can_time_out && self.now() >= deadline);
+            if must_end {
                 workers.idle.remove(position);
-                return (state, false);
+                workers.count -= 1;
+                return None;
             }
             drop(state);
-            self.park_until((!stays).then_some(deadline));
+            self.park_until(can_time_out.then_some(deadline));
             state = self.lock();
         }
     }
