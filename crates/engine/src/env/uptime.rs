@@ -1,5 +1,9 @@
 //! The time since the machine has started, with and without the time for which it was suspended.
 //!
+//! `Instant` stops during a suspend, so the holder of a lease could overlook its expiry. [`Uptime`] reads a
+//! second clock that goes on. If that clock has advanced further between two readings, the machine was
+//! suspended in between. The engine's own clock reads the system's clocks through this file too.
+//!
 //! Invariant: both clocks run at the same rate, so their difference grows only during a suspend.
 #![cfg_attr(
     unix,
@@ -11,12 +15,13 @@
 
 use std::time::Duration;
 
-/// The clock that counts a suspend, and the clock of `Instant`, which does not.
+/// First the clock that counts a suspend, then the clock of `Instant`, which does not.
 #[cfg(any(target_os = "linux", target_os = "android"))]
 const CLOCKS: [libc::clockid_t; 2] = [libc::CLOCK_BOOTTIME, libc::CLOCK_MONOTONIC];
-/// Apple's `CLOCK_MONOTONIC` counts a suspend too, but NTP adjusts its rate.
+/// Apple's `CLOCK_MONOTONIC` counts a suspend too, but it is of no use here because NTP adjusts its rate.
 #[cfg(target_vendor = "apple")]
 const CLOCKS: [libc::clockid_t; 2] = [libc::CLOCK_MONOTONIC_RAW, libc::CLOCK_UPTIME_RAW];
+/// Other systems read one clock twice, so they detect no suspend.
 #[cfg(not(any(windows, target_os = "linux", target_os = "android", target_vendor = "apple")))]
 const CLOCKS: [libc::clockid_t; 2] = [libc::CLOCK_MONOTONIC; 2];
 
@@ -50,13 +55,15 @@ pub fn coarse_uptime_ns() -> u64 {
     }
 }
 
-/// The clock of `Instant`, as a number.
+/// The clock of `Instant`, in nanoseconds.
 #[cfg(unix)]
 #[inline]
 pub(super) fn awake_ns() -> u64 {
-    read_ns(CLOCKS[1])
+    let [_, awake_clock] = CLOCKS;
+    read_ns(awake_clock)
 }
 
+/// The clock of `Instant`, in nanoseconds since the first call.
 #[cfg(windows)]
 #[expect(clippy::disallowed_methods, reason = "env is the interface to the system")]
 pub(super) fn awake_ns() -> u64 {
@@ -64,6 +71,7 @@ pub(super) fn awake_ns() -> u64 {
     u64::try_from(START.elapsed().as_nanos()).unwrap_or(u64::MAX)
 }
 
+/// Reads a clock of the system, in nanoseconds. A negative time reads as 0.
 #[cfg(unix)]
 #[inline]
 pub(super) fn read_ns(clock: libc::clockid_t) -> u64 {
@@ -73,7 +81,8 @@ pub(super) fn read_ns(clock: libc::clockid_t) -> u64 {
     let result = unsafe { libc::clock_gettime(clock, &raw mut time) };
     assert_eq!(result, 0, "the system has the clock {clock}");
     let Ok(seconds) = u64::try_from(time.tv_sec) else { return 0 };
-    seconds.saturating_mul(1_000_000_000).saturating_add(time.tv_nsec.try_into().unwrap_or(0))
+    let nanoseconds = u64::try_from(time.tv_nsec).unwrap_or(0);
+    seconds.saturating_mul(1_000_000_000).saturating_add(nanoseconds)
 }
 
 #[cfg(all(test, unix))]
@@ -82,14 +91,16 @@ mod tests {
 
     use super::{CLOCKS, Uptime};
 
-    /// On macOS, the detection of a suspend once compared a clock with itself.
+    /// A clock that is compared with itself detects no suspend, so the two clocks must differ.
     #[test]
     fn two_different_clocks_advance() {
         assert_ne!(CLOCKS[0], CLOCKS[1]);
+
         let before = Uptime::now();
         let pause = Duration::from_millis(2);
         std::thread::sleep(pause);
         let after = Uptime::now();
-        assert!(after.total >= before.total + pause && after.awake >= before.awake + pause, "{after:?}");
+        assert!(after.total >= before.total + pause, "{after:?}");
+        assert!(after.awake >= before.awake + pause, "{after:?}");
     }
 }
