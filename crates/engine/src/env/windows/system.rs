@@ -1,4 +1,6 @@
-//! The functions of Windows that the standard library lacks.
+//! Safe wrappers for the functions of Windows that the standard library lacks: a lock on one byte of a file,
+//! the state of a removed file, the free space, the prefetch of mapped pages, the size of the memory, and the
+//! uptime. The rest of `env` calls them where Unix has a system call for the same purpose.
 #![expect(unsafe_code, reason = "these are C functions; the module is the safe interface")]
 
 use std::ops::Range;
@@ -21,27 +23,32 @@ use windows_sys::Win32::System::Threading::GetCurrentProcess;
 
 use crate::env::{Lock, LockMode};
 
-/// The upper half of the offset of the locked byte.
+/// A [`FileLock`] locks the one byte at offset 2^32. Windows takes a 64-bit offset or length as a lower and
+/// an upper half, and this is the upper half of that offset.
 const LOCKED_OFFSET_HIGH: u32 = 1;
 
+/// Whether `error` is the error of Windows with this number.
 pub(super) fn has_code(error: &io::Error, code: u32) -> bool {
     error.raw_os_error() == Some(code.cast_signed())
 }
 
+/// Converts the result of a function that returns 0 on failure.
 fn checked(result: windows_sys::core::BOOL) -> io::Result<()> {
     if result == 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
-/// A lock on one byte far beyond the end of a short file. The standard library locks all bytes, and Windows then
-/// refuses reads through other handles.
+/// A lock on one byte far beyond the end of a short file. The lock of the standard library is of no use here:
+/// it covers all bytes, and Windows then refuses reads through other handles.
 #[derive(Debug)]
 pub(super) struct FileLock(fs::File);
 
 impl FileLock {
     /// Does not wait. Returns `None` if another handle prevents the lock.
     pub(super) fn take(file: fs::File, mode: LockMode) -> io::Result<Option<Self>> {
-        let flags =
-            LOCKFILE_FAIL_IMMEDIATELY | if mode == LockMode::Exclusive { LOCKFILE_EXCLUSIVE_LOCK } else { 0 };
+        let mode_flag = if mode == LockMode::Exclusive { LOCKFILE_EXCLUSIVE_LOCK } else { 0 };
+        let flags = LOCKFILE_FAIL_IMMEDIATELY | mode_flag;
+        // The offset is passed in an `OVERLAPPED`. The three numbers in the call are a reserved 0, and the
+        // two halves of the length 1.
         let offset = OVERLAPPED_0_0 { Offset: 0, OffsetHigh: LOCKED_OFFSET_HIGH };
         let mut place = OVERLAPPED { Anonymous: OVERLAPPED_0 { Anonymous: offset }, ..OVERLAPPED::default() };
         // SAFETY: `LockFileEx` requires an open handle, and a structure that lives until the operation ends. The
@@ -55,7 +62,8 @@ impl FileLock {
 
 impl Drop for FileLock {
     fn drop(&mut self) {
-        // If this fails, the close releases the lock, but possibly later.
+        // The numbers are the halves of the offset, and then those of the length 1. If the call fails,
+        // closing the file releases the lock, but possibly later.
         // SAFETY: `UnlockFile` requires an open handle, and takes no pointer.
         unsafe { UnlockFile(self.0.as_raw_handle(), 0, LOCKED_OFFSET_HIGH, 1, 0) };
     }
@@ -63,6 +71,7 @@ impl Drop for FileLock {
 
 impl Lock for FileLock {}
 
+/// Whether the last name of an open file was removed, or will be removed when the file is closed.
 pub(in crate::env) fn is_unlinked(file: &fs::File) -> io::Result<bool> {
     let mut info = FILE_STANDARD_INFO::default();
     let length = u32::try_from(size_of_val(&info)).expect("a few words");
@@ -72,10 +81,11 @@ pub(in crate::env) fn is_unlinked(file: &fs::File) -> io::Result<bool> {
     Ok(info.DeletePending || info.NumberOfLinks == 0)
 }
 
-/// The free space for this user.
+/// The free bytes that this user may use in the file system of `dir`.
 pub(super) fn free_bytes(dir: &Path) -> io::Result<u64> {
-    // The name of a network share must end in a backslash.
-    let name = Vec::from_iter(dir.join("").as_os_str().encode_wide().chain([0]));
+    // The name of a network share must end in a backslash. Joining an empty name appends one.
+    let dir_with_backslash = dir.join("");
+    let name = Vec::from_iter(dir_with_backslash.as_os_str().encode_wide().chain([0]));
     let mut free = 0;
     // SAFETY: the function requires a name that ends in a zero, and pointers that are valid for a write or null.
     checked(unsafe { GetDiskFreeSpaceExW(name.as_ptr(), &raw mut free, null_mut(), null_mut()) })?;
@@ -96,7 +106,7 @@ pub(in crate::env) fn page_bytes() -> usize {
     4096
 }
 
-/// The memory of the machine; 0 if the system does not report it.
+/// The memory of the machine in bytes; 0 if the system does not report it.
 pub(in crate::env) fn physical_bytes() -> u64 {
     let length = u32::try_from(size_of::<MEMORYSTATUSEX>()).expect("a few words");
     let mut status = MEMORYSTATUSEX { dwLength: length, ..MEMORYSTATUSEX::default() };
@@ -105,6 +115,7 @@ pub(in crate::env) fn physical_bytes() -> u64 {
     status.ullTotalPhys
 }
 
+/// The time since the machine has started.
 pub(in crate::env) fn uptime() -> Duration {
     // SAFETY: a C function must be called within its contract. This one takes no argument.
     Duration::from_millis(unsafe { GetTickCount64() })

@@ -1,6 +1,12 @@
-//! The parts of `env` that Windows lacks: forks, SIGBUS, and the means for several processes.
+//! Stand-ins for the parts of `env` that Windows lacks: forks, SIGBUS, and the means by which several
+//! processes share a store. They have the names and signatures of their Unix counterparts, so that the rest
+//! of the engine compiles for both systems.
 //!
-//! Invariant: no [`SharedDirectory`] exists, so the compiler proves that the types after it are never used.
+//! Processes share a store through a [`SharedDirectory`]. Here its `open` always returns `None`, as it does
+//! on a Unix file system that cannot be shared.
+//!
+//! Invariant: no [`SharedDirectory`] exists. It and the types that are made from it have no values, so the
+//! compiler proves that their methods are never called.
 
 use std::io::{ErrorKind, Result};
 use std::ops::Range;
@@ -30,6 +36,7 @@ impl Process {
     }
 }
 
+/// On Unix, the registration of a file or map that a forked child must not keep. Windows registers nothing.
 #[derive(Debug)]
 pub(in crate::env) enum ParentOnly {}
 
@@ -43,7 +50,8 @@ impl ParentOnly {
     }
 }
 
-/// Declares a type without values, and its methods.
+/// Declares a type without values, and its methods. Each method is listed with the types of its arguments
+/// after `&self`, and with its result. Its body is an empty `match`, which can never run.
 macro_rules! uninhabited {
     ($name:ident { $($method:ident($($argument:ty),*) $(-> $result:ty)?;)* }) => {
         #[derive(Debug)]
@@ -55,6 +63,8 @@ macro_rules! uninhabited {
     };
 }
 
+// The directory of a store. Processes find each other by raising and lowering flags on it, which are locks on
+// single bytes, and they connect through sockets in it.
 uninhabited!(SharedDirectory {
     raise(impl Into<u64>) -> Result<()>;
     raise_all(Range<u64>) -> Result<()>;
@@ -67,7 +77,11 @@ uninhabited!(SharedDirectory {
     listen(&str, &str) -> Result<Listener>;
     connect(&str, Duration) -> Result<Option<Uninherited<Stream>>>;
 });
+
+// A socket that accepts connections from other processes.
 uninhabited!(Listener { accept() -> Result<Option<Uninherited<Stream>>>; stop() -> Result<()>; });
+
+// A mapped file of 64-bit words that all processes see.
 uninhabited!(SharedWords {
     may_become_stale() -> bool;
     stores_notify() -> bool;
@@ -75,10 +89,17 @@ uninhabited!(SharedWords {
     load(usize) -> u64;
     store(usize, u64) -> Result<()>;
 });
+
+// Wakes a task when a file in the directory changes.
 uninhabited!(Subscription {});
 
 impl SharedDirectory {
-    pub(crate) fn open(_: &dyn Disk, _: &Path, _: &str, _: bool) -> Result<Option<Self>> {
+    pub(crate) fn open(
+        _disk: &dyn Disk,
+        _dir: &Path,
+        _carrier: &str,
+        _is_writer: bool,
+    ) -> Result<Option<Self>> {
         Ok(None)
     }
 }
@@ -86,7 +107,7 @@ impl SharedDirectory {
 impl SharedWords {
     pub(crate) const BYTES: usize = 128;
 
-    pub(crate) fn map(dir: &SharedDirectory, _: &str, _: bool) -> Result<Option<Self>> {
+    pub(crate) fn map(dir: &SharedDirectory, _name: &str, _is_writable: bool) -> Result<Option<Self>> {
         match dir.0 {}
     }
 }
@@ -100,6 +121,7 @@ impl Subscription {
 /// A stand-in that has the methods of a Unix socket.
 pub(crate) type Stream = std::net::TcpStream;
 
+/// On Unix, a descriptor that a forked child does not get.
 #[derive(Debug)]
 pub(crate) struct Uninherited<T>(T);
 
@@ -109,6 +131,7 @@ impl<T> Uninherited<T> {
     }
 }
 
+/// The process at the other end of a [`Stream`].
 pub(crate) struct Peer;
 
 impl Peer {
