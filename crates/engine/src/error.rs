@@ -1,8 +1,13 @@
 //! The engine's only public error type: a kind that says how to react, and a text that says what failed and
 //! where.
+//!
+//! The engine builds an error with `Error::new`, or with `Error::io` after a failed system call, or with
+//! `Error::damaged` for corruption. An error never changes, because clones share it. A layer that knows more
+//! makes a copy with another kind or a longer text.
 
 use std::fmt;
 use std::io;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -23,8 +28,9 @@ pub enum ErrorKind {
     /// The path holds something other than a Pentad store, or a store that this version cannot read. Nothing
     /// was changed.
     NotAStore,
-    /// Another handle or process has the store open. Close it there, or wait. A write to a shared store
-    /// also gets this if the leader is paused; nothing was written.
+    /// Another handle or process has the store open. Close it there, or wait. In a store that several
+    /// processes share, a write also gets this if the leader, the process that commits for all, is paused;
+    /// nothing was written.
     Locked,
     /// The store is open for reading only.
     ReadOnly,
@@ -38,8 +44,8 @@ pub enum ErrorKind {
     /// An earlier write or sync failed. The store accepts no more writes but still serves reads. Close it and
     /// open it again: recovery finds out which commits reached the disk.
     ///
-    /// In a shared store, a commit also gets this if the leader did not answer. Its outcome is unknown, and the
-    /// handle stays usable.
+    /// In a shared store, a commit also gets this if the leader did not answer. Its outcome is unknown, and
+    /// the handle stays usable.
     Poisoned,
     /// Acknowledged bytes fail their checksum or are missing. Verify the store, then repair it into a new one
     /// or restore a backup.
@@ -71,6 +77,11 @@ pub struct Error {
     inner: Arc<Inner>,
 }
 
+// An `io::Error` lacks these traits because it may box any type. This one is a copy that holds only a code
+// or a text, and never changes.
+impl UnwindSafe for Error {}
+impl RefUnwindSafe for Error {}
+
 #[derive(Debug, thiserror::Error)]
 #[error("{text}")]
 struct Inner {
@@ -79,17 +90,19 @@ struct Inner {
     /// The error of the system call that has failed.
     #[source]
     io: Option<io::Error>,
+    /// Distinguishes a store of a newer version from the other causes of `NotAStore`.
     is_newer_format: bool,
 }
 
 impl Error {
     /// An error of `kind` with the message `text`.
     pub(crate) fn new(kind: ErrorKind, text: impl Into<String>) -> Self {
-        Self::of(kind, text.into(), None)
+        Self::with_source(kind, text.into(), None)
     }
 
-    fn of(kind: ErrorKind, text: String, io: Option<&io::Error>) -> Self {
-        let io = io.map(copy_of);
+    /// An error that keeps a copy of `source`, the error of a system call, if there is one.
+    fn with_source(kind: ErrorKind, text: String, source: Option<&io::Error>) -> Self {
+        let io = source.map(copy_of);
         Self { inner: Arc::new(Inner { kind, text, io, is_newer_format: false }) }
     }
 
@@ -99,26 +112,27 @@ impl Error {
         Self { inner: Arc::new(Inner { kind: ErrorKind::NotAStore, text, io: None, is_newer_format: true }) }
     }
 
-    /// A failed system call: `doing` names the action on `path`, for example "open".
-    pub(crate) fn io(doing: &str, path: &Path, error: &io::Error) -> Self {
+    /// A failed system call: `action` is the verb for what was tried on `path`, for example "open".
+    pub(crate) fn io(action: &str, path: &Path, error: &io::Error) -> Self {
         let kind = if is_full(error) { ErrorKind::DiskFull } else { ErrorKind::Io };
-        let text = format!("cannot {doing} {}: {error}", path.display());
-        Self::of(kind, text, Some(error))
+        let text = format!("cannot {action} {}: {error}", path.display());
+        Self::with_source(kind, text, Some(error))
     }
 
     /// A copy of this error with another kind, for example when an I/O error poisons the store.
     pub(crate) fn with_kind(&self, kind: ErrorKind) -> Self {
-        Self::of(kind, self.inner.text.clone(), self.inner.io.as_ref())
+        Self::with_source(kind, self.inner.text.clone(), self.inner.io.as_ref())
     }
 
-    /// A copy of this error, with the key of the entry added to the message.
+    /// A copy of this error, whose message first says that the value of `key` cannot be read.
     pub(crate) fn reading(&self, key: &[u8]) -> Self {
         self.with_context(&format!("the value of {} cannot be read", escape_key(key)))
     }
 
     /// A copy of this error, with `context` before its message.
     pub(crate) fn with_context(&self, context: &str) -> Self {
-        Self::of(self.inner.kind, format!("{context}: {}", self.inner.text), self.inner.io.as_ref())
+        let text = format!("{context}: {}", self.inner.text);
+        Self::with_source(self.inner.kind, text, self.inner.io.as_ref())
     }
 
     /// The error for bytes of a file that fail their checksum or make no sense.
@@ -186,7 +200,10 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
 /// Formats a key or other user bytes for a message: printable ASCII as it is, other bytes as `\xNN`, and at
 /// most the first 64 bytes.
 pub fn escape_key(key: &[u8]) -> String {
+    use fmt::Write as _;
+
     const SHOWN: usize = 64;
+    // The 8 further bytes are for the quotes and a few escapes.
     let mut text = String::with_capacity(key.len().min(SHOWN) + 8);
     text.push('"');
     for &byte in key.iter().take(SHOWN) {
@@ -195,16 +212,12 @@ pub fn escape_key(key: &[u8]) -> String {
                 text.push('\\');
                 text.push(char::from(byte));
             }
-            0x20..=0x7e => text.push(char::from(byte)),
-            _ => {
-                use fmt::Write as _;
-                write!(text, "\\x{byte:02x}").expect("writing to a string");
-            }
+            b' '..=b'~' => text.push(char::from(byte)),
+            _ => write!(text, "\\x{byte:02x}").expect("writing to a string"),
         }
     }
     text.push('"');
     if key.len() > SHOWN {
-        use fmt::Write as _;
         write!(text, " … ({} bytes)", key.len()).expect("writing to a string");
     }
     text
