@@ -1,7 +1,25 @@
-//! The two files that are specific to a directory of backups: the `repository` file, and the record of
-//! one backup (`docs/format.md` §12).
+//! Encodes and decodes the two files that are specific to a directory of backups (`docs/format.md` §12).
 //!
-//! Invariant: a record that decodes has only sealed segments.
+//! The `repository` file says whose backups the directory holds. A *record* describes one backup. Its body is
+//! a catalog, the list of the segments that make up the store. The body of a *continuous* backup, which
+//! follows the store as it changes, has a [`Start`] before the catalog.
+//!
+//! ```text
+//! offset  repository file            offset  record
+//!  0      magic                       0      magic
+//! 16      version                    16      version
+//! 20      zeros                      20      zeros
+//! 32      id of the owner            24      number of the backup
+//! 48      zeros                      32      wall clock at the backup
+//! 60      checksum                   40      length of the body
+//!                                    48      zeros
+//!                                    64      body, then 4 zeros and the checksum
+//! ```
+//!
+//! A file gets the lowest version that can express it, so that older programs refuse only what they would
+//! misread.
+//!
+//! Invariant: a record that decodes has only sealed segments, which are those with a final length.
 
 use super::bytes::{array_at, is_zero, length_u64, put_at, u32_at, u64_at};
 use super::catalog::{Catalog, SegmentRecord};
@@ -13,8 +31,14 @@ const REPOSITORY_MAGIC: [u8; 16] = magic(b"REPO");
 const BACKUP_MAGIC: [u8; 16] = magic(b"BKUP");
 /// The length of the `repository` file in bytes.
 pub(crate) const REPOSITORY_LENGTH: usize = 64;
+/// The length of a record before its body.
 const HEAD: usize = 64;
+/// The length of a record after its body: zeros and the checksum.
 const FOOTER: usize = 8;
+/// Both files end in the checksum of all their other bytes.
+const CHECKSUM_BYTES: usize = 4;
+/// The offset of the version in both files.
+const VERSION_AT: usize = 16;
 
 /// Why bytes are not a valid file of this kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,45 +63,40 @@ pub(crate) enum Owner {
 
 /// The version of the `repository` file for backups of a cluster. Programs that know only the first version
 /// refuse them.
-const OF_CLUSTER: u32 = 2;
+const CLUSTER_VERSION: u32 = 2;
 
-/// The version of a record with linked segments.
-const WITH_LINKED: u32 = 2;
+/// The version of a record with linked segments: files of a record log that hold values of the store.
+const LINKED_VERSION: u32 = 2;
 
 /// The version of a record with a [`Start`]. An older program would restore it without its range tombstones.
-const CONTINUOUS: u32 = 3;
+const CONTINUOUS_VERSION: u32 = 3;
 
 /// Encodes the `repository` file.
 pub(crate) fn encode_repository(owner: Owner) -> [u8; REPOSITORY_LENGTH] {
     let (version, id) = match owner {
         Owner::Store(id) => (VERSION, id),
-        Owner::Cluster(id) => (OF_CLUSTER, id),
+        Owner::Cluster(id) => (CLUSTER_VERSION, id),
     };
     let mut bytes = [0; REPOSITORY_LENGTH];
     put_at(&mut bytes, 0, &REPOSITORY_MAGIC);
-    put_at(&mut bytes, 16, &version.to_le_bytes());
+    put_at(&mut bytes, VERSION_AT, &version.to_le_bytes());
     put_at(&mut bytes, 32, &id);
-    let sum = checksum::plain(&bytes[..REPOSITORY_LENGTH - 4]);
-    put_at(&mut bytes, REPOSITORY_LENGTH - 4, &sum.to_le_bytes());
+    put_checksum(&mut bytes);
     bytes
 }
 
 /// Decodes the `repository` file.
 pub(crate) fn decode_repository(bytes: &[u8]) -> Result<Owner, BackupFault> {
-    let is_of_cluster = match check_magic_and_version(bytes, REPOSITORY_MAGIC) {
-        Err(BackupFault::Version(OF_CLUSTER)) => true,
-        Err(fault) => return Err(fault),
-        Ok(()) => false,
-    };
-    if bytes.len() != REPOSITORY_LENGTH
-        || !footer_is_valid(bytes)
-        || !is_zero(&bytes[20..32])
-        || !is_zero(&bytes[48..60])
-    {
+    let version = decode_version(bytes, REPOSITORY_MAGIC, &[VERSION, CLUSTER_VERSION])?;
+    if bytes.len() != REPOSITORY_LENGTH || !has_valid_checksum(bytes) {
+        return Err(BackupFault::Damaged);
+    }
+    let reserved_bytes_are_zero = is_zero(&bytes[20..32]) && is_zero(&bytes[48..60]);
+    if !reserved_bytes_are_zero {
         return Err(BackupFault::Damaged);
     }
     let id = array_at(bytes, 32);
-    Ok(if is_of_cluster { Owner::Cluster(id) } else { Owner::Store(id) })
+    Ok(if version == CLUSTER_VERSION { Owner::Cluster(id) } else { Owner::Store(id) })
 }
 
 /// The record of one backup: the catalog of the store at that moment, with the end of the log filled in.
@@ -96,6 +115,7 @@ pub(crate) struct BackupRecord {
 /// The state of the store when a continuous backup began. The backup has every state from there on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Start {
+    /// The last frame of that state. `sequence` is its last commit, and `time` its store time.
     pub(crate) frame: FrameNumber,
     pub(crate) sequence: Sequence,
     pub(crate) time: Timestamp,
@@ -129,7 +149,8 @@ impl Start {
         }
     }
 
-    fn precedes(self, end: Self) -> bool {
+    /// Whether this state is `end` or an earlier one.
+    fn is_at_or_before(self, end: Self) -> bool {
         self.frame <= end.frame && self.sequence <= end.sequence && self.time <= end.time
     }
 }
@@ -143,58 +164,70 @@ impl BackupRecord {
         if head.len() < HEAD || head[..16] != BACKUP_MAGIC {
             return None;
         }
-        u64_at(head, 40).checked_add(length_u64(HEAD + FOOTER))
+        let body_length = u64_at(head, 40);
+        body_length.checked_add(length_u64(HEAD + FOOTER))
+    }
+
+    /// The lowest version that can express this record.
+    fn version(&self) -> u32 {
+        let has_linked = self.catalog.of_kind(SegmentKind::Linked).next().is_some();
+        match self.start {
+            Some(_) => CONTINUOUS_VERSION,
+            None if has_linked => LINKED_VERSION,
+            None => VERSION,
+        }
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut body = self.start.map(Start::encode).unwrap_or_default();
         body.extend(self.catalog.encode());
+
         let mut bytes = vec![0; HEAD + body.len() + FOOTER];
         put_at(&mut bytes, 0, &BACKUP_MAGIC);
-        let has_linked = self.catalog.of_kind(SegmentKind::Linked).next().is_some();
-        let version = match self.start {
-            Some(_) => CONTINUOUS,
-            None if has_linked => WITH_LINKED,
-            None => VERSION,
-        };
-        put_at(&mut bytes, 16, &version.to_le_bytes());
+        put_at(&mut bytes, VERSION_AT, &self.version().to_le_bytes());
         put_at(&mut bytes, 24, &self.number.to_le_bytes());
         put_at(&mut bytes, 32, &self.taken_ns.to_le_bytes());
         put_at(&mut bytes, 40, &length_u64(body.len()).to_le_bytes());
         put_at(&mut bytes, HEAD, &body);
-        let sum_at = bytes.len() - 4;
-        let sum = checksum::plain(&bytes[..sum_at]);
-        put_at(&mut bytes, sum_at, &sum.to_le_bytes());
+        put_checksum(&mut bytes);
         bytes
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, BackupFault> {
-        match check_magic_and_version(bytes, BACKUP_MAGIC) {
-            Err(BackupFault::Version(WITH_LINKED | CONTINUOUS)) => {}
-            checked => checked?,
-        }
-        let claimed = Self::claimed_length(bytes);
-        if claimed != Some(length_u64(bytes.len())) || !footer_is_valid(bytes) {
-            return Err(BackupFault::Damaged);
-        }
-        let end = bytes.len() - FOOTER;
-        if !is_zero(&bytes[20..24]) || !is_zero(&bytes[48..HEAD]) || !is_zero(&bytes[end..end + 4]) {
-            return Err(BackupFault::Damaged);
-        }
-        let (start, catalog) = if u32_at(bytes, 16) == CONTINUOUS {
-            let (start, rest) = bytes[HEAD..end].split_first_chunk().ok_or(BackupFault::Damaged)?;
-            (Some(Start::decode(start)), rest)
+        let version = decode_version(bytes, BACKUP_MAGIC, &[VERSION, LINKED_VERSION, CONTINUOUS_VERSION])?;
+        let body = Self::verified_body(bytes).ok_or(BackupFault::Damaged)?;
+        let (start, catalog_bytes) = if version == CONTINUOUS_VERSION {
+            let (start_bytes, catalog_bytes) = body.split_first_chunk().ok_or(BackupFault::Damaged)?;
+            (Some(Start::decode(start_bytes)), catalog_bytes)
         } else {
-            (None, &bytes[HEAD..end])
+            (None, body)
         };
-        let catalog = Catalog::decode(catalog).ok_or(BackupFault::Damaged)?;
-        if start.is_some_and(|start| !start.precedes(Start::of(&catalog))) {
-            return Err(BackupFault::Damaged);
-        }
+        let catalog = Catalog::decode(catalog_bytes).ok_or(BackupFault::Damaged)?;
         let record = Self { number: u64_at(bytes, 24), taken_ns: u64_at(bytes, 32), catalog, start };
-        let is_whole = record.catalog.segments.iter().all(|segment| segment.sealed.is_some());
-        let is_valid = is_whole && (1..NUMBERS_END).contains(&record.number);
-        if is_valid { Ok(record) } else { Err(BackupFault::Damaged) }
+        if record.is_valid() { Ok(record) } else { Err(BackupFault::Damaged) }
+    }
+
+    /// The body of an encoded record; `None` if the length, the checksum or the reserved zeros are wrong.
+    fn verified_body(bytes: &[u8]) -> Option<&[u8]> {
+        let has_claimed_length = Self::claimed_length(bytes) == Some(length_u64(bytes.len()));
+        if !has_claimed_length || !has_valid_checksum(bytes) {
+            return None;
+        }
+        let body_end = bytes.len() - FOOTER;
+        let reserved = [20..24, 48..HEAD, body_end..bytes.len() - CHECKSUM_BYTES];
+        if reserved.into_iter().all(|range| is_zero(&bytes[range])) {
+            Some(&bytes[HEAD..body_end])
+        } else {
+            None
+        }
+    }
+
+    /// Whether the decoded fields agree with each other.
+    fn is_valid(&self) -> bool {
+        let end = Start::of(&self.catalog);
+        let starts_before_its_end = self.start.is_none_or(|start| start.is_at_or_before(end));
+        let all_are_sealed = self.catalog.segments.iter().all(|segment| segment.sealed.is_some());
+        starts_before_its_end && all_are_sealed && (1..NUMBERS_END).contains(&self.number)
     }
 
     /// The total size of its segments in bytes.
@@ -208,21 +241,32 @@ pub(crate) fn length_of(segment: &SegmentRecord) -> u64 {
     segment.sealed.map_or(0, |sealed| sealed.length)
 }
 
-fn check_magic_and_version(bytes: &[u8], magic: [u8; 16]) -> Result<(), BackupFault> {
+/// Checks the magic of a file, and returns its version, which must be one of `known_versions`.
+fn decode_version(bytes: &[u8], magic: [u8; 16], known_versions: &[u32]) -> Result<u32, BackupFault> {
     if bytes.len() < HEAD || bytes[..16] != magic {
         return Err(BackupFault::Foreign);
     }
-    match u32_at(bytes, 16) {
-        VERSION => Ok(()),
+    let version = u32_at(bytes, VERSION_AT);
+    if known_versions.contains(&version) {
+        Ok(version)
+    } else if has_valid_checksum(bytes) {
+        Err(BackupFault::Version(version))
+    } else {
         // If the checksum fails, the version cannot be trusted, so the file is damaged.
-        version if footer_is_valid(bytes) => Err(BackupFault::Version(version)),
-        _ => Err(BackupFault::Damaged),
+        Err(BackupFault::Damaged)
     }
 }
 
+/// Sets the last four bytes to the checksum of the bytes before them.
+fn put_checksum(bytes: &mut [u8]) {
+    let sum_at = bytes.len() - CHECKSUM_BYTES;
+    let sum = checksum::plain(&bytes[..sum_at]);
+    put_at(bytes, sum_at, &sum.to_le_bytes());
+}
+
 /// Whether the last four bytes are the checksum of the bytes before them.
-fn footer_is_valid(bytes: &[u8]) -> bool {
-    let sum_at = bytes.len() - 4;
+fn has_valid_checksum(bytes: &[u8]) -> bool {
+    let sum_at = bytes.len() - CHECKSUM_BYTES;
     checksum::plain(&bytes[..sum_at]) == u32_at(bytes, sum_at)
 }
 
@@ -272,10 +316,13 @@ mod tests {
         };
         let record = BackupRecord { start: Some(start), ..sample() };
         let bytes = record.encode();
+        // The version is 3. The head is followed by the start, the catalog, and a footer of 8 bytes.
         assert_eq!(bytes[16], 3);
         assert_eq!(bytes[64..96], [1_u64, 2, 3, 4].map(u64::to_le_bytes).concat());
         assert_eq!(bytes[96..bytes.len() - 8], record.catalog.encode());
         assert_eq!(BackupRecord::decode(&bytes), Ok(record));
+
+        // This start lies after the last commit of the catalog, which is 3.
         let late = BackupRecord { start: Some(Start { sequence: Sequence(4), ..start }), ..sample() };
         assert_eq!(BackupRecord::decode(&late.encode()), Err(BackupFault::Damaged));
     }
@@ -310,8 +357,12 @@ mod tests {
     #[test]
     fn f05_a_newer_version_is_not_reported_as_damage() {
         let mut newer = encode_repository(Owner::Store([9; 16]));
+
+        // An unknown version under the old checksum is damage.
         newer[16] = 3;
         assert_eq!(decode_repository(&newer), Err(BackupFault::Damaged));
+
+        // With a matching checksum, a newer program has written it.
         let sum = crate::format::checksum::plain(&newer[..60]);
         newer[60..].copy_from_slice(&sum.to_le_bytes());
         assert_eq!(decode_repository(&newer), Err(BackupFault::Version(3)));

@@ -1,7 +1,8 @@
-//! Reads and writes fields in byte slices.
+//! Reads and writes fields in byte slices, for the encoders and decoders of the file formats. Numbers are
+//! little-endian, and `at` is an offset in bytes.
 //!
-//! The readers of fixed-size fields panic if a field is outside the slice, so callers must check the length
-//! first.
+//! The functions for fixed-size fields panic if a field is outside the slice, so callers must check the
+//! length first.
 
 /// The 2 bytes at `at`.
 #[inline]
@@ -33,7 +34,8 @@ pub(crate) fn put_at(bytes: &mut [u8], at: usize, field: &[u8]) {
     bytes[at..at + field.len()].copy_from_slice(field);
 }
 
-/// Appends a number with seven bits per byte, the lowest first. The top bit says that more follow.
+/// Appends a number as a varint: seven bits per byte, the lowest first. The top bit of a byte says that more
+/// bytes follow.
 #[inline]
 pub(crate) fn put_varint(bytes: &mut Vec<u8>, mut number: u64) {
     while number > 0x7f {
@@ -43,14 +45,14 @@ pub(crate) fn put_varint(bytes: &mut Vec<u8>, mut number: u64) {
     bytes.push(number.to_le_bytes()[0]);
 }
 
-/// Takes a number that [`put_varint`] has written from the beginning of `bytes`; `None` if it does not end within
-/// `length_max` bytes, which must be at most 10.
+/// Takes a number that [`put_varint`] has written from the beginning of `bytes`; `None` if it does not end
+/// within `length_max` bytes, which must be at most 10.
 #[inline]
 pub(crate) fn take_varint(bytes: &mut &[u8], length_max: u32) -> Option<u64> {
     let mut number = 0;
-    for place in 0..length_max {
+    for index in 0..length_max {
         let byte = bytes.split_off_first()?;
-        number |= u64::from(byte & 0x7f) << (7 * place);
+        number |= u64::from(byte & 0x7f) << (7 * index);
         if byte & 0x80 == 0 {
             return Some(number);
         }
@@ -63,25 +65,28 @@ pub(crate) fn is_zero(bytes: &[u8]) -> bool {
     bytes.iter().all(|&byte| byte == 0)
 }
 
-/// Tests this many bytes at a time, with one branch per piece instead of one per byte.
+/// Long runs of zeros are tested in blocks of this many bytes.
 const BLOCK_BYTES: usize = 256;
 
-fn is_zero_throughout(piece: &[u8]) -> bool {
-    piece.iter().fold(0, |all, byte| all | byte) == 0
+/// Like [`is_zero`], but reads all bytes. That takes one branch per block instead of one per byte.
+fn is_zero_block(block: &[u8]) -> bool {
+    block.iter().fold(0, |set_bits, byte| set_bits | byte) == 0
 }
 
-/// The number of zeros at the beginning.
+/// The number of zero bytes at the beginning. Skips whole blocks first, and then counts single bytes.
 pub(crate) fn leading_zeros(bytes: &[u8]) -> usize {
-    let whole: usize =
-        bytes.chunks(BLOCK_BYTES).take_while(|piece| is_zero_throughout(piece)).map(<[u8]>::len).sum();
-    whole + bytes[whole..].iter().take_while(|&&byte| byte == 0).count()
+    let zero_blocks = bytes.chunks(BLOCK_BYTES).take_while(|block| is_zero_block(block));
+    let skipped: usize = zero_blocks.map(<[u8]>::len).sum();
+    let remaining = &bytes[skipped..];
+    skipped + remaining.iter().take_while(|&&byte| byte == 0).count()
 }
 
-/// The number of zeros at the end.
+/// The number of zero bytes at the end. Skips whole blocks first, and then counts single bytes.
 pub(crate) fn trailing_zeros(bytes: &[u8]) -> usize {
-    let whole: usize =
-        bytes.rchunks(BLOCK_BYTES).take_while(|piece| is_zero_throughout(piece)).map(<[u8]>::len).sum();
-    whole + bytes[..bytes.len() - whole].iter().rev().take_while(|&&byte| byte == 0).count()
+    let zero_blocks = bytes.rchunks(BLOCK_BYTES).take_while(|block| is_zero_block(block));
+    let skipped: usize = zero_blocks.map(<[u8]>::len).sum();
+    let remaining = &bytes[..bytes.len() - skipped];
+    skipped + remaining.iter().rev().take_while(|&&byte| byte == 0).count()
 }
 
 /// A length in memory, in the type that files use.
@@ -96,15 +101,16 @@ mod tests {
     #[test]
     fn zeros_at_both_ends_are_counted_to_the_byte() {
         for length in [0, 1, 7, BLOCK_BYTES - 1, BLOCK_BYTES, BLOCK_BYTES + 1, 3 * BLOCK_BYTES + 5] {
-            assert_eq!((leading_zeros(&vec![0; length]), trailing_zeros(&vec![0; length])), (length, length));
+            let zeros = vec![0; length];
+            assert_eq!(leading_zeros(&zeros), length);
+            assert_eq!(trailing_zeros(&zeros), length);
+
+            // A single other byte ends both runs, wherever it is.
             for at in 0..length {
-                let mut bytes = vec![0; length];
+                let mut bytes = zeros.clone();
                 bytes[at] = 1;
-                assert_eq!(
-                    (leading_zeros(&bytes), trailing_zeros(&bytes)),
-                    (at, length - at - 1),
-                    "{length}"
-                );
+                assert_eq!(leading_zeros(&bytes), at, "{length}");
+                assert_eq!(trailing_zeros(&bytes), length - at - 1, "{length}");
             }
         }
     }

@@ -1,4 +1,13 @@
-//! The catalog: the list of segments, and the state of the log (`docs/format.md` §3).
+//! Encodes and decodes the catalog, the manifest of a store (`docs/format.md` §3). It lists the segments, and
+//! records the state of the log at the time when it was written. An open starts from it.
+//!
+//! ```text
+//! head (256 bytes) | one record (96 bytes) for each segment | 4 zeros | checksum of all bytes before
+//! ```
+//!
+//! Commits are appended to the *active* log segment. All other segments are *sealed*: they have their final
+//! length. Besides log segments there are *compacted* ones, which compaction writes, *stream* segments with
+//! one long value each, and *linked* segments, which are files of a record log that hold values of the store.
 //!
 //! Invariant: a catalog that decodes has ascending ids and at most one active segment, the last of the log.
 
@@ -10,31 +19,42 @@ use super::{NUMBERS_END, VERSION, magic};
 use crate::numbers::{FrameNumber, LogOffset, SegmentId, Sequence, Timestamp};
 
 const MAGIC: [u8; 16] = magic(b"CATL");
+// The lengths of the parts of the file, in bytes. The footer is four zeros and the checksum.
 const HEAD: usize = 256;
 const RECORD: usize = 96;
 const FOOTER: usize = 8;
+const CHECKSUM_BYTES: usize = 4;
+/// The only flag in the head: the store was closed cleanly.
 const CLOSED: u32 = 1;
+// The values of the state byte in a segment record.
+const STATE_ACTIVE: u8 = 0;
+const STATE_SEALED: u8 = 1;
 
 /// One generation of the catalog.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Catalog {
+    /// Grows with every catalog that is written. An open uses the valid copy with the higher generation.
     pub(crate) generation: u64,
     /// A copy of the identity file.
     pub(crate) identity: [u8; identity::LENGTH],
+    /// Grows with every open for writing.
     pub(crate) epoch: u32,
     /// Whether the store was closed cleanly. If so, the active segment ends at `active_end` and is durable.
     pub(crate) closed: bool,
     pub(crate) last_frame: FrameNumber,
     pub(crate) last_sequence: Sequence,
+    /// The greatest store time so far.
     pub(crate) time: Timestamp,
     /// Every frame up to this one was durable.
     pub(crate) durable_watermark: FrameNumber,
+    /// The offset at which the last frame of the active segment ends, if `closed` is set; otherwise 0.
     pub(crate) active_end: u64,
     /// The oldest retained commit.
     pub(crate) retention_watermark: Sequence,
+    /// The id for the next new segment.
     pub(crate) next_segment: SegmentId,
-    /// All versions that are visible to a view right before this commit, or to a later view, still exist; 0
-    /// if unknown.
+    /// The commit at which reads of older states begin: the state right before it, and every later state, can
+    /// still be read completely. 0 if unknown.
     pub(crate) history: Sequence,
     /// Ascending by id.
     pub(crate) segments: Vec<SegmentRecord>,
@@ -45,14 +65,17 @@ pub(crate) struct Catalog {
 pub(crate) struct SegmentRecord {
     pub(crate) id: SegmentId,
     pub(crate) kind: SegmentKind,
+    /// The random value that salts the checksums of the segment's frames.
     pub(crate) nonce: Nonce,
+    /// The offset of the segment's first byte in the whole log.
     pub(crate) base: LogOffset,
     pub(crate) first_frame: FrameNumber,
     /// `None` while the segment is active.
     pub(crate) sealed: Option<Sealed>,
-    /// Set for stream segments only.
+    /// The checksum of the value of a stream segment. Other segments do not set it.
     pub(crate) payload_checksum: u32,
-    /// The length of the value of a stream, or [of the dictionary](super::dictionary::Placement) of a compacted segment.
+    /// In a stream segment, the length of its value. In a compacted segment, a number that tells
+    /// [where its dictionary is](super::dictionary::Placement), or 0 if it has none.
     pub(crate) payload_length: u64,
 }
 
@@ -70,7 +93,10 @@ impl Catalog {
 
     /// The file length that a catalog with this beginning claims; `None` if it is not a catalog.
     pub(crate) fn claimed_length(head: &[u8]) -> Option<u64> {
-        (head.len() >= HEAD && head[..16] == MAGIC).then(|| u64_at(head, 32))
+        if head.len() < HEAD || head[..16] != MAGIC {
+            return None;
+        }
+        Some(u64_at(head, 32))
     }
 
     /// Length of the encoded catalog in bytes.
@@ -87,6 +113,7 @@ impl Catalog {
         let length = HEAD + RECORD * self.segments.len() + FOOTER;
         let mut bytes = vec![0; length];
         let count = u32::try_from(self.segments.len()).expect("fewer than 2^32 segments");
+        let flags = if self.closed { CLOSED } else { 0 };
         put_at(&mut bytes, 0, &MAGIC);
         put_at(&mut bytes, 16, &VERSION.to_le_bytes());
         put_at(&mut bytes, 20, &count.to_le_bytes());
@@ -94,7 +121,7 @@ impl Catalog {
         put_at(&mut bytes, 32, &length_u64(length).to_le_bytes());
         put_at(&mut bytes, 40, &self.identity);
         put_at(&mut bytes, 168, &self.epoch.to_le_bytes());
-        put_at(&mut bytes, 172, &(if self.closed { CLOSED } else { 0 }).to_le_bytes());
+        put_at(&mut bytes, 172, &flags.to_le_bytes());
         put_at(&mut bytes, 176, &self.last_frame.0.to_le_bytes());
         put_at(&mut bytes, 184, &self.last_sequence.0.to_le_bytes());
         put_at(&mut bytes, 192, &self.time.0.to_le_bytes());
@@ -106,39 +133,21 @@ impl Catalog {
         for (record, segment) in bytes[HEAD..].chunks_exact_mut(RECORD).zip(&self.segments) {
             segment.encode(record);
         }
-        let sum = checksum::plain(&bytes[..length - 4]);
-        put_at(&mut bytes, length - 4, &sum.to_le_bytes());
+        let sum_at = length - CHECKSUM_BYTES;
+        let sum = checksum::plain(&bytes[..sum_at]);
+        put_at(&mut bytes, sum_at, &sum.to_le_bytes());
         bytes
     }
 
     /// Decodes a catalog file; `None` if it is incomplete or damaged.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        if bytes.len() < HEAD + FOOTER || bytes[..16] != MAGIC || u32_at(bytes, 16) != VERSION {
-            return None;
-        }
-        let body = bytes.len() - HEAD - FOOTER;
-        let count = usize::try_from(u32_at(bytes, 20)).ok()?;
-        if u64_at(bytes, 32) != length_u64(bytes.len())
-            || !body.is_multiple_of(RECORD)
-            || body / RECORD != count
-        {
-            return None;
-        }
-        if checksum::plain(&bytes[..bytes.len() - 4]) != u32_at(bytes, bytes.len() - 4) {
-            return None;
-        }
+        let records = Self::verified_records(bytes)?;
         let flags = u32_at(bytes, 172);
-        if flags & !CLOSED != 0
-            || !is_zero(&bytes[240..HEAD])
-            || !is_zero(&bytes[bytes.len() - FOOTER..bytes.len() - 4])
-        {
+        let has_unknown_flags = flags & !CLOSED != 0;
+        if has_unknown_flags {
             return None;
         }
-        let segments: Vec<_> = bytes[HEAD..HEAD + body]
-            .chunks_exact(RECORD)
-            .map(SegmentRecord::decode)
-            .collect::<Option<_>>()?;
-        let ascending = segments.windows(2).all(|pair| pair[0].id < pair[1].id);
+        let segments = records.chunks_exact(RECORD).map(SegmentRecord::decode).collect::<Option<Vec<_>>>()?;
         let catalog = Self {
             generation: u64_at(bytes, 24),
             identity: array_at(bytes, 40),
@@ -154,26 +163,55 @@ impl Catalog {
             history: Sequence(u64_at(bytes, 232)),
             segments,
         };
-        (ascending && catalog.is_valid()).then_some(catalog)
+        catalog.is_valid().then_some(catalog)
     }
 
-    /// Checks the rules for a valid catalog: at most one active log segment, which must be the last; ids
-    /// below the next id.
+    /// Checks the magic, the version, the length, the checksum and the reserved zeros of a catalog file.
+    /// Returns the bytes of its segment records.
+    fn verified_records(bytes: &[u8]) -> Option<&[u8]> {
+        if bytes.len() < HEAD + FOOTER {
+            return None;
+        }
+        let has_known_format = bytes[..16] == MAGIC && u32_at(bytes, 16) == VERSION;
+        let has_claimed_length = u64_at(bytes, 32) == length_u64(bytes.len());
+        if !has_known_format || !has_claimed_length {
+            return None;
+        }
+
+        let footer_at = bytes.len() - FOOTER;
+        let records = &bytes[HEAD..footer_at];
+        let claimed_count = usize::try_from(u32_at(bytes, 20)).ok()?;
+        if !records.len().is_multiple_of(RECORD) || records.len() / RECORD != claimed_count {
+            return None;
+        }
+
+        let sum_at = bytes.len() - CHECKSUM_BYTES;
+        if checksum::plain(&bytes[..sum_at]) != u32_at(bytes, sum_at) {
+            return None;
+        }
+        let reserved_bytes_are_zero = is_zero(&bytes[240..HEAD]) && is_zero(&bytes[footer_at..sum_at]);
+        reserved_bytes_are_zero.then_some(records)
+    }
+
+    /// Whether the decoded fields agree with each other, and are small enough to calculate with.
     fn is_valid(&self) -> bool {
-        let mut earlier_logs = self.of_kind(SegmentKind::Log).rev().skip(1);
-        let numbers = [
+        let ids_ascend = self.segments.windows(2).all(|pair| pair[0].id < pair[1].id);
+        let ids_are_below_next = self.segments.last().is_none_or(|last| last.id < self.next_segment);
+        let unsealed_count = self.segments.iter().filter(|segment| segment.sealed.is_none()).count();
+        let only_active_is_unsealed = unsealed_count == usize::from(self.active().is_some());
+        let numbers_are_small = are_below_limit(&[
             self.last_frame.0,
             self.last_sequence.0,
             self.durable_watermark.0,
             self.retention_watermark.0,
             self.history.0,
             self.next_segment.0,
-        ];
-        earlier_logs.all(|s| s.sealed.is_some())
-            && self.segments.iter().all(|s| s.kind == SegmentKind::Log || s.sealed.is_some())
-            && self.segments.last().is_none_or(|s| s.id < self.next_segment)
+        ]);
+        ids_ascend
+            && ids_are_below_next
+            && only_active_is_unsealed
+            && numbers_are_small
             && self.segments.iter().all(SegmentRecord::is_valid)
-            && numbers.iter().all(|&number| number < NUMBERS_END)
     }
 
     /// The segments of one kind, ascending by id.
@@ -181,7 +219,7 @@ impl Catalog {
         self.segments.iter().filter(move |s| s.kind == kind)
     }
 
-    /// The log segment that is not sealed.
+    /// The active segment: the last log segment, unless it is sealed.
     pub(crate) fn active(&self) -> Option<&SegmentRecord> {
         self.of_kind(SegmentKind::Log).next_back().filter(|last| last.sealed.is_none())
     }
@@ -204,7 +242,7 @@ impl Catalog {
         self.segments.binary_search_by_key(&id, |s| s.id).ok().map(|at| &mut self.segments[at])
     }
 
-    /// Adds a segment, keeping the order by id.
+    /// Adds a segment, keeping the order by id. Raises `next_segment` above its id.
     pub(crate) fn add(&mut self, record: SegmentRecord) {
         self.next_segment = self.next_segment.max(record.id.next());
         let at = self.segments.partition_point(|s| s.id < record.id);
@@ -235,34 +273,40 @@ impl SegmentRecord {
 
     /// Whether `header` belongs to this segment in the store with this id.
     pub(crate) fn has_header(&self, header: &SegmentHeader, store_id: [u8; 16]) -> bool {
-        let is_own = (header.id, header.store_id) == (self.id, store_id);
+        let is_own = header.id == self.id && header.store_id == store_id;
+        // The header of a linked segment has the ids of its record log, so only the nonce can agree.
         header.nonce == self.nonce && (is_own || self.kind == SegmentKind::Linked)
     }
 
     /// Whether the numbers do not contradict each other and are small enough to calculate with.
     pub(crate) fn is_valid(&self) -> bool {
-        let small = [self.base.0, self.first_frame.0, self.payload_length].iter().all(|&n| n < NUMBERS_END);
-        let Some(sealed) = self.sealed else { return small && self.first_frame.0 > 0 };
-        small
-            && sealed.length < NUMBERS_END
-            && sealed.last_frame.0 < NUMBERS_END
-            && sealed.last_sequence.0 < NUMBERS_END
-            && match self.kind {
-                SegmentKind::Stream => sealed.length == stream_file_length(self.payload_length),
-                SegmentKind::Linked => sealed.length >= segment_header::LENGTH,
-                SegmentKind::Log | SegmentKind::Compacted => {
-                    self.first_frame.0 > 0
-                        && sealed.length >= segment_header::LENGTH
-                        && sealed.last_frame.0 >= self.first_frame.0 - 1
-                }
+        if !are_below_limit(&[self.base.0, self.first_frame.0, self.payload_length]) {
+            return false;
+        }
+        // Frame numbers begin at 1.
+        let has_first_frame = self.first_frame.0 > 0;
+        let Some(sealed) = self.sealed else { return has_first_frame };
+        if !are_below_limit(&[sealed.length, sealed.last_frame.0, sealed.last_sequence.0]) {
+            return false;
+        }
+        let holds_header = sealed.length >= segment_header::LENGTH;
+        match self.kind {
+            SegmentKind::Stream => sealed.length == stream_file_length(self.payload_length),
+            SegmentKind::Linked => holds_header,
+            SegmentKind::Log | SegmentKind::Compacted => {
+                // In a segment without frames, the last frame is the one before the first.
+                let frames_are_in_order = sealed.last_frame.0 + 1 >= self.first_frame.0;
+                holds_header && has_first_frame && frames_are_in_order
             }
+        }
     }
 
+    /// Writes the record into `bytes`, which must be [`RECORD`] zeros.
     fn encode(&self, bytes: &mut [u8]) {
         let sealed = self.sealed.unwrap_or_default();
         put_at(bytes, 0, &self.id.0.to_le_bytes());
         bytes[8] = self.kind.code();
-        bytes[9] = u8::from(self.sealed.is_some());
+        bytes[9] = if self.sealed.is_some() { STATE_SEALED } else { STATE_ACTIVE };
         put_at(bytes, 16, &sealed.length.to_le_bytes());
         put_at(bytes, 24, &self.nonce);
         put_at(bytes, 40, &self.base.0.to_le_bytes());
@@ -274,18 +318,20 @@ impl SegmentRecord {
     }
 
     fn decode(bytes: &[u8]) -> Option<Self> {
-        if !is_zero(&bytes[10..16]) || !is_zero(&bytes[76..80]) || !is_zero(&bytes[88..]) {
+        let reserved_bytes_are_zero =
+            is_zero(&bytes[10..16]) && is_zero(&bytes[76..80]) && is_zero(&bytes[88..]);
+        if !reserved_bytes_are_zero {
             return None;
         }
+        let sealed_fields = Sealed {
+            length: u64_at(bytes, 16),
+            last_frame: FrameNumber(u64_at(bytes, 56)),
+            last_sequence: Sequence(u64_at(bytes, 64)),
+        };
         let sealed = match bytes[9] {
-            // These fields must be zero in an active segment: length, last frame and last sequence.
-            0 if !is_zero(&bytes[16..24]) || !is_zero(&bytes[56..72]) => return None,
-            0 => None,
-            1 => Some(Sealed {
-                length: u64_at(bytes, 16),
-                last_frame: FrameNumber(u64_at(bytes, 56)),
-                last_sequence: Sequence(u64_at(bytes, 64)),
-            }),
+            STATE_SEALED => Some(sealed_fields),
+            // An active segment must have zeros in these fields.
+            STATE_ACTIVE if sealed_fields == Sealed::default() => None,
             _ => return None,
         };
         Some(Self {
@@ -301,12 +347,18 @@ impl SegmentRecord {
     }
 }
 
+/// Whether all numbers are below the limit of the format, so that sums of a few of them cannot overflow.
+fn are_below_limit(numbers: &[u64]) -> bool {
+    numbers.iter().all(|&number| number < NUMBERS_END)
+}
+
 #[cfg(test)]
 mod tests {
     use super::{Catalog, Sealed, SegmentRecord};
     use crate::format::segment_header::SegmentKind;
     use crate::numbers::{FrameNumber, LogOffset, SegmentId, Sequence, Timestamp};
 
+    /// A catalog with a sealed log segment and an active one.
     fn sample() -> Catalog {
         let log = |id: u64, sealed| SegmentRecord {
             id: SegmentId(id),
@@ -339,6 +391,7 @@ mod tests {
     #[test]
     fn f04_every_flipped_bit_is_noticed() {
         let good = sample().encode();
+        // Head and footer, and two records.
         assert_eq!(good.len(), 264 + 2 * 96);
         assert_eq!(Catalog::decode(&good), Some(sample()));
         for bit in 0..good.len() * 8 {
@@ -351,15 +404,18 @@ mod tests {
         }
     }
 
-    /// The decoder once ignored the length in the record of an active segment. So two different catalogs had
-    /// the same meaning, and the next open wrote back another copy than it had read. Found by fuzzing.
+    /// If the decoder ignored these fields of an active segment, two different files would have the same
+    /// meaning, and an open would write back other bytes than it has read.
     #[test]
     fn a_length_or_an_end_of_an_active_segment_is_refused() {
         let good = sample().encode();
-        let active = good.len() - 8 - 96;
+        // The active segment has the last record, which the footer follows.
+        let active_at = good.len() - 8 - 96;
+        // The offsets of the length, the last frame and the last sequence in a record.
         for field in [16, 56, 64] {
             let mut bad = good.clone();
-            bad[active + field] = 1;
+            bad[active_at + field] = 1;
+            // The checksum is made to match, so that only the field is wrong.
             let end = bad.len() - 4;
             let sum = crate::format::checksum::plain(&bad[..end]);
             bad[end..].copy_from_slice(&sum.to_le_bytes());
@@ -367,8 +423,7 @@ mod tests {
         }
     }
 
-    /// The decoder once accepted any last sequence, and an open that continued from 2^64 - 1 panicked. Found
-    /// by fuzzing.
+    /// An open that continued from the sequence 2^64 - 1 would overflow.
     #[test]
     fn a_sequence_that_no_store_reaches_is_not_sound() {
         let mut catalog = sample();

@@ -1,9 +1,20 @@
-//! Checkpoints of the indexes: the head, and the table of covered segments and sections (`docs/format.md`
-//! §13).
+//! Encodes and decodes the head and the table of a checkpoint (`docs/format.md` §13). A checkpoint saves the
+//! indexes as they were after one frame, so that an open replays only the later frames.
+//!
+//! ```text
+//! head | section | section | ... | table
+//! table = segment records | section records | chunk records | stream ids
+//! ```
+//!
+//! A *section* holds one part of the indexes; this file does not interpret its contents. It is cut into
+//! *chunks*, which have a checksum each. The *table* locates the sections, and lists the *covered* segments,
+//! whose entries the saved indexes include. The *head* locates the table and has its checksum.
+//!
+//! A writer writes the sections, and then gets the table and the final head from [`Head::seal`]. A reader
+//! calls [`Head::decode`], and then [`Head::table`].
 //!
 //! Invariant: unless it was forged, a head or table that decodes was written by the encoder. Every section
-//! lies inside the file, and every chunk inside its section. The contents of the sections are defined
-//! elsewhere.
+//! lies inside the file, and every chunk inside its section.
 
 use bytes::{Bytes, BytesMut};
 
@@ -13,16 +24,20 @@ use super::{CHUNK_BYTES, NUMBERS_END, magic};
 use crate::numbers::{FrameNumber, SegmentId, Sequence, Timestamp};
 
 const MAGIC: [u8; 16] = magic(b"CKPT");
-/// The version of new checkpoints. All versions have the same head and table. Version 2 lacks the sizes, and the runs
-/// of version 1 hold no keys.
+/// The version of new checkpoints. All versions have the same head and table. Versions 1 and 2 lack the
+/// section [`SectionKind::Sizes`], and the runs of version 1 hold no keys.
 pub(crate) const VERSION: u32 = 3;
 /// Length of the head; the sections follow it.
 pub(crate) const HEAD_BYTES: usize = 256;
 /// The alignment of sections.
 pub(crate) const ALIGN: u64 = 64;
-const SEGMENT: usize = 72;
-const SECTION: usize = 64;
-const CHUNK: usize = 8;
+/// The offset of the head's checksum, which covers all bytes before it.
+const HEAD_SUM_AT: usize = 252;
+// The lengths of the four kinds of records in the table.
+const SEGMENT_RECORD_BYTES: usize = 72;
+const SECTION_RECORD_BYTES: usize = 64;
+const CHUNK_RECORD_BYTES: usize = 8;
+const STREAM_ID_BYTES: usize = 8;
 /// The greatest length of a chunk.
 const CHUNK_MAX: u64 = 2 * CHUNK_BYTES;
 
@@ -34,8 +49,10 @@ pub(crate) struct Head {
     pub(crate) length: u64,
     /// The offset of the table, which reaches to the end of the file.
     pub(crate) table_at: u64,
+    /// The checksum of the table.
     pub(crate) table_sum: u32,
     pub(crate) store_id: [u8; 16],
+    /// The id of the checkpoint itself. Checkpoints and segments share one numbering.
     pub(crate) id: SegmentId,
     /// The generation of the catalog when the checkpoint was begun.
     pub(crate) generation: u64,
@@ -53,7 +70,8 @@ pub(crate) struct Head {
     pub(crate) end: (SegmentId, u64),
     /// Every frame up to this one was durable when the file got its name.
     pub(crate) durable_watermark: FrameNumber,
-    /// The state of the hash index, and the number of its entries.
+    /// Two numbers about the hash index: its state, which encodes how far its pages have been split, and the
+    /// number of its entries.
     pub(crate) slots: (u64, u64),
     /// The number of live keys in all keyspaces, including those with a deadline.
     pub(crate) live: u64,
@@ -78,23 +96,26 @@ pub(crate) struct Table {
 pub(crate) struct CoveredSegment {
     pub(crate) id: SegmentId,
     pub(crate) nonce: Nonce,
-    /// The slot of the segment in the segment table, to which addresses refer.
+    /// The number by which the addresses in the saved indexes refer to this segment.
     pub(crate) slot: u32,
     /// The end of the last covered frame.
     pub(crate) end: u64,
+    /// The bytes of entries that may still be needed.
     pub(crate) live_bytes: u64,
     /// In a compacted segment: bytes of tombstones that must stay because they hide older entries.
     pub(crate) hiding_bytes: u64,
+    /// The highest commit sequence in the segment.
     pub(crate) last_sequence: u64,
-    /// How many of the frame starts belong to this segment.
+    /// How many offsets in the section [`SectionKind::FrameStarts`] belong to this segment.
     pub(crate) starts: u32,
-    /// The stream and linked segments to which entries in this segment refer.
+    /// The stream and linked segments that hold values for entries of this segment.
     pub(crate) streams: Vec<SegmentId>,
     /// The end of its last value in a linked segment; 0 if it has none.
     pub(crate) linked_end: u32,
 }
 
-/// The contents of a section.
+/// The contents of a section. A *run* is a sorted array of the ordered index. A *hash-only* entry has a hash
+/// in place of its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum SectionKind {
     /// The pages of the hash index. Each chunk is a group of pages.
@@ -133,12 +154,12 @@ pub(crate) struct Section {
     pub(crate) kind: SectionKind,
     pub(crate) offset: u64,
     pub(crate) length: u64,
-    /// For a run, the number of its records comes first. Only version 1 uses the other two.
+    /// For a run, the first number counts its records. Only version 1 uses the other two numbers.
     pub(crate) shape: [u64; 3],
     pub(crate) chunks: Chunks,
 }
 
-/// A part of a section with its own checksum.
+/// The record of a chunk, exactly as it is stored in the table: two little-endian numbers.
 #[derive(Clone, Copy, Debug, bytemuck::Pod, bytemuck::Zeroable)]
 #[repr(C)]
 pub(crate) struct Chunk {
@@ -156,14 +177,17 @@ impl Chunk {
     }
 }
 
-/// The chunk records of a section. They stay in the bytes of the table, because their number grows with the keys.
+/// The chunk records of a section. They stay in the bytes of the table, because their number grows with the
+/// keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Chunks(Bytes);
 
 impl Chunks {
+    /// Appends the record of a chunk with this length and checksum.
     pub(crate) fn push(&mut self, length: u32, sum: u32) {
         let mut records = BytesMut::from(std::mem::take(&mut self.0));
-        records.extend_from_slice([length, sum].map(u32::to_le_bytes).as_flattened());
+        let record = Chunk { length: length.to_le_bytes(), sum: sum.to_le_bytes() };
+        records.extend_from_slice(bytemuck::bytes_of(&record));
         self.0 = records.freeze();
     }
 }
@@ -177,6 +201,7 @@ impl std::ops::Deref for Chunks {
 }
 
 impl SectionKind {
+    /// Each kind with its code in the file.
     const ALL: [(Self, u32); 14] = [
         (Self::Slots, 1),
         (Self::KeyRun, 2),
@@ -199,20 +224,20 @@ impl SectionKind {
     }
 
     fn from_code(code: u32) -> Option<Self> {
-        Self::ALL.iter().find(|(_, known)| *known == code).map(|(kind, _)| *kind)
+        Self::ALL.iter().find(|(_, kind_code)| *kind_code == code).map(|(kind, _)| *kind)
     }
 }
 
 impl Head {
-    /// Completes the head for a table at `table_at`, and returns it with the encoded table.
+    /// Encodes `table`, and fills in the fields of the head that depend on it. The caller must have set
+    /// `table_at`. Returns the final head and the bytes of the table.
     pub(crate) fn seal(self, table: &Table) -> (Self, Bytes) {
         let bytes = table.encode();
-        let count = |length: usize| u32::try_from(length).expect("fewer than 2^32");
         let head = Self {
             length: self.table_at + length_u64(bytes.len()),
             table_sum: checksum::plain(&bytes),
-            segments: count(table.segments.len()),
-            sections: count(table.sections.len()),
+            segments: count_u32(table.segments.len()),
+            sections: count_u32(table.sections.len()),
             ..self
         };
         (head, bytes.into())
@@ -244,6 +269,8 @@ impl Head {
     }
 
     pub(crate) fn encode(&self) -> [u8; HEAD_BYTES] {
+        let (end_segment, end_offset) = self.end;
+        let (index_state, index_entries) = self.slots;
         let mut bytes = [0; HEAD_BYTES];
         put_at(&mut bytes, 0, &MAGIC);
         put_at(&mut bytes, 16, &self.version.to_le_bytes());
@@ -251,72 +278,68 @@ impl Head {
         put_at(&mut bytes, 24, &self.length.to_le_bytes());
         put_at(&mut bytes, 32, &self.table_at.to_le_bytes());
         put_at(&mut bytes, 40, &self.store_id);
-        let (end_segment, end_offset) = self.end;
-        let (index_state, index_entries) = self.slots;
-        let numbers = [
-            self.id.0,
-            self.generation,
-            self.frame.0,
-            self.sequence.0,
-            self.time.0,
-            self.retention_watermark.0,
-            end_segment.0,
-            end_offset,
-            self.durable_watermark.0,
-            index_state,
-            index_entries,
-            self.live,
-        ];
-        for (index, number) in numbers.iter().enumerate() {
-            put_at(&mut bytes, 56 + 8 * index, &number.to_le_bytes());
-        }
+        put_at(&mut bytes, 56, &self.id.0.to_le_bytes());
+        put_at(&mut bytes, 64, &self.generation.to_le_bytes());
+        put_at(&mut bytes, 72, &self.frame.0.to_le_bytes());
+        put_at(&mut bytes, 80, &self.sequence.0.to_le_bytes());
+        put_at(&mut bytes, 88, &self.time.0.to_le_bytes());
+        put_at(&mut bytes, 96, &self.retention_watermark.0.to_le_bytes());
+        put_at(&mut bytes, 104, &end_segment.0.to_le_bytes());
+        put_at(&mut bytes, 112, &end_offset.to_le_bytes());
+        put_at(&mut bytes, 120, &self.durable_watermark.0.to_le_bytes());
+        put_at(&mut bytes, 128, &index_state.to_le_bytes());
+        put_at(&mut bytes, 136, &index_entries.to_le_bytes());
+        put_at(&mut bytes, 144, &self.live.to_le_bytes());
         put_at(&mut bytes, 152, &self.next_slot.to_le_bytes());
         put_at(&mut bytes, 156, &self.segments.to_le_bytes());
         put_at(&mut bytes, 160, &self.sections.to_le_bytes());
         put_at(&mut bytes, 164, &self.table_sum.to_le_bytes());
-        let sum = checksum::plain(&bytes[..252]);
-        put_at(&mut bytes, 252, &sum.to_le_bytes());
+        let sum = checksum::plain(&bytes[..HEAD_SUM_AT]);
+        put_at(&mut bytes, HEAD_SUM_AT, &sum.to_le_bytes());
         bytes
     }
 
     /// Decodes a head; `None` if the bytes are not a valid one.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        if bytes.len() < HEAD_BYTES || bytes[..16] != MAGIC || !(1..=VERSION).contains(&u32_at(bytes, 16)) {
+        if bytes.len() < HEAD_BYTES || bytes[..16] != MAGIC {
             return None;
         }
-        if checksum::plain(&bytes[..252]) != u32_at(bytes, 252) || !is_zero(&bytes[168..252]) {
+        let version = u32_at(bytes, 16);
+        if !(1..=VERSION).contains(&version) {
             return None;
         }
-        let number = |index: usize| u64_at(bytes, 56 + 8 * index);
+        let has_valid_checksum = checksum::plain(&bytes[..HEAD_SUM_AT]) == u32_at(bytes, HEAD_SUM_AT);
+        let reserved_bytes = &bytes[168..HEAD_SUM_AT];
+        if !has_valid_checksum || !is_zero(reserved_bytes) {
+            return None;
+        }
+
+        // Reads a number that must be within the limit of the format. Only the time may exceed that limit.
+        let bounded_at = |at: usize| Some(u64_at(bytes, at)).filter(|&number| number < NUMBERS_END);
         let head = Self {
-            version: u32_at(bytes, 16),
+            version,
             epoch: u32_at(bytes, 20),
-            length: u64_at(bytes, 24),
-            table_at: u64_at(bytes, 32),
+            length: bounded_at(24)?,
+            table_at: bounded_at(32)?,
             store_id: array_at(bytes, 40),
-            id: SegmentId(number(0)),
-            generation: number(1),
-            frame: FrameNumber(number(2)),
-            sequence: Sequence(number(3)),
-            time: Timestamp(number(4)),
-            retention_watermark: Sequence(number(5)),
-            end: (SegmentId(number(6)), number(7)),
-            durable_watermark: FrameNumber(number(8)),
-            slots: (number(9), number(10)),
-            live: number(11),
+            id: SegmentId(bounded_at(56)?),
+            generation: bounded_at(64)?,
+            frame: FrameNumber(bounded_at(72)?),
+            sequence: Sequence(bounded_at(80)?),
+            time: Timestamp(u64_at(bytes, 88)),
+            retention_watermark: Sequence(bounded_at(96)?),
+            end: (SegmentId(bounded_at(104)?), bounded_at(112)?),
+            durable_watermark: FrameNumber(bounded_at(120)?),
+            slots: (bounded_at(128)?, bounded_at(136)?),
+            live: bounded_at(144)?,
             next_slot: u32_at(bytes, 152),
             segments: u32_at(bytes, 156),
             sections: u32_at(bytes, 160),
             table_sum: u32_at(bytes, 164),
         };
-        // Only the time may be greater than `NUMBERS_END`.
-        const TIME_INDEX: usize = 4;
-        let is_small = |index: usize| index == TIME_INDEX || number(index) < NUMBERS_END;
-        let is_whole = (0..12).all(is_small)
-            && head.durable_watermark >= head.frame
-            && head.length < NUMBERS_END
-            && (length_u64(HEAD_BYTES)..=head.length).contains(&head.table_at);
-        is_whole.then_some(head)
+        let covers_only_durable_frames = head.frame <= head.durable_watermark;
+        let table_is_inside_file = (length_u64(HEAD_BYTES)..=head.length).contains(&head.table_at);
+        (covers_only_durable_frames && table_is_inside_file).then_some(head)
     }
 
     /// Decodes the table of this head; `None` if the bytes do not match.
@@ -324,33 +347,96 @@ impl Head {
         if checksum::plain(bytes) != self.table_sum {
             return None;
         }
-        Table::decode(bytes, usize::try_from(self.segments).ok()?, usize::try_from(self.sections).ok()?)
-            .filter(|table| table.fits(self))
+        let segment_count = usize::try_from(self.segments).ok()?;
+        let section_count = usize::try_from(self.sections).ok()?;
+        let table = Table::decode(bytes, segment_count, section_count)?;
+        table.fits(self).then_some(table)
+    }
+}
+
+/// A number of records, in the type that the file uses.
+fn count_u32(count: usize) -> u32 {
+    u32::try_from(count).expect("fewer than 2^32")
+}
+
+/// Takes `count` records of `record_bytes` each from the beginning of `unread`; `None` if it is too short.
+fn take_records<'a>(unread: &mut &'a [u8], count: usize, record_bytes: usize) -> Option<&'a [u8]> {
+    let (records, after) = unread.split_at_checked(count.checked_mul(record_bytes)?)?;
+    *unread = after;
+    Some(records)
+}
+
+impl CoveredSegment {
+    /// Appends the record of this segment. It has the number of the stream ids, but not the ids.
+    fn encode_record(&self, bytes: &mut Vec<u8>) {
+        bytes.extend_from_slice(&self.id.0.to_le_bytes());
+        bytes.extend_from_slice(&self.nonce);
+        for number in [self.end, self.live_bytes, self.hiding_bytes, self.last_sequence] {
+            bytes.extend_from_slice(&number.to_le_bytes());
+        }
+        for number in [self.slot, self.starts, count_u32(self.streams.len()), self.linked_end] {
+            bytes.extend_from_slice(&number.to_le_bytes());
+        }
+    }
+
+    /// Decodes a segment record, and takes its stream ids from `unread`.
+    fn decode(record: &[u8], unread: &mut &[u8]) -> Option<Self> {
+        let stream_count = usize::try_from(u32_at(record, 64)).ok()?;
+        let stream_ids = take_records(unread, stream_count, STREAM_ID_BYTES)?;
+        Some(Self {
+            id: SegmentId(u64_at(record, 0)),
+            nonce: array_at(record, 8),
+            end: u64_at(record, 24),
+            live_bytes: u64_at(record, 32),
+            hiding_bytes: u64_at(record, 40),
+            last_sequence: u64_at(record, 48),
+            slot: u32_at(record, 56),
+            starts: u32_at(record, 60),
+            streams: stream_ids.chunks_exact(STREAM_ID_BYTES).map(|id| SegmentId(u64_at(id, 0))).collect(),
+            linked_end: u32_at(record, 68),
+        })
+    }
+}
+
+impl Section {
+    /// Appends the record of this section. It has the number of the chunks, but not their records.
+    fn encode_record(&self, bytes: &mut Vec<u8>) {
+        bytes.extend_from_slice(&self.kind.code().to_le_bytes());
+        bytes.extend_from_slice(&count_u32(self.chunks.len()).to_le_bytes());
+        for number in [self.offset, self.length].iter().chain(&self.shape) {
+            bytes.extend_from_slice(&number.to_le_bytes());
+        }
+        let reserved_bytes = [0; 16];
+        bytes.extend_from_slice(&reserved_bytes);
+    }
+
+    /// Decodes a section record, and takes its chunk records from `unread`, which is a part of `table_bytes`.
+    /// The section shares these records with `table_bytes` instead of copying them.
+    fn decode(record: &[u8], unread: &mut &[u8], table_bytes: &Bytes) -> Option<Self> {
+        let reserved_bytes = &record[48..];
+        if !is_zero(reserved_bytes) {
+            return None;
+        }
+        let chunk_count = usize::try_from(u32_at(record, 4)).ok()?;
+        let chunk_records = take_records(unread, chunk_count, CHUNK_RECORD_BYTES)?;
+        Some(Self {
+            kind: SectionKind::from_code(u32_at(record, 0))?,
+            offset: u64_at(record, 8),
+            length: u64_at(record, 16),
+            shape: [u64_at(record, 24), u64_at(record, 32), u64_at(record, 40)],
+            chunks: Chunks(table_bytes.slice_ref(chunk_records)),
+        })
     }
 }
 
 impl Table {
     fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
-        let count = |length: usize| u32::try_from(length).expect("fewer than 2^32").to_le_bytes();
         for segment in &self.segments {
-            bytes.extend_from_slice(&segment.id.0.to_le_bytes());
-            bytes.extend_from_slice(&segment.nonce);
-            for number in [segment.end, segment.live_bytes, segment.hiding_bytes, segment.last_sequence] {
-                bytes.extend_from_slice(&number.to_le_bytes());
-            }
-            bytes.extend_from_slice(&segment.slot.to_le_bytes());
-            bytes.extend_from_slice(&segment.starts.to_le_bytes());
-            bytes.extend_from_slice(&count(segment.streams.len()));
-            bytes.extend_from_slice(&segment.linked_end.to_le_bytes());
+            segment.encode_record(&mut bytes);
         }
         for section in &self.sections {
-            bytes.extend_from_slice(&section.kind.code().to_le_bytes());
-            bytes.extend_from_slice(&count(section.chunks.len()));
-            for number in [section.offset, section.length].iter().chain(&section.shape) {
-                bytes.extend_from_slice(&number.to_le_bytes());
-            }
-            bytes.extend_from_slice(&[0; 16]);
+            section.encode_record(&mut bytes);
         }
         for section in &self.sections {
             bytes.extend_from_slice(&section.chunks.0);
@@ -361,43 +447,20 @@ impl Table {
         bytes
     }
 
-    fn decode(bytes: &Bytes, segments: usize, sections: usize) -> Option<Self> {
-        let (records, rest) = bytes.split_at_checked(segments.checked_mul(SEGMENT)?)?;
-        let (parts, mut rest) = rest.split_at_checked(sections.checked_mul(SECTION)?)?;
+    fn decode(bytes: &Bytes, segment_count: usize, section_count: usize) -> Option<Self> {
+        let mut unread: &[u8] = bytes;
+        let segment_records = take_records(&mut unread, segment_count, SEGMENT_RECORD_BYTES)?;
+        let section_records = take_records(&mut unread, section_count, SECTION_RECORD_BYTES)?;
+        // The sections are decoded first, because their chunk records come before the stream ids of the
+        // segments.
         let mut table = Self::default();
-        for part in parts.chunks_exact(SECTION) {
-            let count = usize::try_from(u32_at(part, 4)).ok()?;
-            let (chunks, behind) = rest.split_at_checked(count.checked_mul(CHUNK)?)?;
-            rest = behind;
-            table.sections.push(Section {
-                kind: SectionKind::from_code(u32_at(part, 0))?,
-                offset: u64_at(part, 8),
-                length: u64_at(part, 16),
-                shape: [u64_at(part, 24), u64_at(part, 32), u64_at(part, 40)],
-                chunks: Chunks(bytes.slice_ref(chunks)),
-            });
-            if !is_zero(&part[48..]) {
-                return None;
-            }
+        for record in section_records.chunks_exact(SECTION_RECORD_BYTES) {
+            table.sections.push(Section::decode(record, &mut unread, bytes)?);
         }
-        for record in records.chunks_exact(SEGMENT) {
-            let count = usize::try_from(u32_at(record, 64)).ok()?;
-            let (streams, behind) = rest.split_at_checked(count.checked_mul(8)?)?;
-            rest = behind;
-            table.segments.push(CoveredSegment {
-                id: SegmentId(u64_at(record, 0)),
-                nonce: array_at(record, 8),
-                end: u64_at(record, 24),
-                live_bytes: u64_at(record, 32),
-                hiding_bytes: u64_at(record, 40),
-                last_sequence: u64_at(record, 48),
-                slot: u32_at(record, 56),
-                starts: u32_at(record, 60),
-                streams: streams.chunks_exact(8).map(|stream| SegmentId(u64_at(stream, 0))).collect(),
-                linked_end: u32_at(record, 68),
-            });
+        for record in segment_records.chunks_exact(SEGMENT_RECORD_BYTES) {
+            table.segments.push(CoveredSegment::decode(record, &mut unread)?);
         }
-        rest.is_empty().then_some(table)
+        unread.is_empty().then_some(table)
     }
 
     /// Whether all parts lie where the format permits them.
@@ -407,18 +470,19 @@ impl Table {
 
     /// Whether the sections lie in order between the head and the table, and their chunks fill them exactly.
     fn sections_fit(&self, head: &Head) -> bool {
-        let mut end = length_u64(HEAD_BYTES);
+        let mut previous_end = length_u64(HEAD_BYTES);
         for section in &self.sections {
-            let chunk_bytes: u64 = section.chunks.iter().map(Chunk::length).sum();
-            let is_in_order = section.offset >= end && section.offset.is_multiple_of(ALIGN);
-            end = section.offset.saturating_add(section.length);
-            let fits = is_in_order
-                && end <= head.table_at
-                && chunk_bytes == section.length
-                && section.chunks.iter().all(|chunk| chunk.length() <= CHUNK_MAX);
-            if !fits {
+            let end = section.offset.saturating_add(section.length);
+            let is_in_order = section.offset >= previous_end && end <= head.table_at;
+            if !is_in_order || !section.offset.is_multiple_of(ALIGN) {
                 return false;
             }
+            let chunk_bytes: u64 = section.chunks.iter().map(Chunk::length).sum();
+            if chunk_bytes != section.length || section.chunks.iter().any(|chunk| chunk.length() > CHUNK_MAX)
+            {
+                return false;
+            }
+            previous_end = end;
         }
         true
     }
@@ -430,12 +494,12 @@ impl Table {
                 [segment.id.0, segment.end, segment.live_bytes, segment.hiding_bytes, segment.last_sequence];
             numbers.iter().all(|number| *number < NUMBERS_END) && segment.slot < crate::format::address::SLOTS
         };
-        let mut slots: Vec<u32> = self.segments.iter().map(|segment| segment.slot).collect();
-        slots.sort_unstable();
-        slots.dedup();
+        let mut distinct_slots: Vec<u32> = self.segments.iter().map(|segment| segment.slot).collect();
+        distinct_slots.sort_unstable();
+        distinct_slots.dedup();
         self.segments.is_sorted_by(|one, next| one.id < next.id)
             && self.segments.iter().all(is_within_limits)
-            && slots.len() == self.segments.len()
+            && distinct_slots.len() == self.segments.len()
     }
 }
 

@@ -1,4 +1,4 @@
-//! Checksums: plain ones for values and fixed files, salted ones for frames.
+//! CRC-32 checksums: plain ones for values and fixed files, salted ones for frames.
 //!
 //! The salt binds a frame to its position: the random nonce of the segment, the epoch of the open that wrote
 //! it, the frame number and the offset. The same bytes at any other position fail their checksum.
@@ -12,6 +12,11 @@ use crate::planted::{Bug, planted};
 
 /// The random value of a segment, which is also in the catalog.
 pub(crate) type Nonce = [u8; 16];
+
+/// The length of an encoded [`Salt`].
+const SALT_BYTES: usize = 36;
+/// The bytes of a frame header that its checksum covers: all 64 except the checksum itself.
+const COVERED_HEADER_BYTES: usize = 60;
 
 /// The position of a frame, from which the salt of its checksums is computed.
 #[derive(Clone, Copy, Debug)]
@@ -30,21 +35,22 @@ impl Salt {
         hasher
     }
 
-    /// The salted checksum of a frame header. One call of the CRC has a high fixed cost, so it takes both.
+    /// The salted checksum of a frame header. Each call of the CRC has a high fixed cost, so salt and header
+    /// are joined and hashed in one call.
     #[inline]
-    pub(crate) fn sum_of_header(&self, header: &[u8; 60]) -> u32 {
-        let mut both = [0; 36 + 60];
-        both[..36].copy_from_slice(&self.bytes());
-        both[36..].copy_from_slice(header);
+    pub(crate) fn sum_of_header(&self, header: &[u8; COVERED_HEADER_BYTES]) -> u32 {
+        let mut salted_header = [0; SALT_BYTES + COVERED_HEADER_BYTES];
+        salted_header[..SALT_BYTES].copy_from_slice(&self.bytes());
+        salted_header[SALT_BYTES..].copy_from_slice(header);
         let mut hasher = new_hasher();
-        hasher.update(&both);
+        hasher.update(&salted_header);
         finish_salted(hasher)
     }
 
-    /// The bytes that a checksum takes first.
+    /// The encoded salt. A salted checksum hashes these bytes before the data.
     #[inline]
-    pub(crate) fn bytes(&self) -> [u8; 36] {
-        let mut salt = [0; 36];
+    pub(crate) fn bytes(&self) -> [u8; SALT_BYTES] {
+        let mut salt = [0; SALT_BYTES];
         if planted(Bug::UnsaltedChecksum) {
             return salt;
         }
@@ -72,7 +78,8 @@ pub(crate) fn plain(bytes: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-/// `Hasher::new` tests the features of the processor, which costs a third of a short checksum.
+/// An empty hasher. It is cloned from one per thread, because `Hasher::new` tests the features of the
+/// processor, which costs a third of a short checksum.
 #[inline]
 pub(crate) fn new_hasher() -> Hasher {
     thread_local! {
@@ -94,8 +101,9 @@ pub(crate) fn combine(chunks: impl IntoIterator<Item = (u32, u64)>) -> u32 {
 /// dominates.
 pub(crate) struct BufferedHasher {
     hasher: crc32fast::Hasher,
-    waiting: [u8; Self::BYTES],
-    count: usize,
+    buffer: [u8; Self::BYTES],
+    /// The number of bytes in `buffer` that are not hashed yet.
+    buffered: usize,
 }
 
 impl BufferedHasher {
@@ -103,27 +111,28 @@ impl BufferedHasher {
 
     /// Continues with `hasher`.
     pub(crate) fn new(hasher: crc32fast::Hasher) -> Self {
-        Self { hasher, waiting: [0; Self::BYTES], count: 0 }
+        Self { hasher, buffer: [0; Self::BYTES], buffered: 0 }
     }
 
-    /// Adds a piece.
+    /// Adds a piece. If it does not fit into the buffer, the buffer is hashed first.
     #[inline]
     pub(crate) fn update(&mut self, piece: &[u8]) {
-        if piece.len() > Self::BYTES - self.count {
-            self.hasher.update(&self.waiting[..self.count]);
-            self.count = 0;
+        if piece.len() > Self::BYTES - self.buffered {
+            self.hasher.update(&self.buffer[..self.buffered]);
+            self.buffered = 0;
+            // A long piece is worth a call of its own, and needs no copy.
             if piece.len() > Self::BYTES / 2 {
                 self.hasher.update(piece);
                 return;
             }
         }
-        self.waiting[self.count..self.count + piece.len()].copy_from_slice(piece);
-        self.count += piece.len();
+        self.buffer[self.buffered..self.buffered + piece.len()].copy_from_slice(piece);
+        self.buffered += piece.len();
     }
 
-    /// Hashes the rest and returns the hasher.
+    /// Hashes the buffered bytes and returns the hasher.
     pub(crate) fn finish(mut self) -> crc32fast::Hasher {
-        self.hasher.update(&self.waiting[..self.count]);
+        self.hasher.update(&self.buffer[..self.buffered]);
         self.hasher
     }
 }
@@ -159,14 +168,16 @@ mod tests {
     #[test]
     fn pieces_that_are_gathered_have_the_sum_of_all() {
         let bytes: Vec<u8> = (0..20_000u32).map(|n| u8::try_from(n * n % 251).unwrap()).collect();
+        // Each case cuts the bytes into pieces of three alternating lengths: short ones, and lengths around
+        // half of the buffer and around all of it.
         for lengths in [[1, 4, 28], [0, 255, 256], [257, 511, 512], [513, 3, 5_000]] {
             let mut buffered = BufferedHasher::new(crc32fast::Hasher::new());
-            let mut rest = &bytes[..];
-            let mut lengths = lengths.iter().cycle();
-            while !rest.is_empty() {
-                let (piece, behind) = rest.split_at(rest.len().min(*lengths.next().unwrap()));
-                buffered.update(piece);
-                rest = behind;
+            let mut remaining = &bytes[..];
+            let mut next_lengths = lengths.into_iter().cycle();
+            while !remaining.is_empty() {
+                let length = remaining.len().min(next_lengths.next().unwrap());
+                buffered.update(&remaining[..length]);
+                remaining = &remaining[length..];
             }
             assert_eq!(buffered.finish().finalize(), crc32fast::hash(&bytes));
         }

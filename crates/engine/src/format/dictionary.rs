@@ -1,6 +1,16 @@
-//! The dictionary of a compacted segment (`docs/format.md` §5). The first and the last frame each hold a copy.
+//! The compression dictionary of a compacted segment (`docs/format.md` §5): where it is, and how it is
+//! encoded.
 //!
-//! Invariant: all entries lie between the copies. So one stretch of damage costs only the entries that it touches.
+//! The compressed values of the segment may refer to its dictionary, and cannot be read without it. So the
+//! segment stores it twice. A *copy* is a frame header followed by the dictionary. There are two placements:
+//!
+//! ```text
+//! AtBothEnds   segment header | copy | frames with entries | copy
+//! Adjacent     segment header | copy, copy, padding | frames with entries
+//! ```
+//!
+//! Invariant: with `AtBothEnds`, which new segments use, all entries lie between the copies. So one stretch
+//! of damage costs only the entries that it touches.
 
 use super::catalog::SegmentRecord;
 use super::checksum::{Nonce, finish_salted};
@@ -9,14 +19,16 @@ use super::segment_header::{self, SegmentKind};
 
 /// The length of a dictionary.
 pub(crate) const BYTES: usize = COPY_BYTES - frame::BYTES;
-/// A header and a dictionary. The first copy ends with a page.
+/// The length of a copy. It is chosen so that the first copy ends at 16 KiB, on a page boundary.
 pub(crate) const COPY_BYTES: usize = (16 << 10) - segment_header::BYTES;
+/// [`COPY_BYTES`] in the type of file offsets.
 pub(crate) const COPY_LENGTH: u64 = COPY_BYTES as u64;
 /// The length of both copies.
 pub(crate) const LENGTH: u64 = 2 * COPY_LENGTH;
 /// The offset of the first copy.
 pub(crate) const START: u64 = segment_header::LENGTH;
-/// The value of [`SegmentRecord::payload_length`] for [`Placement::AtBothEnds`].
+/// The catalog records the placement in [`SegmentRecord::payload_length`]. This value means
+/// [`Placement::AtBothEnds`], 0 means no dictionary, and any other value means [`Placement::Adjacent`].
 pub(crate) const RECORDED_LENGTH: u64 = 2 * BYTES as u64;
 
 pub(crate) const ONE_IS_DAMAGED: &str =
@@ -27,8 +39,10 @@ pub(crate) const BOTH_ARE_DAMAGED: &str =
 /// Where a segment has the two copies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Placement {
+    /// The first and the last frame of the segment are one copy each.
     AtBothEnds,
-    /// Both in the first frame, as version 0.1.1 wrote them.
+    /// The first frame contains both copies, which are identical, and ends at 32 KiB. Version 0.1.1 writes
+    /// this.
     Adjacent,
 }
 
@@ -36,7 +50,7 @@ pub(crate) enum Placement {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Position {
     pub(crate) offset: u64,
-    /// The offset of its frame, which is part of the salt.
+    /// The offset of the frame that contains the copy. The checksums of the copy are salted with it.
     pub(crate) frame: u64,
 }
 
@@ -56,7 +70,8 @@ impl Placement {
         Self::recorded(record.kind, record.payload_length)
     }
 
-    /// `None` unless this is a valid header of a dictionary.
+    /// The placement that the length of a dictionary frame implies; `None` if `header` is not a valid header
+    /// of such a frame.
     pub(crate) fn of_frame(header: &FrameHeader) -> Option<Self> {
         if header.kind != FrameKind::Dictionary || header.entries != 0 {
             return None;
@@ -64,6 +79,7 @@ impl Placement {
         Self::ALL.into_iter().find(|placement| placement.frame_length() == header.frame_length())
     }
 
+    /// The length of a dictionary frame, with its header.
     pub(crate) fn frame_length(self) -> u64 {
         match self {
             Self::AtBothEnds => COPY_LENGTH,
@@ -71,37 +87,47 @@ impl Placement {
         }
     }
 
-    /// The copies in a segment of this length. In a file that was cut short, they may lie beyond its end.
-    pub(crate) fn copies(self, end: u64) -> [Position; 2] {
-        let last = end.saturating_sub(COPY_LENGTH).max(START + COPY_LENGTH);
+    /// The two copies in a segment of `segment_length` bytes. In a file that was cut short, they may lie
+    /// beyond its end.
+    pub(crate) fn copies(self, segment_length: u64) -> [Position; 2] {
+        let end_of_first = START + COPY_LENGTH;
         let second = match self {
-            Self::AtBothEnds => Position { offset: last, frame: last },
-            Self::Adjacent => Position { offset: START + COPY_LENGTH, frame: START },
+            Self::AtBothEnds => {
+                // Even in a short file, the second copy does not overlap the first.
+                let offset = segment_length.saturating_sub(COPY_LENGTH).max(end_of_first);
+                Position { offset, frame: offset }
+            }
+            Self::Adjacent => Position { offset: end_of_first, frame: START },
         };
         [Position { offset: START, frame: START }, second]
     }
 }
 
 impl Position {
-    /// The dictionary at the beginning of `bytes`, if it is valid.
+    /// Verifies the copy at this position, and returns its dictionary if it is valid. `bytes` begin with the
+    /// copy, and `nonce` is that of the segment.
     pub(crate) fn decode(self, bytes: &[u8], nonce: Nonce) -> Option<&[u8]> {
         let dictionary = bytes.get(frame::BYTES..COPY_BYTES)?;
-        let (header, expected) = FrameHeader::decode(bytes, nonce, self.frame)?;
-        (header.kind == FrameKind::Dictionary && checksum(&header, dictionary, nonce, self.frame) == expected)
-            .then_some(dictionary)
+        let (header, stored_checksum) = FrameHeader::decode(bytes, nonce, self.frame)?;
+        if header.kind != FrameKind::Dictionary {
+            return None;
+        }
+        let is_intact = body_checksum(&header, dictionary, nonce, self.frame) == stored_checksum;
+        is_intact.then_some(dictionary)
     }
 }
 
-/// The frame of a copy at `offset`. `header` gives its number, time and epoch.
-pub(crate) fn encode(header: FrameHeader, dictionary: &[u8], nonce: Nonce, offset: u64) -> Vec<u8> {
-    let header = FrameHeader { kind: FrameKind::Dictionary, body_length: BYTES as u64, ..header };
+/// Encodes the frame of a copy that will be written at `offset`. `template` gives its number, time and epoch.
+pub(crate) fn encode(template: FrameHeader, dictionary: &[u8], nonce: Nonce, offset: u64) -> Vec<u8> {
+    let header = FrameHeader { kind: FrameKind::Dictionary, body_length: BYTES as u64, ..template };
     let mut bytes = vec![0; COPY_BYTES];
-    header.encode(&mut bytes, checksum(&header, dictionary, nonce, offset), nonce, offset);
+    header.encode(&mut bytes, body_checksum(&header, dictionary, nonce, offset), nonce, offset);
     bytes[frame::BYTES..].copy_from_slice(dictionary);
     bytes
 }
 
-fn checksum(header: &FrameHeader, dictionary: &[u8], nonce: Nonce, offset: u64) -> u32 {
+/// The checksum of the dictionary, salted with the position of its frame.
+fn body_checksum(header: &FrameHeader, dictionary: &[u8], nonce: Nonce, offset: u64) -> u32 {
     let mut hasher = header.salt(nonce, offset).hasher();
     hasher.update(dictionary);
     finish_salted(hasher)

@@ -1,49 +1,64 @@
-//! Entries: the fixed part, the optional fields that its flags select, and the key (`docs/format.md` §6).
-//! This module does not touch values. [`plain`] is the fast path for common entries, and [`packed`] is the
-//! short form of moved ones.
+//! Encodes and decodes the *head* of an entry, which is everything before its value (`docs/format.md` §6). An
+//! entry is one put or delete in a segment. The *payload* is its value as it is stored after the head.
 //!
-//! A head has these parts, in this order. Each part in brackets depends on a flag.
+//! The *fixed part* has the flags (2 bytes), the key length (2), the payload length (4) and the checksum of
+//! the value (4). The flags select the optional fields, which are in brackets here:
 //!
 //! ```text
-//! fixed part  [rank]  [deadline]  [original commit]  [key revision]  [hash]  [external or linked value]  [codec]
-//! [namespace]  key
+//! fixed part  [rank]  [deadline]  [original commit]  [key revision]  [hash]  [external or linked value]
+//! [codec]  [namespace]  key
 //! ```
+//!
+//! An entry that compaction has *moved* must record its *rank*: its original commit, and its number in that
+//! commit. Most moved entries are [`packed`], which squeezes the rank into the first 8 bytes or the field
+//! `rank`. The others have the field `original commit`. [`plain`] is a faster path for the common entries.
 //!
 //! Invariant: a head whose fields contradict each other does not decode.
 
 mod packed;
 mod plain;
 
-use self::packed::Packed;
+use self::packed::{Packed, Packing};
 pub(crate) use self::plain::{Plain, PlainHead, PlainName};
 use super::bytes::{array_at, put_at, u16_at, u32_at, u64_at};
 use super::keyspace::Keyspace;
 use super::{CHUNK_BYTES, NUMBERS_END, UNIT, align_up};
 use crate::numbers::{SegmentId, Sequence, Timestamp};
 
+/// The length of the fixed part.
 const FIXED: usize = 12;
+
+// The flags.
 const TOMBSTONE: u16 = 1;
 const DEADLINE: u16 = 1 << 1;
 const MOVED: u16 = 1 << 2;
 const NAMESPACE: u16 = 1 << 3;
+/// The entry has a hash in place of its key.
 const HASH_ONLY: u16 = 1 << 4;
+/// The value has a file of its own, a stream segment.
 const EXTERNAL: u16 = 1 << 5;
+/// The payload is long, so the checksums of its chunks follow it.
 const CHUNKED: u16 = 1 << 6;
+/// The payload is compressed.
 const CODEC: u16 = 1 << 7;
 const REVISION: u16 = 1 << 11;
+/// The value is in a linked segment, a file that the store shares with a record log.
 const LINKED: u16 = 1 << 12;
-/// The only codec id.
-const LZ4: u16 = 1;
-/// A tombstone has no payload. So in a packed entry with a payload, the flag [`TOMBSTONE`] means a codec.
-const PACKED_CODEC: u16 = TOMBSTONE;
-/// Every packed entry is a moved one, so there the flag [`MOVED`] means a key revision instead.
-const PACKED_REVISION: u16 = MOVED;
-/// The length of the fields of a moved entry that is not packed. The key revision is at their end.
-const MOVED_BYTES: u64 = 32;
-const KNOWN: u16 =
+const KNOWN_FLAGS: u16 =
     TOMBSTONE | DEADLINE | MOVED | NAMESPACE | HASH_ONLY | EXTERNAL | CHUNKED | CODEC | REVISION | LINKED;
 
-/// The most bytes of an entry before the padding of its value: fixed part, optional fields and key.
+/// A packed entry has only five flag bits, and reuses two. A tombstone has no payload, so in a packed entry
+/// with a payload, the bit of [`TOMBSTONE`] means [`CODEC`].
+const PACKED_CODEC: u16 = TOMBSTONE;
+/// Every packed entry is a moved one, so there the bit of [`MOVED`] means [`REVISION`].
+const PACKED_REVISION: u16 = MOVED;
+
+/// The only codec id.
+const LZ4: u16 = 1;
+/// The length of the original commit (20 bytes) and the key revision, which [`MOVED`] adds together.
+const MOVED_BYTES: u64 = 32;
+
+/// The most bytes of a head: fixed part, deadline, moved fields, hash, external value, namespace and key.
 pub(crate) const HEAD_BYTES_MAX: u64 = 12 + 8 + 32 + 8 + 16 + 4 + 65_535;
 
 /// Length of a namespace id in bytes.
@@ -60,7 +75,7 @@ pub(crate) enum Subject<'a> {
     Named(&'a [u8]),
     /// A key hash alone, in a namespace.
     NamedHash(Keyspace, u64),
-    /// The key of a system entry.
+    /// The key of a system entry, which holds metadata and belongs to no keyspace of a user.
     System(&'a [u8]),
 }
 
@@ -106,7 +121,8 @@ impl LinkedPlace {
     }
 
     fn is_valid(&self) -> bool {
-        self.segment.0 < NUMBERS_END && self.length > 0 && u32::try_from(self.end()).is_ok()
+        let ends_within_4_gib = u32::try_from(self.end()).is_ok();
+        self.segment.0 < NUMBERS_END && self.length > 0 && ends_within_4_gib
     }
 }
 
@@ -142,13 +158,14 @@ impl KeyRevision {
         Self { created, versions: 1 }
     }
 
-    /// The key revision of the next version.
+    /// The key revision of the next version. An unknown revision stays unknown.
     pub(crate) fn next(self) -> Self {
         let versions = if self.versions == 0 { 0 } else { self.versions.saturating_add(1) };
         Self { versions, ..self }
     }
 
-    /// The commit that created the key, and the number of versions up to this one.
+    /// The commit that created the key, and the number of versions up to this one; `None` if they are
+    /// unknown.
     pub(crate) fn known(self) -> Option<(Sequence, u32)> {
         (self != Self::UNKNOWN).then_some((self.created, self.versions))
     }
@@ -161,7 +178,7 @@ impl KeyRevision {
         bytes
     }
 
-    /// Decodes a key revision; `None` if its two fields contradict each other.
+    /// Decodes a key revision; `None` if only one of its fields is 0, or the sequence is too large.
     #[inline]
     pub(crate) fn decode(bytes: &[u8; 12]) -> Option<Self> {
         let revision = Self { created: Sequence(u64_at(bytes, 0)), versions: u32_at(bytes, 8) };
@@ -177,8 +194,8 @@ pub(crate) struct EntryHead<'a> {
     pub(crate) place: Place,
     pub(crate) deadline: Option<Timestamp>,
     pub(crate) moved: Option<Moved>,
-    /// The recorded key revision. If there is none, in a log segment whose frame keeps key revisions, the
-    /// entry is the first version of its key. A moved entry always has one.
+    /// The key revision. A moved entry always has one. In the log, the first version of a key omits it; the
+    /// header of the frame says whether the frame records key revisions at all.
     pub(crate) revision: Option<KeyRevision>,
 }
 
@@ -188,22 +205,23 @@ pub(crate) struct Layout {
     pub(crate) start: u64,
     pub(crate) payload: u64,
     pub(crate) payload_length: u64,
-    /// The chunk checksums of a chunked value.
+    /// The offset of the chunk checksums, which follow a chunked payload.
     pub(crate) table: Option<u64>,
     pub(crate) end: u64,
 }
 
 impl Layout {
-    /// The layout of an entry whose head ends at `head_end`.
-    pub(crate) fn new(start: u64, head_end: u64, inline: u64, chunked: bool, alignment: u64) -> Self {
-        let payload = align_up(head_end, if inline == 0 { UNIT } else { alignment });
-        let payload_end = align_up(payload + inline, UNIT);
+    /// The layout of an entry whose head ends at `head_end`. A payload begins on a multiple of `alignment`.
+    pub(crate) fn new(start: u64, head_end: u64, payload_length: u64, chunked: bool, alignment: u64) -> Self {
+        let payload = align_up(head_end, if payload_length == 0 { UNIT } else { alignment });
+        let payload_end = align_up(payload + payload_length, UNIT);
         let (table, end) = if chunked {
-            (Some(payload_end), align_up(payload_end + 4 * inline.div_ceil(CHUNK_BYTES), UNIT))
+            let checksums_length = 4 * payload_length.div_ceil(CHUNK_BYTES);
+            (Some(payload_end), align_up(payload_end + checksums_length, UNIT))
         } else {
             (None, payload_end)
         };
-        Self { start, payload, payload_length: inline, table, end }
+        Self { start, payload, payload_length, table, end }
     }
 }
 
@@ -220,10 +238,10 @@ pub(crate) enum EntryFault {
 
 /// The fixed part of an entry, packed or not.
 struct Fixed {
-    /// The optional fields. A packed entry has none for [`MOVED`].
+    /// The flags, with their meanings in an entry that is not packed. A packed entry never has [`MOVED`].
     flags: u16,
     key_length: u16,
-    inline: u64,
+    payload_length: u64,
     packed: Option<Packed>,
 }
 
@@ -234,44 +252,77 @@ impl Fixed {
             return Err(EntryFault::Short);
         }
         if let Some(word) = Packed::of(bytes) {
-            let revision = if word.flags() & PACKED_REVISION == 0 { 0 } else { REVISION };
-            let mut flags = word.flags() & !PACKED_REVISION | revision;
-            if flags & PACKED_CODEC != 0 && word.payload_length() > 0 {
-                flags ^= PACKED_CODEC | CODEC;
-            }
+            let flags = word.unpacked_flags();
             let key_length = u16::try_from(word.key_length()).map_err(|_| EntryFault::Malformed)?;
-            return Ok(Self { flags, key_length, inline: word.payload_length(), packed: Some(word) });
+            return Ok(Self { flags, key_length, payload_length: word.payload_length(), packed: Some(word) });
         }
         let flags = u16_at(bytes, 0);
-        if flags & !KNOWN != 0 {
+        if flags & !KNOWN_FLAGS != 0 {
             return Err(EntryFault::Unknown);
         }
-        Ok(Self { flags, key_length: u16_at(bytes, 2), inline: u32_at(bytes, 4).into(), packed: None })
+        let key_length = u16_at(bytes, 2);
+        Ok(Self { flags, key_length, payload_length: u32_at(bytes, 4).into(), packed: None })
+    }
+
+    /// Whether any of `flags` is set.
+    #[inline]
+    fn has(&self, flags: u16) -> bool {
+        self.flags & flags != 0
     }
 
     #[inline]
     fn head_length(&self) -> u64 {
-        let has = |flag: u16, length: u64| if self.flags & flag != 0 { length } else { 0 };
+        let field = |flags: u16, length: u64| if self.has(flags) { length } else { 0 };
         FIXED as u64
             + self.packed.map_or(0, Packed::rank_bytes)
-            + has(DEADLINE, 8)
-            + has(MOVED, MOVED_BYTES)
-            + has(REVISION, KeyRevision::BYTES)
-            + has(HASH_ONLY, 8)
-            + has(EXTERNAL | LINKED, 16)
-            + has(CODEC, 2)
-            + has(NAMESPACE, NAMESPACE_BYTES)
+            + field(DEADLINE, 8)
+            + field(MOVED, MOVED_BYTES)
+            + field(REVISION, KeyRevision::BYTES)
+            + field(HASH_ONLY, 8)
+            + field(EXTERNAL | LINKED, 16)
+            + field(CODEC, 2)
+            + field(NAMESPACE, NAMESPACE_BYTES)
             + u64::from(self.key_length)
     }
-}
 
-/// The parts of a head that only a packed entry has.
-struct Packing {
-    word: Packed,
-    /// The rank, if the word has no space for it.
-    rank: Option<u64>,
-    /// The key revision, unless it is the implied one.
-    revision: Option<KeyRevision>,
+    /// Whether the fixed part has a combination that the encoder never writes.
+    #[inline]
+    fn contradicts_itself(&self, checksum: u32) -> bool {
+        let has_payload = self.payload_length != 0;
+        let is_long = self.payload_length > super::CHUNKED_ABOVE;
+        let has_value = has_payload || checksum != 0 || self.has(EXTERNAL | LINKED);
+        self.has(CHUNKED) != is_long
+            || (self.has(TOMBSTONE) && (has_value || self.has(DEADLINE)))
+            || (self.has(EXTERNAL | LINKED) && has_payload)
+            || (self.has(CODEC) && (!has_payload || is_long))
+            || (self.has(HASH_ONLY) && self.key_length != 0)
+            || (self.has(REVISION) && self.has(MOVED | TOMBSTONE))
+            || (self.has(LINKED) && self.has(EXTERNAL | MOVED))
+    }
+
+    /// The position of the value; `None` if it is invalid. `reference` is the field for an external or linked
+    /// value: the segment, and then a length of 8 bytes (external), or a start and a length of 4 (linked).
+    #[inline]
+    fn place(&self, reference: Option<[u8; 16]>, checksum: u32) -> Option<Place> {
+        let Some(reference) = reference else {
+            return Some(if self.has(TOMBSTONE) {
+                Place::None
+            } else if self.has(CODEC) {
+                Place::Compressed { length: self.payload_length, checksum }
+            } else {
+                Place::Inline { length: self.payload_length, checksum }
+            });
+        };
+        let segment = SegmentId(u64_at(&reference, 0));
+        if self.has(LINKED) {
+            let start = u32_at(&reference, 8);
+            let place = LinkedPlace { segment, start, length: u32_at(&reference, 12), checksum };
+            return place.is_valid().then_some(Place::Linked(place));
+        }
+        let length = u64_at(&reference, 8);
+        let is_within_limits = segment.0 < NUMBERS_END && length < NUMBERS_END;
+        is_within_limits.then_some(Place::External { segment, length, checksum })
+    }
 }
 
 impl<'a> EntryHead<'a> {
@@ -284,63 +335,30 @@ impl<'a> EntryHead<'a> {
         }
     }
 
-    /// Whether the entry is a value of a user, which alone has a key revision.
-    fn counts_versions(&self) -> bool {
-        !self.is_tombstone() && !matches!(self.subject, Subject::System(_))
-    }
-
-    /// The packed form, if the entry has one.
-    fn packing(&self) -> Option<Packing> {
-        let moved = self.moved.filter(|moved| moved.time.is_none() && moved.sequence.0 > 0)?;
-        let inline = match self.place {
-            Place::None => 0,
-            Place::Inline { length, .. } | Place::Compressed { length, .. }
-                if length <= super::CHUNKED_ABOVE =>
-            {
-                length
-            }
-            Place::Inline { .. } | Place::Compressed { .. } | Place::External { .. } | Place::Linked(_) => {
-                return None;
-            }
+    /// The flags that the entry has if it is not packed, except [`CHUNKED`].
+    fn flags(&self) -> u16 {
+        let mut flags = match self.subject {
+            Subject::Key(_) => 0,
+            Subject::Hash(_) => HASH_ONLY,
+            Subject::NamedHash(..) => NAMESPACE | HASH_ONLY,
+            Subject::Named(_) | Subject::System(_) => NAMESPACE,
         };
-        let revision = self.revision.unwrap_or(KeyRevision::UNKNOWN);
-        let is_recorded = self.counts_versions() && revision != KeyRevision::first(moved.sequence);
-        let revision = is_recorded.then_some(revision);
-        let mut flags = self.flags(false) & !MOVED;
-        if is_recorded {
-            flags |= PACKED_REVISION;
+        flags |= match self.place {
+            Place::None => TOMBSTONE,
+            Place::Inline { .. } => 0,
+            Place::Compressed { .. } => CODEC,
+            Place::External { .. } => EXTERNAL,
+            Place::Linked(_) => LINKED,
+        };
+        if self.deadline.is_some() {
+            flags |= DEADLINE;
         }
-        if flags & CODEC != 0 {
-            flags ^= CODEC | PACKED_CODEC;
+        // `MOVED` includes a key revision.
+        if self.moved.is_some() {
+            flags |= MOVED;
+        } else if self.revision.is_some() {
+            flags |= REVISION;
         }
-        let (word, rank) =
-            Packed::new(flags, self.bare_key().len() as u64, inline, moved.sequence, moved.ordinal)?;
-        Some(Packing { word, rank, revision })
-    }
-
-    fn flags(&self, chunked: bool) -> u16 {
-        let mut flags = 0;
-        let mut set = |condition: bool, flag: u16| {
-            if condition {
-                flags |= flag;
-            }
-        };
-        set(self.place == Place::None, TOMBSTONE);
-        set(self.deadline.is_some(), DEADLINE);
-        set(self.moved.is_some(), MOVED);
-        let (has_namespace, has_hash) = match self.subject {
-            Subject::Key(_) => (false, false),
-            Subject::Hash(_) => (false, true),
-            Subject::NamedHash(..) => (true, true),
-            Subject::Named(_) | Subject::System(_) => (true, false),
-        };
-        set(has_namespace, NAMESPACE);
-        set(has_hash, HASH_ONLY);
-        set(matches!(self.place, Place::External { .. }), EXTERNAL);
-        set(matches!(self.place, Place::Linked(_)), LINKED);
-        set(chunked, CHUNKED);
-        set(matches!(self.place, Place::Compressed { .. }), CODEC);
-        set(self.revision.is_some() && self.moved.is_none(), REVISION);
         flags
     }
 
@@ -373,28 +391,20 @@ impl<'a> EntryHead<'a> {
     /// The layout of the entry if it starts at `start` of its segment.
     #[cfg(any(test, feature = "fuzz"))]
     pub(crate) fn layout(&self, start: u64, alignment: u64) -> Layout {
-        let inline = match self.place {
+        let length = match self.place {
             Place::Inline { length, .. } | Place::Compressed { length, .. } => length,
             Place::None | Place::External { .. } | Place::Linked(_) => 0,
         };
-        Layout::new(start, start + self.head_length(), inline, inline > super::CHUNKED_ABOVE, alignment)
+        Layout::new(start, start + self.head_length(), length, length > super::CHUNKED_ABOVE, alignment)
     }
 
     /// Appends the head to `buffer`.
     pub(crate) fn encode(&self, buffer: &mut Vec<u8>) {
-        let (inline, checksum) = match self.place {
-            Place::None => (0, 0),
-            Place::Inline { length, checksum } | Place::Compressed { length, checksum } => (length, checksum),
-            Place::External { checksum, .. } | Place::Linked(LinkedPlace { checksum, .. }) => (0, checksum),
-        };
         let key = self.bare_key();
-        let mut fixed = [0; FIXED];
-        put_at(&mut fixed, 0, &self.flags(inline > super::CHUNKED_ABOVE).to_le_bytes());
-        put_at(&mut fixed, 2, &u16::try_from(key.len()).expect("key lengths are checked").to_le_bytes());
-        put_at(&mut fixed, 4, &u32::try_from(inline).expect("value lengths are checked").to_le_bytes());
-        put_at(&mut fixed, 8, &checksum.to_le_bytes());
+        let mut fixed = self.encode_fixed(key.len());
         let packing = self.packing();
         if let Some(Packing { word, .. }) = packing {
+            // The packed word replaces the flags and both lengths. The checksum stays.
             put_at(&mut fixed, 0, &word.encode());
         }
         buffer.extend_from_slice(&fixed);
@@ -404,30 +414,37 @@ impl<'a> EntryHead<'a> {
         if let Some(deadline) = self.deadline {
             buffer.extend_from_slice(&deadline.0.to_le_bytes());
         }
+
+        let mut stored_revision = self.revision;
         if let Some(Packing { revision, .. }) = packing {
-            buffer.extend(revision.into_iter().flat_map(KeyRevision::encode));
+            stored_revision = revision;
         } else if let Some(moved) = self.moved {
             buffer.extend_from_slice(&moved.sequence.0.to_le_bytes());
             buffer.extend_from_slice(&moved.time.unwrap_or_default().0.to_le_bytes());
             buffer.extend_from_slice(&moved.ordinal.to_le_bytes());
-            buffer.extend_from_slice(&self.revision.unwrap_or(KeyRevision::UNKNOWN).encode());
-        } else if let Some(revision) = self.revision {
+            stored_revision = Some(self.revision.unwrap_or(KeyRevision::UNKNOWN));
+        }
+        if let Some(revision) = stored_revision {
             buffer.extend_from_slice(&revision.encode());
         }
+
         if let Subject::Hash(hash) | Subject::NamedHash(_, hash) = self.subject {
             buffer.extend_from_slice(&hash.to_le_bytes());
         }
-        if let Place::External { segment, length, .. } = self.place {
-            buffer.extend_from_slice(&segment.0.to_le_bytes());
-            buffer.extend_from_slice(&length.to_le_bytes());
+        match self.place {
+            Place::None | Place::Inline { .. } => {}
+            Place::Compressed { .. } => buffer.extend_from_slice(&LZ4.to_le_bytes()),
+            Place::External { segment, length, .. } => {
+                buffer.extend_from_slice(&segment.0.to_le_bytes());
+                buffer.extend_from_slice(&length.to_le_bytes());
+            }
+            Place::Linked(LinkedPlace { segment, start, length, .. }) => {
+                buffer.extend_from_slice(&segment.0.to_le_bytes());
+                buffer.extend_from_slice(&start.to_le_bytes());
+                buffer.extend_from_slice(&length.to_le_bytes());
+            }
         }
-        if let Place::Linked(LinkedPlace { segment, start, length, .. }) = self.place {
-            buffer.extend_from_slice(&segment.0.to_le_bytes());
-            buffer.extend([start, length].into_iter().flat_map(u32::to_le_bytes));
-        }
-        if let Place::Compressed { .. } = self.place {
-            buffer.extend_from_slice(&LZ4.to_le_bytes());
-        }
+        // The namespace id is big-endian and directly precedes the key, so the two form the full key.
         match self.subject {
             Subject::Key(_) | Subject::Hash(_) => {}
             Subject::Named(full) => buffer.extend_from_slice(&full[..Keyspace::BYTES.min(full.len())]),
@@ -435,6 +452,23 @@ impl<'a> EntryHead<'a> {
             Subject::System(_) => buffer.extend_from_slice(&Keyspace::SYSTEM.number().to_be_bytes()),
         }
         buffer.extend_from_slice(key);
+    }
+
+    /// The fixed part, in the form that is not packed.
+    #[inline]
+    fn encode_fixed(&self, key_length: usize) -> [u8; FIXED] {
+        let (length, checksum) = match self.place {
+            Place::None => (0, 0),
+            Place::Inline { length, checksum } | Place::Compressed { length, checksum } => (length, checksum),
+            Place::External { checksum, .. } | Place::Linked(LinkedPlace { checksum, .. }) => (0, checksum),
+        };
+        let chunked_flag = if length > super::CHUNKED_ABOVE { CHUNKED } else { 0 };
+        let mut fixed = [0; FIXED];
+        put_at(&mut fixed, 0, &(self.flags() | chunked_flag).to_le_bytes());
+        put_at(&mut fixed, 2, &u16::try_from(key_length).expect("key lengths are checked").to_le_bytes());
+        put_at(&mut fixed, 4, &u32::try_from(length).expect("value lengths are checked").to_le_bytes());
+        put_at(&mut fixed, 8, &checksum.to_le_bytes());
+        fixed
     }
 
     /// The length of the head, from its first [`FIXED`] bytes.
@@ -449,98 +483,72 @@ impl<'a> EntryHead<'a> {
         if (bytes.len() as u64) < head_length {
             return Err(EntryFault::Short);
         }
-        let has = |flag: u16| fixed.flags & flag != 0;
-        let key_length = usize::from(fixed.key_length);
-        let inline = fixed.inline;
-        let checksum = u32_at(bytes, 8);
         let head_end = usize::try_from(head_length).map_err(|_| EntryFault::Malformed)?;
-        // Read the optional fields in their order. `field` returns the offset of the next one, and moves past it.
+        let checksum = u32_at(bytes, 8);
+
+        // Read the optional fields in their order. `take` returns the offset of the next field, and moves
+        // past it.
         let mut at = FIXED;
-        let mut field = |length: usize| {
-            let here = at;
+        let mut take = |length: usize| {
             at += length;
-            here
+            at - length
         };
-        let rank = fixed.packed.and_then(|word| word.rank(|| Some(u64_at(bytes, field(8)))));
-        let deadline = has(DEADLINE).then(|| Timestamp(u64_at(bytes, field(8))));
-        let moved = has(MOVED).then(|| {
-            let here = field(20);
-            Moved {
-                sequence: Sequence(u64_at(bytes, here)),
-                time: Some(Timestamp(u64_at(bytes, here + 8))),
-                ordinal: u32_at(bytes, here + 16),
-            }
-        });
-        let moved = moved.or(rank.map(|(sequence, ordinal)| Moved { sequence, time: None, ordinal }));
-        let revision =
-            (has(MOVED) || has(REVISION)).then(|| KeyRevision::decode(&array_at(bytes, field(12))));
-        let hash = has(HASH_ONLY).then(|| u64_at(bytes, field(8)));
-        let external = has(EXTERNAL | LINKED).then(|| {
-            let here = field(16);
-            (SegmentId(u64_at(bytes, here)), u64_at(bytes, here + 8))
-        });
-        if has(CODEC) && u16_at(bytes, field(2)) != LZ4 {
+        let rank = fixed.packed.and_then(|word| word.rank(|| Some(u64_at(bytes, take(8)))));
+        let deadline = if fixed.has(DEADLINE) { Some(Timestamp(u64_at(bytes, take(8)))) } else { None };
+        let moved = if fixed.has(MOVED) {
+            let field = take(20);
+            let sequence = Sequence(u64_at(bytes, field));
+            let time = Some(Timestamp(u64_at(bytes, field + 8)));
+            Some(Moved { sequence, time, ordinal: u32_at(bytes, field + 16) })
+        } else {
+            rank.map(|(sequence, ordinal)| Moved { sequence, time: None, ordinal })
+        };
+        let has_revision = fixed.has(MOVED | REVISION);
+        let revision = if has_revision { KeyRevision::decode(&array_at(bytes, take(12))) } else { None };
+        let hash = if fixed.has(HASH_ONLY) { Some(u64_at(bytes, take(8))) } else { None };
+        let reference = if fixed.has(EXTERNAL | LINKED) { Some(array_at(bytes, take(16))) } else { None };
+        let codec = if fixed.has(CODEC) { Some(u16_at(bytes, take(2))) } else { None };
+        if codec.is_some_and(|id| id != LZ4) {
             return Err(EntryFault::Unknown);
         }
-        let full = &bytes[at..head_end];
-        let namespace = has(NAMESPACE).then(|| Keyspace::of_full(full));
-        let key = &bytes[head_end - key_length..head_end];
-        let chunked = inline > super::CHUNKED_ABOVE;
-        // Refuse the combinations that the encoder never writes.
-        let contradicts = has(CHUNKED) != chunked
-            || (has(TOMBSTONE) && (inline != 0 || checksum != 0 || external.is_some() || deadline.is_some()))
-            || (external.is_some() && inline != 0)
-            || (has(CODEC) && (inline == 0 || chunked || namespace == Some(Keyspace::SYSTEM)))
-            || (hash.is_some() && key_length != 0)
-            || (namespace == Some(Keyspace::OWN))
-            || (namespace == Some(Keyspace::SYSTEM)
-                && (hash.is_some() || deadline.is_some() || external.is_some() || has(REVISION)))
-            || (has(REVISION) && (has(MOVED) || has(TOMBSTONE)))
-            || revision == Some(None)
-            || moved.is_some_and(|moved| moved.sequence.0 >= NUMBERS_END)
-            || (has(LINKED) && has(EXTERNAL | MOVED))
-            || (has(EXTERNAL)
-                && external.is_some_and(|(segment, length)| segment.0.max(length) >= NUMBERS_END));
-        if contradicts {
+        let full_key = &bytes[at..head_end];
+        let namespace = fixed.has(NAMESPACE).then(|| Keyspace::of_full(full_key));
+        let key = &bytes[head_end - usize::from(fixed.key_length)..head_end];
+
+        // Refuse what the encoder never writes. The store's own keyspace is stored without a namespace id.
+        let has_bad_namespace = match namespace {
+            Some(Keyspace::OWN) => true,
+            Some(Keyspace::SYSTEM) => fixed.has(HASH_ONLY | DEADLINE | EXTERNAL | LINKED | CODEC | REVISION),
+            _ => false,
+        };
+        let has_bad_revision = has_revision && revision.is_none();
+        let has_bad_sequence = moved.is_some_and(|moved| moved.sequence.0 >= NUMBERS_END);
+        if fixed.contradicts_itself(checksum) || has_bad_namespace || has_bad_revision || has_bad_sequence {
             return Err(EntryFault::Malformed);
         }
-        let place = match external {
-            _ if has(TOMBSTONE) => Place::None,
-            Some((segment, word)) if has(LINKED) => {
-                let word = word.to_le_bytes();
-                let place =
-                    LinkedPlace { segment, start: u32_at(&word, 0), length: u32_at(&word, 4), checksum };
-                if !place.is_valid() {
-                    return Err(EntryFault::Malformed);
-                }
-                Place::Linked(place)
-            }
-            Some((segment, length)) => Place::External { segment, length, checksum },
-            None if has(CODEC) => Place::Compressed { length: inline, checksum },
-            None => Place::Inline { length: inline, checksum },
-        };
+
+        let place = fixed.place(reference, checksum).ok_or(EntryFault::Malformed)?;
         let subject = match (namespace, hash) {
             (None, None) => Subject::Key(key),
             (None, Some(hash)) => Subject::Hash(hash),
             (Some(Keyspace::SYSTEM), _) => Subject::System(key),
-            (Some(_), None) => Subject::Named(full),
+            (Some(_), None) => Subject::Named(full_key),
             (Some(namespace), Some(hash)) => Subject::NamedHash(namespace, hash),
         };
-        let layout = Layout::new(start, start + head_length, inline, chunked, alignment);
-        let mut head = Self { subject, place, deadline, moved, revision: revision.flatten() };
+        let mut head = Self { subject, place, deadline, moved, revision };
         if let Some((sequence, _)) = rank {
-            let implied =
-                if head.counts_versions() { KeyRevision::first(sequence) } else { KeyRevision::UNKNOWN };
-            head.revision.get_or_insert(implied);
-            // Only the shortest form is valid.
+            head.revision = Some(revision.unwrap_or(head.implied_revision(sequence)));
+            // Only the shortest packed form is valid, which is the form that the encoder chooses.
             if head.packing().map(|packing| packing.word) != fixed.packed {
                 return Err(EntryFault::Malformed);
             }
         }
+        let layout =
+            Layout::new(start, start + head_length, fixed.payload_length, fixed.has(CHUNKED), alignment);
         Ok((head, layout))
     }
 
-    /// The bytes that the entry keeps on disk, with a value in a linked segment.
+    /// The bytes that the entry occupies on disk, including its value if that is in a linked segment.
     pub(crate) fn disk_bytes(&self, layout: &Layout) -> u64 {
         let linked = if let Place::Linked(place) = self.place { place.length } else { 0 };
         layout.end - layout.start + u64::from(linked)
