@@ -1,21 +1,25 @@
-//! The first word of a packed entry (`docs/format.md` §6).
+//! The packed form of an entry that compaction has moved (`docs/format.md` §6).
 //!
-//! A moved entry has to record its *rank*: the sequence of its commit, and its number within that commit.
-//! Most lengths are short, so the rank fits into the bits that the lengths leave free, and the entry is as
-//! long as it was in the log.
+//! A moved entry has to record its *rank*: the sequence of its commit, and its *ordinal*, its number within
+//! that commit. Every entry begins with a *fixed part*, whose first 8 bytes usually hold the flags, the key
+//! length and the payload length. Most lengths are short. So a packed entry stores each number in few bits,
+//! and puts the rank into the bits that are left. The entry is then as long as it was in the log.
 //!
 //! | bits | contents |
 //! | --- | --- |
 //! | 0-4 | the flags |
-//! | 5-13 | three codes: the widths of the key length, the payload length and the number within the commit |
-//! | 14 | set if the rank follows the fixed part |
+//! | 5-13 | three codes: the widths of the key length, the payload length and the ordinal |
+//! | 14 | set if the rank does not fit, and follows the fixed part instead |
 //! | 15 | set in every packed entry |
-//! | 16-63 | the key length, the payload length, and the rank if it fits |
+//! | 16-63 | from the lowest bit: the key length, the payload length, the ordinal, the sequence |
 //!
-//! Keys of 16 bytes with values of 100, in batches of 1,000, leave enough bits for 67 million commits.
+//! For example, a key of 16 bytes takes 5 bits, a value of 100 bytes takes 7, and an ordinal below 1,000
+//! takes at most 10. That leaves 26 bits for the sequence, enough for 67 million commits.
 //!
 //! Invariant: each number takes the narrowest width that holds it, so an entry has one packed form.
 
+use super::{CODEC, EntryHead, KeyRevision, MOVED, PACKED_CODEC, PACKED_REVISION, Place, REVISION, Subject};
+use crate::format::CHUNKED_ABOVE;
 use crate::format::bytes::u64_at;
 use crate::numbers::Sequence;
 
@@ -30,6 +34,7 @@ const WIDTHS: [u32; 8] = [0, 3, 5, 7, 10, 13, 16, 21];
 /// The first bit of the three codes, and the width of each.
 const CODES_AT: u32 = 5;
 const CODE_BITS: u32 = 3;
+const CODE_MASK: u64 = (1 << CODE_BITS) - 1;
 /// The index of the code for each number.
 const KEY_FIELD: u32 = 0;
 const PAYLOAD_FIELD: u32 = 1;
@@ -37,7 +42,7 @@ const ORDINAL_FIELD: u32 = 2;
 /// The first bit of the numbers.
 const NUMBERS_AT: u32 = 16;
 
-/// The word with the flags, the lengths and, if it fits, the rank.
+/// The first 8 bytes of a packed entry: the flags, the lengths and, if it fits, the rank.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Packed(u64);
 
@@ -61,28 +66,48 @@ impl Packed {
         let payload_at = NUMBERS_AT + choose_width(KEY_FIELD, key_length)?;
         let rank_at = payload_at + choose_width(PAYLOAD_FIELD, payload_length)?;
         let ordinal_width = choose_width(ORDINAL_FIELD, ordinal.into())?;
+        // The sequence goes above the ordinal. Unlike a shift, the multiplication detects an overflow.
         let rank = sequence.0.checked_mul(1 << ordinal_width)? | u64::from(ordinal);
         word |= key_length << NUMBERS_AT | payload_length << payload_at;
-        Some(if rank.leading_zeros() >= rank_at {
-            (Self(word | rank << rank_at), None)
+        // The rank fits if the shift to its position drops only zeros.
+        if rank.leading_zeros() >= rank_at {
+            Some((Self(word | rank << rank_at), None))
         } else {
-            (Self(word | WIDE), Some(rank))
-        })
+            Some((Self(word | WIDE), Some(rank)))
+        }
     }
 
     /// The word at the beginning of a fixed part, if the entry is packed.
     #[inline]
     pub(super) fn of(fixed: &[u8]) -> Option<Self> {
-        Some(Self(u64_at(fixed, 0))).filter(|word| word.0 & u64::from(PACKED) != 0)
+        let word = u64_at(fixed, 0);
+        let is_packed = word & u64::from(PACKED) != 0;
+        is_packed.then_some(Self(word))
     }
 
     pub(super) fn encode(self) -> [u8; 8] {
         self.0.to_le_bytes()
     }
 
+    /// The five flag bits as they are stored. Two of them have a special meaning in a packed entry.
     #[inline]
     pub(super) fn flags(self) -> u16 {
         (self.0 & FLAGS) as u16
+    }
+
+    /// The flags, with those two bits translated to the flags of an entry that is not packed.
+    #[inline]
+    pub(super) fn unpacked_flags(self) -> u16 {
+        let mut flags = self.flags();
+        // Each `^=` clears the packed flag and sets its counterpart.
+        if flags & PACKED_REVISION != 0 {
+            flags ^= PACKED_REVISION | REVISION;
+        }
+        // Without a payload, this bit marks a tombstone.
+        if flags & PACKED_CODEC != 0 && self.payload_length() > 0 {
+            flags ^= PACKED_CODEC | CODEC;
+        }
+        flags
     }
 
     /// The length of the rank after the fixed part: 0 or 8 bytes.
@@ -93,33 +118,91 @@ impl Packed {
 
     #[inline]
     pub(super) fn key_length(self) -> u64 {
-        low(self.0 >> NUMBERS_AT, self.width(KEY_FIELD))
+        low_bits(self.0 >> NUMBERS_AT, self.width(KEY_FIELD))
     }
 
     #[inline]
     pub(super) fn payload_length(self) -> u64 {
-        low(self.0 >> (NUMBERS_AT + self.width(KEY_FIELD)), self.width(PAYLOAD_FIELD))
+        let payload_at = NUMBERS_AT + self.width(KEY_FIELD);
+        low_bits(self.0 >> payload_at, self.width(PAYLOAD_FIELD))
     }
 
-    /// The sequence of the entry's commit, and its number there. `behind` reads the word after the fixed
-    /// part.
+    /// The sequence of the entry's commit, and its ordinal. `read_wide_rank` must read the 8 bytes after the
+    /// fixed part. It is called only if the rank is there.
     #[inline]
-    pub(super) fn rank(self, behind: impl FnOnce() -> Option<u64>) -> Option<(Sequence, u32)> {
+    pub(super) fn rank(self, read_wide_rank: impl FnOnce() -> Option<u64>) -> Option<(Sequence, u32)> {
         let rank_at = NUMBERS_AT + self.width(KEY_FIELD) + self.width(PAYLOAD_FIELD);
-        let rank = if self.0 & WIDE == 0 { self.0 >> rank_at } else { behind()? };
+        let rank = if self.0 & WIDE == 0 { self.0 >> rank_at } else { read_wide_rank()? };
         let ordinal_width = self.width(ORDINAL_FIELD);
-        let ordinal = u32::try_from(low(rank, ordinal_width)).ok()?;
+        let ordinal = u32::try_from(low_bits(rank, ordinal_width)).ok()?;
         Some((Sequence(rank >> ordinal_width), ordinal))
     }
 
+    /// The width in bits of one of the three numbers.
     #[inline]
     fn width(self, field: u32) -> u32 {
-        WIDTHS[(self.0 >> (CODES_AT + field * CODE_BITS) & 7) as usize]
+        let code_at = CODES_AT + field * CODE_BITS;
+        WIDTHS[(self.0 >> code_at & CODE_MASK) as usize]
     }
 }
 
 /// The lowest `width` bits.
 #[inline]
-fn low(word: u64, width: u32) -> u64 {
+fn low_bits(word: u64, width: u32) -> u64 {
     word & ((1 << width) - 1)
+}
+
+/// The parts of a head that only a packed entry has.
+pub(super) struct Packing {
+    pub(super) word: Packed,
+    /// The rank, if the word has no space for it.
+    pub(super) rank: Option<u64>,
+    /// The key revision, if it has to be stored.
+    pub(super) revision: Option<KeyRevision>,
+}
+
+impl EntryHead<'_> {
+    /// Whether the entry is a value of a user. Tombstones and system entries have no meaningful key revision.
+    fn counts_versions(&self) -> bool {
+        !self.is_tombstone() && !matches!(self.subject, Subject::System(_))
+    }
+
+    /// The key revision of a packed entry that stores none. A value is then the first version of its key,
+    /// which its own commit `sequence` has created.
+    #[inline]
+    pub(super) fn implied_revision(&self, sequence: Sequence) -> KeyRevision {
+        if self.counts_versions() { KeyRevision::first(sequence) } else { KeyRevision::UNKNOWN }
+    }
+
+    /// The packed form, if the entry has one. The entry must be moved, and any value must be an unchunked
+    /// payload in the frame.
+    #[inline]
+    pub(super) fn packing(&self) -> Option<Packing> {
+        let moved = self.moved?;
+        // The packed form has no field for the time of the commit, and its sequence is never 0.
+        if moved.time.is_some() || moved.sequence.0 == 0 {
+            return None;
+        }
+        let payload_length = match self.place {
+            Place::None => 0,
+            Place::Inline { length, .. } | Place::Compressed { length, .. } => length,
+            Place::External { .. } | Place::Linked(_) => return None,
+        };
+        if payload_length > CHUNKED_ABOVE {
+            return None;
+        }
+
+        let revision = self.revision.unwrap_or(KeyRevision::UNKNOWN);
+        let stores_revision = self.counts_versions() && revision != KeyRevision::first(moved.sequence);
+        let mut flags = self.flags() & !MOVED;
+        if stores_revision {
+            flags |= PACKED_REVISION;
+        }
+        if flags & CODEC != 0 {
+            flags ^= CODEC | PACKED_CODEC;
+        }
+        let key_length = self.bare_key().len() as u64;
+        let (word, rank) = Packed::new(flags, key_length, payload_length, moved.sequence, moved.ordinal)?;
+        Some(Packing { word, rank, revision: stores_revision.then_some(revision) })
+    }
 }

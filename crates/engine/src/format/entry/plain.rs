@@ -1,6 +1,18 @@
-//! The fast decoder and encoder for the most common entries.
+//! The fast decoder and encoder for the most common entries, which reads and commits use. For any other
+//! entry, the callers fall back on the general code in `EntryHead`.
 //!
-//! Invariant: it accepts only plain entries, and returns the same layout as the general decoder.
+//! An entry is laid out like this. Its flags select the fields in brackets:
+//!
+//! ```text
+//! fixed part  [rank]  [deadline]  [original commit]  [key revision]  [codec]  [namespace]
+//! key  padding  payload
+//! ```
+//!
+//! The *fixed part* has the flags, the key length, the payload length and the checksum of the payload. An
+//! entry that compaction has *moved* also records its commit. Usually it is *packed* for that: its first 8
+//! bytes have a denser encoding that includes the commit, unless the commit needs the field `rank`.
+//!
+//! Invariant: the decoder accepts only plain entries, and returns the same layout as the general decoder.
 
 use super::packed::Packed;
 use super::{
@@ -13,13 +25,20 @@ use crate::format::{CHUNKED_ABOVE, NUMBERS_END, UNIT, align_up};
 use crate::likely::likely_some;
 use crate::numbers::{Sequence, Timestamp};
 
-/// The facts of a plain entry, with offsets in its segment. Nearly every entry is plain: a tombstone or a value in one
-/// piece, under a user's key. This decoder exists for speed; `EntryHead::decode` returns the same facts.
+/// The flags that plain entries often have.
+const COMMON_FLAGS: u16 = DEADLINE | REVISION | NAMESPACE;
+/// All flags that the decoder accepts.
+const PLAIN_FLAGS: u16 = COMMON_FLAGS | TOMBSTONE | MOVED | CODEC;
+
+/// A decoded plain entry, with offsets in its segment. Nearly every entry is *plain*: it has the key of a
+/// user, and is either a tombstone or has its value as one unchunked payload in the frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Plain {
-    /// The offset of the full key.
+    /// The offset of the full key, which begins with the namespace id if there is one. During decoding, this
+    /// is the offset of the next unread field.
     pub(crate) key: u64,
     pub(crate) key_length: u64,
+    /// The offset of the payload, which is the value as it is stored.
     pub(crate) payload: u64,
     pub(crate) payload_length: u64,
     pub(crate) checksum: u32,
@@ -36,7 +55,8 @@ impl Plain {
     /// The length of the fixed part.
     pub(crate) const BYTES: u64 = FIXED as u64;
 
-    /// The entry at `start` of its segment, if it is plain. `slice` takes an offset and a length.
+    /// The entry at `start` of its segment; `None` if it is not plain or not valid. `slice` returns the bytes
+    /// of the segment at an offset and with a length. Payloads begin on multiples of `alignment`.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn decode<'b>(
         slice: impl Fn(u64, u64) -> Option<&'b [u8]>,
@@ -46,11 +66,14 @@ impl Plain {
         let fixed = likely_some!(slice(start, Self::BYTES).and_then(<[u8]>::first_chunk));
         let mut plain = Self::of_fixed(fixed, start);
         if let Some(word) = Packed::of(fixed) {
+            // `of_fixed` has misread the flags and the lengths of a packed entry. Only the checksum stays.
             plain.key_length = word.key_length();
             plain.payload_length = word.payload_length();
             let (sequence, _) = word.rank(|| word_at(&slice, plain.key))?;
-            plain.sequence = Some(valid(sequence)?);
+            plain.sequence = Some(within_limit(sequence)?);
             plain.key += word.rank_bytes();
+            // Two flag bits have a special meaning in a packed entry. Each `^=` replaces such a bit with the
+            // ordinary flag. Without a payload, the bit of `PACKED_CODEC` marks a tombstone and stays.
             plain.flags = word.flags();
             if plain.has(PACKED_REVISION) {
                 plain.flags ^= PACKED_REVISION | REVISION;
@@ -65,6 +88,8 @@ impl Plain {
         plain.with_payload(alignment)
     }
 
+    /// Reads the fixed part of an entry that is not packed. `with_payload` sets the offset of the payload
+    /// later.
     #[cfg_attr(optimized, inline(always))]
     fn of_fixed(fixed: &[u8; FIXED], start: u64) -> Self {
         Self {
@@ -80,7 +105,8 @@ impl Plain {
         }
     }
 
-    /// Moves `key` past the optional fields.
+    /// Reads the optional fields, and moves `key` past them. Returns `None` if the entry is not plain or not
+    /// valid.
     #[cfg_attr(optimized, inline(always))]
     fn decode_optional<'b>(&mut self, slice: impl Fn(u64, u64) -> Option<&'b [u8]>) -> Option<()> {
         if self.has(DEADLINE) {
@@ -91,33 +117,53 @@ impl Plain {
             self.revision = Some(self.key);
             self.key += KeyRevision::BYTES;
         }
-        if self.has(!(DEADLINE | REVISION | NAMESPACE)) {
-            let has_value = self.payload_length != 0 || self.checksum != 0 || self.has(DEADLINE | REVISION);
-            if self.has(!(DEADLINE | REVISION | NAMESPACE | TOMBSTONE | MOVED | CODEC))
-                || (self.has(TOMBSTONE) && has_value)
-                || (self.has(MOVED) && self.has(REVISION))
-            {
-                return None;
-            }
-            if self.has(MOVED) {
-                self.sequence = Some(valid(Sequence(word_at(&slice, self.key)?))?);
-                self.key += MOVED_BYTES;
-                self.revision = Some(self.key - KeyRevision::BYTES);
-            }
-            if self.has(CODEC) {
-                if *slice(self.key, 2)?.first_chunk()? != LZ4.to_le_bytes() || self.payload_length == 0 {
-                    return None;
-                }
-                self.key += 2;
-            }
+        if self.has(!COMMON_FLAGS) {
+            self.decode_uncommon(&slice)?;
         }
         if self.has(NAMESPACE) {
-            Keyspace::numbered(u32::from_be_bytes(*slice(self.key, NAMESPACE_BYTES)?.first_chunk()?))?;
+            let id = u32::from_be_bytes(*slice(self.key, NAMESPACE_BYTES)?.first_chunk()?);
+            // This refuses the reserved ids, and with them the system entries.
+            Keyspace::numbered(id)?;
+            // The id is a part of the full key, so `key` stays where it is.
             self.key_length += NAMESPACE_BYTES;
         }
         Some(())
     }
 
+    /// The part of `decode_optional` for the flags that are not in [`COMMON_FLAGS`].
+    #[cfg_attr(optimized, inline(always))]
+    fn decode_uncommon<'b>(&mut self, slice: &impl Fn(u64, u64) -> Option<&'b [u8]>) -> Option<()> {
+        if self.has(!PLAIN_FLAGS) {
+            return None;
+        }
+        let has_parts_of_value =
+            self.payload_length != 0 || self.checksum != 0 || self.has(DEADLINE | REVISION);
+        if self.has(TOMBSTONE) && has_parts_of_value {
+            return None;
+        }
+        if self.has(MOVED) {
+            // The fields of `MOVED` begin with the sequence and end with a key revision, so a second key
+            // revision is invalid.
+            if self.has(REVISION) {
+                return None;
+            }
+            let sequence = Sequence(word_at(slice, self.key)?);
+            self.sequence = Some(within_limit(sequence)?);
+            self.key += MOVED_BYTES;
+            self.revision = Some(self.key - KeyRevision::BYTES);
+        }
+        if self.has(CODEC) {
+            let codec = u16::from_le_bytes(*slice(self.key, 2)?.first_chunk()?);
+            if codec != LZ4 || self.payload_length == 0 {
+                return None;
+            }
+            self.key += 2;
+        }
+        Some(())
+    }
+
+    /// Sets the offset of the payload, which follows the key and its padding. Returns `None` for a payload
+    /// that is long enough to be chunked.
     #[cfg_attr(optimized, inline(always))]
     fn with_payload(self, alignment: u64) -> Option<Self> {
         let payload =
@@ -129,11 +175,13 @@ impl Plain {
         Some(Self { payload, ..self })
     }
 
+    /// Whether any of `flags` is set.
     #[cfg_attr(optimized, inline(always))]
     fn has(&self, flags: u16) -> bool {
         self.flags & flags != 0
     }
 
+    /// Whether the key belongs to a namespace.
     #[inline]
     pub(crate) fn is_named(&self) -> bool {
         self.has(NAMESPACE)
@@ -149,17 +197,25 @@ impl Plain {
         self.has(CODEC)
     }
 
-    /// The value of `EntryHead::revision` for this entry. The outer `None` means that the recorded revision is invalid.
+    /// The key revision, as `EntryHead::revision` has it:
+    ///
+    /// - `Some(Some(_))` if the entry stores a revision, or is packed and implies one;
+    /// - `Some(None)` if the entry is in the log and stores none;
+    /// - `None` if the stored revision is invalid.
     #[cfg_attr(optimized, inline(always))]
     pub(crate) fn key_revision<'b>(
         &self,
         slice: impl Fn(u64, u64) -> Option<&'b [u8]>,
     ) -> Option<Option<KeyRevision>> {
+        // A packed value without a stored revision is the first version of its key.
         let implied =
             |sequence| if self.is_tombstone() { KeyRevision::UNKNOWN } else { KeyRevision::first(sequence) };
         match self.revision {
             None => Some(self.sequence.map(implied)),
-            Some(at) => KeyRevision::decode(slice(at, KeyRevision::BYTES)?.first_chunk()?).map(Some),
+            Some(offset) => {
+                let stored = KeyRevision::decode(slice(offset, KeyRevision::BYTES)?.first_chunk()?)?;
+                Some(Some(stored))
+            }
         }
     }
 
@@ -190,16 +246,18 @@ impl Plain {
     }
 }
 
-/// How an entry in a [`PlainHead`] is named.
+/// The key of a [`PlainHead`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum PlainName<'k> {
     Key(&'k [u8]),
-    /// A full key of a namespace.
+    /// A full key of a namespace: the id in 4 big-endian bytes, then the key.
     Named(&'k [u8]),
+    /// A hash in place of the key. The encoder supports such entries, although the decoder does not.
     Hash(u64),
 }
 
-/// The head of a value in one piece that was not moved. It encodes to the same bytes as its `EntryHead`.
+/// The head of a new entry whose value is one unchunked, uncompressed payload. It encodes to the same bytes
+/// as its `EntryHead`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PlainHead<'k> {
     pub(crate) name: PlainName<'k>,
@@ -218,7 +276,12 @@ impl PlainHead<'_> {
             PlainName::Named(full) => (NAMESPACE, full.len() - Keyspace::BYTES),
             PlainName::Hash(_) => (HASH_ONLY, 0),
         };
-        flags |= self.deadline.map_or(0, |_| DEADLINE) | self.revision.map_or(0, |_| REVISION);
+        if self.deadline.is_some() {
+            flags |= DEADLINE;
+        }
+        if self.revision.is_some() {
+            flags |= REVISION;
+        }
         let mut fixed = [0; FIXED];
         put_at(&mut fixed, 0, &flags.to_le_bytes());
         put_at(&mut fixed, 2, &u16::try_from(key_length).expect("key lengths are checked").to_le_bytes());
@@ -243,7 +306,8 @@ fn word_at<'b>(slice: &impl Fn(u64, u64) -> Option<&'b [u8]>, offset: u64) -> Op
     Some(u64::from_le_bytes(*slice(offset, 8)?.first_chunk()?))
 }
 
+/// Returns `None` if the sequence exceeds the limit of the format.
 #[cfg_attr(optimized, inline(always))]
-fn valid(sequence: Sequence) -> Option<Sequence> {
+fn within_limit(sequence: Sequence) -> Option<Sequence> {
     (sequence.0 < NUMBERS_END).then_some(sequence)
 }
