@@ -1,8 +1,13 @@
-//! Tests that heads and tables of checkpoints detect damage in every byte.
+//! Tests that the decoder of checkpoints refuses a damaged head or table, and a table that has the right
+//! checksum but contradicts the file.
+//!
+//! The sample checkpoint has its head at the offsets 0..256, two sections at 256..384 and 384..448, and then
+//! its table. `Head::seal` encodes a table, and records its length and checksum in the head.
 
 use super::{CHUNK_MAX, Chunks, CoveredSegment, HEAD_BYTES, Head, Section, SectionKind, Table};
 use crate::numbers::{FrameNumber, SegmentId, Sequence, Timestamp};
 
+/// Chunk records with these lengths, and an arbitrary checksum.
 fn chunks(lengths: &[u32]) -> Chunks {
     let mut chunks = Chunks::default();
     for length in lengths {
@@ -11,6 +16,7 @@ fn chunks(lengths: &[u32]) -> Chunks {
     chunks
 }
 
+/// A valid table: the segments 3 and 6 in the slots 1 and 0, and the two sections.
 fn table() -> Table {
     let segment = |id, slot, streams: &[u64]| CoveredSegment {
         linked_end: slot * 1000,
@@ -40,6 +46,7 @@ fn table() -> Table {
     }
 }
 
+/// A valid head that covers the log up to frame 12.
 fn head() -> Head {
     Head {
         table_at: 448,
@@ -60,18 +67,19 @@ fn head() -> Head {
 
 #[test]
 fn f04_every_flipped_bit_is_noticed() {
-    let (head, bytes) = head().seal(&table());
-    let good = head.encode();
-    assert_eq!(Head::decode(&good), Some(head.clone()));
-    assert_eq!(head.table(&bytes), Some(table()));
-    assert_eq!(Head::decode(&good[..HEAD_BYTES - 1]), None);
-    for bit in 0..good.len() * 8 {
-        let mut bad = good;
+    let (head, table_bytes) = head().seal(&table());
+    let head_bytes = head.encode();
+    assert_eq!(Head::decode(&head_bytes), Some(head.clone()));
+    assert_eq!(head.table(&table_bytes), Some(table()));
+
+    assert_eq!(Head::decode(&head_bytes[..HEAD_BYTES - 1]), None);
+    for bit in 0..head_bytes.len() * 8 {
+        let mut bad = head_bytes;
         bad[bit / 8] ^= 1 << (bit % 8);
         assert_eq!(Head::decode(&bad), None, "bit {bit} of the head");
     }
-    for bit in 0..bytes.len() * 8 {
-        let mut bad = bytes.to_vec();
+    for bit in 0..table_bytes.len() * 8 {
+        let mut bad = table_bytes.to_vec();
         bad[bit / 8] ^= 1 << (bit % 8);
         assert_eq!(head.table(&bad.into()), None, "bit {bit} of the table");
     }
@@ -79,23 +87,34 @@ fn f04_every_flipped_bit_is_noticed() {
 
 #[test]
 fn f04_a_table_that_leads_out_of_its_file_is_none() {
-    let spoiled: [fn(&mut Table); 9] = [
+    let defects: [fn(&mut Table); 9] = [
+        // A section begins inside the head.
         |table| table.sections[0].offset = 192,
+        // A section is not aligned.
         |table| table.sections[0].offset = 257,
+        // Two sections overlap.
         |table| table.sections[1].offset = 320,
+        // The end of an aligned section overflows.
         |table| table.sections[1].offset = u64::MAX - 63,
+        // A section reaches into the table.
         |table| table.sections[1].length = 128,
+        // The chunks do not fill their section.
         |table| table.sections[1].chunks = chunks(&[63]),
+        // Two segments have the same slot.
         |table| table.segments[0].slot = 0,
+        // Two segments have the same id.
         |table| table.segments[1].id = SegmentId(3),
+        // A number exceeds the limit of the format.
         |table| table.segments[1].end = u64::MAX,
     ];
-    for (number, spoil) in spoiled.iter().enumerate() {
+    for (number, spoil) in defects.iter().enumerate() {
         let mut table = table();
         spoil(&mut table);
         let (head, bytes) = head().seal(&table);
         assert_eq!(head.table(&bytes), None, "number {number}");
     }
+
+    // The table moves far back, so that the section fits and only the length of its chunk is wrong.
     let mut long = table();
     let length = u32::try_from(CHUNK_MAX + 64).unwrap();
     long.sections[1].chunks = chunks(&[length]);
