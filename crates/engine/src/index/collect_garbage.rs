@@ -105,12 +105,15 @@ impl<E: Entries> Index<E> {
     /// `None` if there are not that many bytes.
     pub(crate) fn due_for(&self, bytes: u64) -> Option<Sequence> {
         let garbage = self.writer();
-        let ranges = self.range_tombstones();
+        let tombstones = self.range_tombstones();
+        // The set lists the tombstones by key, but they free their bytes in the order of their commits.
+        let mut ranges = Vec::from_iter(tombstones.iter());
+        ranges.sort_unstable_by_key(|range| range.id);
 
         // The first range delete at which the deleted ranges and the queue together reach `bytes`.
         let mut range_bytes = 0;
         let mut due_with_ranges = None;
-        for range in ranges.iter() {
+        for range in ranges {
             let (sequence, _) = range.id;
             range_bytes += range.bytes;
             if range_bytes + garbage.bytes_until(sequence) >= bytes {

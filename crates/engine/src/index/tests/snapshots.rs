@@ -7,9 +7,10 @@
 //! the versions that the index then drops.
 
 use super::store::{DELETE, NOTHING, PLAIN, Store, hash_of, key, keyed, until};
+use crate::format::range::KeySpan;
 use crate::format::space::Space;
-use crate::index::Direction;
-use crate::numbers::Timestamp;
+use crate::index::{DeletedTotals, Direction, RangeTombstone, View};
+use crate::numbers::{Sequence, Timestamp};
 
 #[test]
 fn a_snapshot_reads_its_version_until_it_is_released() {
@@ -113,4 +114,22 @@ fn commits_of_one_group_that_write_the_same_keys_come_one_after_the_other() {
     assert_eq!(store.collect(4, 1), [4, 6, 8]);
     assert_eq!(store.get(b"new", 4, 1), Some(9));
     assert_eq!(store.index.len(now), 2);
+}
+
+/// The index lists range tombstones by key. Their bytes were once added up in that order, so a history with
+/// a limit of bytes could lose more commits than it had to.
+#[test]
+fn deleted_ranges_free_their_bytes_in_the_order_of_their_commits() {
+    let store = Store::default();
+    // Each commit deletes 100 bytes, in a range of lower keys than the commit before it.
+    for (commit, letter) in [(1, b'c'), (2, b'b'), (3, b'a')] {
+        let span = KeySpan { space: Space::Keys, lower: vec![letter], upper: Some(vec![letter + 1]) };
+        let id = (Sequence(commit), 0);
+        let tombstone = RangeTombstone { id, span, before: View::default(), bytes: 0, is_swept: false };
+        store.index.delete_range(tombstone, DeletedTotals { bytes: 100, ..DeletedTotals::default() });
+    }
+    for (bytes, commit) in [(100, 1), (200, 2), (300, 3)] {
+        assert_eq!(store.index.due_for(bytes), Some(Sequence(commit)));
+    }
+    assert_eq!(store.index.due_for(301), None);
 }
