@@ -1,4 +1,8 @@
-//! `ObjectOptions`: the options of a store.
+//! `ObjectOptions`: the builder with which a program configures and opens a store on object storage.
+//!
+//! The setters come first, and then the ways to open a store: as its only writer, as a reader that follows
+//! the writer, or as a snapshot of one commit. The *batch log* is the record of the latest commits, which
+//! watches read.
 //!
 //! Invariant: every option has a working default, and no secret is printed.
 
@@ -25,8 +29,8 @@ pub const VALUE_BYTES_MAX: u64 = 1 << 30;
 /// Where a commit must be before it is acknowledged and visible.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Durability {
-    /// In the memory of this process, which sends it to the object store within a tenth of a second. A killed process
-    /// loses the commits that it has not sent.
+    /// In the memory of this process, which sends it to the object store within a tenth of a second. A killed
+    /// process loses the commits that it has not sent.
     Memory,
     /// In the object store. The commit survives this process and this machine.
     #[default]
@@ -77,18 +81,23 @@ impl Default for Retention {
 pub struct ObjectOptions {
     pub(crate) region: Option<String>,
     pub(crate) endpoint: Option<String>,
+    /// The id of an access key, and its secret.
     pub(crate) credentials: Option<(String, String)>,
     pub(crate) machine_credentials: bool,
     pub(crate) encryption_key: Option<EncryptionKey>,
     pub(crate) patience: Duration,
     pub(crate) cache_bytes: usize,
+    /// The directory of the cache, and its capacity in bytes.
     pub(crate) disk_cache: Option<(PathBuf, usize)>,
     pub(crate) durability: Durability,
+    /// `None` keeps the retention that the store has recorded.
     pub(crate) retention: Option<Retention>,
     pub(crate) refresh: Duration,
-    /// Whether a reader refreshes at all.
+    /// Whether a reader polls for new commits. The readers of `open_snapshot`, of a verification and of a
+    /// backup do not.
     pub(crate) follows: bool,
-    /// Whether a server has the store. Its close must be quick, because a standby is waiting.
+    /// Whether a server opens the store. Its close must be quick, because a standby server waits to take
+    /// over.
     pub(crate) is_served: bool,
     pub(crate) create: bool,
     pub(crate) reclaim_after_first_load: bool,
@@ -150,7 +159,7 @@ impl Default for ObjectOptions {
 }
 
 impl ObjectOptions {
-    /// The defaults, and no limits beyond those of the contract.
+    /// The default options. Keys and values may be as long as [`KEY_BYTES_MAX`] and [`VALUE_BYTES_MAX`].
     pub fn new() -> Self {
         Self::default()
     }
@@ -186,11 +195,11 @@ impl ObjectOptions {
         self
     }
 
-    /// Encrypts and authenticates every object with this key; `None` takes an earlier key back. Off by default.
+    /// Encrypts and authenticates every object with this key; `None` unsets the key. Off by default.
     ///
-    /// A place is encrypted from its creation on, or not at all. A wrong key, a missing key and a key for plain data
-    /// each fail with [`InvalidInput`](crate::ErrorKind::InvalidInput), before any change. The files of
-    /// [`disk_cache`](Self::disk_cache) are not encrypted.
+    /// A store or an archive is encrypted from its creation on, or not at all. A wrong key, a missing key and
+    /// a key for plain data each fail with [`InvalidInput`](crate::ErrorKind::InvalidInput), before any
+    /// change. The files of [`disk_cache`](Self::disk_cache) are not encrypted.
     pub fn encryption_key(mut self, key: impl Into<Option<EncryptionKey>>) -> Self {
         self.encryption_key = key.into();
         self
@@ -202,11 +211,11 @@ impl ObjectOptions {
         self.encryption_key.clone()
     }
 
-    /// How long a failing request is retried, and how long the service may be silent. Default 30 seconds. An upload
-    /// gets one more second for each 64 kB that is being uploaded.
+    /// How long a failing request is retried, and how long the service may be silent. Default 30 seconds. An
+    /// upload gets one more second for each 64 kB that is being uploaded.
     ///
-    /// After this time a read returns an error. A write returns an error too, and its outcome is unknown. The store then
-    /// refuses all writes until it is opened again.
+    /// After this time a read returns an error. A write returns an error too, and its outcome is unknown. The
+    /// store then refuses all writes until it is opened again.
     pub fn patience(mut self, patience: Duration) -> Self {
         self.patience = patience;
         self
@@ -230,8 +239,8 @@ impl ObjectOptions {
         self
     }
 
-    /// How much of the batch log stays. A writer records this in the store, and later writers without a retention
-    /// keep it. Default: the recorded retention, or else the last 64 MiB.
+    /// How much of the batch log stays readable. A writer records the retention in the store, and later
+    /// writers use it unless they set their own. Default: the recorded retention, or else the last 64 MiB.
     pub fn retention(mut self, retention: Retention) -> Self {
         self.retention = Some(retention);
         self
@@ -250,10 +259,11 @@ impl ObjectOptions {
         self
     }
 
-    /// Whether a writer that has filled a new store deletes its replaced tables when it closes. Off by default.
+    /// Whether a writer that has filled a new store deletes its replaced tables when it closes. Off by
+    /// default.
     ///
-    /// An [`open_snapshot`](Self::open_snapshot) of the unfinished load can fail from then on. Other readers keep their
-    /// tables.
+    /// An [`open_snapshot`](Self::open_snapshot) that began while the store was being filled can then fail.
+    /// Other readers keep their tables.
     pub fn reclaim_after_first_load(mut self, reclaim: bool) -> Self {
         self.reclaim_after_first_load = reclaim;
         self
@@ -277,21 +287,22 @@ impl ObjectOptions {
         self
     }
 
-    /// A limit on the length of values that `KvBackend` sets, in bytes. A longer value is `ValueTooLarge`. Off by
-    /// default.
+    /// A limit on the length of values that `KvBackend` sets, in bytes. A longer value is `ValueTooLarge`.
+    /// Off by default.
     pub fn kv_value_bytes_max(mut self, bytes: u64) -> Self {
         self.limits.kv_value_bytes_max = bytes;
         self
     }
 
-    /// A limit on the number of live entries. If a write of `KvBackend` would exceed it, the write is `QuotaExceeded`.
-    /// Other interfaces ignore it. Off by default.
+    /// A limit on the number of live entries. If a write of `KvBackend` would exceed it, the write is
+    /// `QuotaExceeded`. Other interfaces ignore it. Off by default.
     pub fn kv_keys_max(mut self, keys: u64) -> Self {
         self.limits.kv_keys_max = Some(keys);
         self
     }
 
-    /// Opens the store at `url` as its only writer: `s3://bucket/prefix`, `file:///directory` or `memory:///`.
+    /// Opens the store at `url` as its only writer: `s3://bucket/prefix`, `file:///directory` or
+    /// `memory:///`.
     ///
     /// Blocks until the store is open. The next write of a previous writer fails with
     /// [`Fenced`](crate::ErrorKind::Fenced).
@@ -304,7 +315,8 @@ impl ObjectOptions {
         Ok(ObjectBackend::new(Store::open(url.as_ref(), None, self)?))
     }
 
-    /// Opens the store below `prefix` of the caller's object store. This is for services that have no URL here.
+    /// Opens the store below `prefix` of the caller's object store. This is for services that have no URL
+    /// here.
     ///
     /// # Errors
     ///
@@ -325,7 +337,8 @@ impl ObjectOptions {
         Ok(ObjectBackend::new(Store::open_reader(url.as_ref(), None, self)?))
     }
 
-    /// Opens the store below `prefix` of the caller's object store for reading; see [`open_reader`](Self::open_reader).
+    /// Opens the store below `prefix` of the caller's object store for reading; see
+    /// [`open_reader`](Self::open_reader).
     ///
     /// # Errors
     ///
@@ -345,11 +358,14 @@ impl ObjectOptions {
     ///
     /// The errors of [`ObjectOptions::open_reader`].
     pub fn open_snapshot(&self, url: impl AsRef<str>) -> Result<Snapshot> {
-        Store::open_reader(url.as_ref(), None, &Self { follows: false, ..self.clone() })?.snapshot()
+        let options = Self { follows: false, ..self.clone() };
+        Store::open_reader(url.as_ref(), None, &options)?.snapshot()
     }
 
-    /// Opens the files at `url`. An empty location is an archive without files. With an encryption key, the open
-    /// binds an empty location to that key; without [`create`](Self::create) it fails there.
+    /// Opens the archive of files at `url`. An empty location is an archive without files.
+    ///
+    /// With an encryption key, the open binds an empty location to that key. If [`create`](Self::create) is
+    /// off, such an open fails instead.
     ///
     /// # Errors
     ///

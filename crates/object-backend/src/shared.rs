@@ -1,4 +1,10 @@
-//! A bucket for servers. Their claims are the objects `claims/NUMBER` beside the store.
+//! `SharedBucket` for object storage: the interface through which several servers share one store.
+//!
+//! One server opens the store as its writer, and the others as readers. The servers agree on the writer
+//! through *claims*. A claim is an object `claims/NUMBER` beside the store, and the newest claim names the
+//! writer. This file stores the claims and leaves their contents to the servers.
+//!
+//! Invariants: the numbers of claims begin at 1 and have no gaps. A claim never changes.
 
 use std::sync::Arc;
 
@@ -18,10 +24,11 @@ struct Shared {
     url: String,
     options: ObjectOptions,
     location: Location,
+    /// The runtime for the requests on claims. Each opened store starts its own runtime.
     threads: Threads,
 }
 
-/// No method changes a field.
+/// No method changes a field, so a panic cannot leave a field half changed.
 impl std::panic::RefUnwindSafe for Shared {}
 
 impl ObjectOptions {
@@ -34,24 +41,33 @@ impl ObjectOptions {
         let url = url.into();
         let options = Self { durability: Durability::Disk, is_served: true, ..self.clone() };
         let location = Location::of_url(&url, self, self.create)?;
-        Ok(Arc::new(Shared { url, options, threads: Threads::start(&location.name)?, location }))
+        let threads = Threads::start(&location.name)?;
+        Ok(Arc::new(Shared { url, options, location, threads }))
     }
 }
 
 impl Shared {
-    fn directory(&self) -> Path {
+    fn claims_folder(&self) -> Path {
         self.location.prefix.clone().join("claims")
     }
 
-    fn path(&self, number: u64) -> Path {
-        self.directory().join(format!("{number:020}"))
+    fn claim_path(&self, number: u64) -> Path {
+        self.claims_folder().join(format!("{number:020}"))
     }
 
-    fn wait<T>(&self, work: impl Future<Output = object_store::Result<T>>) -> Result<T> {
-        self.threads.background.wait(self.location.unlock(false))?;
+    /// The highest number in a listing of the claims; `None` if there is no claim.
+    async fn highest_listed_claim(&self) -> object_store::Result<Option<u64>> {
+        let claims: Vec<_> = self.location.objects.list(Some(&self.claims_folder())).try_collect().await?;
+        Ok(claims.iter().filter_map(|claim| claim.location.filename()?.parse::<u64>().ok()).max())
+    }
+
+    /// Checks the encryption key, if there is one, and then blocks until `requests` have ended.
+    fn wait<T>(&self, requests: impl Future<Output = object_store::Result<T>>) -> Result<T> {
+        let may_create = false;
+        self.threads.background.wait(self.location.unlock(may_create))?;
         let failed =
             |error| Error::object(format!("cannot use the claims of {}", self.location.name), &error).into();
-        self.threads.background.wait(work).map_err(failed)
+        self.threads.background.wait(requests).map_err(failed)
     }
 }
 
@@ -68,15 +84,14 @@ impl SharedBucket for Shared {
         self.wait(async {
             let objects = &self.location.objects;
             let mut next = after + 1;
-            // A listing costs as much as a dozen gets, so only a new server makes one.
+            // A listing costs as much as a dozen gets, so only a server that has seen no claim yet makes one.
             if after == 0 {
-                let all: Vec<_> = objects.list(Some(&self.directory())).try_collect().await?;
-                let numbers = all.iter().filter_map(|object| object.location.filename()?.parse().ok());
-                next = numbers.max().unwrap_or(1);
+                next = self.highest_listed_claim().await?.unwrap_or(1);
             }
+            // The numbers have no gaps, so the newest claim comes right before the first missing number.
             let mut newest = None;
             loop {
-                match objects.get(&self.path(next)).await {
+                match objects.get(&self.claim_path(next)).await {
                     Err(object_store::Error::NotFound { .. }) => return Ok(newest),
                     found => {
                         newest = Some((next, found?.bytes().await?));
@@ -89,8 +104,9 @@ impl SharedBucket for Shared {
 
     fn claim(&self, number: u64, contents: Bytes) -> Result<()> {
         self.wait(async {
-            let path = self.path(number);
+            let path = self.claim_path(number);
             match self.location.objects.put_opts(&path, contents.into(), PutMode::Create.into()).await {
+                // The first claim with a number wins. The caller must read the claim to learn whose it is.
                 Err(object_store::Error::AlreadyExists { .. }) => Ok(()),
                 put => put.map(drop),
             }
