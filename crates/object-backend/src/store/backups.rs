@@ -1,10 +1,17 @@
-//! `Backups`: copies of the objects of a store, in an [`Archive`].
+//! `Backups`: takes, verifies, removes and restores copies of a store on object storage.
 //!
-//! Backup n consists of the file `bucket/n`, its record, and a file `bucket/n/NAME` for each object. Tables never
-//! change and have unique names, so backups share them.
+//! The backups are files in an [`Archive`]. A file of an archive can have several names (*links*), and
+//! changes stay invisible to other programs until the archive *publishes* them. Backup n consists of:
 //!
-//! Invariants: a backup only reads the store, and is verified before it is published. A restore writes the marker
-//! last, after it has verified the copy.
+//! - the file `bucket/n`, its *record*, which is an encoded [`Backup`];
+//! - a file `bucket/n/NAME` for each object of SlateDB: one manifest, its tables, and the write-ahead log
+//!   after them.
+//!
+//! Tables never change and have unique names. So a backup links the tables that the previous backup has too,
+//! and copies only the other objects.
+//!
+//! Invariants: a backup only reads the store, and is verified before it is published. A restore writes the
+//! marker, the object that makes a location a store, only after it has verified the copy.
 
 use std::collections::HashMap;
 
@@ -18,13 +25,14 @@ use super::maintenance::Maintenance;
 use super::marker;
 use super::replica::Opener;
 use super::verify::{Verified, verify};
-use crate::archive::Archive;
+use crate::archive::{Archive, ArchiveFile};
 use crate::background::Threads;
 use crate::encryption::EncryptionKey;
 use crate::error::{Error, ErrorKind, Result};
 use crate::location::Location;
 use crate::options::ObjectOptions;
 
+/// The prefix of all file names in the archive.
 const ROOT: &str = "bucket/";
 
 /// How a backup gets the tables that the previous backup has too.
@@ -38,6 +46,7 @@ enum CommonTables {
 #[derive(Debug)]
 pub struct Backups {
     archive: Archive,
+    /// The location of the archive.
     location: Location,
     options: ObjectOptions,
 }
@@ -64,23 +73,28 @@ pub struct Backup {
     pub copied_bytes: u64,
     /// The CRC-32 of the manifest. SlateDB checks all other objects itself.
     manifest_checksum: u32,
+    /// The format of the store, which a restore writes into the marker.
     format: u8,
+    /// Identifies the store. All backups in an archive must have the same source.
     source: String,
 }
 
 impl Backup {
+    /// Encodes the record: a CRC-32 of the fields, and then the fields.
     fn to_bytes(&self) -> Vec<u8> {
         let Self { number, sequence, oldest, taken_ns, objects, bytes, copied, copied_bytes, .. } = *self;
         let numbers =
             [number, sequence, oldest, taken_ns, objects, bytes, copied, copied_bytes].map(u64::to_le_bytes);
-        let checksum = self.manifest_checksum.to_le_bytes();
-        let fields = [numbers.as_flattened(), &checksum, &[self.format], self.source.as_bytes()].concat();
+        let manifest_checksum = self.manifest_checksum.to_le_bytes();
+        let fields =
+            [numbers.as_flattened(), &manifest_checksum, &[self.format], self.source.as_bytes()].concat();
         [&crc32fast::hash(&fields).to_le_bytes()[..], &fields].concat()
     }
 
     fn from_bytes(bytes: Vec<u8>) -> Result<Self> {
         let mut fields = Fields(bytes.into());
-        if fields.u32()? != crc32fast::hash(&fields.0) {
+        let checksum = fields.u32()?;
+        if checksum != crc32fast::hash(fields.remaining()) {
             return Err(damaged("the record of a backup does not match its checksum"));
         }
         Ok(Self {
@@ -94,7 +108,7 @@ impl Backup {
             copied_bytes: fields.u64()?,
             manifest_checksum: fields.u32()?,
             format: fields.u8()?,
-            source: String::from_utf8_lossy(&fields.0).into_owned(),
+            source: String::from_utf8_lossy(fields.remaining()).into_owned(),
         })
     }
 }
@@ -104,7 +118,8 @@ impl ObjectOptions {
     ///
     /// # Errors
     ///
-    /// The errors of [`ObjectOptions::open_archive`], and [`ErrorKind::NotAStore`] for an archive of other files.
+    /// The errors of [`ObjectOptions::open_archive`], and [`ErrorKind::NotAStore`] for an archive of other
+    /// files.
     pub fn open_backups(&self, url: impl AsRef<str>) -> Result<Backups> {
         let location = Location::of_archive(url.as_ref(), self)?;
         let archive = Archive::open(location.clone(), self.create)?;
@@ -143,7 +158,8 @@ impl Backups {
         self.take_with_key(url, self.options.key())
     }
 
-    /// Adds a backup like [`Backups::take`], of a store that has another encryption key than its backups, or none.
+    /// Adds a backup like [`Backups::take`], of a store that has another encryption key than its backups, or
+    /// none.
     ///
     /// # Errors
     ///
@@ -152,7 +168,10 @@ impl Backups {
         if key.is_some() && self.location.encrypted.is_none() {
             return Err(self.refusal("has no encryption key, so it takes no backup of an encrypted store"));
         }
-        let from = Location::of_url(url.as_ref(), &self.options.clone().encryption_key(key), false)?;
+        let store_options = self.options.clone().encryption_key(key);
+        let create = false;
+        let from = Location::of_url(url.as_ref(), &store_options, create)?;
+        // A location without a store is refused before the archive is touched.
         Threads::start(&from.name)?.background.wait(marker::read(&from))?;
         self.archive.check_writable()?;
         match self.try_take(&from, CommonTables::Share) {
@@ -165,49 +184,73 @@ impl Backups {
         }
     }
 
+    /// One attempt to add a backup of the store at `from`.
     fn try_take(&self, from: &Location, common_tables: CommonTables) -> Result<Backup> {
         let source = format!("{} {}", from.objects, from.prefix);
         let newest = self.newest_readable()?;
+        // The check finds the lost parts of files, so that the backup links no incomplete table.
         self.archive.check()?;
         if newest.is_some_and(|newest| newest.source != source) {
             return Err(self.refusal("holds the backups of another store; name another place"));
         }
+
         let threads = Threads::start(&from.name)?;
-        let (paths, backup) = threads.background.wait(survey(from))?;
+        let (paths, counters) = threads.background.wait(survey(from))?;
         let number = self.numbers().pop().map_or(1, |newest| newest + 1);
-        let mut backup = Backup { number, source, taken_ns: (self.options.clock)(), ..backup };
+        let mut backup = Backup { number, source, taken_ns: (self.options.clock)(), ..counters };
+
         // A failed call may have left files with this number.
         self.unlink(number);
-        let earlier = self.files_of(number - 1);
-        for path in paths {
-            let name = from.name_of(&path);
-            let file = format!("{ROOT}{number}/{name}");
-            let may_share = common_tables == CommonTables::Share && name.starts_with("compacted/");
-            let shared = match earlier.get(&name) {
-                Some(earlier_file) if may_share => self.archive.file(earlier_file),
-                _ => None,
-            };
-            backup.objects += 1;
-            if let Some(shared) = shared.filter(|shared| shared.first_loss().is_none()) {
-                shared.link(&file)?;
-                backup.bytes += shared.length();
-                continue;
-            }
-            let bytes = threads.background.wait(async { from.objects.get(&path).await?.bytes().await });
-            let bytes = bytes.map_err(|error| Error::needed(&path, &error))?;
-            if name.starts_with("manifest/") {
-                backup.manifest_checksum = crc32fast::hash(&bytes);
-            }
-            self.write(&file, &bytes)?;
-            backup.copied += 1;
-            backup.copied_bytes += bytes.len() as u64;
-        }
-        backup.bytes += backup.copied_bytes;
+        self.add_objects(&mut backup, from, paths, common_tables, &threads)?;
         if let Err(error) = self.finish(&backup) {
             self.unlink(number);
             return Err(error);
         }
         Ok(backup)
+    }
+
+    /// Links or copies the objects `paths` of the store at `from` into `backup`, and counts them there.
+    fn add_objects(
+        &self,
+        backup: &mut Backup,
+        from: &Location,
+        paths: Vec<Path>,
+        common_tables: CommonTables,
+        threads: &Threads,
+    ) -> Result<()> {
+        let number = backup.number;
+        let previous_files = self.files_of(number - 1);
+        for path in paths {
+            let object_name = from.name_of(&path);
+            let file_name = format!("{ROOT}{number}/{object_name}");
+            backup.objects += 1;
+
+            let may_share = common_tables == CommonTables::Share && is_table(&object_name);
+            if may_share
+                && let Some(previous_name) = previous_files.get(&object_name)
+                && let Some(table) = self.complete_file(previous_name)
+            {
+                table.link(&file_name)?;
+                backup.bytes += table.length();
+                continue;
+            }
+
+            let download = threads.background.wait(async { from.objects.get(&path).await?.bytes().await });
+            let bytes = download.map_err(|error| Error::needed(&path, &error))?;
+            if is_manifest(&object_name) {
+                backup.manifest_checksum = crc32fast::hash(&bytes);
+            }
+            self.write(&file_name, &bytes)?;
+            backup.copied += 1;
+            backup.copied_bytes += bytes.len() as u64;
+        }
+        backup.bytes += backup.copied_bytes;
+        Ok(())
+    }
+
+    /// The file `name`, unless a part of it is known to be lost.
+    fn complete_file(&self, name: &str) -> Option<ArchiveFile> {
+        self.archive.file(name).filter(|file| file.first_loss().is_none())
     }
 
     /// Writes the record of a new backup, verifies the backup, and publishes it.
@@ -233,23 +276,27 @@ impl Backups {
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::Damaged`] if the backup cannot be restored, and [`ErrorKind::InvalidInput`] if it does not exist.
+    /// [`ErrorKind::Damaged`] if the backup cannot be restored, and [`ErrorKind::InvalidInput`] if it does
+    /// not exist.
     pub fn verify(&self, number: u64) -> Result<Verified> {
         self.archive.check()?;
-        self.verify_files(&self.record(self.find(Some(number))?)?)
+        let number = self.find(Some(number))?;
+        self.verify_files(&self.record(number)?)
     }
 
+    /// Checks that the files of `backup` are complete, and then verifies them as a store.
     fn verify_files(&self, backup: &Backup) -> Result<Verified> {
-        for (name, file) in self.files_of(backup.number) {
-            if let Some(file) = self.archive.file(&file) {
+        for (object_name, file_name) in self.files_of(backup.number) {
+            if let Some(file) = self.archive.file(&file_name) {
                 file.check_whole()?;
             }
-            if name.starts_with("manifest/")
-                && crc32fast::hash(&self.read(&file)?) != backup.manifest_checksum
+            if is_manifest(&object_name)
+                && crc32fast::hash(&self.read(&file_name)?) != backup.manifest_checksum
             {
-                return Err(damaged(format!("{file} does not match its checksum")));
+                return Err(damaged(format!("{file_name} does not match its checksum")));
             }
         }
+        // The folder presents the files of the backup as read-only objects.
         let folder = self.archive.folder(&format!("{ROOT}{}/", backup.number));
         Threads::start(&folder.name)?.background.wait(verify(&folder))
     }
@@ -266,8 +313,8 @@ impl Backups {
         self.remove_all(numbers)
     }
 
-    /// Removes all but the newest `count` backups, and the leftovers of killed runs. Returns the number of removed
-    /// backups.
+    /// Removes all but the newest `count` backups, and the leftovers of killed runs. Returns the number of
+    /// removed backups.
     ///
     /// # Errors
     ///
@@ -279,75 +326,91 @@ impl Backups {
         Ok(old.len())
     }
 
-    fn remove_all(&self, old: &[u64]) -> Result<()> {
-        if !old.is_empty() {
+    /// Removes the backups `numbers`, and then deletes the objects of the archive that no file needs.
+    fn remove_all(&self, numbers: &[u64]) -> Result<()> {
+        if !numbers.is_empty() {
             self.archive.check()?;
-            let names = self.archive.names().into_iter();
-            let files = Vec::from_iter(names.filter_map(|name| Some((self.archive.file(&name)?, name))));
-            for number in old {
-                self.unlink(*number);
-            }
-            if let Err(error) = self.archive.publish_removal() {
-                // The next call must find these backups again.
-                for (file, name) in &files {
-                    file.link(name)?;
-                }
-                return Err(error);
-            }
+            self.unlink_and_publish(numbers)?;
         }
         self.archive.remove_unused()
     }
 
-    /// Makes a store at the empty location `url` from the backup `number`, or from the newest one. The store gets
-    /// the encryption key of the backups.
+    /// Publishes the archive without the backups `numbers`. After a failure it restores their names, so that
+    /// the next call finds these backups again.
+    fn unlink_and_publish(&self, numbers: &[u64]) -> Result<()> {
+        let mut files_before = Vec::new();
+        for name in self.archive.names() {
+            if let Some(file) = self.archive.file(&name) {
+                files_before.push((file, name));
+            }
+        }
+        for number in numbers {
+            self.unlink(*number);
+        }
+        if let Err(error) = self.archive.publish_removal() {
+            for (file, name) in &files_before {
+                file.link(name)?;
+            }
+            return Err(error);
+        }
+        Ok(())
+    }
+
+    /// Makes a store at the empty location `url` from the backup `number`, or from the newest one. The store
+    /// gets the encryption key of the backups.
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::InvalidInput`] if there is no such backup, or if the location has objects. After other errors, such
-    /// as [`ErrorKind::Damaged`], the location can have objects, but does not open as a store.
+    /// [`ErrorKind::InvalidInput`] if there is no such backup, or if the location has objects. After other
+    /// errors, such as [`ErrorKind::Damaged`], the location can have objects, but does not open as a store.
     pub fn restore(&self, number: Option<u64>, url: impl AsRef<str>) -> Result<(Backup, Verified)> {
         let backup = self.record(self.find(number)?)?;
-        let to = Location::of_url(url.as_ref(), &self.options, true)?;
+        let create = true;
+        let to = Location::of_url(url.as_ref(), &self.options, create)?;
         let threads = Threads::start(&to.name)?;
-        let doing = format!("cannot restore to {}", to.name);
-        let failed = |error| Error::object(&doing, &error);
-        threads.background.wait(to.unlock(true))?;
-        let first = threads.background.wait(async { to.list().try_next().await });
-        if let Some(other) = first.map_err(failed)? {
-            let text = format!("{doing}: it has objects, such as {}; name an empty place", other.location);
+        let context = format!("cannot restore to {}", to.name);
+        let failed = |error| Error::object(&context, &error);
+
+        threads.background.wait(to.unlock(create))?;
+        let first_object = threads.background.wait(async { to.list().try_next().await });
+        if let Some(object) = first_object.map_err(failed)? {
+            let text = format!("{context}: it has objects, such as {}; name an empty place", object.location);
             return Err(Error::new(ErrorKind::InvalidInput, text));
         }
-        for (name, file) in self.files_of(backup.number) {
-            let bytes = self.read(&file)?;
-            if name.starts_with("manifest/") && crc32fast::hash(&bytes) != backup.manifest_checksum {
+
+        for (object_name, file_name) in self.files_of(backup.number) {
+            let bytes = self.read(&file_name)?;
+            if is_manifest(&object_name) && crc32fast::hash(&bytes) != backup.manifest_checksum {
                 return Err(damaged(format!(
-                    "{doing}: the manifest of the backup does not match its checksum"
+                    "{context}: the manifest of the backup does not match its checksum"
                 )));
             }
-            let path = name.split('/').fold(to.prefix.clone(), Path::join);
+            let path = object_name.split('/').fold(to.prefix.clone(), Path::join);
             threads.background.wait(to.objects.put(&path, bytes.into())).map_err(failed)?;
         }
+
         threads.background.wait(async {
             let verified = verify(&to).await?;
-            // The checkpoints refer to manifests that the backup does not have.
             let maintenance = Maintenance::new(&to, &self.options);
-            let admin = maintenance.admin();
-            let watchdog = &maintenance.watchdog;
-            for checkpoint in watchdog.call(&doing, admin.list_checkpoints(None)).await? {
-                watchdog.call(&doing, admin.delete_checkpoint(checkpoint.id)).await?;
-            }
+            delete_checkpoints(&maintenance, &context).await?;
+            // This writes the marker. Only from here on does the location open as a store.
             marker::raise(&to, backup.format).await?;
             Ok((backup, verified))
         })
     }
 
+    /// The error for a call that the archive refuses. `cause` continues the sentence after its name.
     fn refusal(&self, cause: &str) -> Error {
         Error::new(ErrorKind::InvalidInput, format!("{} {cause}", self.location.name))
     }
 
     /// Returns `number` if that backup exists, or the newest number for `None`.
     fn find(&self, number: Option<u64>) -> Result<u64> {
-        let found = self.numbers().into_iter().rfind(|found| number.is_none_or(|number| number == *found));
+        let mut numbers = self.numbers();
+        let found = match number {
+            Some(number) => numbers.contains(&number).then_some(number),
+            None => numbers.pop(),
+        };
         found.ok_or_else(|| self.refusal("has no such backup"))
     }
 
@@ -364,27 +427,33 @@ impl Backups {
         Backup::from_bytes(self.read(&format!("{ROOT}{number}"))?)
     }
 
-    /// The names of the objects of a backup, with the names of their files.
+    /// Maps the name of each object of the backup `number` to the name of its file in the archive.
     fn files_of(&self, number: u64) -> HashMap<String, String> {
         let folder = format!("{ROOT}{number}/");
         let files = self.archive.names().into_iter();
         files.filter_map(|file| Some((file.strip_prefix(&folder)?.to_owned(), file))).collect()
     }
 
+    /// Removes the names of all files of the backup `number`, including its record.
     fn unlink(&self, number: u64) {
-        for file in self.files_of(number).into_values().chain([format!("{ROOT}{number}")]) {
-            self.archive.remove(&file);
+        for file_name in self.files_of(number).into_values() {
+            self.archive.remove(&file_name);
         }
+        self.archive.remove(&format!("{ROOT}{number}"));
     }
 
     fn read(&self, name: &str) -> Result<Vec<u8>> {
         let mut file = self.archive.file(name).ok_or_else(|| damaged(format!("the backups lack {name}")))?;
         let mut bytes = Vec::new();
         let mut buffer = vec![0; 1 << 16];
-        while let length @ 1.. = file.read_at(&mut buffer, bytes.len() as u64)? {
+        loop {
+            let length = file.read_at(&mut buffer, bytes.len() as u64)?;
+            if length == 0 {
+                break;
+            }
             bytes.extend_from_slice(&buffer[..length]);
         }
-        // A lost chunk looks like the end of the file.
+        // If the archive has lost a part of the file, the file seems to end before that part.
         file.check_whole()?;
         Ok(bytes)
     }
@@ -392,13 +461,37 @@ impl Backups {
     fn write(&self, name: &str, mut bytes: &[u8]) -> Result<()> {
         let mut file = self.archive.create(name)?;
         while !bytes.is_empty() {
-            bytes = &bytes[file.append(bytes)?..];
+            let appended = file.append(bytes)?;
+            bytes = &bytes[appended..];
         }
         file.flush()
     }
 }
 
-/// The objects of the last durable commit, the short-lived ones first, and the counters of this commit.
+/// SlateDB keeps all tables in the folder `compacted`, also those that a flush has written.
+fn is_table(object_name: &str) -> bool {
+    object_name.starts_with("compacted/")
+}
+
+fn is_manifest(object_name: &str) -> bool {
+    object_name.starts_with("manifest/")
+}
+
+/// Deletes SlateDB's checkpoints from a restored store. They refer to manifests that the backup does not
+/// have.
+async fn delete_checkpoints(maintenance: &Maintenance, context: &str) -> Result<()> {
+    let admin = maintenance.admin();
+    let watchdog = &maintenance.watchdog;
+    for checkpoint in watchdog.call(context, admin.list_checkpoints(None)).await? {
+        watchdog.call(context, admin.delete_checkpoint(checkpoint.id)).await?;
+    }
+    Ok(())
+}
+
+/// Finds the objects that make up the last durable commit of the store at `from`. Returns their paths, and a
+/// [`Backup`] that has only the counters of that commit.
+///
+/// The manifest and the write-ahead log come first, because the writer deletes them sooner than the tables.
 async fn survey(from: &Location) -> Result<(Vec<Path>, Backup)> {
     let format = marker::read(from).await?;
     let replica = Opener::fixed(from).open().await?;
@@ -406,13 +499,15 @@ async fn survey(from: &Location) -> Result<(Vec<Path>, Backup)> {
     let state = replica.state.raised_to(format);
     let wal = replica.wal.clone();
     replica.close().await?;
-    let tables = PathResolver::new(from.prefix.clone(), &manifest);
-    let mut paths =
-        vec![from.prefix.clone().join("manifest").join(format!("{:020}.manifest", manifest.id()))];
-    paths.extend((manifest.replay_after_wal_id() + 1..=wal.end()).map(|id| wal.path(id)));
-    paths.extend(manifest.all_sst_views().map(|view| tables.sst_path(&view.sst.id)));
-    Ok((
-        paths,
-        Backup { sequence: state.sequence, oldest: state.oldest, format: state.format, ..Backup::default() },
-    ))
+
+    let manifest_name = format!("{:020}.manifest", manifest.id());
+    let mut paths = vec![from.prefix.clone().join("manifest").join(manifest_name)];
+    let unflushed_ids = manifest.replay_after_wal_id() + 1..=wal.end();
+    paths.extend(unflushed_ids.map(|id| wal.path(id)));
+    let resolver = PathResolver::new(from.prefix.clone(), &manifest);
+    paths.extend(manifest.all_sst_views().map(|view| resolver.sst_path(&view.sst.id)));
+
+    let counters =
+        Backup { sequence: state.sequence, oldest: state.oldest, format: state.format, ..Backup::default() };
+    Ok((paths, counters))
 }

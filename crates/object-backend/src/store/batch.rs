@@ -1,4 +1,8 @@
-//! `Batch`: operations that are committed together, and their outcome.
+//! `Batch`: the operations that a program commits together through a `Store`, and their `Outcome`.
+//!
+//! The public types here wrap or mirror those of `pentad_keyspace`, which the rest of the crate uses. There a
+//! batch is a list of *steps*: operations and conditions. The functions at the end of the file work on such
+//! steps: [`check`] enforces the limits, and [`weight`] estimates the memory of a batch for the commit queue.
 //!
 //! Invariant: a batch beyond a limit is refused before any of it is sent.
 
@@ -15,6 +19,8 @@ use crate::options::{Durability, Limits};
 pub(super) const BATCH_OPERATIONS_MAX: usize = 1_048_576;
 /// Most bytes of keys and values in a batch, without streams.
 const BATCH_BYTES_MAX: u64 = 1 << 30;
+/// The approximate memory of a step, without its key and value.
+const STEP_OVERHEAD_BYTES: u64 = 64;
 
 /// The condition on a key for [`Batch::when`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,8 +70,8 @@ impl From<Expiry> for keyspace::Expiry {
 
 /// Operations that are committed together. All of them become visible and durable with one sequence, or none.
 ///
-/// The store applies them in their order, so the last operation on a key wins. A batch that changes nothing takes no
-/// sequence.
+/// The store applies them in their order, so the last operation on a key wins. A batch that changes nothing
+/// takes no sequence.
 ///
 /// ```
 /// use pentad_object_backend::{Batch, Expect, ObjectBackend};
@@ -185,7 +191,7 @@ impl Batch {
         self.add(Step::SetExpiry { key: copied(key), expiry: expiry.into() })
     }
 
-    /// Takes a sequence even if nothing changes.
+    /// Makes the commit take a sequence even if the batch changes nothing.
     pub fn always(&mut self) -> &mut Self {
         self.inner.always = true;
         self
@@ -201,7 +207,8 @@ impl Batch {
     }
 }
 
-/// The key and the value that a step stores, if it stores an entry.
+/// The key and the value that a step stores, if it stores an entry. A put by hash has the empty key here. A
+/// rename and an increment have no value, because the writer takes it from the store.
 pub(super) fn stored_by(step: &Step) -> Option<(&[u8], Option<&Content>)> {
     match step {
         Step::Put { key, value, .. } => Some((key, Some(value))),
@@ -219,19 +226,21 @@ pub(super) fn stored_by(step: &Step) -> Option<(&[u8], Option<&Content>)> {
     }
 }
 
-/// The length of a value in memory.
-fn held_bytes(value: Option<&Content>) -> u64 {
+/// The length of a value that the batch holds in memory. A staged value was streamed beforehand, and counts
+/// as 0.
+fn bytes_in_memory(value: Option<&Content>) -> u64 {
     match value {
         Some(Content::Bytes(value)) => value.len() as u64,
         Some(Content::Staged(_)) | None => 0,
     }
 }
 
-/// Checks the limits. No key beyond the limit exists, so only new keys are measured.
+/// Refuses a batch that exceeds a limit. Only the keys that it stores are measured, because the other steps
+/// create no key.
 pub(super) fn check(batch: &keyspace::Batch, limits: &Limits) -> Result<()> {
     let operations = batch.len();
     if operations > BATCH_OPERATIONS_MAX {
-        return Err(beyond(
+        return Err(too_large(
             "a batch",
             "number of operations",
             operations as u64,
@@ -241,41 +250,48 @@ pub(super) fn check(batch: &keyspace::Batch, limits: &Limits) -> Result<()> {
     let mut bytes = 0;
     for (key, value) in batch.steps.iter().filter_map(stored_by) {
         check_length("the key", key, key.len() as u64, limits.key_bytes_max as u64)?;
-        check_length("the value of", key, held_bytes(value), limits.value_bytes_max)?;
-        bytes += key.len() as u64 + held_bytes(value);
+        check_length("the value of", key, bytes_in_memory(value), limits.value_bytes_max)?;
+        bytes += key.len() as u64 + bytes_in_memory(value);
     }
+    // A single operation is exempt, so that the longest value still fits beside its key.
     if operations > 1 && bytes > BATCH_BYTES_MAX {
-        return Err(beyond("a batch", "length in bytes", bytes, BATCH_BYTES_MAX));
+        return Err(too_large("a batch", "length in bytes", bytes, BATCH_BYTES_MAX));
     }
     Ok(())
 }
 
 /// The approximate number of bytes of a batch in memory.
 pub(super) fn weight(batch: &keyspace::Batch) -> u64 {
-    let held = batch.steps.iter().map(|step| match step {
+    let payload_bytes: u64 = batch.steps.iter().map(key_and_value_bytes).sum();
+    STEP_OVERHEAD_BYTES * batch.steps.len() as u64 + payload_bytes
+}
+
+/// The approximate length of the key and the value that a step holds in memory.
+fn key_and_value_bytes(step: &Step) -> u64 {
+    match step {
         Step::When { key, expect: keyspace::Expect::Value(value) } => (key.len() + value.len()) as u64,
         Step::When { key, .. }
         | Step::Delete { key }
         | Step::DeleteWithHashed { key }
         | Step::SetExpiry { key, .. } => key.len() as u64,
-        step => stored_by(step).map_or(0, |(key, value)| key.len() as u64 + held_bytes(value)),
-    });
-    64 * batch.steps.len() as u64 + held.sum::<u64>()
+        step => stored_by(step).map_or(0, |(key, value)| key.len() as u64 + bytes_in_memory(value)),
+    }
 }
 
 fn copied(bytes: impl AsRef<[u8]>) -> Bytes {
     Bytes::copy_from_slice(bytes.as_ref())
 }
 
+/// Refuses a `length` above `limit`. The message begins with `what` and the key.
 fn check_length(what: &str, key: &[u8], length: u64, limit: u64) -> Result<()> {
     if length <= limit {
         return Ok(());
     }
-    Err(beyond(&format!("{what} {}", escape_key(key)), "length in bytes", length, limit))
+    Err(too_large(&format!("{what} {}", escape_key(key)), "length in bytes", length, limit))
 }
 
-/// The error for a value beyond a limit.
-fn beyond(what: &str, measure: &str, actual: u64, limit: u64) -> Error {
+/// The error for a batch, a key or a value whose `measure` exceeds its limit.
+fn too_large(what: &str, measure: &str, actual: u64, limit: u64) -> Error {
     let text = format!(
         "{what} is too large: its {measure} is {actual}, and the limit is {limit}; nothing was written"
     );

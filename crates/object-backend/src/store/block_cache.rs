@@ -1,6 +1,10 @@
-//! `BlockCache`: the blocks, indexes and filters of tables that were read last.
+//! `BlockCache`: the cache in memory that SlateDB uses for the parts of its tables.
 //!
-//! Invariant: their size does not exceed the capacity, except for a single larger block.
+//! SlateDB asks for data blocks, indexes, filters and statistics through separate methods. All four kinds
+//! share one LRU list and one capacity.
+//!
+//! Invariant: the size of the entries does not exceed the capacity, unless the only entry is larger than
+//! that.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -17,6 +21,8 @@ pub(super) struct BlockCache {
 
 struct Contents {
     entries: LruCache<CachedKey, CachedEntry>,
+    /// The total size of `entries`. The list itself can limit only their number, so `insert` evicts by this
+    /// size.
     bytes: usize,
 }
 

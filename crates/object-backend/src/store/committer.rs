@@ -1,4 +1,15 @@
-//! The committer: the only task that writes. It commits all waiting batches as one group.
+//! The committer: the task that makes all commits of a store. The handles of the store send it jobs.
+//!
+//! It commits the waiting batches as one *group*:
+//!
+//! 1. It begins a transaction of SlateDB, and a [`Writer`] converts each batch to rows in it.
+//! 2. It removes some expired entries (the *sweep*) and the oldest commits of the batch log.
+//! 3. It *seals* the writer, which writes the counters of the store, its [`State`].
+//! 4. It commits the transaction, and waits for the object store if a batch must be durable.
+//! 5. It *publishes* the new rows and counters for new views, and answers the callers.
+//!
+//! Between jobs it removes rows of dropped namespaces (the *purge*) and builds the indexes by hash and by
+//! age.
 //!
 //! Invariants: sequences follow the order of the queue, and a failed commit takes none. A commit is
 //! acknowledged and visible only when it is as durable as requested. A refusal waits as well, because it can
@@ -30,6 +41,8 @@ use crate::warning::warning;
 
 /// The most expired entries that a group removes, besides one for each of its steps.
 const SWEPT_MAX: usize = 128;
+/// The most expired entries that one write of a full sweep removes.
+const FULL_SWEEP_STEP: usize = 128 * SWEPT_MAX;
 /// The most commits that one write of a prune removes from the batch log.
 const PRUNED_MAX: u64 = 1_024;
 
@@ -39,7 +52,7 @@ const PURGED_MAX: usize = 256;
 /// How long the build of the indexes rests after a failure.
 const INDEXING_PAUSE: Duration = Duration::from_secs(300);
 
-/// A writer that has committed this much deletes unused objects when it closes.
+/// A writer that has committed this much has made a *load*, and deletes unused objects when it closes.
 const LOAD_BYTES_MIN: u64 = 4 << 20;
 
 /// The writing side of a store.
@@ -47,31 +60,35 @@ pub(super) struct Committer {
     pub(super) db: Db,
     pub(super) location: Location,
     pub(super) maintenance: Arc<Maintenance>,
+    /// The next id for a long value or a namespace. Streams take their ids from it too.
     pub(super) ids: Arc<AtomicU64>,
+    /// A Bloom filter of the written keys, which spares lookups of new keys.
     pub(super) filter: KeyFilter,
     pub(super) clock: Clock,
+    /// The durability of a batch that asks for none.
     pub(super) durability: Durability,
-    /// Whether some rows were written after the last flush.
+    /// Whether a write has not waited for the object store, and no sync has followed.
     pub(super) has_unflushed_rows: bool,
     pub(super) retention: Retention,
     pub(super) state: State,
     pub(super) published: watch::Sender<Published>,
     pub(super) purge: Purge,
-    /// When the last step of the build of the indexes began, if it has failed.
-    pub(super) indexing_failed: Option<Instant>,
+    /// When the last step of the build of the indexes began, if that step has failed.
+    pub(super) indexing_failed_at: Option<Instant>,
     /// Whether the close after a load deletes the replaced tables too.
     pub(super) reclaims_at_close: bool,
     /// SlateDB's sequence number of the last acknowledged commit.
     pub(super) acknowledged_seq: u64,
     /// The error after which the committer writes nothing more.
-    pub(super) failed: Option<Error>,
+    pub(super) fatal_error: Option<Error>,
 }
 
-/// A commit in a group.
+/// A commit in a group. `space` is the namespace in which its batch begins.
 struct Pending {
     space: Space,
     batch: Batch,
     answer: Answer<Outcome>,
+    /// `None` until the batch is applied or refused. The caller gets the result only after the write.
     result: Option<Result<Outcome>>,
 }
 
@@ -80,55 +97,63 @@ struct Pending {
 enum GroupOutcome {
     /// Each commit of the group has its result.
     Applied,
-    /// A refused commit has written rows. The group must be applied to a new transaction, without that commit.
+    /// A refused commit has written rows. The group must be applied to a new transaction, without that
+    /// commit.
     MustRestart,
 }
 
 impl Committer {
-    /// Takes the retention that the store has recorded. If another retention is `wanted`, it records that durably.
+    /// Sets `self.retention` to `wanted`, or else to the recorded retention. A change is recorded durably.
     pub(super) async fn load_retention(&mut self, wanted: Option<Retention>) -> Result<()> {
         let row = reading::get(&self.db, &[layout::RETENTION]).await?;
-        let recorded = row.map_or_else(|| Ok(Retention::default()), Retention::from_bytes)?;
+        let recorded = match row {
+            Some(row) => Retention::from_bytes(row)?,
+            None => Retention::default(),
+        };
         self.retention = wanted.unwrap_or(recorded);
         if self.retention == recorded {
             return Ok(());
         }
-        let rows = self.begin()?;
-        let put = rows.put([layout::RETENTION], self.retention.to_bytes());
-        put.map_err(|error| Error::slate(self.doing(), &error))?;
-        self.settle(rows, self.state, Durability::Disk).await
+        let transaction = self.begin()?;
+        let put = transaction.put([layout::RETENTION], self.retention.to_bytes());
+        put.map_err(|error| Error::slate(self.error_context(), &error))?;
+        self.commit_transaction(transaction, self.state, Durability::Disk).await
     }
 
     /// Serves requests until the store is closed or all handles are gone.
     pub(super) async fn run(mut self, mut requests: mpsc::UnboundedReceiver<Job>, mut queue: Queue) {
-        let first_tail = self.state.tail;
+        let tail_at_open = self.state.tail;
         loop {
             let has_background_work = self.purge.is_due() || self.is_indexing();
-            if !queue.receive(&mut requests, !has_background_work).await {
+            let may_wait = !has_background_work;
+            let has_handles = queue.receive(&mut requests, may_wait).await;
+            if !has_handles {
                 return;
             }
-            let mut steps = 0;
+            let mut committed_steps = 0;
             match queue.pop() {
                 Some(Job::Commit(first)) => {
                     let mut group = queue.group(first);
-                    // A turn begins only when these commits are visible.
+                    // A ticket holds back the transactions that wait for a turn on the keys of its commit.
+                    // The tickets live until the commits are visible, so those transactions read them.
                     let _tickets = Vec::from_iter(group.iter_mut().map(|commit| commit.ticket.take()));
-                    steps = group.iter().map(|commit| commit.batch.steps.len()).sum();
-                    self.commit(group).await;
+                    committed_steps = group.iter().map(|commit| commit.batch.steps.len()).sum();
+                    self.commit_group(group).await;
                 }
                 Some(Job::CreateNamespace(name, answer)) => reply(answer, self.create_namespace(&name).await),
                 Some(Job::Prune(before, answer)) => reply(answer, self.prune(before).await),
                 Some(Job::Sweep(answer)) => reply(answer, self.sweep().await),
                 Some(Job::Index(answer)) => {
-                    // A read that starts the build does not wait for the answer.
-                    reply(answer, self.index().await.inspect_err(report_indexing));
+                    // A read that starts the build does not wait for the answer, so a failure is also logged.
+                    reply(answer, self.build_indexes_step().await.inspect_err(warn_of_failed_indexing));
                 }
                 Some(Job::Upgrade(answer)) => reply(answer, self.upgrade().await),
                 Some(Job::Sync(answer)) => reply(answer, self.sync().await),
                 Some(Job::Close(answer)) => {
                     // Later requests get the error that the store is closed.
                     requests.close();
-                    reply(answer, self.close(self.state.tail - first_tail).await);
+                    let committed_bytes = self.state.tail - tail_at_open;
+                    reply(answer, self.close(committed_bytes).await);
                     return;
                 }
                 None => {}
@@ -136,60 +161,65 @@ impl Committer {
             if let Err(error) = self.purge().await {
                 warning!("the rows of a dropped namespace stay until the next open: {error}");
             }
-            // The build must outrun a load.
-            for _ in 0..=2 * steps / INDEXED_ROWS_MAX {
+            // The build passes twice as many rows as the group had steps, so that it outruns a load.
+            let extra_index_steps = 2 * committed_steps / INDEXED_ROWS_MAX;
+            for _ in 0..=extra_index_steps {
                 if self.is_indexing()
-                    && let Err(error) = self.index().await
+                    && let Err(error) = self.build_indexes_step().await
                 {
-                    report_indexing(&error);
+                    warn_of_failed_indexing(&error);
                 }
             }
         }
     }
 
     /// Writes a group, and answers each of its commits.
-    async fn commit(&mut self, group: Vec<Submitted>) {
+    async fn commit_group(&mut self, group: Vec<Submitted>) {
         let pending = |Submitted { space, batch, answer, .. }| Pending { space, batch, answer, result: None };
         let mut group: Vec<_> = group.into_iter().map(pending).collect();
-        let written = self.write(&mut group).await;
-        // The batches are dropped before the answers go out, because callers expect to have their buffers back.
-        let answers: Vec<_> = group
-            .into_iter()
-            .map(|Pending { batch, answer, result, .. }| {
-                let result = match (&written, result) {
-                    (Ok(()), Some(result)) => result,
-                    (Ok(()), None) => {
-                        Err(Error::new(ErrorKind::Internal, "a commit was left out of its group"))
-                    }
-                    (Err(error), _) => Err(error.clone()),
-                };
-                let may_be_committed = match &result {
-                    Ok(outcome) => outcome.applied,
-                    Err(error) => error.is_outcome_unknown(),
-                };
-                if may_be_committed {
-                    keep_staged_pieces(&batch, &self.ids);
-                }
-                (answer, result)
-            })
-            .collect();
+        let write_result = self.write_group(&mut group).await;
+        // All batches are dropped before the first answer, because callers expect to have their buffers back.
+        let answers: Vec<_> = group.into_iter().map(|commit| self.conclude(commit, &write_result)).collect();
         for (answer, result) in answers {
             reply(answer, result);
         }
     }
 
-    /// Writes a group, and sets the result of each of its commits.
-    async fn write(&mut self, group: &mut [Pending]) -> Result<()> {
-        let durability = group.iter().map(|pending| match pending.batch.durability {
+    /// Drops the batch of `commit` after the write of its group, and returns the answer for its caller.
+    fn conclude(&self, commit: Pending, write_result: &Result<()>) -> (Answer<Outcome>, Result<Outcome>) {
+        let Pending { batch, answer, result, .. } = commit;
+        let result = match (write_result, result) {
+            (Ok(()), Some(result)) => result,
+            (Ok(()), None) => Err(Error::new(ErrorKind::Internal, "a commit was left out of its group")),
+            (Err(error), _) => Err(error.clone()),
+        };
+        let may_be_committed = match &result {
+            Ok(outcome) => outcome.applied,
+            Err(error) => error.is_outcome_unknown(),
+        };
+        if may_be_committed {
+            keep_staged_pieces(&batch, &self.ids);
+        }
+        (answer, result)
+    }
+
+    /// The strongest durability that a commit of `group` asks for.
+    fn durability_of(&self, group: &[Pending]) -> Durability {
+        let requested = group.iter().map(|pending| match pending.batch.durability {
             keyspace::Durability::Default => self.durability,
             keyspace::Durability::Durable => Durability::Disk,
             keyspace::Durability::Deferred => Durability::Memory,
         });
-        let durability = durability.max().unwrap_or(self.durability);
+        requested.max().unwrap_or(self.durability)
+    }
+
+    /// Writes a group, and sets the result of each of its commits.
+    async fn write_group(&mut self, group: &mut [Pending]) -> Result<()> {
+        let durability = self.durability_of(group);
         let now_ns = self.clock.now_ns();
         loop {
-            let rows = self.begin()?;
-            let mut writer = Writer::new(&rows, &self.ids, &mut self.filter, self.state, now_ns);
+            let transaction = self.begin()?;
+            let mut writer = Writer::new(&transaction, &self.ids, &mut self.filter, self.state, now_ns);
             if apply(&mut writer, group).await? == GroupOutcome::MustRestart {
                 continue;
             }
@@ -202,55 +232,65 @@ impl Committer {
             }
             let steps: usize = group.iter().map(|pending| pending.batch.steps.len()).sum();
             writer.sweep(SWEPT_MAX + steps).await?;
-            // More commits than the group adds, so that a log beyond its window becomes shorter.
-            writer.retain(self.retention, 2 * group.len() as u64 + 32).await?;
-            let dropped = std::mem::take(&mut writer.dropped);
+            // The group may drop more commits than it adds, so a batch log beyond its retention shrinks.
+            let dropped_commits_max = 2 * group.len() as u64 + 32;
+            writer.retain(self.retention, dropped_commits_max).await?;
+            let dropped_namespaces = std::mem::take(&mut writer.dropped);
             let state = writer.seal()?;
-            let write = InFlight::of(group.iter().flat_map(|pending| &pending.batch.steps));
-            self.settle_as(write, rows, state, durability).await?;
-            for space in dropped {
+            let in_flight = InFlight::of(group.iter().flat_map(|pending| &pending.batch.steps));
+            self.commit_in_flight(in_flight, transaction, state, durability).await?;
+            for space in dropped_namespaces {
                 self.purge.add(space);
             }
             return Ok(());
         }
     }
 
+    /// Begins a transaction, unless an earlier write has stopped the committer.
     fn begin(&self) -> Result<DbTransaction> {
-        if let Some(error) = &self.failed {
+        if let Some(error) = &self.fatal_error {
             return Err(error.clone());
         }
-        self.db.begin(IsolationLevel::Snapshot).map_err(|error| Error::slate(self.doing(), &error))
+        self.db.begin(IsolationLevel::Snapshot).map_err(|error| Error::slate(self.error_context(), &error))
     }
 
-    fn doing(&self) -> String {
+    fn error_context(&self) -> String {
         format!("cannot write to {}", self.location.name)
     }
 
-    /// Commits the transaction, waits until it is durable, and publishes it.
-    async fn settle(&mut self, rows: DbTransaction, state: State, durability: Durability) -> Result<()> {
-        self.settle_as(InFlight::default(), rows, state, durability).await
+    /// Commits, syncs and publishes a transaction that can change any key. `state` has its counters.
+    async fn commit_transaction(
+        &mut self,
+        transaction: DbTransaction,
+        state: State,
+        durability: Durability,
+    ) -> Result<()> {
+        self.commit_in_flight(InFlight::default(), transaction, state, durability).await
     }
 
-    /// Commits, syncs and publishes a transaction that changes only the keys of `write`. Linearizable reads of other
-    /// keys need not wait for it.
-    async fn settle_as(
+    /// Commits a transaction, waits until it is as durable as requested, and publishes it with `state`.
+    ///
+    /// Another process can read the write before it is published here. So linearizable reads of the keys in
+    /// `in_flight` wait meanwhile.
+    async fn commit_in_flight(
         &mut self,
-        write: InFlight,
-        rows: DbTransaction,
+        in_flight: InFlight,
+        transaction: DbTransaction,
         state: State,
         durability: Durability,
     ) -> Result<()> {
         if state.format > self.state.format {
-            // An older program reads the marker first, so it gives up before it fences off this writer.
+            // The marker object has the format. An older program reads it first, and so gives up before it
+            // fences off this writer.
             marker::raise(&self.location, state.format).await?;
         }
-        // The visible state stays the same, so no watch needs to wake.
         self.published.send_if_modified(|published| {
-            published.in_flight = Some(write);
+            published.in_flight = Some(in_flight);
+            // The visible state stays the same, so no watch needs to wake.
             false
         });
-        let settled = async {
-            let handle = rows.commit().await?;
+        let write = async {
+            let handle = transaction.commit().await?;
             if durability == Durability::Disk {
                 self.db.flush().await?;
                 if let Some(handle) = &handle {
@@ -259,31 +299,27 @@ impl Committer {
             }
             Ok((self.db.snapshot()?, handle))
         };
-        match self.maintenance.watchdog.call(&self.doing(), settled).await {
-            Ok((rows, handle)) => {
-                if state.sequence > self.state.sequence
-                    && let Some(handle) = handle
-                {
-                    self.acknowledged_seq = handle.seqnum();
-                }
-                self.has_unflushed_rows = durability != Durability::Disk;
-                self.state = state;
-                self.published.send_replace(Published {
-                    rows: Source::Snapshot(rows),
-                    state,
-                    failure: None,
-                    in_flight: None,
-                });
-                Ok(())
-            }
-            Err(error) => Err(self.fail_write(&error)),
+        // The watchdog ends the wait if requests keep failing.
+        let (snapshot, handle) = match self.maintenance.watchdog.call(&self.error_context(), write).await {
+            Ok(written) => written,
+            Err(error) => return Err(self.fail_write(&error)),
+        };
+        let has_new_commits = state.sequence > self.state.sequence;
+        if has_new_commits && let Some(handle) = handle {
+            self.acknowledged_seq = handle.seqnum();
         }
+        self.has_unflushed_rows = durability != Durability::Disk;
+        self.state = state;
+        let rows = Source::Snapshot(snapshot);
+        self.published.send_replace(Published { rows, state, failure: None, in_flight: None });
+        Ok(())
     }
 
-    /// Stops all writes after a write with an unknown outcome. Returns the error for the callers of that write.
+    /// Stops all writes after a write with an unknown outcome. Returns the error for the callers of that
+    /// write.
     fn fail_write(&mut self, error: &Error) -> Error {
         let text = format!("{error}; reopen the store to find out whether this write was committed");
-        self.failed = Some(Error::new(
+        self.fatal_error = Some(Error::new(
             error.kind(),
             format!("{error}; the store takes no more writes until it is opened again"),
         ));
@@ -292,40 +328,43 @@ impl Committer {
                 let text = format!("cannot read after a write with an unknown outcome: {text}");
                 write.failure = Some(Error::new(error.kind(), text));
             }
-            // A replaced writer is behind in any case, and its reads go on.
-            write => *write = None,
+            // A writer that was fenced off is out of date in any case, so its reads go on.
+            in_flight => *in_flight = None,
         });
         Error::new(error.kind(), text).with_unknown_outcome()
     }
 
     /// The namespace `name`, which is created if it is missing.
     async fn create_namespace(&mut self, name: &str) -> Result<Space> {
-        let rows = self.begin()?;
-        if let Some(space) = reading::namespace(&rows, name).await? {
+        let transaction = self.begin()?;
+        if let Some(space) = reading::namespace(&transaction, name).await? {
             return Ok(space);
         }
-        let mut writer = Writer::new(&rows, &self.ids, &mut self.filter, self.state, self.state.time_ns);
+        let mut writer =
+            Writer::new(&transaction, &self.ids, &mut self.filter, self.state, self.state.time_ns);
         let space = writer.create_namespace(name)?;
         let state = writer.seal()?;
-        self.settle(rows, state, self.durability).await?;
+        self.commit_transaction(transaction, state, self.durability).await?;
         Ok(space)
     }
 
     /// Writes nothing but the counters, durably.
     pub(super) async fn write_state(&mut self, state: State) -> Result<()> {
-        let rows = self.begin()?;
-        let state = Writer::new(&rows, &self.ids, &mut self.filter, state, state.time_ns).seal()?;
-        self.settle(rows, state, Durability::Disk).await
+        let transaction = self.begin()?;
+        let state = Writer::new(&transaction, &self.ids, &mut self.filter, state, state.time_ns).seal()?;
+        self.commit_transaction(transaction, state, Durability::Disk).await
     }
 
-    /// Closes the database. `committed` is the length of the commits since the open.
-    async fn close(&mut self, committed: u64) -> Result<()> {
-        let has_loaded =
-            committed >= LOAD_BYTES_MIN && self.failed.is_none() && self.db.status().close_reason.is_none();
-        // SlateDB closes a failed database without an error, even if it loses deferred commits.
-        let has_deferred = self.db.status().durable_seq < self.acknowledged_seq;
-        let synced = if has_loaded || has_deferred { self.sync().await } else { Ok(()) };
-        if has_loaded
+    /// Closes the database. `committed_bytes` is the length of the commits since the open.
+    async fn close(&mut self, committed_bytes: u64) -> Result<()> {
+        let is_load = committed_bytes >= LOAD_BYTES_MIN;
+        let should_clean_up =
+            is_load && self.fatal_error.is_none() && self.db.status().close_reason.is_none();
+        // SlateDB closes a failed database without an error, even if that loses acknowledged commits. The
+        // sync reports such a loss.
+        let has_volatile_commits = self.db.status().durable_seq < self.acknowledged_seq;
+        let synced = if should_clean_up || has_volatile_commits { self.sync().await } else { Ok(()) };
+        if should_clean_up
             && synced.is_ok()
             && let Err(error) = self.clean_up().await
         {
@@ -336,7 +375,7 @@ impl Committer {
 
     /// Deletes the objects that a load has left.
     async fn clean_up(&mut self) -> Result<()> {
-        // SlateDB keeps the last object of its log, so a tiny one comes last.
+        // SlateDB never deletes the last object of its write-ahead log, so this write makes that object tiny.
         self.write_state(self.state).await?;
         self.maintenance.flush(&self.db).await?;
         if self.reclaims_at_close {
@@ -346,6 +385,7 @@ impl Committer {
         }
     }
 
+    /// Raises the store to the newest format.
     async fn upgrade(&mut self) -> Result<()> {
         if self.state.format < FORMAT {
             self.write_state(self.state.raised_to(FORMAT)).await?;
@@ -354,22 +394,26 @@ impl Committer {
         Ok(())
     }
 
+    /// Whether the build of the indexes has begun, is unfinished, and does not rest after a failure.
     fn is_indexing(&self) -> bool {
         self.state.indexes == Indexes::Partial
-            && self.indexing_failed.is_none_or(|at| at.elapsed() > INDEXING_PAUSE)
+            && self.indexing_failed_at.is_none_or(|at| at.elapsed() > INDEXING_PAUSE)
     }
 
-    /// Indexes some entries.
-    async fn index(&mut self) -> Result<()> {
-        if self.state.indexes != Indexes::Complete {
-            self.indexing_failed = Some(Instant::now());
-            let rows = self.begin()?;
-            let mut writer = Writer::new(&rows, &self.ids, &mut self.filter, self.state, self.state.time_ns);
-            writer.build_indexes().await?;
-            let state = writer.seal()?;
-            self.settle(rows, state, Durability::Memory).await?;
-            self.indexing_failed = None;
+    /// Adds the index rows of some entries, unless the indexes are complete.
+    async fn build_indexes_step(&mut self) -> Result<()> {
+        if self.state.indexes == Indexes::Complete {
+            return Ok(());
         }
+        // The step counts as failed until its end, so each `?` starts the pause.
+        self.indexing_failed_at = Some(Instant::now());
+        let transaction = self.begin()?;
+        let mut writer =
+            Writer::new(&transaction, &self.ids, &mut self.filter, self.state, self.state.time_ns);
+        writer.build_indexes().await?;
+        let state = writer.seal()?;
+        self.commit_transaction(transaction, state, Durability::Memory).await?;
+        self.indexing_failed_at = None;
         Ok(())
     }
 
@@ -378,16 +422,19 @@ impl Committer {
         if !self.purge.is_due() {
             return Ok(());
         }
+        // After an error the default stays in `self.purge`. It is not due, so the committer does not retry at
+        // once.
         let purge = std::mem::take(&mut self.purge);
-        let rows = self.begin()?;
-        let mut writer = Writer::new(&rows, &self.ids, &mut self.filter, self.state, self.state.time_ns);
-        let Some(rest) = writer.purge(purge, PURGED_MAX).await? else {
+        let transaction = self.begin()?;
+        let mut writer =
+            Writer::new(&transaction, &self.ids, &mut self.filter, self.state, self.state.time_ns);
+        let Some(remaining) = writer.purge(purge, PURGED_MAX).await? else {
             self.purge = Purge::finished();
             return Ok(());
         };
         let state = writer.seal()?;
-        self.settle(rows, state, Durability::Memory).await?;
-        self.purge = rest;
+        self.commit_transaction(transaction, state, Durability::Memory).await?;
+        self.purge = remaining;
         Ok(())
     }
 
@@ -399,42 +446,45 @@ impl Committer {
         }
         let now_ns = self.clock.now_ns();
         loop {
-            let rows = self.begin()?;
-            let mut writer = Writer::new(&rows, &self.ids, &mut self.filter, self.state, now_ns);
-            writer.sweep(128 * SWEPT_MAX).await?;
+            let transaction = self.begin()?;
+            let mut writer = Writer::new(&transaction, &self.ids, &mut self.filter, self.state, now_ns);
+            writer.sweep(FULL_SWEEP_STEP).await?;
             let is_done = writer.written == 0;
             let state = writer.seal()?;
-            self.settle(rows, state, Durability::Disk).await?;
+            self.commit_transaction(transaction, state, Durability::Disk).await?;
             if is_done {
                 return Ok(());
             }
         }
     }
 
+    /// Drops the commits below `before` from the batch log, and returns their number.
     async fn prune(&mut self, before: u64) -> Result<u64> {
         let end = before.min(self.state.sequence + 1);
         let mut pruned = 0;
         while self.state.oldest < end {
-            let rows = self.begin()?;
-            let mut writer = Writer::new(&rows, &self.ids, &mut self.filter, self.state, self.clock.now_ns());
+            let transaction = self.begin()?;
+            let mut writer =
+                Writer::new(&transaction, &self.ids, &mut self.filter, self.state, self.clock.now_ns());
             let count = (end - self.state.oldest).min(PRUNED_MAX);
             for _ in 0..count {
                 writer.drop_oldest().await?;
             }
             let state = writer.seal()?;
-            self.settle(rows, state, self.durability).await?;
+            self.commit_transaction(transaction, state, self.durability).await?;
             pruned += count;
         }
         Ok(pruned)
     }
 
+    /// Makes all earlier writes durable. A failure stops the committer.
     async fn sync(&mut self) -> Result<()> {
-        if let Some(error) = &self.failed {
+        if let Some(error) = &self.fatal_error {
             return Err(error.clone());
         }
-        let doing = format!("cannot make the last commits to {} durable", self.location.name);
-        if let Err(error) = self.maintenance.watchdog.call(&doing, self.db.flush()).await {
-            self.failed = Some(error.clone());
+        let error_context = format!("cannot make the last commits to {} durable", self.location.name);
+        if let Err(error) = self.maintenance.watchdog.call(&error_context, self.db.flush()).await {
+            self.fatal_error = Some(error.clone());
             return Err(error.with_unknown_outcome());
         }
         self.has_unflushed_rows = false;
@@ -445,17 +495,14 @@ impl Committer {
 /// Applies the commits of a group in order, except for those that an earlier attempt has refused.
 async fn apply(writer: &mut Writer<'_>, group: &mut [Pending]) -> Result<GroupOutcome> {
     // The steps since the last prefetch. This start value makes the first commit with steps prefetch.
-    let mut steps = STEPS_MAX;
+    let mut steps_since_prefetch = STEPS_MAX;
     for at in 0..group.len() {
-        steps += group[at].batch.steps.len();
-        if steps > STEPS_MAX {
-            steps = group[at].batch.steps.len();
-            // Each batch prefetches the steps in other namespaces itself.
-            let rows = writer.rows_of(group[at..].iter().flat_map(|Pending { batch, space, .. }| {
-                let at_home = batch.steps.iter().take_while(|step| !matches!(step, Step::InNamespace(_)));
-                at_home.map(move |step| (step, space))
-            }));
-            writer.prefetch(rows).await?;
+        let steps = group[at].batch.steps.len();
+        steps_since_prefetch += steps;
+        if steps_since_prefetch > STEPS_MAX {
+            steps_since_prefetch = steps;
+            let keys = rows_to_prefetch(writer, &group[at..]);
+            writer.prefetch(keys).await?;
         }
         let pending = &mut group[at];
         if matches!(pending.result, Some(Err(_))) {
@@ -478,11 +525,20 @@ async fn apply(writer: &mut Writer<'_>, group: &mut [Pending]) -> Result<GroupOu
     Ok(GroupOutcome::Applied)
 }
 
-fn report_indexing(error: &Error) {
+/// The keys of the rows that the first steps of `commits` read. A step after a switch of the namespace is
+/// left out, because the writer prefetches its rows when it applies that batch.
+fn rows_to_prefetch(writer: &Writer<'_>, commits: &[Pending]) -> Vec<Vec<u8>> {
+    writer.rows_of(commits.iter().flat_map(|Pending { batch, space, .. }| {
+        let before_switch = batch.steps.iter().take_while(|step| !matches!(step, Step::InNamespace(_)));
+        before_switch.map(move |step| (step, space))
+    }))
+}
+
+fn warn_of_failed_indexing(error: &Error) {
     warning!("the build of the indexes pauses: {error}");
 }
 
-/// Whether an error concerns only one batch.
+/// Whether an error concerns only one batch, so that the other batches of the group can still commit.
 fn is_refusal(error: &Error) -> bool {
     matches!(
         error.kind(),
@@ -490,7 +546,7 @@ fn is_refusal(error: &Error) -> bool {
     )
 }
 
-/// Keeps the pieces of the staged values in `batch` from being removed when these values are dropped.
+/// Keeps the rows of the streamed values in `batch`. Otherwise the drop of the batch would remove them.
 fn keep_staged_pieces(batch: &Batch, ids: &AtomicU64) {
     for (_, value) in batch.steps.iter().filter_map(stored_by) {
         if let Some(Content::Staged(staged)) = value

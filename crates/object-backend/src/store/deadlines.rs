@@ -1,11 +1,15 @@
 //! Finds and counts the entries that have expired and are not removed yet.
 //!
-//! Expired keys leave with later commits. Each group of commits removes up to 128 of them, and one more for
-//! each of its steps. The store records the progress, so writes and counts skip the deadlines that it has
-//! passed.
+//! Each entry with a deadline has a *deadline row*. Its key is the deadline and the position of the entry, so
+//! these rows sort by deadline. A [`Watermark`] is a cursor in them, and has two uses:
 //!
-//! Invariants: no deadline row exists at or before the [`Watermark`] of a state, so scans skip the tombstones there.
-//! The watermark never passes the store time.
+//! - The *sweep* removes expired entries, a few with each group of commits. The counters of the store
+//!   ([`State`]) record its watermark.
+//! - [`ExpiredCounts`] continues from there to the present, and subtracts the expired entries from the stored
+//!   number of entries.
+//!
+//! Invariants: no deadline row exists at or before the watermark of a state, so scans skip the tombstones
+//! there. The watermark never passes the store time.
 
 use std::collections::HashMap;
 use std::ops::Bound;
@@ -16,7 +20,7 @@ use super::layout::{self, EntryKey, Fields, Space, State, damaged};
 use super::reading;
 use crate::error::Result;
 
-/// The deadline and the position in the key of a deadline row.
+/// The key of a deadline row without its kind: the deadline (8 bytes) and the position (12), both big-endian.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Watermark(pub(super) [u8; 20]);
 
@@ -28,7 +32,13 @@ impl Watermark {
         Self(bytes)
     }
 
-    /// Passes up to `count` entries that have expired by `now_ns`, and calls `each` with their entry keys.
+    /// The key that a deadline row at this watermark has.
+    fn row(self) -> Vec<u8> {
+        layout::row(layout::EXPIRING, &[&self.0])
+    }
+
+    /// Moves the watermark over up to `count` entries that have expired by `now_ns`, and calls `each` with
+    /// their entry keys.
     pub(super) async fn advance<R: DbReadOps + Sync>(
         &mut self,
         rows: &R,
@@ -40,27 +50,29 @@ impl Watermark {
         if *self >= end {
             return Ok(());
         }
-        let [after, last] = [*self, end].map(|mark| layout::row(layout::EXPIRING, &[&mark.0]));
-        let bounds = (Bound::Excluded(after), Bound::Included(last));
-        let mut found = reading::scan(rows, bounds, IterationOrder::Ascending).await?;
+        let bounds = (Bound::Excluded(self.row()), Bound::Included(end.row()));
+        let mut scan = reading::scan(rows, bounds, IterationOrder::Ascending).await?;
         for _ in 0..count {
-            let Some((key, entry_key)) = reading::next(&mut found).await? else {
+            let Some((key, value)) = reading::next(&mut scan).await? else {
                 *self = end;
                 break;
             };
-            let passed = Self(Fields(key).array()?);
-            each(EntryKey::from_bytes(&entry_key)?);
-            *self = passed;
+            let watermark_of_row = Self(Fields(key).array()?);
+            each(EntryKey::from_bytes(&value)?);
+            *self = watermark_of_row;
         }
         Ok(())
     }
 }
 
-/// The expired entries of one state. A later count of this state reads only the deadlines since.
+/// The numbers of expired entries in one state of the store. A later call for the same state reads only the
+/// deadlines that have passed since the last call.
 #[derive(Debug, Default)]
 pub(super) struct ExpiredCounts {
     state: State,
+    /// `by_space` includes the deadline rows up to here.
     counted: Watermark,
+    /// The number of expired entries in each namespace.
     by_space: HashMap<Space, u64>,
 }
 
@@ -74,11 +86,12 @@ impl ExpiredCounts {
         now_ns: u64,
     ) -> Result<u64> {
         let Some(total) = reading::total(rows, state, space).await? else { return Ok(0) };
+        // The counts do not apply to another state, or to an earlier time than they have reached.
         if self.state != *state || self.counted > Watermark::at(now_ns) {
             *self = Self { state: *state, counted: state.swept, by_space: HashMap::new() };
         }
-        let count = |entry_key: EntryKey| *self.by_space.entry(entry_key.space()).or_default() += 1;
-        self.counted.advance(rows, now_ns, usize::MAX, count).await?;
+        let count_entry = |entry_key: EntryKey| *self.by_space.entry(entry_key.space()).or_default() += 1;
+        self.counted.advance(rows, now_ns, usize::MAX, count_entry).await?;
         let expired = self.by_space.get(&space).copied().unwrap_or(0);
         total
             .checked_sub(expired)

@@ -1,4 +1,14 @@
-//! `Store`: a handle to an open store, with the functions that the five traits do not have.
+//! `Store`: a handle to an open store. It has the public calls that the traits of `pentad-traits` lack, and
+//! the rest of the crate reads and writes through it.
+//!
+//! One background task owns the store: the *committer* in a writer, and the *refresher* in a reader. After
+//! each change the task *publishes* the visible rows and counters on a watch channel.
+//!
+//! - A read takes a [`View`] of the published state, and does not involve the task.
+//! - A write is a [`Job`] for the committer, which answers on a oneshot channel.
+//!
+//! A *turn* is a short lease on keys, with which a contended transaction can finish. Each turn and each
+//! commit has a *ticket* in the queue of turns, and a commit waits while another's turn covers its keys.
 //!
 //! Invariant: dropping the last handle closes the store and ends its threads.
 
@@ -19,7 +29,7 @@ use super::queue::{Answer, Job, Submitted, WAITING_BYTES_MAX, ticket_for};
 use super::refresher;
 use super::snapshot::Snapshot;
 use super::source::Published;
-use super::stream::{Pieces, Stream};
+use super::stream::{Stream, StreamContext};
 use super::unindexed::Unindexed;
 use super::view::View;
 use super::writer::searched_hash;
@@ -64,6 +74,7 @@ pub(crate) enum ReplacedTables {
     Keep,
 }
 
+/// The state that all clones of a [`Store`] share.
 struct Shared {
     location: Location,
     id: String,
@@ -71,13 +82,17 @@ struct Shared {
     side: Side,
     published: watch::Receiver<Published>,
     clock: Clock,
+    /// Serves the views' reads by hash while the store has no indexes.
     unindexed: Arc<Unindexed>,
+    /// The views' last count of the expired entries.
     expired: Arc<Mutex<ExpiredCounts>>,
-    /// The free bytes of the committer's queue.
-    room: Arc<Semaphore>,
+    /// One permit for each free byte of the committer's queue.
+    queue_capacity: Arc<Semaphore>,
     is_closed: AtomicBool,
+    /// The result of the first close, which later calls repeat.
     close_result: OnceLock<Result<()>>,
     background: Background,
+    /// Owns the runtime behind `background`.
     _threads: Threads,
 }
 
@@ -90,7 +105,7 @@ pub(super) struct Opened {
 
 /// Whether a store was opened for writing or reading.
 pub(super) enum Side {
-    Writer { requests: mpsc::UnboundedSender<Job>, pieces: Pieces, turns: turns::Queue },
+    Writer { requests: mpsc::UnboundedSender<Job>, streams: StreamContext, turns: turns::Queue },
     Reader { requests: mpsc::UnboundedSender<refresher::Request> },
 }
 
@@ -110,10 +125,12 @@ impl Store {
     ) -> Self {
         let Opened { side, published, clock } = opened;
         let background = threads.background.clone();
-        let unindexed = Arc::new(Unindexed::new(match &side {
+        // The sender is weak, so that it does not keep the committer alive.
+        let committer = match &side {
             Side::Writer { requests, .. } => Some(requests.downgrade()),
             Side::Reader { .. } => None,
-        }));
+        };
+        let unindexed = Arc::new(Unindexed::new(committer));
         let shared = Shared {
             location,
             id,
@@ -123,7 +140,7 @@ impl Store {
             clock,
             unindexed,
             expired: Arc::default(),
-            room: Arc::new(Semaphore::new(WAITING_BYTES_MAX as usize)),
+            queue_capacity: Arc::new(Semaphore::new(WAITING_BYTES_MAX as usize)),
             is_closed: AtomicBool::new(false),
             close_result: OnceLock::new(),
             background,
@@ -185,31 +202,40 @@ impl Store {
         Ok(View { rows, state, now_ns, space: Space::OWN, unindexed, expired })
     }
 
-    /// Makes every commit visible that is in the object store now. With `only`, a writer can leave out a commit that
-    /// changes no namespace and none of these entries.
+    /// Makes every commit visible that is in the object store now, for a linearizable read.
+    ///
+    /// A reader refreshes. A writer waits for its running write, because readers may see that write already.
+    /// If `only` lists the lookups of the read, the writer does not wait for a write that cannot affect them.
     pub(crate) async fn catch_up(&self, only: Option<&[Lookup<'_>]>) -> Result<()> {
         if let Side::Reader { requests } = &self.shared.side {
-            return self.ask(requests, refresher::Request::CatchUp).await;
+            return self.send_request(requests, refresher::Request::CatchUp).await;
         }
         self.check_open()?;
-        let writes = match &*self.shared.published.borrow() {
-            Published { in_flight: Some(write), state, .. }
-                if only.is_none_or(|only| write.affects(only)) =>
-            {
-                state.writes
+        let writes_before = {
+            let published = self.shared.published.borrow();
+            let Some(write) = &published.in_flight else { return Ok(()) };
+            if only.is_some_and(|lookups| !write.affects(lookups)) {
+                return Ok(());
             }
-            _ => return Ok(()),
+            published.state.writes
         };
-        // Waits until that write is published, or has failed.
+        self.await_write_in_flight(writes_before).await
+    }
+
+    /// Waits until the write that follows the first `writes_before` writes is published, or has failed.
+    async fn await_write_in_flight(&self, writes_before: u64) -> Result<()> {
         let mut published = self.shared.published.clone();
         loop {
-            let write = {
-                let now = published.borrow_and_update();
-                if now.state.writes == writes { now.in_flight.clone() } else { None }
-            };
-            let Some(failure) = write.map(|write| write.failure) else { return Ok(()) };
-            if let Some(error) = failure {
-                return Err(error);
+            // The block releases the lock of the channel before the wait.
+            {
+                let current = published.borrow_and_update();
+                if current.state.writes != writes_before {
+                    return Ok(());
+                }
+                let Some(write) = &current.in_flight else { return Ok(()) };
+                if let Some(error) = &write.failure {
+                    return Err(error.clone());
+                }
             }
             self.around(published.changed()).await.map_err(|_| self.closed())?;
         }
@@ -222,8 +248,9 @@ impl Store {
         changed.map(drop).map_err(|_| self.closed())
     }
 
-    /// Sends a request immediately. The future returns the answer.
-    fn ask<T, R, F: FnOnce(Answer<T>) -> R>(
+    /// Sends a request to the background task immediately. `request` builds it from the sender for the
+    /// answer, and the future returns that answer.
+    fn send_request<T, R, F: FnOnce(Answer<T>) -> R>(
         &self,
         requests: &mpsc::UnboundedSender<R>,
         request: F,
@@ -236,17 +263,22 @@ impl Store {
     }
 
     /// Sends a job to the committer immediately. The future returns the answer.
-    fn order<T, F: FnOnce(Answer<T>) -> Job>(&self, job: F) -> impl Future<Output = Result<T>> + use<T, F> {
+    fn send_job<T, F: FnOnce(Answer<T>) -> Job>(
+        &self,
+        job: F,
+    ) -> impl Future<Output = Result<T>> + use<T, F> {
         let sent = match &self.shared.side {
-            Side::Writer { requests, .. } => Ok(self.ask(requests, job)),
+            Side::Writer { requests, .. } => Ok(self.send_request(requests, job)),
             Side::Reader { .. } => Err(self.read_only()),
         };
         async move { sent?.await }
     }
 
-    /// Sends a batch immediately. The future returns the outcome. The store commits the batch even if the future is
-    /// dropped. Nothing but the caller limits the number of such batches. They keep their order, so all wait if a
-    /// transaction has its turn on a key of the first.
+    /// Sends a batch immediately. The future returns the outcome. The store commits the batch even if the
+    /// future is dropped.
+    ///
+    /// The call never waits, so the caller must limit the number of unfinished batches. Submitted batches
+    /// keep their order. So if a transaction has its turn on a key of the first batch, all of them wait.
     pub fn submit(&self, batch: Batch) -> impl Future<Output = Result<Outcome>> + Send + use<> {
         let mut batch = batch.inner;
         batch.turn = turns::turn_of_thread();
@@ -254,7 +286,9 @@ impl Store {
         async move { outcome.await.map(Outcome::of) }
     }
 
-    /// Waits for turns and for room in the queue, and commits a batch that begins in `space`. So callers
+    /// Commits a batch that begins in the namespace `space`, whose name is `name`.
+    ///
+    /// The batch first waits for the turns on its keys, and for capacity in the committer's queue. So callers
     /// that give up on a slow service leave a bounded amount of memory behind.
     pub(crate) async fn commit_in(
         &self,
@@ -262,14 +296,16 @@ impl Store {
         name: &str,
         mut batch: keyspace::Batch,
     ) -> Result<keyspace::Outcome> {
-        // A batch beyond a limit must not wait for room first.
+        // A batch beyond a limit is refused before it waits for anything.
         batch::check(&batch, &self.shared.limits)?;
+        // A step that must find the keys with a hash needs the index by hash.
         if batch.steps.iter().any(|step| searched_hash(step, batch.merges_hashes).is_some()) {
             self.await_indexes().await?;
         }
         let bytes = u32::try_from(batch::weight(&batch)).unwrap_or(u32::MAX).min(WAITING_BYTES_MAX);
         let ticket = self.turns().map(|turns| ticket_for(turns, name, &mut batch));
         if let Some(ticket) = &ticket {
+            // An impatient batch fails, rather than wait for a long exclusive transaction.
             if batch.is_impatient {
                 ticket.make_impatient();
             }
@@ -278,22 +314,29 @@ impl Store {
                 return Err(Error::new(ErrorKind::Unavailable, turns::TURNED_AWAY));
             }
         }
-        let room = self.around(Arc::clone(&self.shared.room).acquire_many_owned(bytes)).await;
-        let room = room.map_err(|_| self.closed())?;
-        self.submit_in(space, batch, ticket.zip(Some(room))).await
+        let capacity = Arc::clone(&self.shared.queue_capacity);
+        let permit = self.around(capacity.acquire_many_owned(bytes)).await.map_err(|_| self.closed())?;
+        let admission = ticket.map(|ticket| (ticket, permit));
+        self.submit_in(space, batch, admission).await
     }
 
-    /// Like [`Store::submit`], for a batch that begins in `space`.
+    /// Sends a batch that begins in `space` to the committer immediately. The future returns the outcome.
+    ///
+    /// A batch that has waited in `commit_in` brings its ticket and its share of the queue as `admission`.
+    /// Any other batch gets its ticket in the committer's queue.
     pub(super) fn submit_in(
         &self,
         space: Space,
         batch: keyspace::Batch,
         admission: Option<(Ticket, OwnedSemaphorePermit)>,
     ) -> impl Future<Output = Result<keyspace::Outcome>> + Send + use<> {
+        // A reader skips the check, because it refuses every batch as read-only.
         let checked = if self.is_writer() { batch::check(&batch, &self.shared.limits) } else { Ok(()) };
-        let (ticket, room) = admission.unzip();
+        let (ticket, permit) = admission.unzip();
         let sent = checked.map(|()| {
-            self.order(move |answer| Job::Commit(Submitted { space, batch, answer, _room: room, ticket }))
+            self.send_job(move |answer| {
+                Job::Commit(Submitted { space, batch, answer, _queue_permit: permit, ticket })
+            })
         });
         async move { sent?.await }
     }
@@ -303,10 +346,12 @@ impl Store {
         if let Side::Writer { turns, .. } = &self.shared.side { Some(turns) } else { None }
     }
 
-    /// Waits for a turn.
+    /// Waits for a turn on the keys of `claim`. `None` in a reader, if the queue of turns grants none, or if
+    /// an exclusive turn was lost before this call returns.
     pub(crate) async fn turn(&self, claim: &Claim) -> Option<Turn> {
         let ticket = self.turns()?.turn(claim)?;
         ticket.ready().await;
+        // Tells an exclusive transaction that this store keeps its lock while the transaction is active.
         if let Some(lease) = claim.lease() {
             lease.honour();
         }
@@ -318,17 +363,19 @@ impl Store {
 
     /// The namespace `name`, which is created if it is missing.
     pub(crate) async fn create_namespace(&self, name: String) -> Result<Space> {
-        self.order(|answer| Job::CreateNamespace(name, answer)).await
+        self.send_job(|answer| Job::CreateNamespace(name, answer)).await
     }
 
     /// Commits a batch.
     ///
     /// # Errors
     ///
-    /// The outcome is unknown after an error of the kind [`Unavailable`](ErrorKind::Unavailable), and if another writer
-    /// took over during the commit; the message says so. After other errors nothing was written.
+    /// The outcome is unknown after an error of the kind [`Unavailable`](ErrorKind::Unavailable), and if
+    /// another writer took over during the commit; the message says so. After other errors nothing was
+    /// written.
     pub fn commit(&self, batch: Batch) -> Result<Outcome> {
-        self.wait(self.commit_in(Space::OWN, "", batch.inner)).map(Outcome::of)
+        let main_keyspace = "";
+        self.wait(self.commit_in(Space::OWN, main_keyspace, batch.inner)).map(Outcome::of)
     }
 
     /// A view of the store at this moment.
@@ -355,7 +402,7 @@ impl Store {
     /// If the store is closed, or was opened for reading only.
     pub fn stream(&self) -> Result<Stream> {
         match &self.shared.side {
-            Side::Writer { pieces, .. } => self.check_open().map(|()| Stream::new(pieces.clone())),
+            Side::Writer { streams, .. } => self.check_open().map(|()| Stream::new(streams.clone())),
             Side::Reader { .. } => Err(self.read_only()),
         }
     }
@@ -370,7 +417,7 @@ impl Store {
     }
 
     pub(crate) async fn submit_prune(&self, before: u64) -> Result<u64> {
-        self.order(|answer| Job::Prune(before, answer)).await
+        self.send_job(|answer| Job::Prune(before, answer)).await
     }
 
     /// Makes all commits with [`Durability::Memory`](crate::Durability::Memory) durable.
@@ -383,13 +430,13 @@ impl Store {
     }
 
     pub(crate) async fn submit_sync(&self) -> Result<()> {
-        self.order(Job::Sync).await
+        self.send_job(Job::Sync).await
     }
 
     /// Builds the indexes by hash and by age, unless the store has them. Commits continue meanwhile.
     ///
-    /// The writer builds them by itself when it first needs them. Call this if only readers look up hashes: without the
-    /// indexes, each reader scans the keys, and keeps them in memory.
+    /// The writer builds them by itself when it first needs them. Call this if only readers look up hashes:
+    /// without the indexes, each reader scans the keys, and keeps them in memory.
     ///
     /// # Errors
     ///
@@ -399,15 +446,16 @@ impl Store {
         self.sync()
     }
 
+    /// Drives the build of the indexes, one step for each job, until they are complete.
     async fn await_indexes(&self) -> Result<()> {
         while self.view()?.state.indexes != Indexes::Complete {
-            self.order(Job::Index).await?;
+            self.send_job(Job::Index).await?;
         }
         Ok(())
     }
 
-    /// Rewrites all tables without overwritten, deleted and expired entries, and deletes the unused objects at once.
-    /// Raises the store to the newest format, which older versions refuse.
+    /// Rewrites all tables without overwritten, deleted and expired entries, and deletes the unused objects
+    /// at once. Raises the store to the newest format, which older versions refuse.
     ///
     /// Commits continue meanwhile. A running read of the writer can fail, and so can the reads of an
     /// [`open_snapshot`](crate::ObjectOptions::open_snapshot). Other readers keep their tables.
@@ -421,76 +469,87 @@ impl Store {
 
     /// Merges all tables. If the replaced tables are kept, the reported sizes cover only the current tables.
     pub(crate) fn compact_tables(&self, replaced: ReplacedTables) -> Result<Compacted> {
-        let Side::Writer { pieces: Pieces { db, maintenance, .. }, .. } = &self.shared.side else {
+        let Side::Writer { streams: StreamContext { db, maintenance, .. }, .. } = &self.shared.side else {
             return Err(self.read_only());
         };
-        let tables = || db.manifest().all_sst_views().count() as u64;
-        let bytes = async || match replaced {
+        let count_tables = || db.manifest().all_sst_views().count() as u64;
+        let count_bytes = async || match replaced {
             ReplacedTables::Delete => self.object_bytes().await,
             ReplacedTables::Keep => Ok(db.manifest().all_sst_views().map(|view| view.estimate_size()).sum()),
         };
         self.wait(async {
+            // If only tables count, the newest rows must be in a table before the first measurement.
             if replaced == ReplacedTables::Keep {
                 maintenance.flush(db).await?;
             }
-            let tables_before = tables();
-            let bytes_before = bytes().await?;
-            self.order(Job::Upgrade).await?;
-            self.order(Job::Sweep).await?;
+            let tables_before = count_tables();
+            let bytes_before = count_bytes().await?;
+
+            // The sweep deletes the expired entries, and the flush puts these deletes into the merge.
+            self.send_job(Job::Upgrade).await?;
+            self.send_job(Job::Sweep).await?;
             maintenance.flush(db).await?;
             maintenance.merge_all(db).await?;
-            // SlateDB collects only objects that are older than the last flush, so a tiny one follows. The sweep also
-            // waits for a running commit, which may still read the replaced tables.
-            self.order(Job::Sweep).await?;
+
+            // SlateDB collects only objects that are older than the last flush, so a tiny write and another
+            // flush follow. The sweep makes that write. It also waits for a running commit, which may still
+            // read the replaced tables.
+            self.send_job(Job::Sweep).await?;
             maintenance.flush(db).await?;
             if replaced == ReplacedTables::Delete {
                 maintenance.reclaim(db).await?;
             }
-            let bytes_after = bytes().await?;
-            Ok(Compacted { tables_before, tables_after: tables(), bytes_before, bytes_after })
+            let bytes_after = count_bytes().await?;
+            Ok(Compacted { tables_before, tables_after: count_tables(), bytes_before, bytes_after })
         })
     }
 
     /// The size of all objects of the store, including unused ones.
     pub(crate) async fn object_bytes(&self) -> Result<u64> {
         let Location { objects, prefix, name, .. } = &self.shared.location;
-        let listed = objects.list(Some(prefix)).try_fold(0, async |sum, object| Ok(sum + object.size)).await;
-        listed.map_err(|error| Error::object(format!("cannot list the objects of {name}"), &error))
+        let total = objects.list(Some(prefix)).try_fold(0, async |sum, object| Ok(sum + object.size)).await;
+        total.map_err(|error| Error::object(format!("cannot list the objects of {name}"), &error))
     }
 
     /// Finishes pending commits, writes everything to the object store, and closes the store.
     ///
-    /// Later calls through any handle fail. Values that were read remain valid. A second call returns the result
-    /// of the first.
+    /// Later calls through any handle fail. Values that were read remain valid. A second call returns the
+    /// result of the first.
     ///
-    /// A writer waits until a running merge of tables ends or records its progress, which it does every ten seconds.
+    /// A writer waits until a running merge of tables ends or records its progress, which it does every ten
+    /// seconds.
     ///
     /// # Errors
     ///
-    /// If something could not be written. Commits with [`Durability::Disk`](crate::Durability::Disk) are not affected.
+    /// If something could not be written. Commits with [`Durability::Disk`](crate::Durability::Disk) are not
+    /// affected.
     pub fn close(&self) -> Result<()> {
         self.shared.is_closed.store(true, Ordering::Release);
         let close = || match &self.shared.side {
-            Side::Writer { .. } => self.wait(self.order(Job::Close)),
-            Side::Reader { requests } => self.wait(self.ask(requests, refresher::Request::Close)),
+            Side::Writer { .. } => self.wait(self.send_job(Job::Close)),
+            Side::Reader { requests } => self.wait(self.send_request(requests, refresher::Request::Close)),
         };
         self.shared.close_result.get_or_init(close).clone()
     }
 }
 
 impl Drop for Shared {
+    /// Closes a writer that is still open. A reader just stops with its threads, and its checkpoints in
+    /// SlateDB expire by themselves.
     fn drop(&mut self) {
-        if let Side::Writer { requests, .. } = &self.side
-            && !self.is_closed.load(Ordering::Acquire)
-        {
-            let (answer, answered) = oneshot::channel();
-            if requests.send(Job::Close(answer)).is_ok() {
-                let closing =
-                    self.background.wait(async { tokio::time::timeout(CLOSING_MAX, answered).await });
-                if let Ok(Ok(Err(error))) = closing {
-                    warning!("{error}");
-                }
-            }
+        let Side::Writer { requests, .. } = &self.side else { return };
+        if self.is_closed.load(Ordering::Acquire) {
+            return;
+        }
+        let (answer, answered) = oneshot::channel();
+        if requests.send(Job::Close(answer)).is_err() {
+            return;
+        }
+        let timed = self.background.wait(async { tokio::time::timeout(CLOSING_MAX, answered).await });
+        // There is nothing to report if the time ran out, or if the committer ended without an answer.
+        let Ok(Ok(close_result)) = timed else { return };
+        if let Err(error) = close_result {
+            warning!("{error}");
         }
     }
 }

@@ -1,7 +1,11 @@
-//! The layout of a store in the rows of SlateDB: the keys and values of each kind of row.
+//! The layout of a store in the rows of SlateDB: the keys and values of each kind of row, and their encoding.
 //!
-//! Invariants: the first byte of a key is the kind of the row. Numbers in keys are big-endian, so that rows sort by them.
-//! Numbers in values are little-endian. A value that ends early is damage.
+//! A *row* is a key and a value of SlateDB. An *entry* is a user's value with its metadata, stored under a
+//! key or under a key hash alone. The *batch log* records the changes of the latest commits. A *long value*
+//! does not fit into the row of its entry, and has rows of its own, its *pieces*.
+//!
+//! Invariants: the first byte of a key is the kind of the row. Numbers in keys are big-endian, so that rows
+//! sort by them. Numbers in values are little-endian. A value that ends early is damage.
 //!
 //! | kind | rest of the key | value |
 //! | --- | --- | --- |
@@ -32,13 +36,19 @@ use super::deadlines::Watermark;
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::Retention;
 
+/// The counters of the store.
 pub(super) const STATE: u8 = b's';
 pub(super) const RETENTION: u8 = b'k';
 pub(super) const ENTRY: u8 = b'e';
+/// An entry without a key.
 pub(super) const BARE: u8 = b'n';
+/// The index by hash.
 pub(super) const HASHED: u8 = b'h';
+/// The index by age.
 pub(super) const RECENT: u8 = b'r';
+/// The progress of the build of those two indexes.
 pub(super) const INDEXED: u8 = b'i';
+/// The index by deadline.
 pub(super) const EXPIRING: u8 = b'x';
 pub(super) const LOG: u8 = b'l';
 pub(super) const OLD_VALUE: u8 = b'o';
@@ -46,16 +56,21 @@ pub(super) const PIECE: u8 = b'v';
 pub(super) const REFERENCES: u8 = b'c';
 pub(super) const UNFINISHED: u8 = b'u';
 pub(super) const RECEIPT: u8 = b'q';
+/// The name of a namespace.
 pub(super) const NAME: u8 = b'm';
+/// The number of entries in a namespace.
 pub(super) const TOTAL: u8 = b't';
+/// The prefix of the entries and index rows of a namespace.
 pub(super) const WITHIN: u8 = b'w';
+/// The mark of a dropped namespace.
 pub(super) const GARBAGE: u8 = b'g';
 
-/// The first version of the layout. [`State`] and the marker of a store contain its version.
+/// The first *format*, or version of the layout. [`State`] and the marker object of a store name its format.
 pub(super) const FIRST_FORMAT: u8 = 1;
 /// The first version with namespaces.
 pub(super) const FORMAT_WITH_NAMESPACES: u8 = 2;
-/// The version of a new store: it has compressed tables, optional [`Indexes`], and references in the batch log.
+/// The version of a new store: it has compressed tables, optional [`Indexes`], and references in the batch
+/// log.
 pub(super) const FORMAT: u8 = 3;
 
 /// The key of a row: its kind, then numbers or bytes.
@@ -73,7 +88,7 @@ pub(super) fn numbered(kind: u8, number: u64) -> Vec<u8> {
     row(kind, &[&number.to_be_bytes()])
 }
 
-/// The number of a namespace. It comes from the ids of long values, so it is never used again.
+/// The number of a namespace. Namespaces and long values draw from one counter, so no number is used twice.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Space(pub(super) u64);
 
@@ -83,19 +98,21 @@ impl Space {
     /// A namespace without rows. Views read it in place of a dropped one.
     pub(super) const DROPPED: Self = Self(u64::MAX);
 
-    /// The key of a row of this namespace.
+    /// The key of a row of this namespace. Outside the main keyspace it begins with `w` and the number.
     pub(super) fn row(self, kind: u8, parts: &[&[u8]]) -> Vec<u8> {
-        let own = row(kind, parts);
-        if self == Self::OWN { own } else { row(WITHIN, &[&self.0.to_be_bytes(), &own]) }
+        let inner = row(kind, parts);
+        if self == Self::OWN { inner } else { row(WITHIN, &[&self.0.to_be_bytes(), &inner]) }
     }
 
-    /// The parts that [`Space::row`] got, from the key of the row without its first byte.
-    pub(super) fn parts(self, rest: Bytes) -> Bytes {
-        if self == Self::OWN { rest } else { rest.slice(size_of::<u64>() + 1..) }
+    /// Undoes [`Space::row`]: returns the `parts` of a row, from its key without the first byte.
+    pub(super) fn parts(self, key: Bytes) -> Bytes {
+        const NUMBER_AND_KIND_BYTES: usize = size_of::<u64>() + 1;
+        if self == Self::OWN { key } else { key.slice(NUMBER_AND_KIND_BYTES..) }
     }
 }
 
-/// A commit and one of its operations. This orders everything that was ever written.
+/// The sequence of a commit, and the number of a change in it. Positions order everything that was ever
+/// written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Position {
     pub(crate) sequence: u64,
@@ -113,8 +130,8 @@ impl Position {
 
 /// The identity of an entry: its namespace, and its key or the hash under which it was stored without a key.
 ///
-/// [`Self::row`] encodes it as the key of the entry's row. The index rows have that encoding as their value, which the
-/// description of the format calls an *owner*.
+/// [`Self::row`] encodes it as the key of the entry's row. The index rows have that encoding as their value,
+/// which the description of the format calls an *owner*.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum EntryKey {
     Key(Space, Bytes),
@@ -146,8 +163,10 @@ impl EntryKey {
     /// The keys of the rows that index `entry` by hash and by age. Each has the entry key as its value.
     pub(super) fn index_rows(&self, entry: &Entry) -> [Vec<u8>; 2] {
         let space = self.space();
-        let at = entry.position.to_bytes();
-        [space.row(HASHED, &[&self.key_hash().to_be_bytes(), &at]), space.row(RECENT, &[&at])]
+        let position = entry.position.to_bytes();
+        let by_hash = space.row(HASHED, &[&self.key_hash().to_be_bytes(), &position]);
+        let by_age = space.row(RECENT, &[&position]);
+        [by_hash, by_age]
     }
 
     /// Decodes the result of [`Self::row`].
@@ -158,7 +177,7 @@ impl EntryKey {
             kind => (Space::OWN, kind),
         };
         match kind {
-            ENTRY => Ok(Self::Key(space, fields.0)),
+            ENTRY => Ok(Self::Key(space, fields.into_remaining())),
             BARE => Ok(Self::Hash(space, u64::from_be_bytes(fields.array()?))),
             kind => Err(damaged(format!("no entry belongs to a row of the kind {kind:#04x}"))),
         }
@@ -182,6 +201,17 @@ pub(crate) enum Indexes {
     Complete = 2,
 }
 
+impl Indexes {
+    fn from_byte(state: u8) -> Result<Self> {
+        match state {
+            0 => Ok(Self::Absent),
+            1 => Ok(Self::Partial),
+            2 => Ok(Self::Complete),
+            _ => Err(damaged(format!("the indexes have the unknown state {state}"))),
+        }
+    }
+}
+
 /// The counters of the store. Every commit writes them in the same atomic write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct State {
@@ -191,9 +221,9 @@ pub(crate) struct State {
     pub(crate) sequence: u64,
     /// The first commit in the batch log; `sequence` + 1 if the log is empty.
     pub(crate) oldest: u64,
-    /// The length of the log after the commit `oldest`.
+    /// The value that `tail` had after the commit `oldest`.
     pub(crate) oldest_end: u64,
-    /// The length of everything that was ever logged.
+    /// The *length of the log*: the bytes of all changes so far. Dropping old commits does not reduce it.
     pub(crate) tail: u64,
     /// The number of entries outside namespaces, including expired ones that are not removed yet.
     pub(crate) entries: u64,
@@ -204,16 +234,18 @@ pub(crate) struct State {
     /// The number of writes, so that no two states are equal.
     pub(crate) writes: u64,
     pub(crate) indexes: Indexes,
-    /// The progress of the sweep. Older versions ignore it, and their writes reset it.
+    /// How far the removal of expired entries has come. Older versions ignore it, and their writes reset it.
     pub(crate) swept: Watermark,
 }
 
 impl State {
+    /// The counters of a store without writes.
     pub(super) fn empty() -> Self {
         Self { format: FIRST_FORMAT, oldest: 1, next_id: 1, ..Self::default() }
     }
 
-    /// This state in `format`, unless it has a later format. Only a store without writes can do without indexes.
+    /// This state in `format`, unless it has a later format. A store that gets [`FORMAT`] before its first
+    /// write starts without indexes. Any other store keeps the indexes that it has.
     pub(super) fn raised_to(self, format: u8) -> Self {
         let indexes = if format == FORMAT && self.writes == 0 { Indexes::Absent } else { self.indexes };
         Self { format: format.max(self.format), indexes, ..self }
@@ -236,6 +268,7 @@ impl State {
         if self.format == FORMAT {
             bytes.push(self.indexes as u8);
         }
+        // The watermark is optional in every format.
         if self.swept != Watermark::default() {
             bytes.extend(self.swept.0);
         }
@@ -260,23 +293,23 @@ impl State {
             time_ns: fields.u64()?,
             next_id: fields.u64()?,
             writes: fields.u64()?,
-            indexes: match (format == FORMAT).then(|| fields.u8()).transpose()? {
-                Some(0) => Indexes::Absent,
-                Some(1) => Indexes::Partial,
-                Some(2) | None => Indexes::Complete,
-                Some(state) => return Err(damaged(format!("the indexes have the unknown state {state}"))),
-            },
-            swept: if fields.0.is_empty() { Watermark::default() } else { Watermark(fields.array()?) },
+            indexes: if format == FORMAT { Indexes::from_byte(fields.u8()?)? } else { Indexes::Complete },
+            swept: if fields.is_empty() { Watermark::default() } else { Watermark(fields.array()?) },
         })
     }
 }
 
+/// The first byte of an encoded [`Retention`].
+const RETAIN_ALL: u8 = 0;
+const RETAIN_COMMITS: u8 = 1;
+const RETAIN_BYTES: u8 = 2;
+
 impl Retention {
     pub(super) fn to_bytes(self) -> Vec<u8> {
         let (kind, number) = match self {
-            Self::All => (0, 0),
-            Self::Commits(commits) => (1, commits),
-            Self::Bytes(bytes) => (2, bytes),
+            Self::All => (RETAIN_ALL, 0),
+            Self::Commits(commits) => (RETAIN_COMMITS, commits),
+            Self::Bytes(bytes) => (RETAIN_BYTES, bytes),
         };
         [&[kind][..], &number.to_le_bytes()].concat()
     }
@@ -284,9 +317,9 @@ impl Retention {
     pub(super) fn from_bytes(bytes: Bytes) -> Result<Self> {
         let mut fields = Fields(bytes);
         Ok(match fields.u8()? {
-            1 => Self::Commits(fields.u64()?),
-            2 => Self::Bytes(fields.u64()?),
-            // 0, and the kinds of later versions.
+            RETAIN_COMMITS => Self::Commits(fields.u64()?),
+            RETAIN_BYTES => Self::Bytes(fields.u64()?),
+            // An unknown kind of a later version also keeps everything.
             _ => Self::All,
         })
     }
@@ -301,16 +334,19 @@ pub(crate) enum Stored {
     Long(Long),
 }
 
-/// A value in pieces.
+/// A long value. Its `id` is in the keys of its pieces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Long {
     pub(crate) id: u64,
     pub(crate) length: u64,
 }
 
-/// The first byte of a value in an entry, and in the batch log.
+// The first byte of a value in an entry, and in the batch log, is its encoding.
+/// The bytes of the value follow.
 pub(super) const INLINE: u8 = 0;
+/// The id and the length of a long value follow.
 const LONG: u8 = 1;
+/// In an entry, the bytes of the value follow. In the batch log, only the ordinal of that entry follows.
 pub(super) const REFERENCE: u8 = 2;
 
 impl Long {
@@ -338,7 +374,12 @@ impl Stored {
     }
 }
 
-/// An entry.
+/// The length of an encoded entry up to and including the encoding of its value.
+const ENTRY_HEADER_BYTES: usize = 45;
+/// The length of the id and the length of a long value.
+const LONG_BYTES: usize = 16;
+
+/// The value of a row `e` or `n`: a user's value and its metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) position: Position,
@@ -346,7 +387,7 @@ pub(crate) struct Entry {
     pub(crate) offset: u64,
     /// The commit that created the key.
     pub(crate) created: u64,
-    /// The number of versions since.
+    /// The number of versions since the key was created, including this version.
     pub(crate) versions: u32,
     /// CRC-32 of the value.
     pub(crate) checksum: u32,
@@ -363,7 +404,7 @@ pub(crate) const NEVER: u64 = u64::MAX;
 impl Entry {
     /// The deadline in nanoseconds since 1970, if there is one.
     pub(crate) fn deadline(&self) -> Option<u64> {
-        Some(self.deadline_ns).filter(|deadline_ns| *deadline_ns != NEVER)
+        if self.deadline_ns == NEVER { None } else { Some(self.deadline_ns) }
     }
 
     /// The key of the row that indexes the deadline. It has the entry key as its value.
@@ -376,8 +417,8 @@ impl Entry {
     }
 
     pub(super) fn to_bytes(&self) -> Vec<u8> {
-        let inline = if let Stored::Inline(value) = &self.value { value.len() } else { 16 };
-        let mut bytes = Vec::with_capacity(45 + inline);
+        let value_bytes = if let Stored::Inline(value) = &self.value { value.len() } else { LONG_BYTES };
+        let mut bytes = Vec::with_capacity(ENTRY_HEADER_BYTES + value_bytes);
         bytes.put_u64_le(self.position.sequence);
         bytes.put_u32_le(self.position.ordinal);
         bytes.put_u64_le(self.offset);
@@ -405,7 +446,7 @@ impl Entry {
         let deadline_ns = fields.u64()?;
         let encoding = fields.u8()?;
         let value = match encoding {
-            INLINE | REFERENCE => Stored::Inline(fields.0),
+            INLINE | REFERENCE => Stored::Inline(fields.into_remaining()),
             _ => Stored::Long(Long::read(encoding, &mut fields)?),
         };
         let is_referenced = encoding == REFERENCE;
@@ -413,11 +454,23 @@ impl Entry {
     }
 }
 
-/// Reads fields from the front of bytes.
+/// A cursor that reads fields from the front of the unread bytes. It reads numbers as little-endian.
 #[derive(Debug)]
 pub(super) struct Fields(pub(super) Bytes);
 
 impl Fields {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn remaining(&self) -> &[u8] {
+        &self.0
+    }
+
+    fn into_remaining(self) -> Bytes {
+        self.0
+    }
+
     pub(super) fn take(&mut self, length: usize) -> Result<Bytes> {
         if length > self.0.len() {
             return Err(damaged(format!("a row ends {} bytes early", length - self.0.len())));
@@ -470,6 +523,7 @@ mod tests {
         assert_eq!(State::from_bytes(state.to_bytes().into()), Ok(state));
         for value in [Stored::Inline(Bytes::from("v")), Stored::Long(Long { id: 3, length: 1 << 40 })] {
             let position = Position { sequence: 9, ordinal: 8 };
+            // Only the short value can be referenced.
             let is_referenced = value.length() == 1;
             let entry = Entry {
                 position,
@@ -507,12 +561,9 @@ mod tests {
 
     #[test]
     fn hashes_are_those_of_the_contract() {
-        let known = [
-            (&b""[..], 0x2d06_8005_38d3_94c2),
-            (b"a", 0xe6c6_32b6_1e96_4e1f),
-            (b"abc", 0x78af_5f94_892f_3950),
-        ];
-        assert!(known.iter().all(|(key, hash)| key_hash(key) == *hash));
+        assert_eq!(key_hash(b""), 0x2d06_8005_38d3_94c2);
+        assert_eq!(key_hash(b"a"), 0xe6c6_32b6_1e96_4e1f);
+        assert_eq!(key_hash(b"abc"), 0x78af_5f94_892f_3950);
     }
 
     #[test]

@@ -1,11 +1,22 @@
-//! The batch log: the changes of each commit, in their order, in rows of about 1 MiB at most.
+//! The batch log: the changes of each commit, in their order. Watches and reads of old commits use it. It is
+//! stored in rows of SlateDB, and is not SlateDB's write-ahead log.
 //!
-//! The batch log of a large batch refers to its entries. So reading an old commit can take a request for each
-//! key, 32 at a time.
+//! A commit has one or more rows, its *parts*, of about 1 MiB at most. [`LogWriter`] encodes the parts,
+//! [`LogReader`] fetches them, and [`Logged::from_parts`] decodes them. The first part begins with a head,
+//! and all parts have changes:
 //!
-//! Invariant: the rows of a commit are written in the same atomic write as its entries, and are removed together.
+//! ```text
+//! head     time, length of the log after the commit
+//! change   DELETE, key
+//!          PUT, key, deadline, value
+//!          IN_NAMESPACE, number of the namespace of the next changes
+//! ```
 //!
-//! A put has a copy of its value, or refers to the value in its entry. `docs/reference/bucket-format.md` has the bytes.
+//! A put has a copy of a short value, or the id of a long value. In a large batch it can instead have a
+//! *reference* to the short value in its entry. `docs/reference/bucket-format.md` has the bytes.
+//!
+//! Invariant: the parts of a commit are written in the same atomic write as its entries, and are removed
+//! together.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -19,11 +30,12 @@ use crate::error::{ErrorKind, Result};
 
 /// A row that is this long takes no further change.
 const PART_BYTES: usize = 1 << 20;
-/// Time and end of the log.
+/// The length of the head: two numbers of 8 bytes.
 const HEAD_BYTES: usize = 16;
 /// The most commits that a reader holds ahead.
 const AHEAD_MAX: u64 = 255;
 
+// The first byte of a change.
 const DELETE: u8 = 0;
 const PUT: u8 = 1;
 const IN_NAMESPACE: u8 = 2;
@@ -33,7 +45,7 @@ const IN_NAMESPACE: u8 = 2;
 pub(crate) struct Logged {
     pub(crate) sequence: u64,
     pub(crate) time_ns: u64,
-    /// Length of the log after it.
+    /// The length of the log after this commit.
     pub(crate) end: u64,
     pub(crate) changes: Vec<LoggedChange>,
 }
@@ -51,13 +63,16 @@ pub(crate) struct LoggedChange {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum LoggedValue {
     Stored(Stored),
-    /// The value is in the entry with this ordinal of the commit, or in a row `o` after the removal of that entry.
+    /// The value is in the entry that this commit has written with this ordinal. If that entry was removed,
+    /// the value is in a row `o` (`OLD_VALUE`).
     Reference(u32),
 }
 
-/// Reads commits. Each scan for consecutive commits takes twice as many as the last one, up to about 1 MiB.
+/// Fetches the parts of commits. For a caller that reads consecutive commits, each scan takes twice as many
+/// commits as the scan before, up to about 1 MiB.
 #[derive(Default)]
 pub(crate) struct LogReader {
+    /// The parts of the commits that were read ahead, by sequence.
     commits: BTreeMap<u64, Vec<Bytes>>,
     /// How many further commits the next scan takes.
     ahead: u64,
@@ -74,21 +89,25 @@ impl LogReader {
         if let Some(parts) = self.commits.remove(&sequence) {
             return Ok(parts);
         }
-        let Self { commits, ahead } = std::mem::take(self);
-        let end = if commits.is_empty() { last.min(sequence + ahead) } else { sequence };
-        self.commits = match scan(rows, sequence, end).await {
-            // The damage may be in a later commit.
-            Err(error) if error.kind() == ErrorKind::Damaged && end > sequence => {
-                scan(rows, sequence, sequence).await
+        // The reader is reset here, so that the call after an error reads nothing ahead.
+        let Self { commits: unused_commits, ahead } = std::mem::take(self);
+        // Unused commits show that the caller has jumped, so reading ahead has not paid.
+        let scan_end = if unused_commits.is_empty() { last.min(sequence + ahead) } else { sequence };
+        self.commits = match scan(rows, sequence, scan_end).await {
+            // The damage may be in a later commit, which must not fail the read of this commit.
+            Err(error) if error.kind() == ErrorKind::Damaged && scan_end > sequence => {
+                scan(rows, sequence, sequence).await?
             }
-            commits => commits,
-        }?;
-        self.ahead = (2 * (end - sequence) + 1).min(AHEAD_MAX);
+            scanned => scanned?,
+        };
+        // This doubles the number of commits in a scan: 1, 2, 4 and so on.
+        self.ahead = (2 * (scan_end - sequence) + 1).min(AHEAD_MAX);
         Ok(self.commits.remove(&sequence).unwrap_or_default())
     }
 }
 
-/// The rows of the commits `first` to `last`, or of fewer commits if they are long.
+/// The parts of the commits `first` to `last`, by sequence. The scan stops at about 1 MiB, but it always
+/// returns the commit `first`, and it returns only whole commits.
 async fn scan<R: DbReadOps + Sync>(rows: &R, first: u64, last: u64) -> Result<BTreeMap<u64, Vec<Bytes>>> {
     let bounds = (Bound::Included(numbered(LOG, first)), Bound::Excluded(numbered(LOG, last + 1)));
     let mut found = reading::scan(rows, bounds, IterationOrder::Ascending).await?;
@@ -115,6 +134,7 @@ pub(super) struct LogWriter {
 }
 
 impl LogWriter {
+    /// A commit without changes. The head stays zeroed until `finish`.
     pub(super) fn new() -> Self {
         Self { parts: vec![vec![0; HEAD_BYTES]], space: Space::OWN }
     }
@@ -143,7 +163,8 @@ impl LogWriter {
         write_bytes(part, key);
     }
 
-    /// The row for the next change, which is in `space`.
+    /// The part that takes the next change. If `space` is not the namespace of the last change, this logs the
+    /// switch.
     fn part(&mut self, space: Space) -> &mut Vec<u8> {
         if self.parts.last().is_none_or(|part| part.len() >= PART_BYTES) {
             self.parts.push(Vec::new());
@@ -157,7 +178,7 @@ impl LogWriter {
         part
     }
 
-    /// The values of the rows, in their order.
+    /// Fills in the head, and returns the parts. `end` is the length of the log after the commit.
     pub(super) fn finish(mut self, time_ns: u64, end: u64) -> Vec<Vec<u8>> {
         let head = &mut self.parts[0][..HEAD_BYTES];
         head[..8].copy_from_slice(&time_ns.to_le_bytes());
@@ -166,30 +187,31 @@ impl LogWriter {
     }
 }
 
+/// Appends a key or a short value, after its length.
 fn write_bytes(part: &mut Vec<u8>, bytes: &[u8]) {
-    // Keys and values in a row are far shorter: their limits are checked before.
+    // The length always fits, because the limits on keys and short values are far lower.
     part.put_u32_le(u32::try_from(bytes.len()).unwrap_or(u32::MAX));
     part.extend_from_slice(bytes);
 }
 
 impl Logged {
-    /// Where the log ended after a commit, from its first row.
-    pub(super) fn end_of(first: Bytes) -> Result<u64> {
-        let mut fields = Fields(first);
+    /// The length of the log after a commit, from the head in its first part.
+    pub(super) fn end_of(first_part: Bytes) -> Result<u64> {
+        let mut fields = Fields(first_part);
         let _time_ns = fields.u64()?;
         fields.u64()
     }
 
-    /// Reads the rows of a commit.
+    /// Decodes the commit `sequence`.
     pub(super) fn from_parts(sequence: u64, parts: &[Bytes]) -> Result<Self> {
-        let Some((first, rest)) = parts.split_first() else {
+        let Some((first, later_parts)) = parts.split_first() else {
             return Err(damaged("a commit of the batch log has no rows"));
         };
         let mut fields = Fields(first.clone());
         let mut logged = Self { sequence, time_ns: fields.u64()?, end: fields.u64()?, changes: Vec::new() };
         let mut space = Space::OWN;
         read_changes(fields, &mut space, &mut logged.changes)?;
-        for part in rest {
+        for part in later_parts {
             read_changes(Fields(part.clone()), &mut space, &mut logged.changes)?;
         }
         Ok(logged)
@@ -199,15 +221,19 @@ impl Logged {
 /// The number of references in one row of a commit.
 pub(super) fn references_in(part: Bytes, is_first: bool) -> Result<u64> {
     let mut fields = Fields(part);
-    fields.take(if is_first { HEAD_BYTES } else { 0 })?;
+    if is_first {
+        fields.take(HEAD_BYTES)?;
+    }
     let mut changes = Vec::new();
     read_changes(fields, &mut Space::default(), &mut changes)?;
     let is_reference = |change: &&LoggedChange| matches!(change.put, Some((LoggedValue::Reference(_), _)));
     Ok(changes.iter().filter(is_reference).count() as u64)
 }
 
+/// Decodes the changes of one part into `changes`. `space` is the current namespace, which carries over to
+/// the next part.
 fn read_changes(mut fields: Fields, space: &mut Space, changes: &mut Vec<LoggedChange>) -> Result<()> {
-    while !fields.0.is_empty() {
+    while !fields.is_empty() {
         let kind = fields.u8()?;
         if kind == IN_NAMESPACE {
             *space = Space(fields.u64()?);
@@ -216,18 +242,21 @@ fn read_changes(mut fields: Fields, space: &mut Space, changes: &mut Vec<LoggedC
         let key = read_bytes(&mut fields)?;
         let put = if kind == PUT {
             let deadline_ns = fields.u64()?;
-            let value = match fields.u8()? {
-                INLINE => LoggedValue::Stored(Stored::Inline(read_bytes(&mut fields)?)),
-                REFERENCE => LoggedValue::Reference(fields.u32()?),
-                encoding => LoggedValue::Stored(Stored::Long(Long::read(encoding, &mut fields)?)),
-            };
-            Some((value, deadline_ns))
+            Some((read_value(&mut fields)?, deadline_ns))
         } else {
             None
         };
         changes.push(LoggedChange { space: *space, key, put });
     }
     Ok(())
+}
+
+fn read_value(fields: &mut Fields) -> Result<LoggedValue> {
+    Ok(match fields.u8()? {
+        INLINE => LoggedValue::Stored(Stored::Inline(read_bytes(fields)?)),
+        REFERENCE => LoggedValue::Reference(fields.u32()?),
+        encoding => LoggedValue::Stored(Stored::Long(Long::read(encoding, fields)?)),
+    })
 }
 
 fn read_bytes(fields: &mut Fields) -> Result<Bytes> {
@@ -240,41 +269,49 @@ mod tests {
     use super::*;
     use crate::store::layout::{NEVER, Position};
 
+    /// An entry whose value the log copies. The log stores none of its other fields.
+    fn entry_with(value: &Stored, deadline_ns: u64) -> Entry {
+        Entry {
+            position: Position { sequence: 9, ordinal: 0 },
+            offset: 0,
+            created: 9,
+            versions: 1,
+            checksum: 0,
+            deadline_ns,
+            value: value.clone(),
+            is_referenced: false,
+        }
+    }
+
     #[test]
     fn changes_are_read_as_they_were_written_across_rows() {
         let long = Stored::Long(Long { id: 7, length: 1 << 33 });
-        let large = Stored::Inline(vec![b'x'; PART_BYTES].into());
+        let fills_a_part = Stored::Inline(vec![b'x'; PART_BYTES].into());
         let mut writer = LogWriter::new();
         let mut changes = Vec::new();
         for (space, key, put) in [
-            (Space(3), "a", Some((large.clone(), NEVER))),
+            (Space(3), "a", Some((fills_a_part.clone(), NEVER))),
             (Space(3), "", Some((Stored::Inline(Bytes::new()), 5))),
             (Space::OWN, "a", None),
-            (Space::OWN, "b", Some((large, 6))),
+            (Space::OWN, "b", Some((fills_a_part, 6))),
             (Space(4), "c", Some((long, NEVER))),
         ] {
             match &put {
                 Some((value, deadline_ns)) => {
-                    let entry = Entry {
-                        position: Position { sequence: 9, ordinal: 0 },
-                        offset: 0,
-                        created: 9,
-                        versions: 1,
-                        checksum: 0,
-                        deadline_ns: *deadline_ns,
-                        value: value.clone(),
-                        is_referenced: false,
-                    };
-                    writer.put(space, key.as_bytes(), &entry);
+                    writer.put(space, key.as_bytes(), &entry_with(value, *deadline_ns))
                 }
                 None => writer.delete(space, key.as_bytes()),
             }
             let put = put.map(|(value, deadline_ns)| (LoggedValue::Stored(value), deadline_ns));
             changes.push(LoggedChange { space, key: key.into(), put });
         }
+
+        // Two values have each filled a part, so the last change is in a third part.
         let parts: Vec<Bytes> = writer.finish(3, 4).into_iter().map(Bytes::from).collect();
         assert_eq!(parts.len(), 3);
         assert_eq!(Logged::from_parts(9, &parts), Ok(Logged { sequence: 9, time_ns: 3, end: 4, changes }));
+
+        // A part that lacks its last byte is refused.
         let cut = parts[0].slice(..parts[0].len() - 1);
         assert!(Logged::from_parts(9, &[cut]).is_err());
     }

@@ -1,10 +1,19 @@
-//! `Maintenance`: the background work of a writer. It flushes the log to tables, compacts, and collects garbage.
+//! `Maintenance`: the background work of a writer, which keeps SlateDB's objects few.
 //!
-//! The parts of SlateDB's compactor poll each other through the object store. So the compactor runs only while it has
-//! work, and an idle writer sends almost no requests.
+//! [`Maintenance::start`] runs three loops until the database closes:
 //!
-//! Invariants: a writer runs one compactor at a time. The garbage collector uses the clock of the machine, because a
-//! clock that is ahead would expire the checkpoints of readers.
+//! - `keep_log_short` flushes the write-ahead log (WAL) to a table when the WAL has many objects.
+//! - `keep_tables_few` runs SlateDB's compactor when level 0 has enough tables for a merge. The parts of the
+//!   compactor poll each other through the object store. So the compactor runs only while it has work, and an
+//!   idle writer sends almost no requests.
+//! - `keep_collecting` runs SlateDB's garbage collector, which deletes unused objects.
+//!
+//! The committer and `Store::compact` also call the single steps. SlateDB retries some failed requests
+//! without end, so its calls go through the *watchdog*, which ends a wait if requests keep failing. A
+//! *checkpoint* of SlateDB keeps the tables of one manifest from being collected.
+//!
+//! Invariants: a writer runs one compactor at a time. The garbage collector uses the clock of the machine,
+//! because a clock that is ahead would expire the checkpoints of readers.
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -34,43 +43,55 @@ use crate::location::Location;
 use crate::options::ObjectOptions;
 use crate::warning::warning;
 
-/// The log is flushed to a table at this length. Each object costs an opening reader two requests.
+/// The WAL is flushed to a table when it has this many objects. Each object costs an opening reader two
+/// requests.
 const LOG_OBJECTS_MAX: u32 = 64;
-/// Every table has a filter. Then a lookup of another key costs one request for that table, not two.
+/// Every table gets a Bloom filter. The lookup of a key that a table lacks then costs one request, not two.
 pub(super) const FILTER_KEYS_MIN: u32 = 1;
 /// The size of a table that compaction writes.
 const COMPACTED_TABLE_BYTES: usize = 32 << 20;
-/// With two compactions, a long one does not hold up new tables. Each further one costs memory.
+/// The most concurrent compactions. With two, a long merge does not hold up the merge of new tables. Each
+/// further compaction costs memory.
 const COMPACTIONS_MAX: usize = 2;
 /// How long the checkpoint of a compaction keeps the replaced tables. The checkpoints of readers live longer.
 const REPLACED_LIFETIME: Duration = Duration::from_secs(900);
-/// The age at which unused objects may go.
+/// The age at which the periodic collection deletes an unused object.
 const UNUSED_AGE: Duration = Duration::from_secs(300);
 const COLLECTION_INTERVAL: Duration = Duration::from_secs(600);
-/// One of this many writers collects garbage at once, for stores that have only short-lived writers.
+/// One in this many writers collects garbage right after its open. Otherwise a store with only short-lived
+/// writers would never be collected.
 const WRITERS_PER_COLLECTION: u64 = 16;
 /// How long a closing writer waits for any running work. A later writer continues it.
 const GRACE: Duration = Duration::from_secs(2);
-/// How long a closing writer waits after [`GRACE`] for a merge that neither ends nor records progress. If merges keep
-/// failing, every close waits this long.
+/// How long a closing writer waits after [`GRACE`] for a merge that neither ends nor records progress. If
+/// merges keep failing, every close waits this long.
 const MERGE_WAIT_MAX: Duration = Duration::from_secs(60).saturating_sub(GRACE);
+/// How often a closing writer reads the progress of its merges.
 const PROGRESS_POLL: Duration = Duration::from_millis(500);
 /// An open that takes longer may be waiting for a compaction.
 const SLOW_OPEN: Duration = Duration::from_secs(10);
 
 pub(super) struct Maintenance {
-    /// The location behind the watchdog.
+    /// The location of the store, with all requests going through the watchdog.
     pub(super) location: Location,
     pub(super) watchdog: Watchdog,
+    /// The clock with which SlateDB stamps rows, tables and compactions.
     pub(super) clock: Arc<TableClock>,
+    /// How often a running compactor polls.
     poll_interval: Duration,
+    /// Whether a close waits longer than [`GRACE`] for running merges.
     waits_for_merges: bool,
     /// The time of `clock` before this writer's first merge.
     opened_ms: AtomicI64,
+    /// Set when the format of the store allows compression.
     codec: OnceLock<CompressionCodec>,
+    /// Set when the database is open. A merge can run before that.
     db: OnceLock<Db>,
+    /// Locked while a compactor runs.
     compacting: Mutex<()>,
+    /// Locked while a garbage collector runs.
     collecting: Mutex<()>,
+    /// Set at the end of the close. It interrupts the compactor and the collector.
     is_stopped: watch::Sender<bool>,
 }
 
@@ -82,7 +103,8 @@ impl Maintenance {
             watchdog,
             clock: Arc::default(),
             poll_interval: options.refresh,
-            // A merge begins at a poll, so a short writer with rare polls leaves it alone.
+            // A server's close must be quick, because a standby waits. And a merge begins only at a poll, so
+            // with rare polls the close would wait for a merge that has not begun.
             waits_for_merges: !options.is_served && options.refresh <= GRACE,
             opened_ms: AtomicI64::default(),
             codec: OnceLock::new(),
@@ -117,7 +139,7 @@ impl Maintenance {
             if let Ok(opened) = timeout(SLOW_OPEN, &mut opening).await {
                 break opened?;
             }
-            // The replay of a long log blocks while the first level of tables is full.
+            // The replay of a long WAL blocks while level 0 is full, so a merge must make room.
             if self.compacting.try_lock().is_ok() {
                 let this = Arc::clone(self);
                 tokio::spawn(async move { this.report(this.merge(Merge::Tiered).await) });
@@ -139,34 +161,37 @@ impl Maintenance {
 
     /// Closes the database, and ends the work.
     pub(super) async fn close(&self, db: &Db) -> Result<()> {
-        // A lost key object must come back even if the close fails or stalls.
+        // The two run side by side, so that a lost key object comes back even if the close fails or stalls.
         let (mended, closed) = tokio::join!(self.mend_key(), self.close_database(db));
         closed.and(mended)?;
-        // It may also get lost while the close waits for a compaction.
+        // The key object may also get lost while the close waits for a compaction.
         self.mend_key().await
     }
 
     async fn close_database(&self, db: &Db) -> Result<()> {
-        let doing = format!("cannot close {}", self.location.name);
-        // The last flush may have to wait for a compaction, and a closing database sees its result late.
+        let error_context = format!("cannot close {}", self.location.name);
+        // The flush inside `db.close()` may have to wait for a compaction, and a closing database sees the
+        // result of a compaction late. So the flush comes first if a compaction is due.
         if db.status().close_reason.is_none() && is_compaction_due(&db.manifest()) {
             self.report(self.flush(db).await);
         }
-        let closed = self.watchdog.call(&doing, db.close()).await;
-        if timeout(GRACE, self.idle()).await.is_err() && closed.is_ok() && self.waits_for_merges {
+        let closed = self.watchdog.call(&error_context, db.close()).await;
+        let is_still_working = timeout(GRACE, self.await_idle()).await.is_err();
+        if is_still_working && closed.is_ok() && self.waits_for_merges {
             self.report(self.wait_for_merges().await);
         }
         closed.and(self.stop().await)
     }
 
-    /// Puts a lost key object back, because this process may hold the last copy of the data key.
+    /// In an encrypted store, puts back the object with the data key if it is lost. This process may hold the
+    /// last copy of that key.
     async fn mend_key(&self) -> Result<()> {
         let Some(encrypted) = &self.location.encrypted else { return Ok(()) };
         encrypted.mend_key().await
     }
 
     /// Waits until neither a compactor nor a collector runs.
-    async fn idle(&self) {
+    async fn await_idle(&self) {
         let _compacting = self.compacting.lock().await;
         let _collecting = self.collecting.lock().await;
     }
@@ -178,17 +203,19 @@ impl Maintenance {
             _compacting = self.compacting.lock() => Ok(()),
             recorded = self.wait_for_progress() => recorded,
             () = sleep(MERGE_WAIT_MAX) => {
-                let text = format!("{}: a merge is too slow, so a later writer repeats it", self.doing());
+                let error_context = self.error_context();
+                let text = format!("{error_context}: a merge is too slow, so a later writer repeats it");
                 Err(Error::new(ErrorKind::Unavailable, text))
             }
         }
     }
 
+    /// Polls the compactor's records until an interruption would not waste the work of this writer's merges.
     async fn wait_for_progress(&self) -> Result<()> {
         let admin = self.admin();
         let mut progress = MergeProgress::new(self.opened_ms.load(Ordering::Relaxed));
         loop {
-            let jobs = self.watchdog.call(&self.doing(), admin.read_compactions(None)).await?;
+            let jobs = self.watchdog.call(&self.error_context(), admin.read_compactions(None)).await?;
             if jobs.is_some_and(|jobs| progress.may_interrupt(jobs.recent_compactions())) {
                 return Ok(());
             }
@@ -196,41 +223,46 @@ impl Maintenance {
         }
     }
 
+    /// Interrupts the compactor and the collector, and waits until they have ended.
     async fn stop(&self) -> Result<()> {
         self.is_stopped.send_replace(true);
-        self.watchdog.bound(&self.doing(), self.idle().map(Ok)).await
+        self.watchdog.bound(&self.error_context(), self.await_idle().map(Ok)).await
     }
 
+    /// Returns when `stop` has been called.
     async fn stopped(&self) {
         _ = self.is_stopped.subscribe().wait_for(|is_stopped| *is_stopped).await;
     }
 
-    fn doing(&self) -> String {
+    fn error_context(&self) -> String {
         format!("cannot compact {}", self.location.name)
     }
 
     /// Logs the failure of background work. A write that this failure blocks gets it from the watchdog.
     fn report(&self, result: Result<()>) {
-        if let Some(error) = result.err().filter(|error| error.kind() != ErrorKind::Closed) {
+        if let Err(error) = result
+            && error.kind() != ErrorKind::Closed
+        {
             warning!("{error}");
             self.watchdog.record(error);
         }
     }
 
-    /// Flushes the log to a table whenever it has grown by [`LOG_OBJECTS_MAX`] objects since the last flush.
+    /// Flushes the WAL to a table whenever it has grown by [`LOG_OBJECTS_MAX`] objects since the last flush.
     async fn keep_log_short(&self, db: &Db, mut status: watch::Receiver<DbStatus>) {
-        let mut seen = LogPosition::of(&status.borrow());
-        let mut objects = 0;
+        let mut previous = WalPosition::of(&status.borrow());
+        // Each advance of the durable position counts as one new object.
+        let mut unflushed_objects = 0;
         while status.changed().await.is_ok() && status.borrow().close_reason.is_none() {
-            let now = LogPosition::of(&status.borrow());
-            if now.flushed != seen.flushed {
-                objects = 0;
-            } else if now.durable != seen.durable {
-                objects += 1;
+            let current = WalPosition::of(&status.borrow());
+            if current.flushed != previous.flushed {
+                unflushed_objects = 0;
+            } else if current.durable != previous.durable {
+                unflushed_objects += 1;
             }
-            seen = now;
-            if objects >= LOG_OBJECTS_MAX {
-                objects = 0;
+            previous = current;
+            if unflushed_objects >= LOG_OBJECTS_MAX {
+                unflushed_objects = 0;
                 self.report(self.flush(db).await);
             }
         }
@@ -238,11 +270,11 @@ impl Maintenance {
 
     /// Runs the compactor whenever a compaction is due.
     async fn keep_tables_few(&self, db: &Db) {
-        let is_awaited =
+        let is_due_or_closing =
             |status: &DbStatus| is_compaction_due(&status.current_manifest) || status.close_reason.is_some();
         let mut status = db.subscribe();
-        while status.wait_for(is_awaited).await.is_ok() {
-            // A closing database has a reason already, but its last flush can need room.
+        while status.wait_for(is_due_or_closing).await.is_ok() {
+            // A clean close does not end the loop, because its last flush can need room in level 0.
             let has_failed =
                 status.borrow().close_reason.is_some_and(|reason| reason != slatedb::CloseReason::Clean);
             if has_failed || *self.is_stopped.borrow() {
@@ -257,7 +289,9 @@ impl Maintenance {
 
     /// Collects garbage after each [`COLLECTION_INTERVAL`].
     async fn keep_collecting(&self, db: &Db) {
-        if !db.manifest().writer_epoch().is_multiple_of(WRITERS_PER_COLLECTION) {
+        // Each open for writing raises the epoch.
+        let collects_at_once = db.manifest().writer_epoch().is_multiple_of(WRITERS_PER_COLLECTION);
+        if !collects_at_once {
             sleep(COLLECTION_INTERVAL).await;
         }
         while db.status().close_reason.is_none() {
@@ -267,16 +301,17 @@ impl Maintenance {
         }
     }
 
-    /// Writes the rows of the log to a table.
+    /// Writes the rows that only the WAL has to a table.
     pub(super) async fn flush(&self, db: &Db) -> Result<()> {
         let flush = db.flush_with_options(FlushOptions { flush_type: FlushType::MemTable });
-        self.watchdog.call(&self.doing(), flush).await
+        self.watchdog.call(&self.error_context(), flush).await
     }
 
-    /// Shows the results of the compactor to the writer. Fails if the writer was fenced off.
+    /// Reloads the writer's manifest, so that it sees the results of the compactor. Fails if another writer
+    /// has taken over.
     async fn refresh(&self) -> Result<()> {
         let Some(db) = self.db.get() else { return Ok(()) };
-        match self.watchdog.call(&self.doing(), db.refresh_manifest()).await {
+        match self.watchdog.call(&self.error_context(), db.refresh_manifest()).await {
             // A closing writer polls for the results itself.
             Err(error) if error.kind() == ErrorKind::Closed => Ok(()),
             refreshed => refreshed,
@@ -297,33 +332,38 @@ impl Maintenance {
             builder = builder.with_block_transformer(Arc::new(BoundedRatio));
         }
         let compactor = builder.build();
-        let follow = async {
+        // Refreshes the writer after each poll interval, and a last time when the scheduler has no more work.
+        let refresh_until_idle = async {
             while timeout(self.poll_interval, scheduler.idle.notified()).await.is_err() {
                 self.refresh().await?;
             }
             self.refresh().await
         };
-        let doing = self.doing();
-        let run = Boundary::COMPACTIONS.explain(&self.location, self.watchdog.call(&doing, compactor.run()));
+        let error_context = self.error_context();
+        // The compactor does not end when it is idle, so the other two branches end the merge. If it fails,
+        // `explain` checks whether its records in `compactions/` are lost.
+        let run = Boundary::COMPACTIONS
+            .explain(&self.location, self.watchdog.call(&error_context, compactor.run()));
         let merged = tokio::select! {
             biased;
-            () = self.stopped() => Err(Error::new(ErrorKind::Closed, format!("{doing}: the store is closed"))),
-            followed = follow => followed,
+            () = self.stopped() => Err(closed_error(&error_context)),
+            refreshed = refresh_until_idle => refreshed,
             ran = run => ran,
         };
-        merged.and(self.watchdog.call(&doing, compactor.stop()).await)
+        merged.and(self.watchdog.call(&error_context, compactor.stop()).await)
     }
 
-    /// Deletes the unused objects of the log and the unused tables that have reached these ages.
+    /// Deletes the unused objects of the WAL and the unused tables that have reached these ages.
     async fn collect(&self, log_age: Duration, table_age: Duration) -> Result<()> {
         let older_than = |min_age| Some(GarbageCollectorDirectoryOptions { min_age, ..Default::default() });
         let _collecting = self.collecting.lock().await;
         let options = GarbageCollectorOptions {
             wal_options: older_than(log_age),
             compacted_options: older_than(table_age),
+            // The empty WAL objects that fence off earlier writers stay for ever.
             wal_fence_options: None,
             detach_options: None,
-            // A directory cannot replace a file on the condition that it is unchanged.
+            // These files need conditional replacement, which a local directory does not offer.
             boundary_files_enabled: self.location.directory.is_none(),
             object_store_max_retries: Some(RETRIES),
             ..GarbageCollectorOptions::default()
@@ -332,33 +372,35 @@ impl Maintenance {
         let collector = GarbageCollectorBuilder::new(prefix.clone(), self.watchdog.for_new_task())
             .with_options(options)
             .build();
-        let doing = format!("cannot delete the unused objects of {name}");
+        let error_context = format!("cannot delete the unused objects of {name}");
         let collect = async {
+            // The collector returns no errors, so `reveal` reports the requests that failed during its run.
             let collected = self.watchdog.reveal(Box::pin(collector.run_gc_once())).await;
-            collected.map_err(|error| Error::new(error.kind(), format!("{doing}: {error}")))
+            collected.map_err(|error| Error::new(error.kind(), format!("{error_context}: {error}")))
         };
         let collect = Boundary::COMPACTIONS.explain(&self.location, collect);
         tokio::select! {
-            () = self.stopped() => Err(Error::new(ErrorKind::Closed, format!("{doing}: the store is closed"))),
-            collected = self.watchdog.bound(&doing, collect) => collected,
+            () = self.stopped() => Err(closed_error(&error_context)),
+            collected = self.watchdog.bound(&error_context, collect) => collected,
         }
     }
 
-    /// Deletes the objects of the log whose rows are in tables, whatever their age.
+    /// Deletes the objects of the WAL whose rows are in tables, whatever their age.
     pub(super) async fn delete_log(&self) -> Result<()> {
         self.collect(Duration::ZERO, UNUSED_AGE).await
     }
 
     /// Merges all tables.
     pub(super) async fn merge_all(&self, db: &Db) -> Result<()> {
-        let tables = || db.manifest().all_sst_views().map(|view| view.sst.id).collect::<HashSet<_>>();
-        let before = tables();
-        let doing = self.doing();
+        let table_ids = || db.manifest().all_sst_views().map(|view| view.sst.id).collect::<HashSet<_>>();
+        let ids_before = table_ids();
+        let error_context = self.error_context();
         self.merge(Merge::All).await?;
-        if !before.is_disjoint(&tables()) {
+        let has_replaced_all = ids_before.is_disjoint(&table_ids());
+        if !has_replaced_all {
             return Err(Error::new(
                 ErrorKind::Unavailable,
-                format!("{doing}: the compactor gave up; try again"),
+                format!("{error_context}: the compactor gave up; try again"),
             ));
         }
         Ok(())
@@ -367,33 +409,41 @@ impl Maintenance {
     /// Deletes the objects that neither the writer nor a following reader needs, whatever their age.
     pub(super) async fn reclaim(&self, db: &Db) -> Result<()> {
         let admin = self.admin();
-        let doing = self.doing();
+        let error_context = self.error_context();
         for checkpoint in db.manifest().checkpoints() {
             let lifetime =
                 checkpoint.expire_time.and_then(|end| (end - checkpoint.create_time).to_std().ok());
-            // The manifest rounds both times to seconds.
-            if lifetime.is_some_and(|lifetime| lifetime.abs_diff(REPLACED_LIFETIME).as_secs() <= 1) {
-                self.watchdog.call(&doing, admin.delete_checkpoint(checkpoint.id)).await?;
+            // Only its lifetime tells the checkpoint of a compaction from that of a reader. The manifest
+            // rounds both times to seconds, so the lifetime can be off by one second.
+            let is_of_compaction =
+                lifetime.is_some_and(|lifetime| lifetime.abs_diff(REPLACED_LIFETIME).as_secs() <= 1);
+            if is_of_compaction {
+                self.watchdog.call(&error_context, admin.delete_checkpoint(checkpoint.id)).await?;
             }
         }
         self.collect(Duration::ZERO, Duration::ZERO).await
     }
 }
 
-/// The progress of SlateDB's log, in its sequence numbers.
-struct LogPosition {
+/// The progress of the WAL, in SlateDB's sequence numbers.
+struct WalPosition {
     /// The last row in the object store.
     durable: u64,
     /// The last row in a table.
     flushed: u64,
 }
 
-impl LogPosition {
+impl WalPosition {
     fn of(status: &DbStatus) -> Self {
         Self { durable: status.durable_seq, flushed: status.current_manifest.last_l0_seq() }
     }
 }
 
+fn closed_error(error_context: &str) -> Error {
+    Error::new(ErrorKind::Closed, format!("{error_context}: the store is closed"))
+}
+
+/// Whether level 0 has enough tables for SlateDB to merge them.
 fn is_compaction_due(manifest: &VersionedManifest) -> bool {
     manifest.l0().len() >= SizeTieredCompactionSchedulerOptions::default().min_compaction_sources
 }
@@ -413,7 +463,7 @@ fn compactor_options(interval: Duration, compression_codec: Option<CompressionCo
     };
     CompactorOptions {
         poll_interval: interval,
-        // Each poll commits too.
+        // Each poll also commits the finished merges to the manifest, so this separate timer can be slow.
         commit_compacted_interval: COLLECTION_INTERVAL,
         max_concurrent_compactions: COMPACTIONS_MAX,
         checkpoint_lifetime: REPLACED_LIFETIME,

@@ -1,7 +1,9 @@
-//! `MergeProgress`: decides when a closing writer may interrupt its merges.
+//! `MergeProgress`: decides when a closing writer may interrupt its merges of tables.
 //!
-//! SlateDB records the finished tables of a merge every ten seconds, and a later writer continues after them. Writers
-//! that stop earlier would all repeat the same part of the merge.
+//! SlateDB records the finished tables of a merge every ten seconds, and a later writer continues after them.
+//! Writers that stop earlier would all repeat the same part of the merge. So a closing writer polls those
+//! records, and passes them to [`MergeProgress::may_interrupt`]. It waits until each of its merges has
+//! recorded another table.
 
 use std::collections::HashMap;
 
@@ -11,8 +13,10 @@ use slatedb::compactor::{Compaction, CompactionStatus};
 #[derive(Clone, Copy)]
 struct Job {
     id: u128,
+    /// The number of finished tables that the merge has recorded.
     tables: usize,
-    /// `None` while the merge waits for a worker or for its commit.
+    /// The last heartbeat of the worker that runs the merge. `None` while the merge waits for a worker or for
+    /// its commit.
     heartbeat_ms: Option<i64>,
 }
 
@@ -39,21 +43,28 @@ impl MergeProgress {
         Self { opened_ms, tables_before: HashMap::new() }
     }
 
-    /// Whether merges are active, and none is worth a longer wait. Without any, the compactor is starting or ending.
+    /// Whether merges are active, and none is worth a longer wait. If no merge is active, the compactor is
+    /// starting or ending, and the writer goes on waiting.
     pub(super) fn may_interrupt<'j>(&mut self, jobs: impl Iterator<Item = &'j Compaction>) -> bool {
         let mut has_active = false;
         let mut must_wait = false;
         for job in jobs.filter(|job| job.active()) {
             has_active = true;
-            must_wait |= self.must_wait_for(job.into());
+            // The loop does not end early, because `must_wait_for` must note the tables of every merge.
+            if self.must_wait_for(job.into()) {
+                must_wait = true;
+            }
         }
         has_active && !must_wait
     }
 
+    /// Whether the merge is about to start or to commit, or runs in this writer and has recorded no new table
+    /// yet.
     fn must_wait_for(&mut self, job: Job) -> bool {
         let tables_before = *self.tables_before.entry(job.id).or_insert(job.tables);
         let Some(heartbeat_ms) = job.heartbeat_ms else { return true };
-        // The merge of a killed writer counts as running for 30 more seconds.
+        // The merge of a killed writer counts as running for 30 more seconds, but its heartbeat is from
+        // before the open.
         let is_own = heartbeat_ms >= self.opened_ms;
         is_own && job.tables == tables_before
     }
@@ -65,8 +76,9 @@ mod tests {
 
     #[test]
     fn a_writer_waits_until_its_own_merge_has_recorded_another_table() {
-        let mut progress = MergeProgress::new(100);
-        let resumed = Job { id: 1, tables: 2, heartbeat_ms: Some(100) };
+        let opened_ms = 100;
+        let mut progress = MergeProgress::new(opened_ms);
+        let resumed = Job { id: 1, tables: 2, heartbeat_ms: Some(opened_ms) };
         assert!(progress.must_wait_for(resumed));
         let advanced = Job { tables: 3, ..resumed };
         assert!(!progress.must_wait_for(advanced));
@@ -74,7 +86,7 @@ mod tests {
         assert!(progress.must_wait_for(uncommitted));
         let another = Job { id: 2, ..advanced };
         assert!(progress.must_wait_for(another));
-        let of_killed_writer = Job { heartbeat_ms: Some(99), ..resumed };
+        let of_killed_writer = Job { heartbeat_ms: Some(opened_ms - 1), ..resumed };
         assert!(!progress.must_wait_for(of_killed_writer));
     }
 }

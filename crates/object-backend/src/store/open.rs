@@ -1,6 +1,20 @@
-//! Opens a store, as its writer or as a reader.
+//! Opens a store, as its writer or as a reader. `ObjectOptions` calls this.
 //!
-//! Invariant: a writer checks the marker, the service and the log before it fences off the previous writer.
+//! A writer takes these steps:
+//!
+//! 1. It checks or creates the *marker*, the object that identifies a store and names its format.
+//! 2. It checks SlateDB's manifest and write-ahead log (WAL) for lost objects.
+//! 3. It opens SlateDB. This adds an empty object to the WAL, the *fence*, after which the previous writer
+//!    cannot write.
+//! 4. It reads the counters of the store, and removes the values that earlier writers left half streamed.
+//! 5. It starts the *committer*, the task that makes all commits.
+//!
+//! A reader checks the marker, and starts the *refresher*, the task that polls for new commits.
+//!
+//! SlateDB refuses a timestamp that is older than a stored one. So the writer advances SlateDB's clock
+//! (`reach`) past each timestamp that it finds.
+//!
+//! Invariant: a writer checks the marker, the service and the WAL before it fences off the previous writer.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -9,7 +23,7 @@ use std::time::Duration;
 
 use object_store::ObjectStore;
 use slatedb::Db;
-use slatedb::config::{ObjectStoreCacheOptions, Settings};
+use slatedb::config::{CompressionCodec, ObjectStoreCacheOptions, Settings};
 use tokio::sync::{mpsc, watch};
 
 use super::block_cache::BlockCache;
@@ -23,7 +37,7 @@ use super::queue::Queue;
 use super::refresher::Refresher;
 use super::replica::Opener;
 use super::source::{Published, Source};
-use super::stream::{self, Pieces};
+use super::stream::{self, StreamContext};
 use super::wal::Wal;
 use super::watchdog::RETRIES;
 use super::writer::{KeyFilter, Purge};
@@ -34,14 +48,17 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::location::Location;
 use crate::options::{ObjectOptions, Retention};
 
-/// Memory for the table that takes new rows, and for all tables that are not in the object store yet.
+/// The size at which SlateDB writes its memtable to a table.
 const TABLE_BYTES: usize = 16 << 20;
+/// The memory for all rows that are not in tables of the object store yet.
 const UNWRITTEN_BYTES_MAX: usize = 40 << 20;
+/// The id of the database in its block cache. No other database shares that cache.
+pub(super) const CACHE_ID: u64 = 0;
 /// How often an idle writer checks whether another writer has taken over.
 const IDLE_POLL: Duration = Duration::from_secs(5);
 
 impl Store {
-    /// Opens the store at `place`, a URL, or a prefix of `objects`, for writing.
+    /// Opens a store for writing. `place` is its URL, or its prefix if the caller supplies the `objects`.
     pub(crate) fn open(
         place: &str,
         objects: Option<Arc<dyn ObjectStore>>,
@@ -49,19 +66,20 @@ impl Store {
     ) -> Result<Self> {
         let (location, id) = locate(place, objects, options, options.create)?;
         let threads = Threads::start(&location.name)?;
-        let opened = threads.background.wait(writing_side(&location, options, &threads.background))?;
+        let opened = threads.background.wait(start_writer(&location, options, &threads.background))?;
         Ok(Self::new(location, id, options.limits, threads, opened))
     }
 
-    /// Opens the store at `place`, a URL, or a prefix of `objects`, for reading.
+    /// Opens a store for reading. `place` is its URL, or its prefix if the caller supplies the `objects`.
     pub(crate) fn open_reader(
         place: &str,
         objects: Option<Arc<dyn ObjectStore>>,
         options: &ObjectOptions,
     ) -> Result<Self> {
-        let (location, id) = locate(place, objects, options, false)?;
+        let create = false;
+        let (location, id) = locate(place, objects, options, create)?;
         let threads = Threads::start(&location.name)?;
-        let opened = threads.background.wait(reading_side(&location, options, &threads.background))?;
+        let opened = threads.background.wait(start_reader(&location, options, &threads.background))?;
         Ok(Self::new(location, id, options.limits, threads, opened))
     }
 }
@@ -73,15 +91,17 @@ fn locate(
     options: &ObjectOptions,
     create: bool,
 ) -> Result<(Location, String)> {
-    // Object stores in memory all have one name, and the caller's can have any.
-    let is_named = objects.is_none() && !place.trim_start().to_ascii_lowercase().starts_with("memory:");
+    // Object stores in memory all have the same name, and the name of the caller's object store need not be
+    // unique. The address of the object store identifies those.
+    let is_in_memory = place.trim_start().to_ascii_lowercase().starts_with("memory:");
+    let has_unique_name = objects.is_none() && !is_in_memory;
     let location = match &objects {
         Some(objects) => Location::on(Arc::clone(objects), place, options)?,
         None => Location::of_url(place, options, create)?,
     };
     let objects = objects.as_ref().unwrap_or(&location.objects);
     let prefix = &location.prefix;
-    let id = if is_named {
+    let id = if has_unique_name {
         format!("{objects} {:?} {prefix}", options.endpoint)
     } else {
         format!("{:p} {prefix}", Arc::as_ptr(objects).cast::<()>())
@@ -90,40 +110,48 @@ fn locate(
 }
 
 /// Opens the database as its writer, recovers the state, and starts the committer.
-async fn writing_side(
+async fn start_writer(
     location: &Location,
     options: &ObjectOptions,
     background: &Background,
 ) -> Result<Opened> {
     let format = marker::claim(location, options.create).await?;
     let maintenance = Maintenance::new(location, options);
-    let doing = format!("cannot open {}", location.name);
+    let error_context = format!("cannot open {}", location.name);
     maintenance.use_format(format);
-    let db = match open_database(&maintenance, options, &doing).await {
-        // Another process may have created the first manifest, or collected the log after a flush.
+    let db = match open_database(&maintenance, options, &error_context).await {
+        // The damage may be an illusion: during the checks, another process may have created the first
+        // manifest, or deleted WAL objects after a flush.
         Err(error) if error.kind() == ErrorKind::Damaged => {
-            open_database(&maintenance, options, &doing).await
+            open_database(&maintenance, options, &error_context).await?
         }
-        opened => opened,
-    }?;
-    let failed = |error| Error::slate(&doing, &error);
-    // The previous writer may have written until the fence.
+        opened => opened?,
+    };
+    let open_error = |error| Error::slate(&error_context, &error);
+
+    // The previous writer may have written until the fence, so there can be newer timestamps. Every commit
+    // writes the row of the counters.
     maintenance.clock.reach_manifest(&db.manifest());
-    let last = db.get_key_value([STATE]).await.map_err(failed)?;
-    if let Some(last) = &last {
-        maintenance.clock.reach(last.create_ts);
+    let state_row = db.get_key_value([STATE]).await.map_err(open_error)?;
+    if let Some(state_row) = &state_row {
+        maintenance.clock.reach(state_row.create_ts);
     }
+
     let state = reading::state(&db).await?.raised_to(format);
     if state.format > format {
-        // Two writers may have raised the marker at the same time.
+        // Two writers may have raised the marker at the same time, and the lower format may have won.
         marker::raise(location, state.format).await?;
         maintenance.use_format(state.format);
     }
-    let unused_id = maintenance.watchdog.bound(&doing, stream::recover(&db)).await?;
+    // A stream takes its id without a commit, so the counters may not include that id.
+    let unused_id = maintenance.watchdog.bound(&error_context, stream::recover(&db)).await?;
     let ids = Arc::new(AtomicU64::new(state.next_id.max(unused_id)));
     let clock = Clock::new(Arc::clone(&options.clock), state.time_ns);
-    let rows = Source::Snapshot(db.snapshot().map_err(failed)?);
+    let rows = Source::Snapshot(db.snapshot().map_err(open_error)?);
     let (publisher, published) = watch::channel(Published { rows, state, failure: None, in_flight: None });
+
+    // The committer looks for the rows of dropped namespaces, unless no namespace has ever taken an id.
+    let may_have_namespaces = state.next_id > 1;
     let mut committer = Committer {
         db: db.clone(),
         location: location.clone(),
@@ -136,64 +164,80 @@ async fn writing_side(
         retention: Retention::default(),
         state,
         published: publisher,
-        // Each namespace has taken an id.
-        purge: if state.next_id > 1 { Purge::resumed() } else { Purge::finished() },
-        indexing_failed: None,
+        purge: if may_have_namespaces { Purge::resumed() } else { Purge::finished() },
+        indexing_failed_at: None,
         reclaims_at_close: options.reclaim_after_first_load && state.sequence == 0,
         acknowledged_seq: 0,
-        failed: None,
+        fatal_error: None,
     };
-    if last.is_some_and(|last| last.seq > db.manifest().last_l0_seq()) {
-        // Only the log has these commits. A row behind the fence makes their loss a gap that `Wal` reports.
+    let has_commits_only_in_wal = state_row.is_some_and(|row| row.seq > db.manifest().last_l0_seq());
+    if has_commits_only_in_wal {
+        // A gap in the WAL counts as harmless if only fences follow it. With a row behind the fence, the loss
+        // of these commits is reported as damage.
         committer.write_state(state).await?;
     }
     committer.load_retention(options.retention).await?;
+
     let (requests, received) = mpsc::unbounded_channel();
     let turns = pentad_keyspace::turns::Queue::default();
     background.spawn(committer.run(received, Queue::new(turns.clone())));
-    let pieces = Pieces { db, maintenance, background: background.clone(), ids };
-    Ok(Opened { side: Side::Writer { requests, pieces, turns }, published, clock })
+    let streams = StreamContext { db, maintenance, background: background.clone(), ids };
+    Ok(Opened { side: Side::Writer { requests, streams, turns }, published, clock })
 }
 
-/// Checks the manifest and the log, and opens SlateDB, which fences off the previous writer.
-async fn open_database(maintenance: &Arc<Maintenance>, options: &ObjectOptions, doing: &str) -> Result<Db> {
+/// Checks the manifest and the WAL, and opens SlateDB, which fences off the previous writer.
+async fn open_database(
+    maintenance: &Arc<Maintenance>,
+    options: &ObjectOptions,
+    error_context: &str,
+) -> Result<Db> {
     let Maintenance { location, watchdog, clock, .. } = &**maintenance;
     let wal = Wal::new(location);
-    clock.reach(((options.clock)() / 1_000_000).cast_signed());
+    let now_ms = (options.clock)() / 1_000_000;
+    clock.reach(now_ms.cast_signed());
+
     let admin = maintenance.admin();
-    let reading = watchdog.call(doing, admin.read_manifest(None));
-    if let Some(manifest) = Boundary::MANIFESTS.explain(location, reading).await? {
+    let read_newest_manifest = watchdog.call(error_context, admin.read_manifest(None));
+    if let Some(manifest) = Boundary::MANIFESTS.explain(location, read_newest_manifest).await? {
         clock.reach_manifest(&manifest);
-        clock.reach(wal.prepare(manifest.replay_after_wal_id()).await?.unwrap_or(0));
+        let last_row_ms = wal.prepare(manifest.replay_after_wal_id()).await?;
+        clock.reach(last_row_ms.unwrap_or(0));
     } else {
+        // Only a new store, which has no WAL either, may lack a manifest.
         wal.check_manifest().await?;
     }
-    let settings = Settings {
+
+    let settings = writer_settings(options, maintenance.codec());
+    let mut builder = Db::builder(location.prefix.clone(), Arc::clone(&location.objects))
+        .with_settings(settings)
+        .with_system_clock(clock.clone())
+        .with_db_cache(Arc::new(BlockCache::new(options.cache_bytes)), CACHE_ID);
+    if maintenance.codec().is_some() {
+        builder = builder.with_block_transformer(Arc::new(BoundedRatio));
+    }
+    maintenance.start(watchdog.call(error_context, builder.build())).await
+}
+
+fn writer_settings(options: &ObjectOptions, compression_codec: Option<CompressionCodec>) -> Settings {
+    Settings {
         manifest_poll_interval: IDLE_POLL.max(options.refresh),
-        compression_codec: maintenance.codec(),
+        compression_codec,
         min_filter_keys: FILTER_KEYS_MIN,
+        // `Maintenance` runs the compactor and the garbage collector itself.
         compactor_options: None,
         garbage_collector_options: None,
-        // Each upload holds a second copy of its table.
+        // One upload at a time saves memory, because each upload holds a second copy of its table.
         l0_flush_parallelism: 1,
         l0_sst_size_bytes: TABLE_BYTES,
         max_unflushed_bytes: UNWRITTEN_BYTES_MAX,
         object_store_cache_options: disk_cache(options.disk_cache.as_ref()),
         object_store_max_retries: Some(RETRIES),
         ..Settings::default()
-    };
-    let mut builder = Db::builder(location.prefix.clone(), Arc::clone(&location.objects))
-        .with_settings(settings)
-        .with_system_clock(clock.clone())
-        .with_db_cache(Arc::new(BlockCache::new(options.cache_bytes)), 0);
-    if maintenance.codec().is_some() {
-        builder = builder.with_block_transformer(Arc::new(BoundedRatio));
     }
-    maintenance.start(watchdog.call(doing, builder.build())).await
 }
 
-/// Opens the first replica, and starts the refresher.
-async fn reading_side(
+/// Reads the last durable commit, and starts the refresher.
+async fn start_reader(
     location: &Location,
     options: &ObjectOptions,
     background: &Background,
@@ -201,7 +245,8 @@ async fn reading_side(
     marker::read(location).await?;
     let (refresher, published) = Refresher::open(Opener::new(location, options)).await?;
     let (requests, received) = mpsc::unbounded_channel();
-    background.spawn(refresher.run(received, options.follows.then_some(options.refresh)));
+    let poll_interval = options.follows.then_some(options.refresh);
+    background.spawn(refresher.run(received, poll_interval));
     Ok(Opened {
         side: Side::Reader { requests },
         published,
@@ -209,6 +254,7 @@ async fn reading_side(
     })
 }
 
+/// SlateDB's options for a cache on a disk, from its directory and its capacity. `None` turns the cache off.
 pub(super) fn disk_cache(cache: Option<&(PathBuf, usize)>) -> ObjectStoreCacheOptions {
     let Some((directory, bytes)) = cache else { return ObjectStoreCacheOptions::default() };
     ObjectStoreCacheOptions {

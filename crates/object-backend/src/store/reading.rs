@@ -1,8 +1,12 @@
-//! Reads entries and values from rows, for views and for transactions.
+//! The read functions that views and the writer's transactions share: gets and scans of rows, entries and
+//! values.
 //!
-//! Long values arrive eight pieces at a time. A listing reads up to 32 long values ahead, within 8 MiB.
-//! Watches and prunes read up to 256 commits with one scan. `verify`, backups and restores read one value or
-//! object after another.
+//! Most functions take `rows`, which is any source of rows in SlateDB: a snapshot, a reader or a transaction.
+//! The first byte of a row's key is its *kind*. An *entry* is the row with a user's value and its metadata. A
+//! long value is split into further rows, its *pieces*. A [`Space`] is a namespace.
+//!
+//! Any read can be a request to the object store. So scans read ahead, and lookups run concurrently. The
+//! functions return expired entries too; the caller compares their deadlines.
 
 use std::ops::Bound;
 
@@ -23,10 +27,10 @@ const ROW_BYTES: usize = 1 << 10;
 /// How many pieces of a long value a read fetches at a time.
 const PIECES_AHEAD: usize = 8;
 
-/// The most concurrent lookups of one call.
+/// The most concurrent lookups of one call. A *lane* is a series of lookups that run one after another.
 pub(super) const LANES: usize = 32;
 
-/// Bounds of rows.
+/// The start and the end of a range of row keys.
 pub(super) type RowBounds = (Bound<Vec<u8>>, Bound<Vec<u8>>);
 
 /// Converts a read error of SlateDB.
@@ -36,25 +40,28 @@ pub(super) fn unread(error: &slatedb::Error) -> Error {
 
 /// All rows whose key begins with `prefix`.
 pub(super) fn beginning_with(prefix: Vec<u8>) -> RowBounds {
+    // The end is the prefix with its last byte incremented. Bytes 0xff cannot be incremented, and are
+    // dropped.
     let mut end = prefix.clone();
-    while let Some(last) = end.pop() {
-        if let Some(next) = last.checked_add(1) {
-            end.push(next);
+    while let Some(last_byte) = end.pop() {
+        if let Some(incremented) = last_byte.checked_add(1) {
+            end.push(incremented);
             return (Bound::Included(prefix), Bound::Excluded(end));
         }
     }
     (Bound::Included(prefix), Bound::Unbounded)
 }
 
-/// The rows of the entries within a range of keys; `None` if the range is empty, because SlateDB refuses such bounds.
+/// The rows of the entries within a range of keys; `None` if the range is empty, because SlateDB refuses such
+/// bounds.
 pub(super) fn rows_of_keys(space: Space, range: &KeyRange) -> Option<RowBounds> {
-    let (first, last) = beginning_with(space.row(layout::ENTRY, &[]));
-    let row = |bound: &Bound<Bytes>, unbounded| match bound {
-        Bound::Unbounded => unbounded,
-        bound => bound.as_ref().map(|key| space.row(layout::ENTRY, &[key])),
+    let (space_start, space_end) = beginning_with(space.row(layout::ENTRY, &[]));
+    let row_bound = |key_bound: &Bound<Bytes>, bound_of_space| match key_bound {
+        Bound::Unbounded => bound_of_space,
+        key_bound => key_bound.as_ref().map(|key| space.row(layout::ENTRY, &[key])),
     };
-    let start = row(&range.start, first);
-    let end = row(&range.end, last);
+    let start = row_bound(&range.start, space_start);
+    let end = row_bound(&range.end, space_end);
     if is_empty(&start, &end) { None } else { Some((start, end)) }
 }
 
@@ -71,7 +78,10 @@ pub(super) fn is_empty<K: Ord>(start: &Bound<K>, end: &Bound<K>) -> bool {
 
 /// The counters of a store. A store without commits has those of [`State::empty`].
 pub(super) async fn state<R: DbReadOps + Sync>(rows: &R) -> Result<State> {
-    get(rows, &[layout::STATE]).await?.map_or_else(|| Ok(State::empty()), State::from_bytes)
+    match get(rows, &[layout::STATE]).await? {
+        Some(row) => State::from_bytes(row),
+        None => Ok(State::empty()),
+    }
 }
 
 /// The namespace `name`. The empty name is the main keyspace.
@@ -88,7 +98,8 @@ pub(super) async fn total<R: DbReadOps + Sync>(rows: &R, state: &State, space: S
     if space == Space::OWN {
         return Ok(Some(state.entries));
     }
-    get(rows, &layout::numbered(layout::TOTAL, space.0)).await?.map(|row| Fields(row).u64()).transpose()
+    let row = get(rows, &layout::numbered(layout::TOTAL, space.0)).await?;
+    row.map(|row| Fields(row).u64()).transpose()
 }
 
 /// The rows within `bounds`. The scan reads far ahead.
@@ -116,31 +127,38 @@ pub(super) async fn scan_for<R: DbReadOps + Sync>(
     order: IterationOrder,
     expected: usize,
 ) -> Result<DbIterator> {
-    let bytes = expected.saturating_mul(ROW_BYTES).clamp(1, READ_AHEAD_BYTES);
-    let options = ScanOptions::default().with_order(order).with_cache_blocks(true);
-    let fetch_tasks = if bytes < READ_AHEAD_BYTES { 1 } else { 2 };
-    let options = options.with_read_ahead_bytes(bytes).with_max_fetch_tasks(fetch_tasks);
+    let read_ahead_bytes = expected.saturating_mul(ROW_BYTES).clamp(1, READ_AHEAD_BYTES);
+    // Only a long scan gets a second concurrent request.
+    let fetch_tasks = if read_ahead_bytes < READ_AHEAD_BYTES { 1 } else { 2 };
+    let options = ScanOptions::default()
+        .with_order(order)
+        .with_cache_blocks(true)
+        .with_read_ahead_bytes(read_ahead_bytes)
+        .with_max_fetch_tasks(fetch_tasks);
     rows.scan_with_options(bounds, &options).await.map_err(|error| unread(&error))
 }
 
-/// The row `key`.
+/// The value of the row `key`.
 pub(super) async fn get<R: DbReadOps + Sync>(rows: &R, key: &[u8]) -> Result<Option<Bytes>> {
     rows.get(key).await.map_err(|error| unread(&error))
 }
 
-/// The rows `keys`, which are in order. Neighbours share a lane, so they fetch their block once.
+/// The values of the rows `keys`, which must be sorted. Neighbours share a lane, so they fetch their block
+/// once.
 pub(super) async fn get_sorted<R: DbReadOps + Sync>(
     rows: &R,
     keys: &[Vec<u8>],
 ) -> Result<Vec<Option<Bytes>>> {
-    let Some((first, rest)) = keys.split_first() else { return Ok(Vec::new()) };
-    // The first lookup caches filters and indexes for all lanes.
-    let first = get(rows, first).await?;
-    let lanes: Vec<_> = rest.chunks(keys.len().div_ceil(LANES)).map(|lane| get_each(rows, lane)).collect();
-    let rest = try_join_all(lanes).await?;
-    Ok([first].into_iter().chain(rest.into_iter().flatten()).collect())
+    let Some((first_key, other_keys)) = keys.split_first() else { return Ok(Vec::new()) };
+    // The first lookup runs alone, and brings the filters and indexes into the cache for all lanes.
+    let first_value = get(rows, first_key).await?;
+    let keys_per_lane = keys.len().div_ceil(LANES);
+    let lanes: Vec<_> = other_keys.chunks(keys_per_lane).map(|lane| get_each(rows, lane)).collect();
+    let values_by_lane = try_join_all(lanes).await?;
+    Ok([first_value].into_iter().chain(values_by_lane.into_iter().flatten()).collect())
 }
 
+/// The values of the rows `keys`, read one after another.
 async fn get_each<R: DbReadOps + Sync>(rows: &R, keys: &[Vec<u8>]) -> Result<Vec<Option<Bytes>>> {
     let mut found = Vec::with_capacity(keys.len());
     for key in keys {
@@ -160,8 +178,8 @@ pub(super) async fn entry<R: DbReadOps + Sync>(rows: &R, entry_key: &EntryKey) -
     get(rows, &entry_key.row()).await?.map(Entry::from_bytes).transpose()
 }
 
-/// The entries in the first `count` rows within `bounds`, expired ones too. Also returns the key of the last of these
-/// rows, unless the bounds end earlier.
+/// Reads the first `count` rows within `bounds`, and returns the entries among them. Also returns the key of
+/// the last row, after which the caller continues; `None` if the bounds have fewer than `count` rows.
 pub(super) async fn some_entries<R: DbReadOps + Sync>(
     rows: &R,
     bounds: RowBounds,
@@ -169,7 +187,7 @@ pub(super) async fn some_entries<R: DbReadOps + Sync>(
 ) -> Result<(Vec<(EntryKey, Entry)>, Option<Bytes>)> {
     let mut found = scan(rows, bounds, IterationOrder::Ascending).await?;
     let mut entries = Vec::new();
-    let mut last = None;
+    let mut last_key = None;
     for _ in 0..count {
         let Some(row) = found.next().await.map_err(|error| unread(&error))? else {
             return Ok((entries, None));
@@ -178,12 +196,12 @@ pub(super) async fn some_entries<R: DbReadOps + Sync>(
         if let Ok(entry_key) = EntryKey::from_bytes(&row.key) {
             entries.push((entry_key, Entry::from_bytes(row.value)?));
         }
-        last = Some(row.key);
+        last_key = Some(row.key);
     }
-    Ok((entries, last))
+    Ok((entries, last_key))
 }
 
-/// All entries with the hash, expired ones too, the newest first. The indexes must be complete.
+/// The entry keys of all entries with `hash`, the newest first. The index by hash must be complete.
 pub(super) async fn entry_keys_of_hash<R: DbReadOps + Sync>(
     rows: &R,
     space: Space,
@@ -230,11 +248,12 @@ pub(super) async fn pieces<R: DbReadOps + Sync>(rows: &R, long: Long) -> Result<
 pub(super) async fn pieces_from<R: DbReadOps + Sync>(rows: &R, long: Long, first: u32) -> Result<DbIterator> {
     let (_, end) = beginning_with(layout::numbered(layout::PIECE, long.id));
     let bounds = (Bound::Included(super::writer::piece_row(long.id, first)), end);
-    // A piece fills a block, and each task fetches one block.
-    let options = ScanOptions::default().with_cache_blocks(true).with_read_ahead_bytes(1);
-    rows.scan_with_options(bounds, &options.with_max_fetch_tasks(PIECES_AHEAD))
-        .await
-        .map_err(|error| unread(&error))
+    // A piece fills a block. With the smallest read-ahead, each fetch task reads one block.
+    let options = ScanOptions::default()
+        .with_cache_blocks(true)
+        .with_read_ahead_bytes(1)
+        .with_max_fetch_tasks(PIECES_AHEAD);
+    rows.scan_with_options(bounds, &options).await.map_err(|error| unread(&error))
 }
 
 fn too_long(long: Long) -> Error {
@@ -252,7 +271,10 @@ mod tests {
 
     #[test]
     fn a_prefix_ends_where_the_next_one_begins() {
-        let end_of = |prefix: &[u8]| beginning_with(prefix.to_vec()).1;
+        let end_of = |prefix: &[u8]| {
+            let (_, end) = beginning_with(prefix.to_vec());
+            end
+        };
         assert_eq!(end_of(b"ab"), Bound::Excluded(b"ac".to_vec()));
         assert_eq!(end_of(b"a\xff\xff"), Bound::Excluded(b"b".to_vec()));
         assert_eq!(end_of(b"\xff"), Bound::Unbounded);

@@ -1,12 +1,17 @@
-//! `Replica`: a reader of SlateDB that polls for new commits only on request.
+//! `Replica`: a reader of SlateDB that polls for new commits only on request. A store that was opened for
+//! reading keeps several replicas. A backup or a verification opens one.
 //!
-//! A reader keeps two copies of the commits that are not in tables yet. Its snapshots can hold up to 32
-//! different commits, and each takes one more copy.
+//! SlateDB has neither snapshots of readers nor a call for a refresh. Its reader runs a loop: it sleeps until
+//! the next tick of its clock, and then refreshes. So a replica gives the reader a clock that ticks on
+//! request:
 //!
-//! Invariant: its rows change only during [`Replica::refresh`].
+//! 1. [`Replica::refresh`] sends a [`TickRequest`] to the clock.
+//! 2. The sleep of the clock ends, and the reader refreshes.
+//! 3. The reader sleeps again. This shows that the refresh is over, so the clock answers the request.
 //!
-//! SlateDB has neither snapshots of readers nor a call for a refresh. A reader refreshes at each tick of its clock, and
-//! waits for the next tick when it has finished. So the clock here ticks on request, and reports that wait.
+//! Each replica has its own copy of the commits that are not in tables yet.
+//!
+//! Invariant: the rows of a replica change only during [`Replica::refresh`].
 
 use std::fmt;
 use std::pin::pin;
@@ -24,7 +29,7 @@ use tokio::time::Instant;
 use super::block_cache::BlockCache;
 use super::boundary::Boundary;
 use super::layout::State;
-use super::open::disk_cache;
+use super::open::{CACHE_ID, disk_cache};
 use super::reading;
 use super::refresher::checkpoint_lifetime;
 use super::source::{Published, Source};
@@ -38,6 +43,8 @@ use crate::options::ObjectOptions;
 pub(super) struct Opener {
     pub(super) location: Location,
     pub(super) options: DbReaderOptions,
+    /// `ManagedCheckpoint` writes a checkpoint, which keeps the replica's tables from being deleted.
+    /// `FollowLatest` writes nothing.
     mode: DbReaderMode,
     cache: Arc<BlockCache>,
 }
@@ -63,17 +70,19 @@ impl Opener {
         Self::new(location, &ObjectOptions { follows: false, ..ObjectOptions::new() })
     }
 
-    /// A replica at the last durable commit.
+    /// A replica at the last durable commit. If the newest manifests are lost, the error says so.
     pub(super) async fn open(&self) -> Result<Replica> {
         Boundary::MANIFESTS.explain(&self.location, Box::pin(self.open_with_retry())).await
     }
 
+    /// Opens a replica. Apparent damage can be a race with the writer, and gets a second attempt.
     async fn open_with_retry(&self) -> Result<Replica> {
         match self.try_open().await {
             Err(error) if error.kind() == ErrorKind::Damaged => {}
             opened => return opened,
         }
-        if !Wal::new(&self.location).check_manifest().await? {
+        let has_manifest = Wal::new(&self.location).check_manifest().await?;
+        if !has_manifest {
             let text = format!("there is no store at {}: its creation is unfinished", self.location.name);
             return Err(Error::new(ErrorKind::StoreNotFound, text));
         }
@@ -86,32 +95,38 @@ impl Opener {
         let Location { prefix, name, .. } = &self.location;
         let watchdog = Watchdog::new(&self.location, Duration::ZERO);
         let (ticks, requests) = mpsc::unbounded_channel();
-        let queue = TickQueue { requests, served: None };
+        let queue = TickQueue { requests, unanswered: None };
         let clock = OnRequest { machine: DefaultSystemClock::new(), ticks: Ticks(Mutex::new(queue)) };
         let rows = DbReader::builder(prefix.clone(), Arc::new(watchdog.clone()))
             .with_reader_mode(self.mode)
             .with_wal_reader(wal.clone())
             .with_system_clock(Arc::new(clock))
             .with_options(self.options.clone())
-            .with_db_cache(self.cache.clone(), 0)
+            .with_db_cache(self.cache.clone(), CACHE_ID)
             .build()
             .await
             .map_err(|error| Error::slate(format!("cannot open {name} for reading"), &error))?;
         let rows = Arc::new(rows);
         let name = Arc::clone(name);
-        Replica { rows, wal, watchdog, name, ticks, state: State::empty(), refreshed: Instant::now() }
-            .with_state()
-            .await
+        let replica =
+            Replica { rows, wal, watchdog, name, ticks, state: State::empty(), refreshed: Instant::now() };
+        replica.read_state().await
     }
 }
 
 pub(super) struct Replica {
+    /// Each view of the replica holds a clone.
     pub(super) rows: Arc<DbReader>,
+    /// Reads SlateDB's write-ahead log for `rows`, and knows how far it has been replayed.
     pub(super) wal: Arc<Wal>,
+    /// The object store of `rows`. It knows the newest manifest that SlateDB has read.
     pub(super) watchdog: Watchdog,
+    /// The name of the store in messages.
     name: Arc<str>,
-    ticks: mpsc::UnboundedSender<Tick>,
+    ticks: mpsc::UnboundedSender<TickRequest>,
+    /// The counters of the store in `rows`.
     pub(super) state: State,
+    /// When the replica was opened or last refreshed.
     pub(super) refreshed: Instant,
 }
 
@@ -137,17 +152,22 @@ impl Replica {
         let mut status = self.rows.subscribe();
         let stopped = pin!(async { _ = status.wait_for(|status| status.close_reason.is_some()).await });
         let is_requested = self.ticks.send(tick).is_ok();
-        if is_requested && matches!(select(finished, stopped).await, Either::Left((Ok(()), _))) {
-            return self.with_state().await;
+        if is_requested {
+            let has_refreshed = matches!(select(finished, stopped).await, Either::Left((Ok(()), _)));
+            if has_refreshed {
+                return self.read_state().await;
+            }
         }
-        let doing = format!("cannot poll for new commits in {}", self.name);
+        // The reader has stopped. If an error has stopped it, its close returns that error.
+        let error_context = format!("cannot poll for new commits in {}", self.name);
         Err(match self.rows.close().await {
-            Err(error) => Error::slate(doing, &error),
-            Ok(()) => Error::new(ErrorKind::Unavailable, format!("{doing}: the reader has stopped")),
+            Err(error) => Error::slate(error_context, &error),
+            Ok(()) => Error::new(ErrorKind::Unavailable, format!("{error_context}: the reader has stopped")),
         })
     }
 
-    async fn with_state(self) -> Result<Self> {
+    /// Reads the counters from the rows, and notes the time. An error closes the replica.
+    async fn read_state(self) -> Result<Self> {
         match reading::state(&*self.rows).await {
             Ok(state) => Ok(Self { state, refreshed: Instant::now(), ..self }),
             Err(error) => {
@@ -170,10 +190,11 @@ impl Replica {
     }
 }
 
-/// A request for a tick, with the channel for the end of its refresh.
-type Tick = oneshot::Sender<()>;
+/// A request for a tick. The clock answers on this channel when the refresh after that tick has ended.
+type TickRequest = oneshot::Sender<()>;
 
-/// The clock of the machine, with ticks on request. Retries still sleep by the machine's time.
+/// The clock that SlateDB's reader gets. Its ticker ticks on request. The time and the sleeps between retries
+/// are those of the machine.
 #[derive(Debug)]
 struct OnRequest {
     machine: DefaultSystemClock,
@@ -194,13 +215,14 @@ impl SystemClock for OnRequest {
     }
 }
 
-/// A clock whose sleep lasts until the next request for a tick. The sleep after that answers the request.
+/// The clock behind the ticker. SlateDB's ticker calls `sleep` for each tick, and this sleep lasts until the
+/// next request.
 struct Ticks(Mutex<TickQueue>);
 
 struct TickQueue {
-    requests: mpsc::UnboundedReceiver<Tick>,
-    /// The request that the last tick has served.
-    served: Option<Tick>,
+    requests: mpsc::UnboundedReceiver<TickRequest>,
+    /// The request whose refresh is running. The next sleep answers it.
+    unanswered: Option<TickRequest>,
 }
 
 impl fmt::Debug for Ticks {
@@ -216,12 +238,13 @@ impl SystemClock for Ticks {
 
     fn sleep(&self, _: Duration) -> BoxFuture<'_, ()> {
         Box::pin(async {
-            let TickQueue { requests, served } = &mut *self.0.lock().await;
-            if let Some(tick) = served.take() {
+            let TickQueue { requests, unanswered } = &mut *self.0.lock().await;
+            if let Some(tick) = unanswered.take() {
                 let _nobody_waits = tick.send(());
             }
-            *served = requests.recv().await;
-            if served.is_none() {
+            *unanswered = requests.recv().await;
+            // The replica is gone, so the clock never ticks again.
+            if unanswered.is_none() {
                 std::future::pending::<()>().await;
             }
         })

@@ -1,4 +1,11 @@
-//! `Scheduler`: selects the compactions of one run of the compactor, and reports the end of the run.
+//! `Scheduler`: tells SlateDB's compactor which tables to merge, and reports when no work is left.
+//!
+//! `Maintenance` starts a compactor with a new scheduler whenever a merge is due. The compactor calls
+//! `propose` at each poll. When nothing is running or proposed, the scheduler notifies `idle`, and
+//! `Maintenance` stops the compactor.
+//!
+//! New tables are in level 0. A merge writes a *sorted run*. The manifest lists the runs newest first, and an
+//! older run has a lower id.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,19 +22,24 @@ use super::table_clock::TableClock;
 /// Fewer sorted runs are not worth a merge.
 const RUNS_MIN: usize = 4;
 
-/// The tables that a run merges.
+/// The tables that a compactor merges before it is idle.
 #[derive(Clone, Copy)]
 pub(super) enum Merge {
-    /// Tables of similar sizes, as SlateDB selects them, and then the runs that it leaves behind.
+    /// Tables of similar sizes, as SlateDB selects them, and then the runs of uneven sizes that it leaves
+    /// behind.
     Tiered,
+    /// All tables and runs, in one compaction.
     All,
 }
 
 #[derive(Clone)]
 pub(super) struct Scheduler {
     merge: Merge,
+    /// SlateDB's own scheduler.
     tiered: Arc<dyn CompactionScheduler + Send + Sync>,
+    /// The clock with which SlateDB stamps compactions. It must not be behind a recorded compaction.
     clock: Arc<TableClock>,
+    /// Whether the one compaction of [`Merge::All`] has been proposed.
     has_proposed_all: Arc<AtomicBool>,
     /// Notified when no compaction runs and none is due.
     pub(super) idle: Arc<Notify>,
@@ -37,6 +49,27 @@ impl Scheduler {
     pub(super) fn new(merge: Merge, options: &CompactorOptions, clock: Arc<TableClock>) -> Self {
         let tiered = SizeTieredCompactionSchedulerSupplier.compaction_scheduler(options).into();
         Self { merge, tiered, clock, has_proposed_all: Arc::default(), idle: Arc::default() }
+    }
+
+    fn propose_tiered(&self, state: &CompactorStateView, is_busy: bool) -> Vec<CompactionSpec> {
+        let proposed = self.tiered.propose(state);
+        if proposed.is_empty() && !is_busy { Vec::from_iter(merge_uneven_runs(state)) } else { proposed }
+    }
+
+    /// Proposes the merge of everything once, when no other compaction is running.
+    fn propose_all(&self, state: &CompactorStateView, is_busy: bool) -> Vec<CompactionSpec> {
+        if is_busy {
+            return Vec::new();
+        }
+        let was_proposed = self.has_proposed_all.swap(true, Ordering::Relaxed);
+        if was_proposed {
+            return Vec::new();
+        }
+        let run_ids = state.manifest().compacted().iter().map(|run| run.id);
+        let level_0 = state.manifest().l0().iter().map(|view| SourceId::SstView(view.id));
+        let sources = level_0.chain(run_ids.clone().map(SourceId::SortedRun)).collect();
+        let destination = run_ids.min().unwrap_or(0);
+        vec![CompactionSpec::new(sources, destination)]
     }
 }
 
@@ -54,18 +87,8 @@ impl CompactionScheduler for Scheduler {
             is_busy |= job.active();
         }
         let proposed = match self.merge {
-            Merge::Tiered => match self.tiered.propose(state) {
-                none if none.is_empty() && !is_busy => Vec::from_iter(merge_uneven_runs(state)),
-                proposed => proposed,
-            },
-            Merge::All if is_busy => Vec::new(),
-            Merge::All if self.has_proposed_all.swap(true, Ordering::Relaxed) => Vec::new(),
-            Merge::All => {
-                let runs = state.manifest().compacted().iter().map(|run| run.id);
-                let tables = state.manifest().l0().iter().map(|view| SourceId::SstView(view.id));
-                let sources = tables.chain(runs.clone().map(SourceId::SortedRun)).collect();
-                vec![CompactionSpec::new(sources, runs.min().unwrap_or(0))]
-            }
+            Merge::Tiered => self.propose_tiered(state, is_busy),
+            Merge::All => self.propose_all(state, is_busy),
         };
         if !is_busy && proposed.is_empty() {
             self.idle.notify_one();
@@ -78,8 +101,10 @@ impl CompactionScheduler for Scheduler {
     }
 }
 
-/// Merges a sorted run with all newer ones once they have reached its size. SlateDB merges only neighbours of similar
-/// sizes, so alternating short and long runs would pile up with their garbage.
+/// Merges a sorted run with all newer runs, once those together have reached its size. SlateDB merges only
+/// neighbours of similar sizes, so alternating short and long runs would pile up with their garbage.
+///
+/// For example, of runs with the sizes 1, 8, 1, 8 and 100, newest first, this merges the first four.
 fn merge_uneven_runs(state: &CompactorStateView) -> Option<CompactionSpec> {
     let runs = state.manifest().compacted();
     let mut newer_bytes = 0;
@@ -95,6 +120,6 @@ fn merge_uneven_runs(state: &CompactorStateView) -> Option<CompactionSpec> {
         return None;
     }
     let ids = runs.iter().take(count).map(|run| run.id);
-    let oldest = ids.clone().min()?;
-    Some(CompactionSpec::new(ids.map(SourceId::SortedRun).collect(), oldest))
+    let destination = ids.clone().min()?;
+    Some(CompactionSpec::new(ids.map(SourceId::SortedRun).collect(), destination))
 }

@@ -1,7 +1,11 @@
-//! `Snapshot`: reads a store without the traits. It also lists entries by age, shows deletes in commits, and reads
-//! values piece by piece.
+//! `Snapshot`: the public, blocking reads of a store at one moment. `Store::snapshot` creates it.
 //!
-//! Invariant: all methods of a snapshot see the same commit. They block.
+//! A snapshot wraps an asynchronous [`View`], and runs each of its reads to the end with `Store::wait`.
+//! Beyond the traits of `pentad-traits`, it lists entries by age, shows the deletes in commits, and reads
+//! values piece by piece. The plain result types come first, then `Snapshot`, and then its iterators and its
+//! reader.
+//!
+//! Invariant: all methods of a snapshot see the same commit.
 
 use std::io::{self, Read, Seek, SeekFrom};
 use std::sync::Arc;
@@ -32,7 +36,7 @@ pub struct EntryInfo {
     pub sequence: u64,
     /// The commit that created the key.
     pub created: u64,
-    /// The number of versions since.
+    /// The number of versions since the key was created, including this version.
     pub versions: u32,
     /// Length of the value in bytes.
     pub length: u64,
@@ -123,7 +127,8 @@ impl Snapshot {
     ///
     /// As [`Snapshot::get`].
     pub fn entry_info(&self, key: impl AsRef<[u8]>) -> Result<Option<EntryInfo>> {
-        Ok(self.store.wait(self.view.find(Lookup::Key(key.as_ref())))?.as_ref().map(EntryInfo::from))
+        let entry = self.store.wait(self.view.find(Lookup::Key(key.as_ref())))?;
+        Ok(entry.as_ref().map(EntryInfo::from))
     }
 
     /// A reader for the value of `key`.
@@ -144,7 +149,7 @@ impl Snapshot {
             snapshot: self.clone(),
             position: 0,
             piece: Bytes::new(),
-            rest: self.view.pieces(&entry.value, 0).await?,
+            later_pieces: self.view.pieces(&entry.value, 0).await?,
             value: entry.value,
         })
     }
@@ -174,7 +179,9 @@ impl Snapshot {
     /// As [`Snapshot::get`].
     pub fn range(&self, bounds: &KeyBounds, reverse: bool, with_values: bool) -> Result<Rows> {
         self.store.check_open()?;
-        let range = Range::new(&self.view, &KeyRange::new(bounds.clone()), reverse, usize::MAX);
+        // The range has no limit, so its scan reads as far ahead as it can.
+        let expected_rows = usize::MAX;
+        let range = Range::new(&self.view, &KeyRange::new(bounds.clone()), reverse, expected_rows);
         Ok(Rows { snapshot: self.clone(), range, with_values })
     }
 
@@ -194,18 +201,18 @@ impl Snapshot {
     ///
     /// As [`Snapshot::get`].
     pub fn commit(&self, sequence: u64) -> Result<Option<Commit>> {
-        let change = |Change { key, value, deadline, .. }| CommitChange { key, value, deadline_ns: deadline };
-        let commit =
-            self.store.wait(commit_in(&self.view, &mut LogReader::default(), Space::OWN, sequence))?;
-        Ok(commit.map(|commit| Commit {
-            sequence,
-            time_ns: commit.time,
-            changes: commit.changes.into_iter().map(change).collect(),
-        }))
+        let mut log = LogReader::default();
+        let found = self.store.wait(commit_in(&self.view, &mut log, Space::OWN, sequence))?;
+        let Some(commit) = found else { return Ok(None) };
+        let convert =
+            |Change { key, value, deadline, .. }| CommitChange { key, value, deadline_ns: deadline };
+        let changes = commit.changes.into_iter().map(convert).collect();
+        Ok(Some(Commit { sequence, time_ns: commit.time, changes }))
     }
 }
 
-/// Rows in ascending or descending order. The call after an error repeats the failed read, unless a value is damaged.
+/// Rows in ascending or descending order. The call after an error repeats the failed read, unless a value is
+/// damaged.
 pub struct Rows {
     snapshot: Snapshot,
     range: Range,
@@ -226,6 +233,7 @@ impl Rows {
             };
             let row = Row { key, value: Bytes::new(), info: EntryInfo::from(&entry) };
             let reader = snapshot.reader_of(entry.clone()).await;
+            // The next call tries this row again, unless its value is damaged.
             if reader.as_ref().is_err_and(|error| error.kind() != ErrorKind::Damaged) {
                 range.put_back(row.key.clone(), entry);
             }
@@ -248,7 +256,8 @@ impl Iterator for Rows {
     }
 }
 
-/// Entries by age: the key, or the hash if there is no key, and the value.
+/// Entries by age, the newest first. An item is a pair of a name and a value. The name is `Ok(key)`, or
+/// `Err(hash)` for an entry that was stored under a hash alone.
 pub struct NewestFirst {
     snapshot: Snapshot,
     newest: Newest,
@@ -261,11 +270,11 @@ impl Iterator for NewestFirst {
         let Self { snapshot: Snapshot { store, view }, newest } = self;
         let next = async {
             let Some((entry_key, _, value)) = newest.next(view, Values::All).await? else { return Ok(None) };
-            let entry_key = match entry_key {
+            let key_or_hash = match entry_key {
                 EntryKey::Key(_, key) => Ok(key),
                 EntryKey::Hash(_, hash) => Err(hash),
             };
-            Ok(Some((entry_key, value.unwrap_or_default())))
+            Ok(Some((key_or_hash, value.unwrap_or_default())))
         };
         store.wait(next).transpose()
     }
@@ -275,16 +284,17 @@ impl Iterator for NewestFirst {
 pub struct ValueReader {
     snapshot: Snapshot,
     value: Stored,
+    /// The offset in the value at which the next read begins.
     position: u64,
-    /// The unread part of the last piece.
+    /// The unread part of the current piece. It begins at `position`.
     piece: Bytes,
-    rest: ValuePieces,
+    later_pieces: ValuePieces,
 }
 
 impl Read for ValueReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.piece.is_empty() {
-            let Some(piece) = self.snapshot.store.wait(self.rest.next())? else { return Ok(0) };
+            let Some(piece) = self.snapshot.store.wait(self.later_pieces.next())? else { return Ok(0) };
             self.piece = piece;
         }
         let length = buffer.len().min(self.piece.len());
@@ -297,13 +307,16 @@ impl Read for ValueReader {
 impl Seek for ValueReader {
     fn seek(&mut self, target: SeekFrom) -> io::Result<u64> {
         let position = seek_position(target, self.position, self.value.length())?;
-        match position.checked_sub(self.position).map(usize::try_from) {
-            Some(Ok(ahead)) if ahead <= self.piece.len() => self.piece = self.piece.slice(ahead..),
-            _ => {
-                let Snapshot { store, view } = &self.snapshot;
-                self.rest = store.wait(view.pieces(&self.value, position))?;
-                self.piece = Bytes::new();
-            }
+        let bytes_ahead = position.checked_sub(self.position).and_then(|ahead| usize::try_from(ahead).ok());
+        if let Some(bytes_ahead) = bytes_ahead
+            && bytes_ahead <= self.piece.len()
+        {
+            // The target is in the current piece, so the seek needs no request.
+            self.piece = self.piece.slice(bytes_ahead..);
+        } else {
+            let Snapshot { store, view } = &self.snapshot;
+            self.later_pieces = store.wait(view.pieces(&self.value, position))?;
+            self.piece = Bytes::new();
         }
         self.position = position;
         Ok(position)

@@ -1,4 +1,7 @@
-//! `Source`: the rows that a writer or a reader sees.
+//! `Published` and `Source`: the visible state of a store, from which each view starts.
+//!
+//! The background task of a store sends a new [`Published`] on a watch channel after each write or refresh.
+//! Its rows are a [`Source`], which hides whether the store was opened for writing or for reading.
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,19 +19,21 @@ use crate::error::Error;
 #[derive(Clone)]
 pub(super) struct Published {
     pub(super) rows: Source,
+    /// The counters of the store in `rows`.
     pub(super) state: State,
-    /// The error of a reader's last refresh.
+    /// The error of a reader's last refresh. New views fail while it is set.
     pub(super) failure: Option<Error>,
-    /// The writer's next write, which readers may see already.
+    /// The write that the writer has begun and not yet published. Readers in other processes may see it
+    /// already.
     pub(super) in_flight: Option<InFlight>,
 }
 
 /// The rows of a store. They never change.
 #[derive(Clone)]
 pub(crate) enum Source {
-    /// The rows after a commit.
+    /// In a writer: SlateDB's snapshot after a write.
     Snapshot(Arc<DbSnapshot>),
-    /// The rows of a replica, which is not refreshed while a source refers to it.
+    /// In a reader: a reader of SlateDB, which is not refreshed while a source refers to it.
     Reader(Arc<DbReader>),
 }
 

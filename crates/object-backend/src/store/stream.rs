@@ -1,7 +1,14 @@
-//! Writes values of any length piece by piece. They become visible when a commit refers to them.
+//! `Stream`: writes a value of any length in bounded memory. The value becomes visible when a commit refers
+//! to it.
 //!
-//! Invariant: pieces without a commit are removed when their [`Staged`] is dropped, or when the store is opened next. A row
-//! marks them as unfinished. The first piece writes this row, and the commit deletes it.
+//! 1. The [`Stream`] takes an id, and buffers the bytes. It writes each full buffer as a row, a *piece*,
+//!    directly to SlateDB. With the first piece it writes a row that marks the id as *unfinished*.
+//! 2. [`Stream::finish`] writes the last piece, and returns a [`Staged`] value. A value that fits into the
+//!    row of an entry stays in memory, and has no pieces.
+//! 3. A batch puts the staged value under a key. That commit deletes the mark.
+//!
+//! Invariant: pieces without a commit are removed when their [`Staged`] is dropped, or when a writer next
+//! opens the store and finds the mark.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -18,39 +25,45 @@ use super::writer::{INLINE_BYTES_MAX, PIECE_BYTES, piece_row};
 use crate::background::Background;
 use crate::error::{Error, ErrorKind, Result};
 
-/// How many rows are deleted at a time.
-const SWEEP_ROWS: usize = 10_000;
+/// How many pieces of an unfinished value one write deletes.
+const DELETES_PER_WRITE: usize = 10_000;
 
 /// The parts of the store that streams use.
 #[derive(Clone)]
-pub(super) struct Pieces {
+pub(super) struct StreamContext {
     pub(super) db: Db,
     pub(super) maintenance: Arc<Maintenance>,
     pub(super) background: Background,
+    /// The next id for a long value. The committer shares this counter.
     pub(super) ids: Arc<AtomicU64>,
 }
 
 /// A writer for a long value. If it is dropped before the commit, it leaves nothing behind.
 ///
-/// It sends pieces of 1 MiB, so its memory is bounded. Writes block while the object store is too slow. After an
-/// error every call fails, because the value lacks some bytes.
+/// It sends pieces of 1 MiB, so its memory is bounded. Writes block while the object store is too slow. After
+/// an error every call fails, because the value lacks some bytes.
 pub struct Stream {
-    pieces: Pieces,
-    piece: Vec<u8>,
+    context: StreamContext,
+    /// The bytes that are not written yet, one piece at most.
+    buffer: Vec<u8>,
     checksum: crc32fast::Hasher,
+    /// The value so far. Its length counts only the written pieces.
     staged: Staged,
+    /// The error of a failed write, which every later call returns.
     failure: Option<Error>,
 }
 
-/// A complete long value without an entry. [`Batch::put_staged`](crate::Batch::put_staged) stores it under a key.
+/// A complete long value without an entry. [`Batch::put_staged`](crate::Batch::put_staged) stores it under a
+/// key.
 pub struct Staged {
+    /// The id and the length of the value.
     pub(super) long: Long,
     pub(super) checksum: u32,
     /// The whole value, if it fits into the row of an entry. It has no pieces then.
     pub(super) short: Option<Bytes>,
-    pieces: Pieces,
+    context: StreamContext,
     /// Whether the pieces must be removed when this is dropped.
-    is_left_over: AtomicBool,
+    must_remove_pieces: AtomicBool,
 }
 
 impl std::fmt::Debug for Stream {
@@ -66,11 +79,11 @@ impl std::fmt::Debug for Staged {
 }
 
 impl Stream {
-    pub(super) fn new(pieces: Pieces) -> Self {
-        let long = Long { id: pieces.ids.fetch_add(1, Ordering::Relaxed), length: 0 };
-        let is_left_over = AtomicBool::new(false);
-        let staged = Staged { long, checksum: 0, short: None, pieces: pieces.clone(), is_left_over };
-        Self { pieces, piece: Vec::new(), checksum: crc32fast::Hasher::new(), staged, failure: None }
+    pub(super) fn new(context: StreamContext) -> Self {
+        let long = Long { id: context.ids.fetch_add(1, Ordering::Relaxed), length: 0 };
+        let must_remove_pieces = AtomicBool::new(false);
+        let staged = Staged { long, checksum: 0, short: None, context: context.clone(), must_remove_pieces };
+        Self { context, buffer: Vec::new(), checksum: crc32fast::Hasher::new(), staged, failure: None }
     }
 
     /// Writes the last piece.
@@ -79,52 +92,57 @@ impl Stream {
     ///
     /// If the object store does not accept the piece, or if the store was closed.
     pub fn finish(mut self) -> Result<Staged> {
-        self.check()?;
+        self.check_not_failed()?;
         if self.stays_in_memory(0) {
-            self.staged.long.length = self.piece.len() as u64;
-            self.staged.short = Some(Bytes::copy_from_slice(&self.piece));
-        } else if !self.piece.is_empty() {
-            self.send()?;
+            self.staged.long.length = self.buffer.len() as u64;
+            self.staged.short = Some(Bytes::copy_from_slice(&self.buffer));
+        } else if !self.buffer.is_empty() {
+            self.write_piece()?;
         }
         self.staged.checksum = self.checksum.finalize();
         Ok(self.staged)
     }
 
-    fn check(&self) -> Result<()> {
-        self.failure.clone().map_or(Ok(()), Err)
+    fn check_not_failed(&self) -> Result<()> {
+        match &self.failure {
+            Some(error) => Err(error.clone()),
+            None => Ok(()),
+        }
     }
 
     /// Adds bytes to the end.
     fn add(&mut self, mut bytes: &[u8]) -> Result<()> {
-        self.check()?;
+        self.check_not_failed()?;
         while !bytes.is_empty() {
-            let is_full = self.piece.len() == PIECE_BYTES;
-            if is_full && let Err(error) = self.send() {
+            let is_full = self.buffer.len() == PIECE_BYTES;
+            if is_full && let Err(error) = self.write_piece() {
                 self.failure = Some(error.clone());
                 return Err(error);
             }
-            let (now, later) = bytes.split_at(bytes.len().min(PIECE_BYTES - self.piece.len()));
-            self.piece.extend_from_slice(now);
-            self.checksum.update(now);
-            bytes = later;
+            let free_bytes = PIECE_BYTES - self.buffer.len();
+            let (fitting, remaining) = bytes.split_at(bytes.len().min(free_bytes));
+            self.buffer.extend_from_slice(fitting);
+            self.checksum.update(fitting);
+            bytes = remaining;
         }
         Ok(())
     }
 
     /// Writes the buffered piece. The first piece also writes the row that marks the value as unfinished.
-    fn send(&mut self) -> Result<()> {
+    fn write_piece(&mut self) -> Result<()> {
         let long = &mut self.staged.long;
         let number = u32::try_from(long.length / PIECE_BYTES as u64).unwrap_or(u32::MAX);
         let mut batch = WriteBatch::new();
         if number == 0 {
             batch.put(layout::numbered(layout::UNFINISHED, long.id), b"");
         }
-        batch.put(piece_row(long.id, number), &self.piece);
-        *self.staged.is_left_over.get_mut() = true;
-        let Pieces { db, maintenance, background, .. } = &self.pieces;
+        batch.put(piece_row(long.id, number), &self.buffer);
+        // The flag is set first, because a failed write may still have stored the piece.
+        *self.staged.must_remove_pieces.get_mut() = true;
+        let StreamContext { db, maintenance, background, .. } = &self.context;
         background.wait(maintenance.watchdog.call("cannot write a stream", db.write(batch)))?;
-        long.length += self.piece.len() as u64;
-        self.piece.clear();
+        long.length += self.buffer.len() as u64;
+        self.buffer.clear();
         Ok(())
     }
 }
@@ -136,13 +154,13 @@ impl Write for Stream {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        Ok(self.check()?)
+        Ok(self.check_not_failed()?)
     }
 }
 
 impl Upload for Stream {
     fn stays_in_memory(&self, more_bytes: usize) -> bool {
-        self.staged.long.length == 0 && self.piece.len() + more_bytes <= INLINE_BYTES_MAX
+        self.staged.long.length == 0 && self.buffer.len() + more_bytes <= INLINE_BYTES_MAX
     }
 
     fn write(&mut self, piece: &[u8]) -> pentad_keyspace::Result<()> {
@@ -155,16 +173,17 @@ impl Upload for Stream {
 }
 
 impl Staged {
-    /// The value for a batch of the keyspace.
+    /// Wraps the value as the opaque *receipt* that a batch of the keyspace carries.
     pub(super) fn into_receipt(self) -> pentad_keyspace::Staged {
         pentad_keyspace::Staged::new(self.length(), self)
     }
 
-    /// The value behind `staged`, if the writer with these `ids` has staged it.
+    /// Unwraps a receipt. `ids` is the id counter of the calling writer. Each open has its own counter, so
+    /// its address shows whether that writer has staged the value.
     pub(super) fn of_receipt<'s>(staged: &'s pentad_keyspace::Staged, ids: &AtomicU64) -> Result<&'s Self> {
         let text =
             "a staged value can be put only into the store that it was written to, until that is closed";
-        let own = staged.receipt::<Self>().ok().filter(|staged| std::ptr::eq(&*staged.pieces.ids, ids));
+        let own = staged.receipt::<Self>().ok().filter(|staged| std::ptr::eq(&*staged.context.ids, ids));
         own.ok_or_else(|| Error::new(ErrorKind::InvalidInput, text))
     }
 
@@ -175,18 +194,17 @@ impl Staged {
 
     /// Keeps the pieces, because a commit refers to them, or may refer to them.
     pub(super) fn keep_pieces(&self) {
-        self.is_left_over.store(false, Ordering::Relaxed);
+        self.must_remove_pieces.store(false, Ordering::Relaxed);
     }
 }
 
 impl Drop for Staged {
     fn drop(&mut self) {
-        if *self.is_left_over.get_mut() {
-            let db = self.pieces.db.clone();
+        if *self.must_remove_pieces.get_mut() {
+            let db = self.context.db.clone();
             let id = self.long.id;
-            self.pieces.background.spawn(async move {
+            self.context.background.spawn(async move {
                 if let Err(error) = remove(&db, id).await {
-                    // The next open removes them.
                     tracing::debug!("the pieces of an unfinished value stay until the next open: {error}");
                 }
             });
@@ -207,19 +225,21 @@ pub(super) async fn recover(db: &Db) -> Result<u64> {
     Ok(next_id)
 }
 
+/// Removes the pieces of the unfinished value `id`, and then its mark.
 async fn remove(db: &Db, id: u64) -> Result<()> {
     let failed = |error| Error::slate("cannot remove an unfinished value", &error);
+    // The scan needs only the id, so the length can stay unknown.
     let mut pieces = reading::pieces(db, Long { id, length: 0 }).await?;
     let mut batch = WriteBatch::new();
-    let mut rows = 0;
-    while let Some((piece, _)) = reading::next(&mut pieces).await? {
-        batch.delete(layout::row(layout::PIECE, &[&piece]));
-        rows += 1;
-        if rows % SWEEP_ROWS == 0 {
+    let mut deleted = 0;
+    while let Some((id_and_number, _)) = reading::next(&mut pieces).await? {
+        batch.delete(layout::row(layout::PIECE, &[&id_and_number]));
+        deleted += 1;
+        if deleted % DELETES_PER_WRITE == 0 {
             db.write(std::mem::take(&mut batch)).await.map_err(failed)?;
         }
     }
-    // The marker row is deleted last, so that the next open continues after a crash.
+    // The mark is deleted last, so that the next open continues after a crash.
     batch.delete(layout::numbered(layout::UNFINISHED, id));
     db.write(batch).await.map_err(failed)?;
     Ok(())

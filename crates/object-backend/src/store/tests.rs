@@ -1,5 +1,16 @@
-//! Tests that unused rows are removed: the pieces of long values, unfinished streams, expired entries, dropped
-//! namespaces. Also fixes the bytes of the rows.
+//! Tests that look at the rows of SlateDB behind a store. They show that unused rows are removed, that the
+//! indexes are built on demand, and that the bytes of the rows stay as they are.
+//!
+//! Most tests compare a string with one letter for each row, the kind of that row:
+//!
+//! | letter | row |
+//! | --- | --- |
+//! | `s` | the counters of the store |
+//! | `e`, `n` | an entry with a key, and an entry under a hash alone |
+//! | `h`, `r`, `i` | the index by hash, the index by age, and the progress of their build |
+//! | `l`, `o` | a commit in the batch log, and a replaced value that this log still refers to |
+//! | `v`, `c`, `u` | 1 MiB of a long value, its reference count, and its mark as unfinished |
+//! | `w` | an entry or an index row in a namespace |
 
 mod model;
 
@@ -34,12 +45,12 @@ fn all_rows(backend: &ObjectBackend) -> Vec<KeyValue> {
     })
 }
 
-/// The kinds of all rows, one letter each.
-fn rows(backend: &ObjectBackend) -> String {
+/// The kinds of all rows, one letter each, in alphabetical order.
+fn row_kinds(backend: &ObjectBackend) -> String {
     all_rows(backend).iter().map(|row| char::from(row.key[0])).collect()
 }
 
-/// A value with different bytes in each piece.
+/// A value of `length` bytes. Each piece of 1 MiB has other bytes, so a test notices swapped pieces.
 fn long(length: usize) -> Vec<u8> {
     (0..length).map(|at| (at % 251).to_le_bytes()[0] ^ (at >> 20).to_le_bytes()[0]).collect()
 }
@@ -48,9 +59,12 @@ fn long(length: usize) -> Vec<u8> {
 #[test]
 fn pieces_live_as_long_as_something_refers_to_them() {
     let store = ObjectBackend::open("memory:///").unwrap();
+    // The value has three full pieces and a short one.
     let value = long((3 << 20) + 5);
     block_on(store.write_stream(b"a", &mut &value[..])).unwrap();
-    assert_eq!(rows(&store), "celsvvvv");
+    assert_eq!(row_kinds(&store), "celsvvvv");
+
+    // After a rename, a new deadline and a prune of all three commits, only the entry refers to the value.
     block_on(store.rename(b"a", b"b")).unwrap();
     let mut batch = Batch::new();
     batch.set_expiry("b", Expiry::After(Duration::from_secs(60)));
@@ -61,13 +75,14 @@ fn pieces_live_as_long_as_something_refers_to_them() {
     store.store.snapshot().unwrap().reader("b").unwrap().unwrap().read_to_end(&mut read).unwrap();
     assert_eq!(read, value);
 
-    // Now only the log refers to the value.
+    // Commit 4 stores a second long value, and commit 5 deletes both entries. The first value goes. The
+    // second stays until the prune, because the batch log refers to it.
     store.put_batch(&[("c".into(), value.clone().into())]).unwrap();
     store.delete_batch(&[b"b", b"c"]).unwrap();
     assert_eq!(store.get_batch(4).unwrap(), Some(vec![("c".into(), value.into())]));
-    assert_eq!(rows(&store), "cllsvvvv");
+    assert_eq!(row_kinds(&store), "cllsvvvv");
     assert_eq!(store.prune_batch_log(u64::MAX), Ok(2));
-    assert_eq!(rows(&store), "s");
+    assert_eq!(row_kinds(&store), "s");
 }
 
 #[test]
@@ -77,12 +92,14 @@ fn the_next_open_removes_what_an_interrupted_stream_left() {
     let mut stream = first.store.stream().unwrap();
     stream.write_all(&long(3 << 20)).unwrap();
     let staged = stream.finish().unwrap();
+    // An empty commit makes the rows of the stream visible to the test.
     first.put_batch(&[]).unwrap();
-    assert_eq!(rows(&first), "lsuvvv");
+    assert_eq!(row_kinds(&first), "lsuvvv");
+
     // The first writer has not removed the value, as if the process had been killed.
     let second = ObjectBackend::options().open_on(objects, "s").unwrap();
     second.put_batch(&[]).unwrap();
-    assert_eq!(rows(&second), "lls");
+    assert_eq!(row_kinds(&second), "lls");
     drop(staged);
 }
 
@@ -97,11 +114,13 @@ fn later_commits_remove_expired_entries() {
         batch.put_expiring(number.to_string(), "v", Expiry::After(Duration::from_secs(1)));
     }
     store.store.commit(batch).unwrap();
+
+    // Two seconds later all entries have expired, and the next commit removes them.
     now_ns.store(2_000_000_000, Ordering::Relaxed);
     assert_eq!(store.store.snapshot().unwrap().len(), Ok(0));
     store.put_batch(&[]).unwrap();
     store.prune_batch_log(u64::MAX).unwrap();
-    assert_eq!(rows(&store), "s");
+    assert_eq!(row_kinds(&store), "s");
 }
 
 #[test]
@@ -111,6 +130,7 @@ fn the_rows_of_dropped_namespaces_are_removed_also_after_a_restart() {
     for restarts in [false, true] {
         let mut store = open();
         let mut batch = pentad_keyspace::Batch::new();
+        // Each namespace gets two long values, and more entries than the 256 that one write removes.
         for name in ["a", "b"] {
             block_on(store.keyspace().namespace(name, true)).unwrap();
             batch.in_namespace(name).put("long", long(20_000)).put_hashed(7, long(20_000));
@@ -121,7 +141,8 @@ fn the_rows_of_dropped_namespaces_are_removed_also_after_a_restart() {
         batch.in_namespace("").drop_namespace("a").drop_namespace("b");
         let keyspace = store.keyspace();
         let dropped = store.store.submit_in(Space::OWN, batch, None);
-        let closed = restarts.then(|| keyspace.close());
+        // The close comes right behind the commit, so the next writer has to finish the removal.
+        let closed = if restarts { Some(keyspace.close()) } else { None };
         assert_eq!(block_on(dropped).unwrap().deleted, 2);
         if let Some(closed) = closed {
             closed.unwrap();
@@ -129,8 +150,8 @@ fn the_rows_of_dropped_namespaces_are_removed_also_after_a_restart() {
         }
         store.prune_batch_log(u64::MAX).unwrap();
         until("the unused rows are removed", || {
-            let left = rows(&store);
-            (left == "s").then_some(()).ok_or(left)
+            let left = row_kinds(&store);
+            if left == "s" { Ok(()) } else { Err(left) }
         });
     }
 }
@@ -139,6 +160,7 @@ fn the_rows_of_dropped_namespaces_are_removed_also_after_a_restart() {
 #[test]
 fn the_rows_have_the_bytes_of_their_format() {
     let objects = Arc::new(InMemory::new());
+    // A marker of format 1 makes the writer begin in that format.
     block_on(objects.put(&"s/pentad-store".into(), "Pentad store on object storage, format 1\n".into()))
         .unwrap();
     let options = ObjectBackend::options().clock(|| 0x10);
@@ -152,6 +174,8 @@ fn the_rows_have_the_bytes_of_their_format() {
             writeln!(text, "{}{} = {}", char::from(key[0]), hex(&key[1..]), hex(&value)).unwrap();
         }
     };
+
+    // The first round prints format 1. The second creates a namespace, which raises the store to format 2.
     for name in ["", "n"] {
         let namespace = block_on(keyspace.namespace(name, true)).unwrap().unwrap();
         let mut batch = pentad_keyspace::Batch::new();
@@ -160,6 +184,9 @@ fn the_rows_have_the_bytes_of_their_format() {
         block_on(namespace.commit(batch)).unwrap();
         print(&store);
     }
+
+    // A new store has format 3. Its batch log refers to values of 32 bytes in a batch of 16 steps, which the
+    // repeated deletes fill up. The deleted value gets a row `o`.
     let store = options.open("memory:///").unwrap();
     let mut batch = Batch::new();
     batch.put("a", vec![1; 32]).put("b", vec![2; 32]);
@@ -171,6 +198,8 @@ fn the_rows_have_the_bytes_of_their_format() {
     assert!(text == include_str!("rows.txt"), "the rows are now:\n{text}");
 }
 
+/// Puts the keys `00000`, `00001` and so on in one batch. Their values have 40 bytes, which is enough for the
+/// batch log of a large batch to refer to them.
 fn load(store: &ObjectBackend, count: u32) {
     let mut batch = Batch::new();
     for number in 0..count {
@@ -179,11 +208,14 @@ fn load(store: &ObjectBackend, count: u32) {
     store.store.commit(batch).unwrap();
 }
 
+/// Waits until the indexes are complete, without starting their build.
 fn await_indexes(store: &ObjectBackend) {
     store.store.wait(async {
-        while let state = store.store.view().unwrap().state
-            && state.indexes != Indexes::Complete
-        {
+        loop {
+            let state = store.store.view().unwrap().state;
+            if state.indexes == Indexes::Complete {
+                break;
+            }
             tokio::time::timeout(Duration::from_secs(60), store.store.changed(state)).await.unwrap().unwrap();
         }
     });
@@ -191,6 +223,7 @@ fn await_indexes(store: &ObjectBackend) {
 
 #[test]
 fn the_first_use_builds_the_indexes() {
+    // A read, a write and a delete by hash, and a read by age that the pruned batch log cannot answer.
     let uses: [fn(&ObjectBackend); 4] = [
         |store| assert!(block_on(store.read_with_key_hash(key_hash(b"00001"))).unwrap().is_some()),
         |store| _ = block_on(store.write_with_key_hash(7, b"v")).unwrap(),
@@ -206,10 +239,10 @@ fn the_first_use_builds_the_indexes() {
     for first_use in uses {
         let store = ObjectBackend::open("memory:///").unwrap();
         load(&store, 3);
-        // The batch log answers these.
+        // The batch log answers this listing by age, so the store still has no index rows.
         assert_eq!(store.store.snapshot().unwrap().newest_first().unwrap().count(), 3);
         store.store.sync().unwrap();
-        assert_eq!(rows(&store), "eeels");
+        assert_eq!(row_kinds(&store), "eeels");
         first_use(&store);
         await_indexes(&store);
     }
@@ -228,7 +261,9 @@ fn the_next_writer_finishes_the_indexes_beside_its_commits() {
         }
     }
     block_on(store.keyspace().commit(batch)).unwrap();
-    // The turn holds the committer back until the commit and the close are both in its queue.
+
+    // The put by hash starts the build, and the close leaves it unfinished. A turn, a lease on all keys,
+    // holds the commit back until the close is in the committer's queue too.
     let turn = block_on(store.keyspace().turn(&[pentad_keyspace::KeyRange::ALL])).unwrap();
     let mut batch = pentad_keyspace::Batch::new();
     batch.delete("000").put_hashed(key_hash(b"300"), b"newer".to_vec());
@@ -236,32 +271,43 @@ fn the_next_writer_finishes_the_indexes_beside_its_commits() {
     store.close().unwrap();
     block_on(committed).unwrap();
     drop(turn);
+
+    // A reader finds the newest entry by hash and by age, although the indexes are partial.
     let reader = ObjectBackend::options().open_reader_on(objects.clone(), "s").unwrap();
     assert_eq!(reader.store.view().unwrap().state.indexes, Indexes::Partial);
     for read in [reader.read_with_key_hash(key_hash(b"300")), reader.read_last_entry()] {
         assert_eq!(block_on(read).unwrap().as_deref(), Some(&b"newer"[..]));
     }
 
+    // The next writer continues the build, and changes keys at both ends of the key range meanwhile.
     let store = open();
     store.delete_batch(&[b"001", b"399"]).unwrap();
     store.put_batch(&["002", "398", "", "last", "new"].map(|key| (key.into(), "v".into()))).unwrap();
     await_indexes(&store);
-    let rows = rows(&store);
-    assert_eq!(
-        ['e', 'n', 'h', 'r', 'i', 'w'].map(|kind| rows.matches(kind).count()),
-        [400, 1, 401, 401, 0, 2_400]
-    );
+
+    // The main keyspace has lost three keys and gained three, and has one entry under a hash. Each of the 800
+    // entries in the namespaces has its own row and two index rows.
+    let kinds = row_kinds(&store);
+    let counts = ['e', 'n', 'h', 'r', 'i', 'w'].map(|kind| kinds.matches(kind).count());
+    assert_eq!(counts, [400, 1, 401, 401, 0, 2_400]);
 }
 
 #[test]
 fn the_log_copies_a_value_only_while_it_needs_it() {
     let store = ObjectBackend::open("memory:///").unwrap();
-    let copies = || rows(&store).matches('o').count();
+    let copies = || row_kinds(&store).matches('o').count();
+
+    // Commit 1 refers to the values in its 30 entries.
     load(&store, 30);
     assert_eq!(copies(), 0);
+
+    // Commit 2 replaces 20 of these entries, so their values get rows `o`. It logs its own values in full, so
+    // commit 3 adds no such row.
     load(&store, 20);
     load(&store, 20);
     assert_eq!(copies(), 20);
+
+    // The rows `o` go with commit 1. Its other ten entries then need no copy when they are replaced.
     store.prune_batch_log(2).unwrap();
     load(&store, 30);
     assert_eq!(copies(), 0);

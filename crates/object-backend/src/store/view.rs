@@ -1,6 +1,14 @@
-//! `View`: a store after one commit and at one time.
+//! `View`: the asynchronous reads of one namespace, after one commit and at one time. Snapshots, watches and
+//! the keyspace read through it.
 //!
-//! Invariant: all reads of a view see the same commit, and none sees an entry that has expired by the time of the view.
+//! The methods come in this order: namespaces, lookups of entries, counts and deadlines, the batch log, and
+//! values in pieces.
+//!
+//! An *entry* is stored under a key, or under a key hash alone. It contains a short value, or names a long
+//! value whose *pieces* are rows of their own. The *batch log* records the changes of the latest commits.
+//!
+//! Invariant: all reads of a view see the same commit, and none sees an entry that has expired by the time of
+//! the view.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -25,22 +33,37 @@ const LOOKUPS_MAX: usize = 1_024;
 /// A range of keys.
 pub type KeyBounds = (Bound<Vec<u8>>, Bound<Vec<u8>>);
 
+/// A put for which the batch log has no copy of the value, but refers to the entry that the put has written.
+#[derive(Clone, Copy)]
+struct Reference {
+    /// The index of the put among the returned changes.
+    change_index: usize,
+    /// The position of that entry: its commit, and its ordinal in the commit.
+    position: Position,
+}
+
 /// One keyspace of a store at one moment.
 #[derive(Clone, Debug)]
 pub(crate) struct View {
     pub(super) rows: Source,
+    /// The counters of the store in `rows`.
     pub(crate) state: State,
+    /// The time of the view, which decides whether an entry has expired.
     pub(crate) now_ns: u64,
+    /// The namespace that the view reads.
     pub(super) space: Space,
+    /// Serves reads by hash while the indexes are incomplete. All views of the store share it.
     pub(super) unindexed: Arc<Unindexed>,
+    /// The last count of the expired entries. All views of the store share it.
     pub(super) expired: Arc<Mutex<ExpiredCounts>>,
 }
 
 impl View {
     /// Moves the view to `space`. A dropped namespace has no entries.
     pub(crate) async fn enter(self, space: Space) -> Result<Self> {
-        let total = reading::total(&self.rows, &self.state, space).await?;
-        Ok(Self { space: if total.is_some() { space } else { Space::DROPPED }, ..self })
+        // Only an existing namespace has a number of entries.
+        let exists = reading::total(&self.rows, &self.state, space).await?.is_some();
+        Ok(Self { space: if exists { space } else { Space::DROPPED }, ..self })
     }
 
     /// Whether the view has entered a namespace that was dropped.
@@ -65,22 +88,23 @@ impl View {
         Ok(names)
     }
 
-    /// The entry of `entry_key`.
+    /// The entry of `entry_key`, unless it has expired.
     pub(crate) async fn entry(&self, entry_key: &EntryKey) -> Result<Option<Entry>> {
         Ok(reading::entry(&self.rows, entry_key).await?.filter(|entry| entry.is_live(self.now_ns)))
     }
 
-    /// The entry that `lookup` finds.
+    /// The live entry that `lookup` finds. If several entries match, this is the entry that was written last.
     pub(crate) async fn find(&self, lookup: Lookup<'_>) -> Result<Option<Entry>> {
         let keyed = |key| EntryKey::Key(self.space, Bytes::copy_from_slice(key));
+        // The entry keys to try, the newest first. The cases that know no such order return at once.
         let entry_keys = match lookup {
             Lookup::KeyOrHash(key) if self.may_have_prehashed() => {
-                return self
-                    .newest_of(&[keyed(key), EntryKey::Hash(self.space, layout::key_hash(key))])
-                    .await;
+                let entry_keys = [keyed(key), EntryKey::Hash(self.space, layout::key_hash(key))];
+                return self.newest_of(&entry_keys).await;
             }
             Lookup::Key(key) | Lookup::KeyOrHash(key) => vec![keyed(key)],
             Lookup::Hash(hash) if self.state.indexes == Indexes::Complete => {
+                // The index replaces the keys that earlier lookups have cached.
                 self.unindexed.forget_keys();
                 reading::entry_keys_of_hash(&self.rows, self.space, hash).await?
             }
@@ -106,6 +130,8 @@ impl View {
         Ok(entries.into_iter().max_by_key(|entry| entry.position))
     }
 
+    /// Whether an entry may be stored under a hash alone. The first such entry starts the build of the
+    /// indexes.
     pub(crate) fn may_have_prehashed(&self) -> bool {
         self.state.indexes != Indexes::Absent
     }
@@ -125,18 +151,19 @@ impl View {
 
     /// The values of several entries. Without the indexes, all hashes share one scan.
     pub(crate) async fn get_many(&self, lookups: &[Lookup<'_>]) -> Result<Vec<Option<Bytes>>> {
-        let unindexed = |lookup: &Lookup<'_>| match lookup {
+        let unindexed_hash = |lookup: &Lookup<'_>| match lookup {
             Lookup::Hash(hash) if self.state.indexes != Indexes::Complete => Some(*hash),
             Lookup::Hash(_) | Lookup::Key(_) | Lookup::KeyOrHash(_) => None,
         };
-        let hashes = Vec::from_iter(lookups.iter().filter_map(unindexed));
+        let hashes = Vec::from_iter(lookups.iter().filter_map(unindexed_hash));
         let candidates = &if hashes.is_empty() {
             Candidates::new()
         } else {
             self.unindexed.candidates(self, &hashes).await?
         };
+        // The boxes keep each future small while it waits for its start.
         let reads = Vec::from_iter(lookups.iter().map(|lookup| async move {
-            let Some(hash) = unindexed(lookup) else { return Box::pin(self.get(*lookup)).await };
+            let Some(hash) = unindexed_hash(lookup) else { return Box::pin(self.get(*lookup)).await };
             let Some(entry) = Box::pin(self.newest_of(&candidates[&hash])).await? else { return Ok(None) };
             Box::pin(self.value(&entry)).await.map(Some)
         }));
@@ -145,15 +172,17 @@ impl View {
 
     /// How many live entries there are.
     pub(crate) async fn len(&self) -> Result<u64> {
-        // The caller of another count may have stopped polling it, so this count does not wait.
+        // The caller of another count may have stopped polling it, and would then hold the lock for ever. So
+        // this count starts from scratch if the lock is taken.
         let mut shared = self.expired.try_lock();
-        let mut own = ExpiredCounts::default();
-        let counts = shared.as_deref_mut().unwrap_or(&mut own);
+        let mut private_counts = ExpiredCounts::default();
+        let counts = shared.as_deref_mut().unwrap_or(&mut private_counts);
         counts.live(&self.rows, &self.state, self.space, self.now_ns).await
     }
 
-    /// Calls `each` with every live key that has a deadline.
+    /// Calls `each` with every live key that has a deadline, and with that deadline.
     pub(crate) async fn deadlines(&self, mut each: impl FnMut(&[u8], u64)) -> Result<()> {
+        // The rows of the kind `EXPIRING` sort by deadline, and cover all namespaces.
         let first = layout::numbered(layout::EXPIRING, self.now_ns.saturating_add(1));
         let bounds = (Bound::Included(first), Bound::Excluded(vec![layout::EXPIRING + 1]));
         let mut found = reading::scan(&self.rows, bounds, IterationOrder::Ascending).await?;
@@ -169,7 +198,8 @@ impl View {
 
     /// The oldest commit in the batch log.
     pub(crate) fn oldest_commit(&self) -> Option<u64> {
-        Some(self.state.oldest).filter(|oldest| *oldest <= self.state.sequence)
+        let has_commits = self.state.oldest <= self.state.sequence;
+        has_commits.then_some(self.state.oldest)
     }
 
     /// A commit of the batch log; `None` if it does not exist, or is no longer retained.
@@ -177,7 +207,8 @@ impl View {
         self.commit_from(&mut LogReader::default(), sequence).await
     }
 
-    /// A commit of the batch log, if it is retained. `log` reads ahead for a caller that reads consecutive commits.
+    /// A commit of the batch log, if it is retained. `log` reads ahead for a caller that reads consecutive
+    /// commits.
     pub(crate) async fn commit_from(&self, log: &mut LogReader, sequence: u64) -> Result<Option<Logged>> {
         if sequence < self.state.oldest || sequence > self.state.sequence {
             return Ok(None);
@@ -194,21 +225,23 @@ impl View {
         is_wanted: impl Fn(&[u8]) -> bool,
     ) -> Result<Vec<Change>> {
         let mut changes = Vec::new();
-        // The values that need further reads, each with the index of its change.
+        // The batch log has only copies of short values. The other values are read after the loop.
         let mut references = Vec::new();
-        let mut long = Vec::new();
+        let mut long_values = Vec::new();
         for change in logged.changes {
             if change.space != space || !is_wanted(&change.key) {
                 continue;
             }
+            let change_index = changes.len();
             let (value, deadline_ns) = match change.put {
                 Some((LoggedValue::Stored(Stored::Inline(value)), deadline_ns)) => (Some(value), deadline_ns),
-                Some((LoggedValue::Stored(value), deadline_ns)) => {
-                    long.push((changes.len(), value));
+                Some((LoggedValue::Stored(long_value), deadline_ns)) => {
+                    long_values.push((change_index, long_value));
                     (None, deadline_ns)
                 }
                 Some((LoggedValue::Reference(ordinal), deadline_ns)) => {
-                    references.push((changes.len(), Position { sequence: logged.sequence, ordinal }));
+                    let position = Position { sequence: logged.sequence, ordinal };
+                    references.push(Reference { change_index, position });
                     (None, deadline_ns)
                 }
                 None => (None, NEVER),
@@ -216,60 +249,84 @@ impl View {
             let deadline = (deadline_ns != NEVER).then_some(deadline_ns);
             changes.push(Change { key: change.key, value, deadline, previous: None });
         }
-        let reads = long.iter().map(|(_, value)| reading::value(&self.rows, value)).collect();
-        for (value, (at, _)) in reading::concurrently(reads).await?.into_iter().zip(&long) {
-            changes[*at].value = Some(value);
+
+        let reads = long_values.iter().map(|(_, value)| reading::value(&self.rows, value)).collect();
+        let values = reading::concurrently(reads).await?;
+        for (value, (change_index, _)) in values.into_iter().zip(&long_values) {
+            changes[*change_index].value = Some(value);
         }
-        self.resolve(space, &mut changes, references).await?;
+        let unresolved = self.resolve_from_entries(space, &mut changes, references).await?;
+        self.resolve_from_old_values(&mut changes, unresolved).await?;
         Ok(changes)
     }
 
-    /// Fills in the values that the batch log refers to. A reference has the index of a change, and its position.
-    ///
-    /// A value is in the entry of its key if that entry still has the position. Otherwise it is in a row `o`.
-    async fn resolve(
+    /// Fills in the referenced values that are still in their entries. Returns the other references, whose
+    /// entries were replaced or removed.
+    async fn resolve_from_entries(
         &self,
         space: Space,
         changes: &mut [Change],
-        mut references: Vec<(usize, Position)>,
-    ) -> Result<()> {
-        references.sort_unstable_by_key(|(at, _)| &changes[*at].key);
-        let keys =
-            Vec::from_iter(references.iter().map(|(at, _)| space.row(layout::ENTRY, &[&changes[*at].key])));
-        let mut removed = Vec::new();
+        mut references: Vec<Reference>,
+    ) -> Result<Vec<Reference>> {
+        references.sort_unstable_by_key(|reference| &changes[reference.change_index].key);
+        let keys = Vec::from_iter(
+            references
+                .iter()
+                .map(|reference| space.row(layout::ENTRY, &[&changes[reference.change_index].key])),
+        );
+        let mut unresolved = Vec::new();
         for (keys, references) in keys.chunks(LOOKUPS_MAX).zip(references.chunks(LOOKUPS_MAX)) {
             let rows = reading::get_sorted(&self.rows, keys).await?;
-            for (row, &(at, wanted)) in rows.into_iter().zip(references) {
+            for (row, &reference) in rows.into_iter().zip(references) {
                 match row.map(Entry::from_bytes).transpose()? {
-                    Some(Entry { position, value: Stored::Inline(value), .. }) if position == wanted => {
-                        // A copy, because the value is part of a whole block.
-                        changes[at].value = Some(Bytes::copy_from_slice(&value));
+                    Some(Entry { position, value: Stored::Inline(value), .. })
+                        if position == reference.position =>
+                    {
+                        // Without a copy, the value would keep its whole block in memory.
+                        changes[reference.change_index].value = Some(Bytes::copy_from_slice(&value));
                     }
-                    _ => removed.push((layout::row(layout::OLD_VALUE, &[&wanted.to_bytes()]), at)),
+                    _ => unresolved.push(reference),
                 }
             }
         }
-        removed.sort_unstable();
-        let (keys, indexes): (Vec<_>, Vec<_>) = removed.into_iter().unzip();
-        for (value, at) in reading::get_sorted(&self.rows, &keys).await?.into_iter().zip(indexes) {
-            let missing =
-                || damaged(format!("the batch log lacks a value of {}", escape_key(&changes[at].key)));
-            changes[at].value = Some(value.ok_or_else(missing)?);
+        Ok(unresolved)
+    }
+
+    /// Fills in the referenced values whose entries are gone. The write that removed such an entry has moved
+    /// its value to a row of the kind `OLD_VALUE`.
+    async fn resolve_from_old_values(
+        &self,
+        changes: &mut [Change],
+        mut references: Vec<Reference>,
+    ) -> Result<()> {
+        references.sort_unstable_by_key(|reference| reference.position);
+        let keys = Vec::from_iter(
+            references
+                .iter()
+                .map(|reference| layout::row(layout::OLD_VALUE, &[&reference.position.to_bytes()])),
+        );
+        let values = reading::get_sorted(&self.rows, &keys).await?;
+        for (value, reference) in values.into_iter().zip(references) {
+            let change = &mut changes[reference.change_index];
+            if value.is_none() {
+                return Err(damaged(format!("the batch log lacks a value of {}", escape_key(&change.key))));
+            }
+            change.value = value;
         }
         Ok(())
     }
 
-    /// The value of an entry, piece by piece.
+    /// The bytes of `value` from the offset `start` on, piece by piece.
     pub(crate) async fn pieces(&self, value: &Stored, start: u64) -> Result<ValuePieces> {
         let start = start.min(value.length());
         let mut pieces =
-            ValuePieces { short: None, rows: None, skipped: start, left: value.length() - start };
+            ValuePieces { short: None, rows: None, bytes_to_skip: start, bytes_left: value.length() - start };
         match value {
             Stored::Inline(value) => pieces.short = Some(value.clone()),
             Stored::Long(long) => {
                 let first = u32::try_from(start / PIECE_BYTES as u64).unwrap_or(u32::MAX);
                 pieces.rows = Some(reading::pieces_from(&self.rows, *long, first).await?);
-                pieces.skipped = start % PIECE_BYTES as u64;
+                pieces.bytes_to_skip = start % PIECE_BYTES as u64;
             }
         }
         Ok(pieces)
@@ -278,12 +335,14 @@ impl View {
 
 /// The pieces of a value, in their order.
 pub(crate) struct ValuePieces {
+    /// A short value, which is its own only piece.
     short: Option<Bytes>,
+    /// The scan over the pieces of a long value.
     rows: Option<DbIterator>,
     /// How many bytes of the next piece lie before the start.
-    skipped: u64,
+    bytes_to_skip: u64,
     /// How many bytes are still to come.
-    left: u64,
+    bytes_left: u64,
 }
 
 impl ValuePieces {
@@ -292,13 +351,15 @@ impl ValuePieces {
             Some(rows) => reading::next(rows).await?.map(|(_, piece)| piece),
             None => self.short.take(),
         };
-        let skipped = usize::try_from(std::mem::take(&mut self.skipped)).unwrap_or(usize::MAX);
-        let piece = piece.map(|piece| piece.slice(skipped.min(piece.len())..));
-        match &piece {
-            Some(piece) => self.left = self.left.saturating_sub(piece.len() as u64),
-            None if self.left > 0 => return Err(damaged(format!("a value ends {} bytes early", self.left))),
-            None => {}
-        }
-        Ok(piece)
+        let bytes_to_skip = usize::try_from(std::mem::take(&mut self.bytes_to_skip)).unwrap_or(usize::MAX);
+        let Some(piece) = piece else {
+            if self.bytes_left > 0 {
+                return Err(damaged(format!("a value ends {} bytes early", self.bytes_left)));
+            }
+            return Ok(None);
+        };
+        let piece = piece.slice(bytes_to_skip.min(piece.len())..);
+        self.bytes_left = self.bytes_left.saturating_sub(piece.len() as u64);
+        Ok(Some(piece))
     }
 }

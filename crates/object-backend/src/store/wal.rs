@@ -1,16 +1,28 @@
 //! `Wal`: reads the write-ahead log of SlateDB, and reports a missing or emptied object as damage.
 //!
-//! SlateDB probes for the end of the log, and can take a gap for the end. Its reader then shows an older store, and its
-//! writer fills the gap. Here a listing determines the end.
+//! The log is a series of objects `wal/ID.sst` with consecutive ids. Each opening writer adds an empty
+//! object, its *fence*, which stops the previous writer. SlateDB probes for the end of the log, and can take
+//! a gap for the end. Its reader then shows an older store, and its writer fills the gap. Here a listing
+//! determines the end. A writer calls [`Wal::prepare`] before it opens SlateDB, and SlateDB's readers use
+//! `Wal` as their [`WalReader`].
 //!
-//! An empty object is the fence of a writer. Earlier versions took the answer 409 for an existing object, skipped its
-//! id, put their fence behind it, and then failed to open. Such a gap holds no commit.
+//! ```text
+//! id   5      6        7      8
+//!      rows   missing  rows            damage: object 6 is lost
+//!      rows   missing  empty  empty    id 6 was skipped
+//!      rows   empty    rows            damage if the sequence numbers of the rows jump from object 5 to 7
+//! ```
 //!
-//! A new writer continues the sequence numbers of the rows. If they jump across an empty object, that object has lost
-//! its bytes.
+//! A *skipped* id holds no commit. Some old versions mistook the answer 409 for an existing object, put their
+//! fence behind that id, and then failed to open. A reader stops before a skipped id, and the next writer
+//! fills it with a fence.
 //!
-//! Invariant: a gap counts as skipped only if nothing but fences follows it, and no manifest has counted its id. A
-//! writer that replays commits puts a row behind its fence, so their loss never looks like that.
+//! A new writer continues the sequence numbers of the rows. So if they jump across an empty object, that
+//! object is no fence, and has lost its bytes.
+//!
+//! Invariant: a gap counts as skipped only if nothing but fences follows it, and no manifest has counted its
+//! id. A writer that replays commits puts a row behind its fence, so the loss of those commits never looks
+//! like a skipped id.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,9 +46,13 @@ use crate::warning::warning;
 /// More missing objects than this are damage, wherever they are.
 const SKIPPED_MAX: usize = 16;
 
+/// The lengths of objects of the log, by id.
+type Listing = BTreeMap<u64, u64>;
+
 #[derive(Clone)]
 pub(super) struct Wal {
     location: Location,
+    /// The id that `last_wal_file_id` has last given to SlateDB's reader.
     end: Arc<AtomicU64>,
 }
 
@@ -54,32 +70,45 @@ impl Wal {
         self.location.prefix.clone().join("wal").join(format!("{id:020}.sst"))
     }
 
-    /// The lengths of the objects after the id `after`, by id. A listing beside the writer can have gaps.
-    async fn list(&self, after: u64) -> Result<BTreeMap<u64, u64>> {
+    /// Lists the objects after the id `after`. A listing can miss objects that the writer adds meanwhile.
+    async fn list(&self, after: u64) -> Result<Listing> {
         let folder = self.location.prefix.clone().join("wal");
-        let listed = self.location.objects.list_with_offset(Some(&folder), &self.path(after));
-        let listed: Vec<_> = listed.try_collect().await.map_err(|error| self.unread(&error))?;
-        let numbered = listed.into_iter().filter_map(|object| {
-            let id = object.location.filename()?.strip_suffix(".sst")?.parse().ok()?;
-            (id > after && object.location == self.path(id)).then_some((id, object.size))
-        });
-        Ok(numbered.collect())
+        let stream = self.location.objects.list_with_offset(Some(&folder), &self.path(after));
+        let objects: Vec<_> = stream.try_collect().await.map_err(|error| self.read_error(&error))?;
+        let mut listing = Listing::new();
+        for object in objects {
+            if let Some(id) = self.id_of(&object.location)
+                && id > after
+            {
+                listing.insert(id, object.size);
+            }
+        }
+        Ok(listing)
     }
 
-    /// The ids after `after` that failed openers have skipped, in order.
-    async fn skipped(&self, after: u64, listed: &BTreeMap<u64, u64>) -> Result<Vec<u64>> {
-        let absent = absent(last_with_rows(listed).unwrap_or(after), listed);
-        let absent = Vec::from_iter(absent.take(SKIPPED_MAX + 1));
-        if absent.is_empty() || absent.len() > SKIPPED_MAX {
+    /// The id of the object at `path`; `None` if it is no object of the log.
+    fn id_of(&self, path: &Path) -> Option<u64> {
+        let id = path.filename()?.strip_suffix(".sst")?.parse().ok()?;
+        (*path == self.path(id)).then_some(id)
+    }
+
+    /// The skipped ids after `after`, in order.
+    async fn skipped_ids(&self, after: u64, listing: &Listing) -> Result<Vec<u64>> {
+        let only_fences_after = last_with_rows(listing).unwrap_or(after);
+        let gaps = Vec::from_iter(absent_ids(only_fences_after, listing).take(SKIPPED_MAX + 1));
+        if gaps.is_empty() || gaps.len() > SKIPPED_MAX {
             return Ok(Vec::new());
         }
-        // Garbage collection also leaves only fences, so the manifest must be newer than the listing.
-        let is_unused = self.manifest().await?.is_some_and(|manifest| {
-            absent[0] > manifest.replay_after_wal_id() && absent[0] >= manifest.next_wal_sst_id()
-        });
-        Ok(if is_unused { absent } else { Vec::new() })
+        // Garbage collection also leaves gaps between fences, but only at ids that a manifest has counted.
+        // The manifest is read after the listing, so that it covers every such gap.
+        let Some(manifest) = self.manifest().await? else { return Ok(Vec::new()) };
+        let first_gap = gaps[0];
+        let is_uncounted =
+            first_gap > manifest.replay_after_wal_id() && first_gap >= manifest.next_wal_sst_id();
+        Ok(if is_uncounted { gaps } else { Vec::new() })
     }
 
+    /// The newest manifest.
     async fn manifest(&self) -> Result<Option<VersionedManifest>> {
         let Location { prefix, name, .. } = &self.location;
         let watchdog = Watchdog::new(&self.location, Duration::ZERO);
@@ -89,21 +118,25 @@ impl Wal {
 
     /// The rows of one object; `None` if it is gone.
     async fn rows_of(&self, id: u64) -> Result<Option<Vec<RowEntry>>> {
-        match async { self.reader((id..id + 1).into()).await?.next().await }.await {
+        let read = async { self.reader((id..id + 1).into()).await?.next().await };
+        match read.await {
             Ok(rows) => Ok(Some(rows.map(|rows| rows.rows).unwrap_or_default())),
             Err(WalError::WalTruncated(_)) => Ok(None),
             Err(error) => {
-                let doing = format!("cannot read the log of {}", self.location.name);
+                let error_context = format!("cannot read the log of {}", self.location.name);
                 Err(match &error {
-                    WalError::DataError(_) => Error::caused(ErrorKind::Damaged, doing, &error),
-                    // `WalError` hides its sources.
-                    WalError::Unavailable(cause) => Error::caused(ErrorKind::Unavailable, doing, cause),
-                    _ => Error::caused(ErrorKind::Unavailable, doing, &error),
+                    WalError::DataError(_) => Error::caused(ErrorKind::Damaged, error_context, &error),
+                    // `WalError` hides its sources, so the message is built from the cause itself.
+                    WalError::Unavailable(cause) => {
+                        Error::caused(ErrorKind::Unavailable, error_context, cause)
+                    }
+                    _ => Error::caused(ErrorKind::Unavailable, error_context, &error),
                 })
             }
         }
     }
 
+    /// SlateDB's own iterator over the objects in `range`.
     async fn reader(&self, range: WalFileRange) -> Result<Box<dyn WalIterator>, WalError> {
         let reader = SlateDbWalReaderBuilder::new()
             .with_path(self.location.prefix.clone())
@@ -113,29 +146,38 @@ impl Wal {
         reader.iterator(range).await
     }
 
-    /// Fails if an empty object among the `listed` objects is no fence. That is so if the sequence numbers jump across
-    /// the object, and no table has the missing rows.
-    async fn check_fences(&self, listed: &BTreeMap<u64, u64>) -> Result<()> {
-        let follows_fence = |(id, length): &(&u64, &u64)| **length > 0 && listed.get(&(**id - 1)) == Some(&0);
-        let mut manifest = None;
-        for (&id, _) in listed.iter().filter(follows_fence) {
-            let Some(first) = self.rows_of(id).await?.into_iter().flatten().map(|row| row.seq).min() else {
+    /// Fails if an empty object in `listing` is no fence. That is so if the sequence numbers jump across the
+    /// object, and no table has the missing rows.
+    async fn check_fences(&self, listing: &Listing) -> Result<()> {
+        // The manifest is read only when it is needed.
+        let mut manifest: Option<VersionedManifest> = None;
+        for (&id, &length) in listing {
+            let empty_id = id - 1;
+            let has_rows_after_empty_object = length > 0 && listing.get(&empty_id) == Some(&0);
+            if !has_rows_after_empty_object {
                 continue;
-            };
+            }
+            let rows = self.rows_of(id).await?.unwrap_or_default();
+            let Some(sequence_after) = rows.into_iter().map(|row| row.seq).min() else { continue };
+
             if manifest.is_none() {
                 manifest = self.manifest().await?;
             }
-            let Some(manifest) = manifest.as_ref().filter(|manifest| first > manifest.last_l0_seq() + 1)
-            else {
+            let Some(manifest) = &manifest else { continue };
+            let flushed_id = manifest.replay_after_wal_id();
+            let are_earlier_rows_in_tables =
+                sequence_after <= manifest.last_l0_seq() + 1 || empty_id <= flushed_id;
+            if are_earlier_rows_in_tables {
+                continue;
+            }
+
+            let Some(sequence_before) = self.last_sequence_between(flushed_id, empty_id).await? else {
                 continue;
             };
-            let flushed = manifest.replay_after_wal_id();
-            if id - 1 > flushed
-                && self.last_sequence_between(flushed, id).await?.is_some_and(|last| first > last + 1)
-            {
+            if sequence_after > sequence_before + 1 {
                 return Err(damaged(format!(
                     "the object {} in the log of {} has lost its bytes; put it back, or restore a backup",
-                    self.path(id - 1),
+                    self.path(empty_id),
                     self.location.name
                 )));
             }
@@ -143,9 +185,10 @@ impl Wal {
         Ok(())
     }
 
-    /// The last sequence number between two objects, or 0. `None` if an object is gone, which the replay reports.
+    /// The last sequence number in the objects between the ids `after` and `before`, or 0 if they have no
+    /// rows. `None` if one of these objects is gone, which the replay reports.
     async fn last_sequence_between(&self, after: u64, before: u64) -> Result<Option<u64>> {
-        for id in (after + 1..before - 1).rev() {
+        for id in (after + 1..before).rev() {
             let Some(rows) = self.rows_of(id).await? else { return Ok(None) };
             if let Some(last) = rows.iter().map(|row| row.seq).max() {
                 return Ok(Some(last));
@@ -154,54 +197,78 @@ impl Wal {
         Ok(Some(0))
     }
 
-    /// Checks for a writer that the log after the id `after` has lost no object, and then fills the skipped ids with
-    /// fences. Returns the time of the last row in milliseconds.
+    /// Checks for a writer that the log after the id `after` has lost no object, and then fills the skipped
+    /// ids with fences. Returns the time of the last row in milliseconds.
     pub(super) async fn prepare(&self, after: u64) -> Result<Option<i64>> {
-        let listed = self.list(after).await?;
-        self.check_fences(&listed).await?;
-        let skipped = self.skipped(after, &listed).await?;
-        // Only a request shows whether an encrypted object is really empty.
-        let fences = listed.iter().filter(|(_, length)| **length == 0 && self.location.encrypted.is_some());
-        let fences = Vec::from_iter(fences.map(|(id, _)| *id));
-        for id in absent(after, &listed).filter(|id| !skipped.contains(id)).chain(fences) {
-            self.location.objects.head(&self.path(id)).await.map_err(|error| match error {
-                object_store::Error::NotFound { .. } => self.missing(id),
-                error => self.unread(&error),
-            })?;
+        let listing = self.list(after).await?;
+        self.check_fences(&listing).await?;
+        let skipped_ids = self.skipped_ids(after, &listing).await?;
+
+        // The listing may have missed an object, so only a request shows that the object is lost.
+        for id in absent_ids(after, &listing) {
+            if !skipped_ids.contains(&id) {
+                self.check_exists(id).await?;
+            }
         }
+        // Only a request shows whether an encrypted object is really empty.
+        if self.location.encrypted.is_some() {
+            for (&id, &length) in &listing {
+                if length == 0 {
+                    self.check_exists(id).await?;
+                }
+            }
+        }
+        self.fill_with_fences(skipped_ids).await?;
+
+        let Some(id) = last_with_rows(&listing) else { return Ok(None) };
+        let rows = self.rows_of(id).await?.ok_or_else(|| self.missing(id))?;
+        Ok(rows.into_iter().filter_map(|row| row.create_ts).max())
+    }
+
+    async fn check_exists(&self, id: u64) -> Result<()> {
+        match self.location.objects.head(&self.path(id)).await {
+            Ok(_) => Ok(()),
+            Err(object_store::Error::NotFound { .. }) => Err(self.missing(id)),
+            Err(error) => Err(self.read_error(&error)),
+        }
+    }
+
+    /// Creates an empty object at each of the skipped `ids`.
+    async fn fill_with_fences(&self, ids: Vec<u64>) -> Result<()> {
         let Location { objects, name, .. } = &self.location;
-        for path in skipped.into_iter().map(|id| self.path(id)) {
+        for id in ids {
+            let path = self.path(id);
             match objects.put_opts(&path, PutPayload::new(), PutMode::Create.into()).await {
                 Ok(_) => {
                     warning!("{name} lacked {path} behind its last commit; an empty object fills the gap")
                 }
-                // The previous writer can still use this id.
+                // The previous writer is not fenced off yet, and may have used this id meanwhile.
                 Err(object_store::Error::AlreadyExists { .. }) => {}
                 Err(error) => {
                     return Err(Error::object(format!("cannot write to the log of {name}"), &error));
                 }
             }
         }
-        let Some(id) = last_with_rows(&listed) else { return Ok(None) };
-        let rows = self.rows_of(id).await?.ok_or_else(|| self.missing(id))?;
-        Ok(rows.into_iter().filter_map(|row| row.create_ts).max())
+        Ok(())
     }
 
-    /// Fails if the store has a log but no manifest. Returns whether it has a manifest; a killed creator leaves none.
+    /// Fails if the store has a log but no manifest. Returns whether it has a manifest; a killed creator
+    /// leaves none.
     pub(super) async fn check_manifest(&self) -> Result<bool> {
         let Location { objects, prefix, name, .. } = &self.location;
-        // A creator writes the manifest first, so it is listed last.
+        // A creator writes the manifest before the log. The listings go in the opposite order, so that a
+        // running creator does not look like damage.
         let has_log = !self.list(0).await?.is_empty();
         match objects.list(Some(&prefix.clone().join("manifest"))).try_next().await {
             Ok(None) if has_log => {
                 Err(damaged(format!("the manifests of {name} are missing; restore a backup")))
             }
             Ok(first) => Ok(first.is_some()),
-            Err(error) => Err(self.unread(&error)),
+            Err(error) => Err(self.read_error(&error)),
         }
     }
 
-    fn unread(&self, error: &object_store::Error) -> Error {
+    fn read_error(&self, error: &object_store::Error) -> Error {
         Error::object(format!("cannot read the log of {}", self.location.name), error)
     }
 
@@ -215,13 +282,14 @@ impl Wal {
 }
 
 /// The id of the last object that is not empty.
-fn last_with_rows(listed: &BTreeMap<u64, u64>) -> Option<u64> {
-    listed.iter().rfind(|(_, length)| **length > 0).map(|(id, _)| *id)
+fn last_with_rows(listing: &Listing) -> Option<u64> {
+    listing.iter().rfind(|(_, length)| **length > 0).map(|(id, _)| *id)
 }
 
 /// The ids that a listing lacks between `after` and its last object.
-fn absent(after: u64, listed: &BTreeMap<u64, u64>) -> impl Iterator<Item = u64> {
-    (after..listed.keys().last().copied().unwrap_or(after)).skip(1).filter(|id| !listed.contains_key(id))
+fn absent_ids(after: u64, listing: &Listing) -> impl Iterator<Item = u64> {
+    let last_id = listing.keys().last().copied().unwrap_or(after);
+    (after..last_id).skip(1).filter(|id| !listing.contains_key(id))
 }
 
 #[async_trait]
@@ -232,21 +300,24 @@ impl WalReader for Wal {
 
     async fn last_wal_file_id(&self, after: u64) -> Result<u64, WalError> {
         let unavailable = |error| WalError::Unavailable(Arc::new(error));
-        let listed = self.list(after).await.map_err(unavailable)?;
-        self.check_fences(&listed).await.map_err(|error| match error.kind() {
+        let listing = self.list(after).await.map_err(unavailable)?;
+        self.check_fences(&listing).await.map_err(|error| match error.kind() {
             ErrorKind::Damaged => WalError::DataError(Arc::new(error)),
             _ => unavailable(error),
         })?;
-        // The previous writer can still use a skipped id, so a reader stops before it.
-        let end = match self.skipped(after, &listed).await.map_err(unavailable)?.first() {
-            Some(skipped) => skipped - 1,
-            None => listed.into_keys().last().unwrap_or(after),
+        let skipped_ids = self.skipped_ids(after, &listing).await.map_err(unavailable)?;
+        // The previous writer can still use a skipped id, so a reader stops before it. Any other gap stays
+        // within the range, and the replay reports it.
+        let end = match skipped_ids.first() {
+            Some(first_skipped) => first_skipped - 1,
+            None => listing.into_keys().last().unwrap_or(after),
         };
         self.end.store(end, Ordering::Relaxed);
         Ok(self.end())
     }
 }
 
+/// Wraps SlateDB's iterator, and reports a missing object as damage instead of as a truncated log.
 struct Replay {
     rows: Box<dyn WalIterator>,
     wal: Wal,
