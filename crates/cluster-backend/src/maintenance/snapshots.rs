@@ -1,8 +1,11 @@
-//! Takes snapshots: when the log has grown, when the last one keeps deleted files, and when an operator asks.
+//! Decides when this node takes a Raft snapshot. There are three occasions:
 //!
-//! Compaction and verification on request (`maintenance.proto`) act on the store of the receiving node and
-//! need no entry in the log. After a compaction the node takes a snapshot, because the previous one has links
-//! to the old segments.
+//! - An operator or the embedding program asks for a snapshot: `snapshot`.
+//! - The log has grown. The maintenance loop asks `wants_snapshot` in each round, and then starts `save`.
+//! - The last snapshot wastes disk space: `release_deleted_files`. A snapshot has hard links to the segments
+//!   of the store, so it keeps the segments that compaction has deleted since.
+//!
+//! A snapshot concerns only this node, and needs no entry in the log.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,19 +16,28 @@ use crate::planted::{Bug, planted};
 use crate::raft::{Group, State};
 use crate::state::NodeState;
 
-/// Takes a snapshot on this node and returns its log index.
+/// How long a snapshot on request may take.
+const SNAPSHOT_MAX: Duration = Duration::from_secs(60);
+/// The number of log entries after which a snapshot is taken, even if they are short.
+const SNAPSHOT_ENTRIES: u64 = 500_000;
+/// The pause between two checks for files that only the snapshot keeps.
+const DELETED_FILES_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Takes a snapshot on this node and returns its log index; `None` if the node has applied no entry yet.
 pub(crate) async fn snapshot(node: &NodeState) -> Result<Option<u64>> {
     let group = node.group()?;
     let Some(applied) = group.state().applied else {
         return Ok(None);
     };
-    let taken = async {
+    // The snapshot is complete when the state of the group shows it.
+    let take_and_wait = async {
         group.snapshot().await?;
         Ok(group.wait_for(SNAPSHOT_MAX, |state| state.snapshot >= Some(applied)).await)
     };
-    match env::timeout(SNAPSHOT_MAX, taken).await {
+    match env::timeout(SNAPSHOT_MAX, take_and_wait).await {
         Ok(Ok(Some(state))) => Ok(state.snapshot),
         Ok(Err(error)) => Err(error),
+        // The time ran out, or the group stopped during the wait.
         Ok(Ok(None)) | Err(_) => {
             let text = "no snapshot was taken yet; it may wait for a compaction. See the log of the node \
                      for the cause";
@@ -34,20 +46,17 @@ pub(crate) async fn snapshot(node: &NodeState) -> Result<Option<u64>> {
     }
 }
 
-/// How long a snapshot may take.
-const SNAPSHOT_MAX: Duration = Duration::from_secs(60);
-
-/// The number of log entries after which a snapshot is taken, even if they are short.
-const SNAPSHOT_ENTRIES: u64 = 500_000;
-
+/// Whether the log calls for a new snapshot.
 pub(super) fn wants_snapshot(node: &NodeState, group: &Group, state: &State) -> bool {
-    let entries = state.applied.unwrap_or(0).saturating_sub(state.snapshot.unwrap_or(0));
-    group.view().unsaved_bytes() >= node.limits.snapshot_bytes
-        || entries >= SNAPSHOT_ENTRIES
-        // Without this snapshot, other nodes could be updated neither from the log nor from a snapshot.
-        || (state.purged > state.snapshot && !planted(Bug::SnapshotOlderThanPurge))
+    let entries_since_snapshot = state.applied.unwrap_or(0).saturating_sub(state.snapshot.unwrap_or(0));
+    let has_many_bytes = group.view().unsaved_bytes() >= node.limits.snapshot_bytes;
+    // If the log begins after the end of the snapshot, a lagging member can get the entries in between
+    // from neither of them.
+    let has_gap = state.purged > state.snapshot && !planted(Bug::SnapshotOlderThanPurge);
+    has_many_bytes || entries_since_snapshot >= SNAPSHOT_ENTRIES || has_gap
 }
 
+/// Takes a snapshot, and logs a failure.
 pub(super) async fn save(node: Arc<NodeState>, group: Group) {
     if let Err(error) = group.snapshot().await
         && !node.host.is_closing()
@@ -56,19 +65,19 @@ pub(super) async fn save(node: Arc<NodeState>, group: Group) {
     }
 }
 
-/// The pause between two checks for files that only the snapshot keeps.
-const OBSOLETE_CHECK: Duration = Duration::from_secs(5);
-
-/// Replaces a snapshot that keeps many deleted files. Without writes, no other snapshot would follow.
+/// Replaces the snapshot whenever it keeps many files that the store has deleted. An idle node would
+/// otherwise keep them for ever, because its log does not grow. Runs as long as the node does.
 pub(super) async fn release_deleted_files(node: Arc<NodeState>) {
     loop {
-        env::sleep(OBSOLETE_CHECK).await;
+        env::sleep(DELETED_FILES_CHECK_INTERVAL).await;
         let Ok(group) = node.group() else { continue };
-        // Without hard links a snapshot copies the store, so its gain has to grow with the store.
+        // A new snapshot must free enough bytes to be worth its cost. Without hard links a snapshot copies
+        // the store, so that minimum grows with the store.
         let gain_min = (node.limits.snapshot_bytes / 4).max(group.view().store().disk_bytes() / 8);
         let released = match group.obsolete_snapshot_bytes() {
             Ok(bytes) if bytes > gain_min => group.force_snapshot().await,
-            checked => checked.map(drop),
+            Ok(_) => Ok(()),
+            Err(error) => Err(error),
         };
         if let Err(error) = released
             && !node.host.is_closing()

@@ -1,12 +1,13 @@
-//! Starts the maintenance tasks, and runs the small ones:
+//! Starts the background tasks of a node, and contains three of them. Each task is an endless loop.
 //!
-//! - propose a clock entry when a key expires, and record the level of the members;
-//! - allow bundles when all members know them;
-//! - discard abandoned uploads;
-//! - promote learners that have caught up, and finish a membership change that a former leader left half
-//!   done;
-//! - start a snapshot before the log grows too long;
-//! - detect a failed Raft group, and the removal of this node.
+//! - `advance_time` acts on the leader. Only log entries move the time of a replica, so in an idle cluster no
+//!   key would expire. When a deadline has passed, the task proposes a *clock entry*, which holds only the
+//!   time. It also records the *level* of the members: the newest set of commands that all of them
+//!   understand.
+//! - `sweep_uploads` acts on the leader. It discards the pieces of long values whose upload was abandoned.
+//! - `run_rounds` acts on every node. It detects a failed Raft group and the removal of this node, starts
+//!   snapshots, and checks members that have moved. On the leader it also completes half-done membership
+//!   changes, promotes learners, and enables *bundles*: log entries that several writes share.
 //!
 //! Invariant: these tasks never wait for a membership change in progress. They try again in the next round.
 
@@ -26,31 +27,34 @@ use crate::health::Health;
 use crate::identity::Stage;
 use crate::membership::{Membership, may_be_promoted};
 use crate::planted::{Bug, planted};
-use crate::raft::{Group, MemberState, State, idle_uploads};
+use crate::raft::{Group, State, idle_uploads};
 use crate::requests::propose;
 use crate::state::NodeState;
 
 /// The pause between two checks for expired keys. Keys expire at most about this late.
 const CLOCK_INTERVAL: Duration = Duration::from_millis(100);
-/// The pause between two rounds of the other tasks.
-const ROUND: Duration = Duration::from_millis(200);
-/// How long an upload may have no step, and the pause between two checks for that.
+/// The pause between two rounds of `run_rounds`.
+const ROUND_INTERVAL: Duration = Duration::from_millis(200);
+/// An upload counts as abandoned when it has made no progress for this long.
 const UPLOAD_IDLE_MAX: Duration = Duration::from_secs(300);
-const UPLOAD_CHECK: Duration = Duration::from_secs(10);
+/// The pause between two checks for abandoned uploads.
+const UPLOAD_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+const NANOS_PER_SECOND: u64 = 1_000_000_000;
 
 /// Starts the tasks. They end with the runtime.
 pub(crate) fn start(membership: &Arc<Membership>, health: &Arc<Health>) {
     let node = &membership.node;
-    env::spawn(clock(Arc::clone(node)));
-    env::spawn(uploads(Arc::clone(node)));
+    env::spawn(advance_time(Arc::clone(node)));
+    env::spawn(sweep_uploads(Arc::clone(node)));
     env::spawn(release_deleted_files(Arc::clone(node)));
-    env::spawn(rounds(Arc::clone(membership)));
+    env::spawn(run_rounds(Arc::clone(membership)));
     env::spawn(disk_space::run(Arc::clone(membership)));
     env::spawn(health_monitor::run(Arc::clone(health)));
 }
 
-/// Proposes a clock entry if a deadline has passed since the last applied time.
-async fn clock(node: Arc<NodeState>) {
+/// On the leader: keeps the recorded level up to date, and proposes a clock entry whenever a key is due to
+/// expire.
+async fn advance_time(node: Arc<NodeState>) {
     let mut ticks = env::interval(CLOCK_INTERVAL);
     loop {
         ticks.tick().await;
@@ -75,17 +79,20 @@ async fn clock(node: Arc<NodeState>) {
     }
 }
 
+/// Writes the level of the members into the log, if the recorded level is out of date.
 async fn record_level(group: &Group, state: &State) -> Result<()> {
-    let Some(known) = group.level_to_record(state)? else { return Ok(()) };
+    let Some(level) = group.level_to_record(state)? else { return Ok(()) };
+    // The level travels in a clock entry, which versions without levels can apply too.
     let kind = Some(command::Kind::Clock(wire::Nothing {}));
-    let command = wire::Command { time_ns: group.time_now(), request: None, kind, known_level: Some(known) };
+    let command = wire::Command { time_ns: group.time_now(), request: None, kind, known_level: Some(level) };
     group.propose(command).await?;
     Ok(())
 }
 
-async fn uploads(node: Arc<NodeState>) {
+/// On the leader: discards abandoned uploads at regular intervals.
+async fn sweep_uploads(node: Arc<NodeState>) {
     loop {
-        env::sleep(UPLOAD_CHECK).await;
+        env::sleep(UPLOAD_CHECK_INTERVAL).await;
         let Ok(group) = node.group() else { continue };
         if !group.is_leader() {
             continue;
@@ -96,9 +103,10 @@ async fn uploads(node: Arc<NodeState>) {
     }
 }
 
+/// Proposes a discard for each upload that has been idle for `UPLOAD_IDLE_MAX`.
 async fn discard_idle_uploads(group: &Group) -> Result<()> {
-    let since_ns = group.time_now().saturating_sub(UPLOAD_IDLE_MAX.as_secs() * 1_000_000_000);
-    for upload in idle_uploads(&group.view().store(), since_ns)? {
+    let cutoff_ns = group.time_now().saturating_sub(UPLOAD_IDLE_MAX.as_secs() * NANOS_PER_SECOND);
+    for upload in idle_uploads(&group.view().store(), cutoff_ns)? {
         let stage = wire::Stage { upload, offset: 0, step: Some(Step::Discard(wire::Nothing {})) };
         let write =
             wire::Write { operations: vec![operation::Kind::Stage(stage).into()], ..Default::default() };
@@ -108,11 +116,14 @@ async fn discard_idle_uploads(group: &Group) -> Result<()> {
     Ok(())
 }
 
-async fn rounds(membership: Arc<Membership>) {
+/// Checks the Raft group, the snapshot and the members five times a second.
+async fn run_rounds(membership: Arc<Membership>) {
     let node = Arc::clone(&membership.node);
-    let mut ticks = env::interval(ROUND);
-    let mut asked_at = None;
-    let mut saving: Option<env::JoinHandle<()>> = None;
+    let mut ticks = env::interval(ROUND_INTERVAL);
+    // The applied index at the last start of a snapshot. A failed snapshot is tried again only after the
+    // next entry.
+    let mut snapshot_started_at = None;
+    let mut snapshot_task: Option<env::JoinHandle<()>> = None;
     loop {
         ticks.tick().await;
         let Ok(group) = node.group() else { continue };
@@ -124,16 +135,18 @@ async fn rounds(membership: Arc<Membership>) {
             node.host.fail(Error::new(ErrorKind::Stopped, text).into());
             continue;
         }
-        settle_own_membership(&membership, &group, &state).await;
-        let is_saving = saving.as_ref().is_some_and(|saving| !saving.is_finished());
-        if !is_saving && wants_snapshot(&node, &group, &state) && asked_at != state.applied {
-            asked_at = state.applied;
-            saving = Some(env::spawn(save(Arc::clone(&node), group.clone())));
+        update_own_membership(&membership, &group, &state).await;
+
+        let is_saving = snapshot_task.as_ref().is_some_and(|task| !task.is_finished());
+        if !is_saving && wants_snapshot(&node, &group, &state) && snapshot_started_at != state.applied {
+            snapshot_started_at = state.applied;
+            snapshot_task = Some(env::spawn(save(Arc::clone(&node), group.clone())));
         }
+
         membership.settle_moves(&group, &state);
         if state.is_leader() {
-            settle_members(&membership, &group);
-            if let Err(error) = settle_bundles(&membership, &group) {
+            advance_membership(&membership, &group);
+            if let Err(error) = enable_bundles(&membership, &group) {
                 tracing::warn!(%error, "cannot tell whether writes may share entries");
             }
         }
@@ -141,7 +154,7 @@ async fn rounds(membership: Arc<Membership>) {
 }
 
 /// Records that this node has become a member, or was removed, or is still a member after a false report.
-async fn settle_own_membership(membership: &Membership, group: &Group, state: &State) {
+async fn update_own_membership(membership: &Membership, group: &Group, state: &State) {
     let node = &membership.node;
     let me = node.me.now();
     if !node.me.is_member() && state.member(me.node_id).is_some() {
@@ -157,15 +170,20 @@ async fn settle_own_membership(membership: &Membership, group: &Group, state: &S
     if me.stage == Stage::Member && is_removed {
         node.me.membership_status().note_removed(me.node_id);
     } else if state.is_leader() && state.confirmed.is_some_and(|ago| ago < node.timing.lease()) {
+        // A majority has just confirmed this leader, so any report of its removal was premature. Older
+        // versions report a removal before it is committed.
         group.revoke_false_removal();
     }
 }
 
-/// Proposes the first bundle of the cluster when it is due. No older node can join meanwhile.
-fn settle_bundles(membership: &Membership, group: &Group) -> Result<()> {
-    let changing = Arc::clone(&membership.changing).try_lock_owned();
+/// Proposes the first bundle of the cluster when it is due. That bundle is empty. It allows further bundles,
+/// and from then on the cluster refuses nodes that are too old for them.
+fn enable_bundles(membership: &Membership, group: &Group) -> Result<()> {
+    // Take the lock of membership changes first, so that no old node joins between the check and the bundle.
+    let lock_attempt = Arc::clone(&membership.changing).try_lock_owned();
+    // This call also switches bundles on or off for the present term, so it runs even without the lock.
     let is_due = group.review_bundles()?;
-    if is_due && let Ok(changing) = changing {
+    if is_due && let Ok(change_guard) = lock_attempt {
         let group = group.clone();
         let limit = membership.node.timing.silent_max();
         env::spawn(async move {
@@ -173,16 +191,17 @@ fn settle_bundles(membership: &Membership, group: &Group) -> Result<()> {
                 Ok(Ok(_)) => tracing::info!("writes share entries from now on; older versions cannot join"),
                 _ => tracing::debug!("the first bundle has no result"),
             }
-            drop(changing);
+            drop(change_guard);
         });
     }
     Ok(())
 }
 
-/// Finishes a half-done change, or promotes one learner that is due and up to date.
-fn settle_members(membership: &Membership, group: &Group) {
+/// Starts at most one membership change: completes a change that a former leader left in its joint
+/// configuration, or else promotes a learner. The task of the change holds the lock of membership changes.
+fn advance_membership(membership: &Membership, group: &Group) {
     // A membership change in progress comes first.
-    let Ok(changing) = Arc::clone(&membership.changing).try_lock_owned() else { return };
+    let Ok(change_guard) = Arc::clone(&membership.changing).try_lock_owned() else { return };
     let state = group.state();
     if state.is_half_changed && !planted(Bug::HalfChangeLeft) {
         let group = group.clone();
@@ -193,30 +212,33 @@ fn settle_members(membership: &Membership, group: &Group) {
                     tracing::warn!(%error, "cannot finish an interrupted membership change; retrying")
                 }
             }
-            drop(changing);
+            drop(change_guard);
         });
         return;
     }
-    let me = membership.node.me.now().node_id;
-    let silent_max = membership.node.timing.silent_max();
-    let ready = |member: &&MemberState| {
-        !member.is_voter
-            && member.info.becomes_voter
-            && may_be_promoted(&state, member.info.id, me, silent_max).is_ok()
-    };
     if state.is_changing {
         return;
     }
-    let Some(id) = state.members.iter().find(ready).map(|member| member.info.id) else { return };
+    let Some(id) = learner_to_promote(&membership.node, &state) else { return };
     let group = group.clone();
     env::spawn(async move {
-        match group.promote(id).await {
-            // The health monitor reports the promotion on every node.
-            Ok(()) => {}
-            Err(error) => {
-                tracing::warn!(node = id, %error, "cannot promote a learner; retrying")
-            }
+        // A success needs no message here, because the health monitor of every node reports it.
+        if let Err(error) = group.promote(id).await {
+            tracing::warn!(node = id, %error, "cannot promote a learner; retrying");
         }
-        drop(changing);
+        drop(change_guard);
     });
+}
+
+/// The id of a learner that is meant to become a voter, and whose promotion is safe at this moment.
+fn learner_to_promote(node: &NodeState, state: &State) -> Option<u32> {
+    let me = node.me.now().node_id;
+    let silent_max = node.timing.silent_max();
+    for member in &state.members {
+        let awaits_promotion = !member.is_voter && member.info.becomes_voter;
+        if awaits_promotion && may_be_promoted(state, member.info.id, me, silent_max).is_ok() {
+            return Some(member.info.id);
+        }
+    }
+    None
 }
