@@ -1,8 +1,15 @@
-//! Changes the address of a member. The member notifies the others, and the leader updates the membership.
+//! Changes the address of a member that was restarted elsewhere with its directory and the option `moved`.
 //!
-//! A member that was started with `moved` greets the others. A node accepts a new address when the member
-//! answers there and not at the old one. So members that have all moved can elect a leader, which writes the
-//! addresses into the membership.
+//! 1. The member checks that no node answers in its name at the old address (`move_from`).
+//! 2. It sends *greetings*, messages with its identity and its new address, to the other members until the
+//!    membership has that address. Each receiver notes the new address as an unchecked *claim*
+//!    (`note_greeting`).
+//! 3. The maintenance loop of each receiver checks the claim (`settle_moves`): the member must answer at the
+//!    new address, and not at the old address. The receiver then keeps the move in memory, in
+//!    `Group::addresses`, and uses the new address from then on.
+//! 4. The leader writes the new address into the membership.
+//!
+//! Steps 1 to 3 need no leader. So members that have all moved can find each other, and then elect one.
 //!
 //! Invariants: the member keeps its id, its store and its votes. While a node responds at the old address as
 //! this member, the node at the new address is a copy, and is refused.
@@ -20,7 +27,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::raft::{Group, State};
 use crate::{env, peers};
 
-/// How long the member at an old address may take to respond. After that it counts as stopped.
+/// How long a node may take to respond. After that it counts as stopped.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 /// The pause between two rounds of greetings.
 const GREETING_INTERVAL: Duration = Duration::from_millis(500);
@@ -37,67 +44,73 @@ impl Membership {
         matches!(answer, Ok(Ok(node)) if is_member(&node, member))
     }
 
-    /// Starts to notify the others that this member is no longer at the address they know, `known`, but at
-    /// its present one. `seeds` are possible addresses of members that have moved too.
+    /// Starts to announce the present address of this node. `recorded` is the entry of this node in the
+    /// membership, with the old address. `seeds` are possible addresses of members that have moved too.
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::Mismatch`] if a node responds at the old address, which makes this one a copy.
-    pub(crate) async fn move_from(self: &Arc<Self>, known: &MemberInfo, seeds: &[String]) -> Result<()> {
-        if self.answers_as(known, &known.address).await {
+    /// [`ErrorKind::Mismatch`] if this member responds at the old address, so that this directory is a copy.
+    pub(crate) async fn move_from(self: &Arc<Self>, recorded: &MemberInfo, seeds: &[String]) -> Result<()> {
+        if self.answers_as(recorded, &recorded.address).await {
             let text = format!(
-                "node {} runs at {}: this directory is a copy of its directory. Start with an empty directory",
-                known.id, known.address
+                "node {} runs at {}: this directory is a copy of its directory. Start with an empty \
+                 directory",
+                recorded.id, recorded.address
             );
             return Err(Error::new(ErrorKind::Mismatch, text));
         }
         tracing::info!(
-            from = known.address,
+            from = recorded.address,
             to = self.node.me.now().address,
             "the node has moved, and notifies the other members"
         );
         // If this node is the leader, it updates its own address in the membership from this note.
-        self.node.group()?.addresses().note(known.id, &known.address, &self.node.me.now().address);
+        self.node.group()?.addresses().note(recorded.id, &recorded.address, &self.node.me.now().address);
         let membership = Arc::clone(self);
         let seeds = seeds.to_vec();
-        env::spawn(async move {
-            while !membership.node.host.is_closing() {
-                let Ok(group) = membership.node.group() else { return };
-                let me = membership.node.me.now();
-                let state = group.state();
-                if state.member(me.node_id).is_none_or(|member| member.info.address == me.address) {
-                    return;
-                }
-                membership.publish_address(&group, &state, &seeds).await;
-                env::sleep(GREETING_INTERVAL).await;
-            }
-        });
+        env::spawn(async move { membership.announce_until_recorded(&seeds).await });
         Ok(())
     }
 
-    /// Greets all members once. Learns the addresses of others that have moved from the seeds, and from the
-    /// members that respond.
-    async fn publish_address(&self, group: &Group, state: &State, seeds: &[String]) {
-        let me = self.node.me.now().node_id;
-        let others = state.members.iter().map(|member| &member.info).filter(|member| member.id != me);
-        let known = others.map(|member| group.addresses().now(member.id, &member.address));
-        let asked: BTreeSet<String> = known.chain(seeds.iter().cloned()).collect();
-        let answering = self.find_members(group, state, asked.iter()).await;
-        let lists = join_all(answering.iter().map(|address| self.members_of(address))).await;
-        let learned: BTreeSet<String> =
-            lists.into_iter().flatten().filter(|address| !asked.contains(address)).collect();
-        self.find_members(group, state, learned.iter()).await;
+    /// Greets the members again and again, until the membership has the new address or no longer has this
+    /// node.
+    async fn announce_until_recorded(&self, seeds: &[String]) {
+        while !self.node.host.is_closing() {
+            let Ok(group) = self.node.group() else { return };
+            let me = self.node.me.now();
+            let state = group.state();
+            if state.member(me.node_id).is_none_or(|member| member.info.address == me.address) {
+                return;
+            }
+            self.announce_once(&group, &state, seeds).await;
+            env::sleep(GREETING_INTERVAL).await;
+        }
     }
 
-    /// Greets the nodes at these addresses and records which members they are. Returns the addresses that
-    /// responded.
-    async fn find_members(
+    /// Greets all members and `seeds` once, and then the further addresses that the responding nodes list.
+    async fn announce_once(&self, group: &Group, state: &State, seeds: &[String]) {
+        let me = self.node.me.now().node_id;
+        let others = state.members.iter().map(|member| &member.info).filter(|member| member.id != me);
+        let member_addresses = others.map(|member| group.addresses().now(member.id, &member.address));
+        let greeted: BTreeSet<String> = member_addresses.chain(seeds.iter().cloned()).collect();
+        let responding = self.greet_all(group, state, greeted.iter()).await;
+
+        // Other members may have moved too, and a responding node may know their new addresses.
+        let address_lists = join_all(responding.iter().map(|address| self.members_of(address))).await;
+        let learned: BTreeSet<String> =
+            address_lists.into_iter().flatten().filter(|address| !greeted.contains(address)).collect();
+        self.greet_all(group, state, learned.iter()).await;
+    }
+
+    /// Greets the nodes at `addresses` at the same time. If one of them is a member, records the address at
+    /// which it has answered. Returns the addresses that responded.
+    async fn greet_all(
         &self,
         group: &Group,
         state: &State,
         addresses: impl Iterator<Item = &String>,
     ) -> Vec<String> {
-        let asked = addresses.map(async |address| {
+        let greetings = addresses.map(async |address| {
             // A node that does not respond is greeted again in the next round.
             let node = env::timeout(ANSWER_MAX, self.greet(address)).await.ok()?.ok()?;
             let member =
@@ -107,7 +120,7 @@ impl Membership {
             }
             Some(address.clone())
         });
-        join_all(asked).await.into_iter().flatten().collect()
+        join_all(greetings).await.into_iter().flatten().collect()
     }
 
     /// The addresses of the members, according to the node at `address`.
@@ -119,8 +132,8 @@ impl Membership {
         answer.into_inner().members.into_iter().map(|member| member.address).collect()
     }
 
-    /// Checks the members that claim a new address. If this node is the leader, also writes the confirmed
-    /// addresses into the membership.
+    /// Checks the members that claim a new address. If this node is the leader, also writes a confirmed
+    /// address into the membership. The maintenance loop calls this in each round.
     pub(crate) fn settle_moves(self: &Arc<Self>, group: &Group, state: &State) {
         self.check_claims(group, state);
         if state.is_leader() && !state.is_changing {
@@ -130,19 +143,22 @@ impl Membership {
 
     /// Accepts the new address of each member that answers there, and no longer at its old address.
     fn check_claims(self: &Arc<Self>, group: &Group, state: &State) {
-        for (id, address) in group.addresses().take_claims() {
+        for (id, new_address) in group.addresses().take_claims() {
             let Some(member) = state.member(id).map(|member| member.info.clone()) else { continue };
             let membership = Arc::clone(self);
             let group = group.clone();
             env::spawn(async move {
-                let known = group.addresses().now(id, &member.address);
-                // The member must also respond at the new address.
-                if known != address
-                    && !membership.answers_as(&member, &known).await
-                    && membership.answers_as(&member, &address).await
-                {
-                    tracing::info!(node = id, from = known, to = address, "a member has moved");
-                    group.addresses().note(id, &known, &address);
+                let old_address = group.addresses().now(id, &member.address);
+                if old_address == new_address {
+                    return;
+                }
+                if membership.answers_as(&member, &old_address).await {
+                    // The member has not moved, so the claim comes from a copy of its directory.
+                    return;
+                }
+                if membership.answers_as(&member, &new_address).await {
+                    tracing::info!(node = id, from = old_address, to = new_address, "a member has moved");
+                    group.addresses().note(id, &old_address, &new_address);
                 }
             });
         }
@@ -150,13 +166,9 @@ impl Membership {
 
     /// Starts to write the confirmed address of one moved member into the membership.
     fn commit_one_move(&self, group: &Group, state: &State) {
-        let moved = state.members.iter().find_map(|member| {
-            let address = group.addresses().now(member.info.id, &member.info.address);
-            (address != member.info.address).then(|| MemberInfo { address, ..member.info.clone() })
-        });
-        let Some(moved) = moved else { return };
+        let Some(moved) = first_moved_member(group, state) else { return };
         // A membership change in progress comes first.
-        let Ok(changing) = Arc::clone(&self.changing).try_lock_owned() else { return };
+        let Ok(change_guard) = Arc::clone(&self.changing).try_lock_owned() else { return };
         let group = group.clone();
         env::spawn(async move {
             let node = moved.id;
@@ -167,14 +179,26 @@ impl Membership {
                     tracing::warn!(node, %error, "cannot commit the new address of a member; retrying")
                 }
             }
-            drop(changing);
+            drop(change_guard);
         });
     }
 
-    /// Records the address that a greeting node gives for itself.
+    /// Takes the greeting of `node`. If it names a member at another address than the known one, notes that
+    /// claim for `settle_moves`.
     pub(crate) fn note_greeting(&self, node: &NodeIdentity) {
         if let Ok(group) = self.node.group() {
             group.note_address(node);
         }
     }
+}
+
+/// The first member whose confirmed address is not in the membership yet. The result has the new address.
+fn first_moved_member(group: &Group, state: &State) -> Option<MemberInfo> {
+    for member in &state.members {
+        let address = group.addresses().now(member.info.id, &member.info.address);
+        if address != member.info.address {
+            return Some(MemberInfo { address, ..member.info.clone() });
+        }
+    }
+    None
 }

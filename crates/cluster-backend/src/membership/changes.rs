@@ -1,14 +1,24 @@
-//! Membership changes on the leader, one at a time.
+//! Membership changes on the leader: admit a node that asks to join, add a waiting node, promote a learner,
+//! remove a member. `forward.rs` brings these requests to the leader.
 //!
-//! The leader refuses to promote a learner that does not answer. A change adds or removes one voter, so one
-//! entry is enough. A separate task performs it, independent of the caller. Older versions take two steps,
-//! and the next leader completes a change that one of them left half done.
+//! Every change takes the same steps:
+//!
+//! 1. It takes the lock `Membership::changing`, and moves to a task of its own. The methods that end in
+//!    `_locked` run there.
+//! 2. A majority confirms that this node still leads.
+//! 3. The leader checks that the change is safe.
+//! 4. The Raft group commits the change. A change adds or removes at most one voter, so one entry is enough.
+//!    Older versions take two steps, and the next leader completes a change that one of them left half done.
+//!
+//! In this file, `me` is this node, and a member *responds* if the leader has heard from it within
+//! `silent_max`.
 //!
 //! Invariants:
 //! - An id is never reused, not even after its member was removed.
-//! - A node with the id, address or store of a member that is not that member is refused until the member is
-//!   removed.
-//! - A change that would leave the cluster without a responding majority is refused.
+//! - A node that shares the id, the address or the store of a member, but is not that member, is refused
+//!   until the member is removed.
+//! - A change that would leave the cluster without a responding majority is refused. So is the promotion of a
+//!   learner that does not respond.
 //! - A change that has begun runs to its end, even if its caller is gone.
 
 use std::sync::Arc;
@@ -28,6 +38,8 @@ use crate::raft::{Certainty, Group, MemberState, State};
 const CATCH_UP_MAX: Duration = Duration::from_secs(60);
 /// The maximum number of missing log entries with which a learner can become a voter.
 const BEHIND_MAX: u64 = 1_000;
+/// The length of the two random ids that identify the directory of a node: its store id and its incarnation.
+const RANDOM_ID_BYTES: usize = 16;
 
 impl Membership {
     /// The Raft group and its state, if this node is the leader.
@@ -47,45 +59,49 @@ impl Membership {
         Err(Error::new(ErrorKind::NotLeader, text).with_leader(leader))
     }
 
-    /// The Raft group and its state, after a majority has confirmed that this node leads. Without a majority, a change
-    /// would wait in the log and take effect when nobody expects it any more.
+    /// The Raft group and its state, after a majority has confirmed that this node leads. Without a majority,
+    /// a change would wait in the log and take effect when nobody expects it any more.
     pub(super) async fn as_confirmed_leader(&self) -> Result<(Group, State)> {
         let (group, _) = self.as_leader()?;
-        let confirmed = env::timeout(group.patience(), group.read_index(Certainty::Confirmed));
-        let answer = confirmed.await;
-        if !matches!(&answer, Ok(Ok(_))) {
-            // The node may have lost the leadership in the meantime.
-            let (_, state) = self.as_leader()?;
-            if let Ok(Err(error)) = answer
-                && error.kind() != ErrorKind::Unavailable
-            {
-                return Err(error);
-            }
-            let voters = state.members.iter().filter(|member| member.is_voter).count();
-            let text = format!(
-                "the members cannot be changed: no majority of the {voters} voters answers. Nothing was changed; start the others first"
-            );
-            return Err(Error::new(ErrorKind::Unavailable, text));
+        // The index does not matter. The leader gets it only after a majority has answered.
+        let confirmation = env::timeout(group.patience(), group.read_index(Certainty::Confirmed)).await;
+        if matches!(&confirmation, Ok(Ok(_))) {
+            return self.as_leader();
         }
-        self.as_leader()
+
+        // The node may have lost the leadership in the meantime.
+        let (_, state) = self.as_leader()?;
+        if let Ok(Err(error)) = confirmation
+            && error.kind() != ErrorKind::Unavailable
+        {
+            return Err(error);
+        }
+        let voters = state.members.iter().filter(|member| member.is_voter).count();
+        let text = format!(
+            "the members cannot be changed: no majority of the {voters} voters answers. Nothing was changed; \
+             start the others first"
+        );
+        Err(Error::new(ErrorKind::Unavailable, text))
     }
 
-    /// Makes a change in a task of its own, so that its second step does not depend on a waiting caller.
-    async fn change<T: Send + 'static>(
+    /// Runs `change` under the lock of membership changes. It gets a task of its own, so that it runs to its
+    /// end even if the caller stops waiting.
+    async fn run_locked<T: Send + 'static>(
         &self,
         change: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Result<T> {
-        let changing = Arc::clone(&self.changing).lock_owned().await;
-        let made = env::spawn(async move {
-            let made = change.await;
-            drop(changing);
-            made
+        let change_guard = Arc::clone(&self.changing).lock_owned().await;
+        let task = env::spawn(async move {
+            let result = change.await;
+            drop(change_guard);
+            result
         });
-        let ended = || Error::new(ErrorKind::Stopped, "the node is shutting down").with_unknown_outcome();
-        made.await.unwrap_or_else(|_| Err(ended()))
+        let stopped = || Error::new(ErrorKind::Stopped, "the node is shutting down").with_unknown_outcome();
+        task.await.unwrap_or_else(|_| Err(stopped()))
     }
 
-    /// Admits a node that asks to join.
+    /// Admits a node that asks to join, as a learner. `level` is the highest level of commands that its
+    /// version knows. With `becomes_voter`, the leader promotes the learner by itself when it has caught up.
     pub(crate) async fn admit_node(
         self: &Arc<Self>,
         node: wire::NodeIdentity,
@@ -93,10 +109,10 @@ impl Membership {
         becomes_voter: bool,
     ) -> Result<wire::JoinResponse> {
         let membership = Arc::clone(self);
-        self.change(async move { membership.admit_node_now(node, level, becomes_voter).await }).await
+        self.run_locked(async move { membership.admit_node_locked(node, level, becomes_voter).await }).await
     }
 
-    async fn admit_node_now(
+    async fn admit_node_locked(
         &self,
         node: wire::NodeIdentity,
         level: u32,
@@ -111,12 +127,12 @@ impl Membership {
             );
             return Err(Error::new(ErrorKind::Mismatch, text));
         }
-        let id = self.admit(&group, &state, node, level, becomes_voter).await?;
+        let id = self.ensure_member(&group, &state, node, level, becomes_voter).await?;
         Ok(wire::JoinResponse { cluster_id, node_id: id })
     }
 
-    /// The id of a node. A node that is not a member yet becomes a learner.
-    async fn admit(
+    /// Adds `node` as a learner, unless it is a member already. Returns its id in both cases.
+    async fn ensure_member(
         &self,
         group: &Group,
         state: &State,
@@ -128,28 +144,30 @@ impl Membership {
             return Ok(id);
         }
         let me = self.node.me.now();
+        // This leader has moved, and the new member would find the old address in the membership.
         if state.member(me.node_id).is_some_and(|member| member.info.address != me.address) {
             let text =
                 "the leader is still recording its own address; nothing was changed. Try again in a moment";
             return Err(Error::new(ErrorKind::Unavailable, text));
         }
         let id = next_id(group, state, self.node.timing.silent_max()).await?;
-        // The store has applied the whole log now.
+        // This check reads from the store which commands the cluster has used. So it must follow `next_id`,
+        // which waits until the store has applied the log.
         group.admit_level(&node.address, level)?;
         group.add_learner(as_member(id, node, becomes_voter)).await?;
         Ok(id)
     }
 
-    /// Invites the node at an address as a learner of this cluster.
+    /// Adds the waiting node at `address` as a learner, and then sends it an invitation with its id.
     pub(crate) async fn add(self: &Arc<Self>, address: &str, becomes_voter: bool) -> Result<()> {
         let membership = Arc::clone(self);
         let address = address.to_owned();
-        self.change(async move { membership.add_now(&address, becomes_voter).await }).await
+        self.run_locked(async move { membership.add_locked(&address, becomes_voter).await }).await
     }
 
-    async fn add_now(&self, address: &str, becomes_voter: bool) -> Result<()> {
+    async fn add_locked(&self, address: &str, becomes_voter: bool) -> Result<()> {
         let (group, state) = self.as_confirmed_leader().await?;
-        let (node, answer) = self.greeting_of(address).await?;
+        let (node, greeting) = self.greeting_of(address).await?;
         let cluster_id = self.node.me.now().cluster_id.clone();
         if !node.cluster_id.is_empty() && node.cluster_id != cluster_id {
             return Err(Error::new(
@@ -160,7 +178,7 @@ impl Membership {
         if node.address != address {
             return Err(address_mismatch(address, &node.address));
         }
-        let id = self.admit(&group, &state, node, answer.level, becomes_voter).await?;
+        let id = self.ensure_member(&group, &state, node, greeting.level, becomes_voter).await?;
         self.invite(address, id, becomes_voter).await.map(drop)
     }
 
@@ -170,26 +188,28 @@ impl Membership {
         if member(&state, id)?.is_voter {
             return Ok(());
         }
-        // Wait without the lock, so that other members can be changed in the meantime.
-        // A learner that has the log and is silent will not report that it has applied it.
+        // Wait without the lock, so that other members can be changed in the meantime. The wait also ends for
+        // a learner that has the log and is silent, because it will never report that it has applied the log.
         let is_silent = |state: &State| {
             !state.member(id).is_some_and(|member| member.is_responsive(self.node.timing.silent_max()))
         };
-        let is_decided =
-            |state: &State| has_caught_up(state, id) && (state.has_applied_log(id) || is_silent(state));
-        group.wait_for(CATCH_UP_MAX, |state| !state.is_leader() || is_decided(state)).await;
+        let is_wait_over =
+            |state: &State| has_received_log(state, id) && (state.has_applied_log(id) || is_silent(state));
+        // However the wait ends, `promote_locked` checks the learner again, and gives the reason for a
+        // refusal.
+        group.wait_for(CATCH_UP_MAX, |state| !state.is_leader() || is_wait_over(state)).await;
         let membership = Arc::clone(self);
-        self.change(async move { membership.promote_now(id).await }).await
+        self.run_locked(async move { membership.promote_locked(id).await }).await
     }
 
-    async fn promote_now(&self, id: u32) -> Result<()> {
+    async fn promote_locked(&self, id: u32) -> Result<()> {
         let (group, _) = self.as_leader()?;
         let me = self.node.me.now().node_id;
         let silent_max = self.node.timing.silent_max();
         // A member that was added or returned a moment ago may not have responded to the leader yet.
-        let settled =
+        let is_wait_over =
             |state: &State| !state.is_leader() || may_be_promoted(state, id, me, silent_max).is_ok();
-        group.wait_for(silent_max, settled).await;
+        group.wait_for(silent_max, is_wait_over).await;
         let (group, state) = self.as_confirmed_leader().await?;
         if member(&state, id)?.is_voter {
             return Ok(());
@@ -198,14 +218,14 @@ impl Membership {
         group.promote(id).await
     }
 
-    /// Removes a member. If it is this node, transfers the leadership first, and returns an error that names
-    /// the new leader.
+    /// Removes a member. A leader does not remove itself: it hands the leadership over, and returns a
+    /// `NotLeader` error that names the new leader. The caller then repeats the request there.
     pub(crate) async fn remove(self: &Arc<Self>, id: u32) -> Result<()> {
         let membership = Arc::clone(self);
-        self.change(async move { membership.remove_now(id).await }).await
+        self.run_locked(async move { membership.remove_locked(id).await }).await
     }
 
-    async fn remove_now(&self, id: u32) -> Result<()> {
+    async fn remove_locked(&self, id: u32) -> Result<()> {
         let (group, state) = self.as_confirmed_leader().await?;
         let is_voter = member(&state, id)?.is_voter;
         let me = self.node.me.now().node_id;
@@ -235,66 +255,73 @@ async fn check_voter_removal(
         return Err(Error::new(ErrorKind::Refused, "the last voter cannot be removed; stop it instead"));
     }
     // A member that has just become a voter may not have responded to the leader yet.
-    if group.wait_for(silent_max, |state| remaining(state).has_majority()).await.is_none() {
+    let state_with_majority = group.wait_for(silent_max, |state| remaining(state).has_majority()).await;
+    if state_with_majority.is_none() {
         let VoterCount { all, responsive } = remaining(&group.state());
         let text = format!(
-            "without node {id} the cluster would have {all} voters, of which {responsive} answer: that is no majority. Start the others first"
+            "without node {id} the cluster would have {all} voters, of which {responsive} answer: that is no \
+             majority. Start the others first"
         );
         return Err(Error::new(ErrorKind::Refused, text));
     }
     Ok(())
 }
 
+/// The entry of `node` in the membership.
 fn as_member(id: u32, node: wire::NodeIdentity, becomes_voter: bool) -> wire::MemberInfo {
     let wire::NodeIdentity { address, store_id, incarnation, .. } = node;
     wire::MemberInfo { id, address, store_id, incarnation, becomes_voter }
 }
 
-/// The id of a node that is already a member. An error if the node resembles a member but is not it.
+/// The id of `node` if it is a member already; `None` if it is new. Refuses a node that shares the store, the
+/// address or the id of a member without being that member.
 fn existing_id(state: &State, node: &wire::NodeIdentity) -> Result<Option<u32>> {
-    if node.address.is_empty() || node.store_id.len() != 16 || node.incarnation.len() != 16 {
+    let has_ids = node.store_id.len() == RANDOM_ID_BYTES && node.incarnation.len() == RANDOM_ID_BYTES;
+    if node.address.is_empty() || !has_ids {
         return Err(Error::new(
             ErrorKind::InvalidInput,
             "a joining node must send its address and the id of its store",
         ));
     }
     for MemberState { info, .. } in &state.members {
-        let is_store = info.store_id == node.store_id && info.incarnation == node.incarnation;
-        let is_address = info.address == node.address;
-        let is_id = info.id == node.node_id;
-        if is_store && is_address {
+        let is_same_directory = info.store_id == node.store_id && info.incarnation == node.incarnation;
+        if is_same_directory && info.address == node.address {
             return Ok(Some(info.id));
         }
-        let (why, advice) = if info.store_id == node.store_id {
-            ("its directory is a copy of the directory of", "Start with an empty directory")
-        } else if is_address {
-            // A node that lost its disk has already been started with an empty directory.
-            (
-                "that address belongs to another directory, registered as",
-                "If that directory is lost, remove the node",
-            )
-        } else if is_id {
-            ("its id belongs to another directory, registered as", "Start with an empty directory")
-        } else {
-            continue;
-        };
-        let MemberInfo { id, address, .. } = info;
-        let advice = match is_address {
-            true => {
-                format!(
-                    "{advice}: run `cluster remove {id}` against another member. Then start this one again"
-                )
-            }
-            false => advice.to_owned(),
-        };
-        let text =
-            format!("the node at {} cannot join: {why} node {id} at {address}. {advice}", node.address);
-        return Err(Error::new(ErrorKind::Mismatch, text));
+        check_no_conflict(node, info)?;
     }
     Ok(None)
 }
 
-/// An id that no node has ever had.
+/// Refuses a joining `node` that has the store, the address or the id of `member`, which is another node.
+fn check_no_conflict(node: &wire::NodeIdentity, member: &MemberInfo) -> Result<()> {
+    let MemberInfo { id, address, .. } = member;
+    let has_same_address = *address == node.address;
+    // In the message, the name of the member follows `why`.
+    let (why, advice) = if member.store_id == node.store_id {
+        ("its directory is a copy of the directory of", "Start with an empty directory")
+    } else if has_same_address {
+        // A node that lost its disk has already been started with an empty directory.
+        (
+            "that address belongs to another directory, registered as",
+            "If that directory is lost, remove the node",
+        )
+    } else if *id == node.node_id {
+        ("its id belongs to another directory, registered as", "Start with an empty directory")
+    } else {
+        return Ok(());
+    };
+    let full_advice = if has_same_address {
+        format!("{advice}: run `cluster remove {id}` against another member. Then start this one again")
+    } else {
+        advice.to_owned()
+    };
+    let text =
+        format!("the node at {} cannot join: {why} node {id} at {address}. {full_advice}", node.address);
+    Err(Error::new(ErrorKind::Mismatch, text))
+}
+
+/// An id that no node has ever had. Waits at most `limit` for the store to apply the log.
 async fn next_id(group: &Group, state: &State, limit: Duration) -> Result<u32> {
     // Only the store knows the ids of removed members, and it may lag behind the log.
     if let Some(last) = state.last_log
@@ -305,30 +332,32 @@ async fn next_id(group: &Group, state: &State, limit: Duration) -> Result<u32> {
             .await
             .map_err(|_| Error::new(ErrorKind::Unavailable, text))??;
     }
-    let present = state.members.iter().map(|member| u64::from(member.info.id)).max().unwrap_or(0);
-    let former = if planted(Bug::IdReused) { 0 } else { group.view().highest_id() };
-    let next = present.max(former) + 1;
+    let highest_present = state.members.iter().map(|member| u64::from(member.info.id)).max().unwrap_or(0);
+    let highest_ever = if planted(Bug::IdReused) { 0 } else { group.view().highest_id() };
+    let next = highest_present.max(highest_ever) + 1;
     u32::try_from(next).map_err(|_| Error::new(ErrorKind::LimitExceeded, "all node ids are used up"))
 }
 
+/// The member `id`, or an error for the caller who named it.
 pub(super) fn member(state: &State, id: u32) -> Result<&MemberState> {
     state
         .member(id)
         .ok_or_else(|| Error::new(ErrorKind::InvalidInput, format!("there is no node {id} in the cluster")))
 }
 
-fn has_caught_up(state: &State, id: u32) -> bool {
+/// Whether the member `id` lacks at most `BEHIND_MAX` entries of the log. It need not have applied them.
+fn has_received_log(state: &State, id: u32) -> bool {
     let matched = state.member(id).and_then(|member| member.matched);
     matched.is_some_and(|matched| matched + BEHIND_MAX >= state.last_log.unwrap_or(0))
 }
 
-/// Checks whether a learner may become a voter: it has applied the log, it responds, and a majority of the new set of
-/// voters responds. If a cluster promotes a dead node to its second or fourth voter, it can lose its majority
-/// for good.
+/// Checks whether a learner may become a voter: it has applied the log, it responds, and a majority of the
+/// new set of voters responds. If a cluster promotes a dead node to its second or fourth voter, it can lose
+/// its majority for good.
 pub(crate) fn may_be_promoted(state: &State, id: u32, me: u32, silent_max: Duration) -> Result<()> {
     let refused = |text: String| Err(Error::new(ErrorKind::Refused, text));
     let learner = member(state, id)?;
-    if !has_caught_up(state, id) {
+    if !has_received_log(state, id) {
         return refused(format!(
             "node {id} has not caught up with the log; check that it is running, and try again"
         ));
@@ -340,11 +369,13 @@ pub(crate) fn may_be_promoted(state: &State, id: u32, me: u32, silent_max: Durat
         return refused(format!("node {id} has not caught up: it has not applied its log yet; try again"));
     }
     let others = voters_without(state, id, me, silent_max);
+    // The learner responds, so it adds one to both counts.
     let promoted = VoterCount { all: others.all + 1, responsive: others.responsive + 1 };
     if !promoted.has_majority() {
         let VoterCount { all, responsive } = promoted;
         return refused(format!(
-            "with node {id} the cluster would have {all} voters, of which {responsive} answer: that is no majority. Start the others first"
+            "with node {id} the cluster would have {all} voters, of which {responsive} answer: that is no \
+             majority. Start the others first"
         ));
     }
     Ok(())

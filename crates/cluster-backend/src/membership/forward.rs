@@ -1,4 +1,12 @@
-//! Makes a membership change on this node if it is the leader, and forwards the request otherwise.
+//! The entry points for membership requests: the `ask_…` methods, which the gRPC service and `Node` call.
+//!
+//! Only the leader can change the members, but any node accepts the request:
+//!
+//! 1. The node tries the change itself, with the matching `…_here` method.
+//! 2. If that fails with `NotLeader`, the node sends the request to the leader, marked with a header.
+//! 3. If the leadership has moved in the meantime, the node repeats step 2 a few times.
+//!
+//! A bootstrap is not forwarded, because it creates the cluster and so has no leader yet.
 //!
 //! Invariant: a node never forwards a request that another node has forwarded to it.
 
@@ -15,7 +23,7 @@ use crate::{env, peers};
 
 /// The header that marks a change forwarded by another node.
 pub(crate) const FORWARDED: &str = "pentad-passed-on";
-/// How many leaders are tried, one after the other.
+/// How often a request is repeated after a `NotLeader` error.
 const LEADERS_MAX: usize = 4;
 /// How long to wait for a leader.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -30,8 +38,9 @@ pub(crate) enum Forwarding {
     Forbidden,
 }
 
-/// Defines the method `$name` for a change that only the leader can make. It tries the change on this node with
-/// `$here`, and sends it to the leader with the gRPC method `$method` if another node leads.
+/// Defines the method `$name`, which takes a `$request` and returns a `$response`. It tries the change on
+/// this node with the method `$here`, and sends it to the leader with the gRPC method `$method` if another
+/// node leads.
 macro_rules! leader_call {
     ($name:ident, $request:ty => $response:ty, $method:ident, $here:ident) => {
         pub(crate) async fn $name(
@@ -50,15 +59,15 @@ macro_rules! leader_call {
                 let Some(wire::LeaderHint { id, address }) = self.probable_leader(&error).await? else {
                     return Err(error);
                 };
-                // By id too, because a restored node leads before the members know its address.
-                if id == self.node.me.now().node_id || address == self.node.me.now().address {
+                // This node may have become the leader. The id is compared too, because a restored node leads
+                // before the membership has its address.
+                let is_this_node = id == self.node.me.now().node_id || address == self.node.me.now().address;
+                if is_this_node {
                     answer = self.$here(message.clone()).await;
                     continue;
                 }
                 let mut client = peers::cluster_client(self.node.channel(&address)?);
-                let mut request = Request::new(message.clone());
-                request.metadata_mut().insert(FORWARDED, tonic::metadata::MetadataValue::from_static("1"));
-                let response = client.$method(request).await;
+                let response = client.$method(forwarded_request(message.clone())).await;
                 answer = response
                     .map(tonic::Response::into_inner)
                     .map_err(|status| forwarding_error(&address, status));
@@ -72,14 +81,24 @@ macro_rules! leader_call {
     };
 }
 
+/// The request with `message`, marked so that its receiver does not forward it again.
+fn forwarded_request<T>(message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    request.metadata_mut().insert(FORWARDED, tonic::metadata::MetadataValue::from_static("1"));
+    request
+}
+
 /// Whether the asked node does not lead, and knows no leader either.
 fn names_no_leader(error: &Error) -> bool {
     error.kind() == ErrorKind::NotLeader && error.leader().is_none()
 }
 
-/// Explains why the probable leader at `address` has not made a change. If the connection broke, the outcome
-/// is unknown.
+/// Converts the failure of a request that was forwarded to the probable leader at `address`.
+///
+/// An error of that node, or a connection that broke with an unknown outcome, goes to the caller. If the
+/// request never arrived, the result is `NotLeader`, so that the request is repeated.
 fn forwarding_error(address: &str, status: Status) -> Error {
+    // A node attaches details to its errors. The transport attaches none.
     let is_from_node = !status.details().is_empty();
     let failure = Failure::of_change(status);
     if is_from_node || failure.outcome_unknown {
@@ -109,6 +128,7 @@ impl Membership {
         }
     }
 
+    /// Founds a cluster of the nodes that `request` names, and returns its members.
     pub(crate) async fn ask_bootstrap(
         self: &Arc<Self>,
         request: wire::BootstrapRequest,
@@ -118,7 +138,8 @@ impl Membership {
     }
 
     async fn join_here(self: &Arc<Self>, request: wire::JoinRequest) -> Result<wire::JoinResponse> {
-        // The kind of this node's own failure would make the other node give up.
+        // A joining node gives up for good after some kinds of error. A failure of this node must not have
+        // that effect, so it is reported as `Unavailable`.
         if let Err(failure) = self.node.host.check_not_failed() {
             return Err(Error::new(
                 ErrorKind::Unavailable,

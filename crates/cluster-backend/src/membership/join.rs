@@ -1,11 +1,24 @@
-//! How a node gets into a cluster: it founds one, joins one, or accepts an invitation.
+//! `Membership`, and the ways in which a node gets into a cluster.
+//!
+//! A node stores its *identity* in a file: its ids, its address and its `Stage`. A new node is `Waiting`, and
+//! goes one of these ways:
+//!
+//! | way | method | stages |
+//! | --- | --- | --- |
+//! | It founds a cluster alone. | `found` | `Founding`, `Member` |
+//! | It founds a cluster with other waiting nodes, and invites them. | `bootstrap` | `Founding`, `Member` |
+//! | It asks the *seeds*, the addresses of its option `join`, to admit it. | `join` | `Joined`, `Member` |
+//! | A founder or a leader invites it. | `enter` | `Joined`, `Member` |
+//!
+//! A `Joined` node has its ids. The maintenance loop makes it a `Member` when its log shows it among the
+//! members. Nodes learn each other's identity from a *greeting*, a call that needs no cluster.
 //!
 //! Invariants:
-//! - The identity names the cluster before the log has any entry of it.
+//! - The identity names the cluster before the log has any entry of that cluster.
 //! - A node that belongs to a cluster never founds, joins or enters another. The same request gets the same
 //!   answer again.
 //! - If a node is stopped while it founds a cluster with others, it continues with the same founders after
-//!   its restart. It never founds one alone then, because the others may already be members.
+//!   its restart. It never founds a cluster alone then, because the others may already be members.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -30,7 +43,11 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// The pause between two warnings of a node that cannot join.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-enum Founding {
+/// The length of the id of a cluster.
+const CLUSTER_ID_BYTES: usize = 16;
+
+/// The outcome of an attempt to found a cluster with the seeds.
+enum FoundingOutcome {
     Done,
     /// Nothing was stored, so the node can still join a cluster.
     Postponed(Error),
@@ -69,6 +86,7 @@ impl Membership {
             return Ok(());
         }
         let group = self.node.start_group().await?;
+        // The group has a log already if the node was stopped just before the last step.
         if !group.is_used().await? {
             group.initialize(vec![me.as_voter()]).await?;
             tracing::info!(node = me.node_id, "founded a new cluster of one node");
@@ -76,9 +94,10 @@ impl Membership {
         self.become_member().await
     }
 
-    /// Records that the log must exist from now on.
+    /// Stores the stage `Member`. From then on the node refuses to start without its Raft log.
     pub(crate) async fn become_member(&self) -> Result<()> {
-        // Any other node has synced the vote of its leader by now.
+        // So the log must be durable first. A founder may not have synced its first entry yet. A node that
+        // has joined has synced the vote for its leader by now.
         if self.node.me.now().stage == Stage::Founding {
             self.node.start_group().await?.sync_first_entry().await?;
         }
@@ -90,8 +109,8 @@ impl Membership {
         Ok(())
     }
 
-    /// Asks the cluster behind the `seeds` for membership, until it responds. Founds that cluster if none exists, and
-    /// this node is the designated founder.
+    /// Asks the cluster behind the `seeds` for membership, until it responds. Founds that cluster if none
+    /// exists, and this node is the designated founder.
     ///
     /// # Errors
     ///
@@ -103,6 +122,7 @@ impl Membership {
         let mut last_warning = None;
         // An invitation also ends the wait.
         while self.node.me.now().stage == Stage::Waiting {
+            // The reason why this round has failed, for the warning.
             let mut why = "--join names no other node".to_owned();
             for address in seeds.addresses.iter().filter(|address| **address != own_address) {
                 match self.ask_to_join(address, seeds.becomes_voter).await {
@@ -111,18 +131,20 @@ impl Membership {
                     Err(error) => why = format!("{address}: {error}"),
                 }
             }
-            // Nodes start in any order, and members that the list omits need this time to contact the node.
+            // No cluster has admitted this node, so it may have to found one. It waits first: nodes start in
+            // any order, and members that the list omits need this time to contact the node.
             if env::now() - begun >= LISTEN_TIME {
                 match self.founders(seeds).await {
                     Ok(Some(founders)) => match self.found_with(&founders).await? {
-                        Founding::Done => return Ok(()),
-                        Founding::Postponed(error) => why = error.to_string(),
+                        FoundingOutcome::Done => return Ok(()),
+                        FoundingOutcome::Postponed(error) => why = error.to_string(),
                     },
                     Ok(None) => {}
                     Err(error) => why = format!("{why}; {error}"),
                 }
                 if last_warning.is_none_or(|at| env::now() - at >= WARNING_INTERVAL) {
-                    tracing::warn!(why, addresses = ?seeds.addresses, "cannot join the cluster yet; retrying");
+                    let addresses = &seeds.addresses;
+                    tracing::warn!(why, ?addresses, "cannot join the cluster yet; retrying");
                     last_warning = Some(env::now());
                 }
             }
@@ -131,32 +153,37 @@ impl Membership {
         Ok(())
     }
 
-    /// Founds a cluster of nodes that have just been seen empty.
-    async fn found_with(self: &Arc<Self>, founders: &[String]) -> Result<Founding> {
+    /// Founds a cluster of the nodes at `founders`, none of which belonged to a cluster a moment ago. Fails
+    /// if a member of an existing cluster has sent a message to the address of this node.
+    async fn found_with(self: &Arc<Self>, founders: &[String]) -> Result<FoundingOutcome> {
         self.check_not_claimed()?;
         match self.bootstrap(founders).await {
             Ok(()) => {}
+            // The founders are stored, so this node is bound to them and has to keep trying.
             Err(_) if self.node.me.now().stage == Stage::Founding => self.resume_founding().await?,
-            Err(error) => return Ok(Founding::Postponed(error)),
+            Err(error) => return Ok(FoundingOutcome::Postponed(error)),
         }
         tracing::info!(?founders, "founded a new cluster, because all its nodes were empty");
-        Ok(Founding::Done)
+        Ok(FoundingOutcome::Done)
     }
 
+    /// Asks the node at `address` once to admit this node to its cluster.
     async fn ask_to_join(&self, address: &str, becomes_voter: bool) -> Result<wire::JoinResponse> {
         let mut client = peers::cluster_client(self.node.channel(address)?);
         let request =
             wire::JoinRequest { node: Some(self.node.me.now().to_wire()), becomes_voter, level: LEVEL };
-        let answer = env::timeout(GREETING_MAX * 2, client.join(request)).await;
-        let answer =
-            answer.map_err(|_| Error::new(ErrorKind::Unavailable, format!("{address} gave no answer")))?;
-        answer.map(tonic::Response::into_inner).map_err(|status| crate::error::error_of(&status))
+        match env::timeout(GREETING_MAX * 2, client.join(request)).await {
+            Ok(Ok(response)) => Ok(response.into_inner()),
+            Ok(Err(status)) => Err(crate::error::error_of(&status)),
+            Err(_) => Err(Error::new(ErrorKind::Unavailable, format!("{address} gave no answer"))),
+        }
     }
 
-    /// Stores the id that a cluster has assigned, and starts to take part in it.
+    /// Stores the ids that a cluster has assigned to this node, and starts the Raft group. A repeated call
+    /// with the same ids succeeds.
     pub(crate) async fn enter(self: &Arc<Self>, cluster_id: &[u8], node_id: u32) -> Result<()> {
         let _entering = self.entering.lock().await;
-        if node_id == 0 || cluster_id.len() != 16 {
+        if node_id == 0 || cluster_id.len() != CLUSTER_ID_BYTES {
             return Err(Error::new(ErrorKind::InvalidInput, "the request needs a cluster id and a node id"));
         }
         let mut is_new = false;
@@ -201,7 +228,8 @@ impl Membership {
         let mut has_warned = false;
         loop {
             match self.bootstrap(&me.founders).await {
-                // After a failed last step, the node records its membership when it sees the first entry.
+                // If only the last step has failed, the maintenance loop makes up for it when it sees the
+                // first entry of the log. The founding is then complete.
                 Err(_) if self.node.me.now().stage == Stage::Member => return Ok(()),
                 Err(error) if !is_final(&error) => {
                     if !has_warned {
@@ -209,21 +237,25 @@ impl Membership {
                         has_warned = true;
                     }
                 }
-                begun => return begun,
+                final_result => return final_result,
             }
             env::sleep(RETRY_DELAY).await;
         }
     }
 
-    /// Forms a cluster of this node and the others at `addresses`, none of which belongs to one yet.
+    /// Founds a cluster of this node and the others at `addresses`, none of which belongs to a cluster yet.
     ///
-    /// Until all of them respond nothing is stored, and the next attempt may use another list. After that the
-    /// same addresses are required. A failed attempt continues when it is repeated, or by itself when the
-    /// node starts again.
+    /// 1. The node checks that all others respond and wait. If that fails, nothing is stored, and the next
+    ///    attempt may use another list.
+    /// 2. It stores a new cluster id and the list. From then on every attempt needs the same addresses.
+    /// 3. It invites the others. Their positions in the list give their ids.
+    /// 4. It writes the first entry of the log, with all founders as voters.
+    ///
+    /// A failed attempt continues when it is repeated, or by itself when the node starts again.
     pub(crate) async fn bootstrap(self: &Arc<Self>, addresses: &[String]) -> Result<()> {
         let _entering = self.entering.lock().await;
         let me = self.node.me.now();
-        let Some(own) = addresses.iter().position(|address| *address == me.address) else {
+        let Some(own_position) = addresses.iter().position(|address| *address == me.address) else {
             let text =
                 format!("the addresses must include the node that receives the request, {}", me.address);
             return Err(Error::new(ErrorKind::InvalidInput, text));
@@ -243,9 +275,28 @@ impl Membership {
             }
         }
         // Store the id of the cluster first, so that a second attempt continues with the same cluster.
-        let me = self.node.me.change(|me| begin_founding(me, addresses, founder_id(own)))?;
+        let me = self.node.me.change(|me| begin_founding(me, addresses, founder_id(own_position)))?;
+        let members = self.invite_founders(&me, addresses, own_position).await?;
+        let group = self.node.start_group().await?;
+        if !group.is_used().await? {
+            group.initialize(members).await?;
+        }
+        self.become_member().await
+    }
+
+    /// Invites the nodes at `addresses` as voters, except `me` at `own_position`. Returns all founders,
+    /// including `me`, as members.
+    async fn invite_founders(
+        &self,
+        me: &Identity,
+        addresses: &[String],
+        own_position: usize,
+    ) -> Result<Vec<wire::MemberInfo>> {
         let mut members = vec![me.as_voter()];
-        for (position, address) in addresses.iter().enumerate().filter(|(position, _)| *position != own) {
+        for (position, address) in addresses.iter().enumerate() {
+            if position == own_position {
+                continue;
+            }
             let id = founder_id(position);
             let becomes_voter = true;
             let node = self.invite(address, id, becomes_voter).await?;
@@ -257,14 +308,10 @@ impl Membership {
                 becomes_voter,
             });
         }
-        let group = self.node.start_group().await?;
-        if !group.is_used().await? {
-            group.initialize(members).await?;
-        }
-        self.become_member().await
+        Ok(members)
     }
 
-    /// Checks that the node at `address` responds, waits, and uses that address for itself.
+    /// Checks that the node at `address` responds, advertises that address, and belongs to no cluster.
     async fn check_founder(&self, address: &str) -> Result<()> {
         let node = self.greet(address).await?;
         if node.address != address {
@@ -286,36 +333,39 @@ impl Membership {
         becomes_voter: bool,
     ) -> Result<wire::NodeIdentity> {
         let mut client = peers::client(self.node.channel(address)?);
+        // The invited node may have no id yet, so the header names the receiver 0.
         let request =
             wire::InviteRequest { header: Some(self.node.me.header(0)), node_id: id, becomes_voter };
-        let answer = env::timeout(GREETING_MAX, client.invite(request)).await;
-        let unavailable = |why: &str| {
-            Error::new(ErrorKind::Unavailable, format!("the node at {address} does not answer: {why}"))
+        let answer = match env::timeout(GREETING_MAX, client.invite(request)).await {
+            Ok(Ok(response)) => response.into_inner(),
+            Ok(Err(status)) => return Err(no_answer(address, status.message())),
+            Err(_) => return Err(no_answer(address, "no answer in time")),
         };
-        let answer = answer.map_err(|_| unavailable("no answer in time"))?;
-        let answer = answer.map_err(|status| unavailable(status.message()))?.into_inner();
         if let Some(failure) = answer.failure {
             return Err(failure.into());
         }
-        let node = answer.node.ok_or_else(|| unavailable("it sent no identity"))?;
+        let node = answer.node.ok_or_else(|| no_answer(address, "it sent no identity"))?;
         if node.address != address {
             return Err(address_mismatch(address, &node.address));
         }
         Ok(node)
     }
 
-    /// Introduces this node to the node at `address`, and returns the identity of that node. A member takes the
-    /// introduction from a new address for a move.
+    /// Introduces this node to the node at `address`, and returns the identity of that node. If that node
+    /// knows this one as a member at another address, it checks whether this node has moved.
     pub(crate) async fn greet(&self, address: &str) -> Result<wire::NodeIdentity> {
         let (node, _) = self.exchange_greetings(address, Some(self.node.me.now().to_wire())).await?;
         Ok(node)
     }
 
-    /// Asks the node at `address` for its identity and the rest of its greeting, without introducing this node.
+    /// Asks the node at `address` for its identity and the rest of its greeting, without introducing this
+    /// node.
     pub(super) async fn greeting_of(&self, address: &str) -> Result<(wire::NodeIdentity, wire::Greeting)> {
         self.exchange_greetings(address, None).await
     }
 
+    /// Sends a greeting to `address`, with `me` as the sender if it is given. Returns the identity of the
+    /// receiver, and the rest of its answer.
     async fn exchange_greetings(
         &self,
         address: &str,
@@ -324,15 +374,18 @@ impl Membership {
         let mut client = peers::client(self.node.channel(address)?);
         let greeting =
             wire::Greeting { versions: VERSIONS.to_vec(), node: me, level: LEVEL, ..Default::default() };
-        let answer = env::timeout(GREETING_MAX, client.greet(greeting)).await;
-        let unavailable = |why: &str| {
-            Error::new(ErrorKind::Unavailable, format!("the node at {address} does not answer: {why}"))
+        let mut answer = match env::timeout(GREETING_MAX, client.greet(greeting)).await {
+            Ok(Ok(response)) => response.into_inner(),
+            Ok(Err(status)) => return Err(no_answer(address, status.message())),
+            Err(_) => return Err(no_answer(address, "no answer in time")),
         };
-        let answer = answer.map_err(|_| unavailable("no answer in time"))?;
-        let mut answer = answer.map_err(|status| unavailable(status.message()))?.into_inner();
-        let node = answer.node.take().ok_or_else(|| unavailable("it sent no identity"))?;
+        let node = answer.node.take().ok_or_else(|| no_answer(address, "it sent no identity"))?;
         Ok((node, answer))
     }
+}
+
+fn no_answer(address: &str, why: &str) -> Error {
+    Error::new(ErrorKind::Unavailable, format!("the node at {address} does not answer: {why}"))
 }
 
 fn check_distinct(addresses: &[String]) -> Result<()> {
@@ -350,8 +403,8 @@ fn founder_id(position: usize) -> u32 {
     u32::try_from(position + 1).unwrap_or(u32::MAX)
 }
 
-/// Makes a waiting node the founder `node_id` of a new cluster. A node that has begun already must have the same
-/// `founders`.
+/// Makes a waiting node the founder `node_id` of a new cluster. A node that has begun already must have the
+/// same `founders`.
 fn begin_founding(me: &mut Identity, founders: &[String], node_id: u32) -> Result<()> {
     match me.stage {
         Stage::Waiting => {
@@ -374,8 +427,9 @@ fn begin_founding(me: &mut Identity, founders: &[String], node_id: u32) -> Resul
     }
 }
 
-pub(super) fn address_mismatch(address: &str, own: &str) -> Error {
-    let text = format!("the node at {address} advertises the address {own}; use that address");
+/// The error for a node that was reached at `address`, but gives other nodes the address `advertised`.
+pub(super) fn address_mismatch(address: &str, advertised: &str) -> Error {
+    let text = format!("the node at {address} advertises the address {advertised}; use that address");
     Error::new(ErrorKind::Mismatch, text)
 }
 

@@ -7,14 +7,31 @@ use crate::node::Node;
 
 const SILENT_MAX: Duration = Duration::from_secs(3);
 
-fn member(id: u32, is_voter: bool, matched: u64, heard_s: Option<u64>) -> MemberState {
+/// The id of the leader.
+const LEADER: u32 = 1;
+/// The id of the learner whose promotion is checked.
+const LEARNER: u32 = 9;
+
+/// A member that has the log up to the index `matched`, and that the leader heard `heard_s` seconds ago;
+/// `None` for never.
+fn voter(id: u32, matched: u64, heard_s: Option<u64>) -> MemberState {
     MemberState {
         info: wire::MemberInfo { id, becomes_voter: true, ..wire::MemberInfo::default() },
-        is_voter,
+        is_voter: true,
         matched: Some(matched),
         heard: heard_s.map(Duration::from_secs),
         ..MemberState::default()
     }
+}
+
+/// The learner, with the progress that `matched` and `heard_s` also give a voter.
+fn learner(matched: u64, heard_s: Option<u64>) -> MemberState {
+    MemberState { is_voter: false, ..voter(LEARNER, matched, heard_s) }
+}
+
+/// The leader, which has the whole log and does not hear from itself.
+fn leader() -> MemberState {
+    voter(LEADER, 5_000, None)
 }
 
 /// A state in which node 1 leads and has 5,000 entries.
@@ -22,7 +39,7 @@ fn state(members: Vec<MemberState>) -> State {
     State {
         role: wire::Role::Leader,
         term: 1,
-        leader: Some(1),
+        leader: Some(LEADER),
         members,
         last_log: Some(5_000),
         committed: Some(5_000),
@@ -36,40 +53,46 @@ fn state(members: Vec<MemberState>) -> State {
 /// the removal of the dead one.
 #[test]
 fn f21_f23_a_learner_is_promoted_when_it_has_the_log_and_answers_and_a_majority_does() {
-    let may = |members| may_be_promoted(&state(members), 9, 1, SILENT_MAX).map_err(|error| error.to_string());
-    let me = || member(1, true, 5_000, None);
-    let refused = |members, why: &str| {
-        let text = may(members).unwrap_err();
+    let check = |members| {
+        may_be_promoted(&state(members), LEARNER, LEADER, SILENT_MAX).map_err(|error| error.to_string())
+    };
+    let assert_refused = |members, why: &str| {
+        let text = check(members).unwrap_err();
         assert!(text.contains(why), "{text}");
     };
-    may(vec![me(), member(9, false, 5_000, Some(0))]).unwrap();
-    may(vec![me(), member(9, false, 4_500, Some(1))]).unwrap();
-    refused(vec![me(), member(9, false, 3_000, Some(0))], "caught up");
-    refused(vec![me(), member(9, false, 5_000, Some(4))], "does not answer");
-    refused(vec![me(), member(9, false, 5_000, None)], "does not answer");
-    refused(vec![me()], "no node 9");
 
-    let learner = || member(9, false, 5_000, Some(0));
-    may(vec![me(), member(2, true, 5_000, Some(0)), member(3, true, 9, Some(60)), learner()]).unwrap();
-    let two_dead = vec![me(), member(2, true, 9, Some(60)), member(3, true, 9, None), learner()];
-    refused(two_dead, "4 voters, of which 2 answer");
+    // The learner may lack up to 1,000 of the 5,000 entries, and must have answered within 3 seconds.
+    check(vec![leader(), learner(5_000, Some(0))]).unwrap();
+    check(vec![leader(), learner(4_500, Some(1))]).unwrap();
+    assert_refused(vec![leader(), learner(3_000, Some(0))], "caught up");
+    assert_refused(vec![leader(), learner(5_000, Some(4))], "does not answer");
+    assert_refused(vec![leader(), learner(5_000, None)], "does not answer");
+    assert_refused(vec![leader()], "no node 9");
+
+    // The learner would be the fourth voter, so three voters must answer.
+    let ready_learner = || learner(5_000, Some(0));
+    let one_dead = vec![leader(), voter(2, 5_000, Some(0)), voter(3, 9, Some(60)), ready_learner()];
+    check(one_dead).unwrap();
+    let two_dead = vec![leader(), voter(2, 9, Some(60)), voter(3, 9, None), ready_learner()];
+    assert_refused(two_dead, "4 voters, of which 2 answer");
 }
 
 /// Regression: a learner became a voter while it still had minutes of log to apply.
 #[test]
 fn f28_a_learner_is_promoted_when_it_has_applied_its_log() {
-    let may = |applied, lag_s| {
-        let mut learner = member(9, false, 5_000, Some(0));
-        learner.replication.applied = applied;
-        learner.replication.lag = Duration::from_secs(lag_s);
-        let state =
-            State { members_index: Some(4_900), ..state(vec![member(1, true, 5_000, None), learner]) };
-        may_be_promoted(&state, 9, 1, SILENT_MAX).is_ok()
+    // Entry 4,900 has added the learner. It has received the whole log, has applied it up to `applied`, and
+    // lags by `lag_s` seconds.
+    let is_promotable = |applied, lag_s| {
+        let mut candidate = learner(5_000, Some(0));
+        candidate.replication.applied = applied;
+        candidate.replication.lag = Duration::from_secs(lag_s);
+        let state = State { members_index: Some(4_900), ..state(vec![leader(), candidate]) };
+        may_be_promoted(&state, LEARNER, LEADER, SILENT_MAX).is_ok()
     };
-    assert!(may(Some(4_950), 0));
-    assert!(!may(Some(4_899), 0), "it has not reached the entry that added it");
-    assert!(!may(Some(4_950), 5), "few entries can be much work");
-    assert!(may(None, 0), "an older version does not report it");
+    assert!(is_promotable(Some(4_950), 0));
+    assert!(!is_promotable(Some(4_899), 0), "it has not reached the entry that added it");
+    assert!(!is_promotable(Some(4_950), 5), "few entries can be much work");
+    assert!(is_promotable(None, 0), "an older version does not report it");
 }
 
 /// Regression: a joint configuration that a leader had left behind stayed for ever, and blocked all
@@ -83,6 +106,8 @@ async fn f23_a_change_that_was_left_half_done_is_finished_by_the_next_leader() {
     // A leader can change the membership only after its first entry, the one after the initial membership, is
     // committed.
     eventually("its first entry is committed", async || group.state().committed > Some(0)).await;
+
+    // Commit a joint configuration without its second step. The leader has to notice it.
     group.change_by_half().await;
     eventually("it is finished", async || !group.state().is_changing).await;
     assert_eq!(voters(), 1);
@@ -101,12 +126,14 @@ async fn f23_a_change_that_nobody_waits_for_runs_to_its_end() {
     let membership = &leader.raft().unwrap().membership;
     let group = membership.node.group().unwrap();
     let silent_max = membership.node.timing.silent_max();
+    // The learner has the id 2.
     eventually("it can be promoted", async || may_be_promoted(&group.state(), 2, 1, silent_max).is_ok())
         .await;
 
-    let mut asked = Box::pin(membership.promote(2));
-    assert!(futures_util::poll!(&mut asked).is_pending());
-    drop(asked);
+    // One poll starts the promotion. Then its caller goes away.
+    let mut promotion = Box::pin(membership.promote(2));
+    assert!(futures_util::poll!(&mut promotion).is_pending());
+    drop(promotion);
     eventually("it is a voter", async || group.state().member(2).is_some_and(|member| member.is_voter)).await;
     eventually("the change is at its end", async || !group.state().is_changing).await;
     learner.shutdown().await;
@@ -118,16 +145,18 @@ async fn f23_a_change_that_nobody_waits_for_runs_to_its_end() {
 #[tokio::test]
 async fn f23_who_asks_while_the_cluster_begins_is_let_in() {
     let dir = tempfile::tempdir().unwrap();
+    // The request races with the first commit of the new leader, so try several times.
     for round in 0..10 {
         let node = Node::builder(dir.path().join(round.to_string())).start().unwrap();
-        let asking = wire::NodeIdentity {
+        let joining_node = wire::NodeIdentity {
             store_id: vec![7; 16].into(),
             incarnation: vec![8; 16].into(),
             address: "127.0.0.1:7".to_owned(),
             ..wire::NodeIdentity::default()
         };
-        let answer =
-            node.raft().unwrap().membership.admit_node(asking, crate::raft::LEVEL, false).await.unwrap();
+        let becomes_voter = false;
+        let membership = &node.raft().unwrap().membership;
+        let answer = membership.admit_node(joining_node, crate::raft::LEVEL, becomes_voter).await.unwrap();
         assert_eq!(answer.node_id, 2, "round {round}");
         node.shutdown().await;
     }
