@@ -1,4 +1,8 @@
-//! `NodeBuilder`: the options of a node, with working defaults. `start.rs` starts the node.
+//! `NodeBuilder`: the options of a node, with working defaults.
+//!
+//! `Node::builder` creates the builder, and each method here sets one option. Options of the server in front
+//! of the node are passed on to its `ServerBuilder`. `NodeBuilder::start`, in `start.rs`, reads the fields
+//! and starts the node.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -15,50 +19,64 @@ use crate::state::Limits;
 ///
 /// # Disk space
 ///
-/// A snapshot shares its files with the store, and keeps those that the store deletes later. The node replaces
-/// it when such files exceed both a quarter of `--snapshot-bytes` and an eighth of the store.
+/// A snapshot shares its files with the store, so it keeps the files that the store deletes later. The node
+/// replaces the snapshot when such files exceed both a quarter of `--snapshot-bytes` and an eighth of the
+/// store.
 ///
-/// A follower that is behind the Raft log receives a snapshot. `pentad cluster status` counts these as
-/// `snapshots_installed`. Keeping more entries avoids such transfers, and takes more space.
+/// A follower that needs entries which the leader has purged receives a snapshot. `pentad cluster status`
+/// counts these as `snapshots_installed`. Keeping more entries avoids such transfers, and takes more space.
 ///
-/// An interrupted transfer resumes, and a newer snapshot reuses its files. If a node refuses a snapshot, the
-/// leader logs the reason and retries with growing pauses of up to a minute.
+/// An interrupted transfer resumes, and a newer snapshot reuses the files that have arrived. If a node
+/// refuses a snapshot, the leader logs the reason and retries with growing pauses of up to a minute.
 ///
 /// While values of 8 KiB or more make up most of the writes, a node writes them only once. Its store and its
 /// Raft log then share files through hard links. Copy such a node with `cp -a` or `rsync -H`, or these files
 /// take their space twice.
 ///
-/// A node refuses puts below 256 MiB of free space. The same happens if a put does not fit while less than 272
-/// MiB are free. With more space, the leader refuses only that put, and its status does not change. Puts resume
-/// at 320 MiB, or at 256 MiB after a restart. On a small disk, these levels are a sixteenth and a quarter above
-/// its limit.
+/// When the disk fills up:
+///
+/// - Below 256 MiB of free space, a node refuses all puts.
+/// - Below 272 MiB, it begins to refuse all puts as soon as one put does not fit.
+/// - With more space, the leader refuses only the put that does not fit, and its status does not change.
+/// - Puts resume at 320 MiB, or at 256 MiB after a restart.
+///
+/// A small disk has a lower limit than 256 MiB. The other two levels lie a sixteenth and a quarter above
+/// that limit.
 ///
 /// # A disk that hangs
 ///
 /// A node whose disk hangs logs that it is stalled, `/readyz` fails, and `pentad_raft_stalled_seconds` counts
-/// up. It does not lead while it is stalled, and `cluster transfer` refuses it as a target. It still passes
-/// plain writes on to the leader, and answers eventual reads from its old data. After ten seconds it refuses
-/// other reads and ends its watches, which Pentad's clients continue on another node. A client of etcd gets "no
-/// leader", and must watch again.
+/// up. The node does not lead while it is stalled, and `cluster transfer` refuses it as a target. It still
+/// passes plain writes on to the leader, and answers eventual reads from its old data. After ten seconds it
+/// refuses other reads and ends its watches, which Pentad's clients continue on another node. A client of
+/// etcd gets "no leader", and must watch again.
 #[derive(Clone, Debug)]
 #[must_use = "a node runs when it is started"]
 pub struct NodeBuilder {
     pub(super) dir: PathBuf,
     pub(super) server: ServerBuilder,
+    /// The addresses at which a new node asks to join a cluster.
     pub(super) join: Vec<String>,
+    /// Whether a new node waits for an invitation instead of founding a cluster.
     pub(super) waits: bool,
+    /// Whether a new node founds a cluster without first listening for an existing one.
     pub(super) is_new_cluster: bool,
     pub(super) becomes_voter: bool,
+    /// Whether a member may start at another address than its cluster knows.
     pub(super) has_moved: bool,
+    /// The pause between two comparisons of the replicas; `None` turns them off.
     pub(super) comparison: Option<Duration>,
     pub(super) timing: Timing,
+    /// When the node takes snapshots, and how much of the Raft log it keeps.
     pub(super) limits: Limits,
+    // The next six fields are options of the store. `None` leaves the default.
     pub(super) retention: Option<Retention>,
     pub(super) compression: Option<Compression>,
     pub(super) index_memory_bytes: Option<u64>,
     pub(super) whole_history: bool,
     pub(super) size_bound: Option<SizeBound>,
     pub(super) segment_bytes: Option<u64>,
+    /// Set if the node serves this bucket instead of a replica. It then has no directory and no Raft group.
     pub(super) bucket: Option<(std::sync::Arc<dyn pentad_keyspace::SharedBucket>, BucketRole)>,
 }
 
@@ -120,11 +138,12 @@ impl NodeBuilder {
 
     /// Joins the cluster of the node at `address`. Call this several times to name several nodes to ask.
     ///
-    /// Give all nodes the same list, with the addresses of all. If every address answers as an empty node with that
-    /// list, the first one founds the cluster. So no node needs other settings after the loss of its disk.
+    /// Give all nodes the same list, with the addresses of all. If every address answers as an empty node
+    /// with that list, the first voter in the list founds the cluster. Otherwise the node joins the existing
+    /// cluster. So a node needs no other settings after the loss of its disk.
     ///
-    /// A node that already belongs to a cluster stays there. It refuses to start if the list reaches another cluster,
-    /// and no other member of its own.
+    /// A node that already belongs to a cluster stays there. It refuses to start if the list reaches another
+    /// cluster, and no other member of its own cluster.
     pub fn join(mut self, address: impl Into<String>) -> Self {
         self.join.push(address.into());
         self
@@ -196,15 +215,18 @@ impl NodeBuilder {
     }
 
     /// Whether values of 8 KiB or more may be written only once: to the Raft log, where the store refers to
-    /// them. Default: yes. This raises the format of the node, so say no while its cluster has older nodes.
+    /// them. Default: true. Such references raise the format version of the node's files, so pass `false`
+    /// while the cluster has nodes of older versions.
     pub fn one_copy(mut self, one_copy: bool) -> Self {
         self.limits.log.one_copy = one_copy;
         self
     }
 
-    /// How much of the batch log this node retains. `StoreEngine::get_batch`, change streams from an older
-    /// sequence, and reads of older commits go back this far. The store records it. Default: the recorded
-    /// retention, or else the last 64 MiB, or a 32nd of a disk below 2 GiB. Nodes may have different values, and
+    /// How much of the batch log, the sequence of past commits, this node retains. `StoreEngine::get_batch`,
+    /// change streams from an older sequence, and reads of older commits go back this far.
+    ///
+    /// The store records the retention. Default: the recorded retention. Without one, the node retains the
+    /// last 64 MiB, or a 32nd of its disk if that is smaller than 2 GiB. Nodes may have different values, and
     /// a restart may change them.
     pub fn retention(mut self, retention: Retention) -> Self {
         self.retention = Some(retention);
@@ -249,9 +271,9 @@ impl NodeBuilder {
         self
     }
 
-    /// See [`Options::compression`](pentad_engine::Options::compression).
-    /// Nodes may differ in it, but all must know the option, because snapshots
-    /// carry compressed values. The Raft log is not compressed.
+    /// See [`Options::compression`](pentad_engine::Options::compression). Nodes may use different settings.
+    /// But all must run a version that supports compression, because snapshots carry compressed values. The
+    /// Raft log is not compressed.
     pub fn compression(mut self, compression: Compression) -> Self {
         self.compression = Some(compression);
         self
@@ -263,21 +285,22 @@ impl NodeBuilder {
         self
     }
 
-    /// See [`Options::whole_history`](pentad_engine::Options::whole_history). Clients of etcd need it to watch
-    /// the revisions from before a restart.
+    /// See [`Options::whole_history`](pentad_engine::Options::whole_history). Clients of etcd need it to
+    /// watch the revisions from before a restart.
     pub fn whole_history(mut self, whole: bool) -> Self {
         self.whole_history = whole;
         self
     }
 
-    /// See [`Options::size_bound`](pentad_engine::Options::size_bound). The bound of the leader applies, so give every
-    /// node the same one. The node records it. A server of a bucket refuses it.
+    /// See [`Options::size_bound`](pentad_engine::Options::size_bound). The bound of the leader applies, so
+    /// give every node the same one. The node records it. A server of a bucket refuses it.
     pub fn size_bound(mut self, bound: SizeBound) -> Self {
         self.size_bound = Some(bound);
         self
     }
 
-    /// The size of segments, of the history and of the log between checkpoints, so that a test fills them soon.
+    /// The size of segments, of the history and of the log between checkpoints, so that a test fills them
+    /// soon.
     #[doc(hidden)]
     pub fn segment_bytes(mut self, bytes: u64) -> Self {
         self.segment_bytes = Some(bytes);

@@ -1,11 +1,15 @@
-//! The data directory of a node.
+//! `DataDirectory`: opens and locks the data directory of a node, for its start or its recovery.
 //!
 //! | name | contents |
 //! | --- | --- |
 //! | `node` | the identity of the node |
+//! | `node.new` | the next identity, before it replaces `node` |
 //! | `lock` | locked by the process that runs the node |
 //! | `groups/0/` | the Raft group: log, store, snapshots |
-//! | `growing` | exists while a store becomes this node |
+//! | `growing` | exists while `Node::grow` turns a plain store in this directory into a node |
+//!
+//! If a crash has interrupted `Node::grow` after the node was complete, files of the former store remain. The
+//! open removes them.
 //!
 //! Invariants: a node creates no files in a directory that holds anything else. It stays with the directory
 //! that it opened, even if that is moved.
@@ -30,6 +34,7 @@ pub(super) struct DataDirectory {
 
 pub(super) const LOCK: &str = "lock";
 pub(super) const IDENTITY: &str = "node";
+/// All names that a finished node may have in its directory.
 pub(super) const NAMES: [&str; 4] = [IDENTITY, "node.new", LOCK, "groups"];
 
 impl DataDirectory {
@@ -51,14 +56,16 @@ impl DataDirectory {
             // Sync the parent too: acknowledged writes would be lost together with a new directory.
             given.parent().sync_dir()?;
         }
-        let held = given.hold(IDENTITY).map_err(|error| given.failed("open", &error))?;
-        let mut names = held.list()?;
-        let is_store = grow::has(&names, ClosedStore::IDENTITY);
+        // From here on, paths below `dir` lead into this very directory, even if it is moved.
+        let dir = given.hold(IDENTITY).map_err(|error| given.failed("open", &error))?;
+
+        let mut names = dir.list()?;
+        let is_store = grow::has_name(&names, ClosedStore::IDENTITY);
         let is_unfinished = grow::is_unfinished_node(&names);
         if is_unfinished {
             names.retain(|name| !grow::is_leftover(name));
         }
-        let is_foreign = |name: &OsString| !is_incidental(name) && !NAMES.iter().any(|known| name == known);
+        // This check comes before the lock, which creates a file.
         if let Some(name) = names.into_iter().find(is_foreign) {
             let advice = if is_store {
                 "; `pentad cluster init` or `Node::grow` turns this store into one"
@@ -73,24 +80,32 @@ impl DataDirectory {
             );
             return Err(Error::new(ErrorKind::Mismatch, text));
         }
-        let lock = held.join(LOCK);
-        let Some(lock) = lock.lock().map_err(|error| lock.failed("lock", &error))? else {
+
+        let lock_file = dir.join(LOCK);
+        let Some(lock) = lock_file.lock().map_err(|error| lock_file.failed("lock", &error))? else {
             let text = format!("another process runs the node in {}", path.display());
             return Err(Error::new(ErrorKind::Refused, text));
         };
         if is_unfinished {
-            grow::finish(&held)?;
+            grow::finish(&dir)?;
         }
-        Ok(Self { path: held, _lock: lock })
+        Ok(Self { path: dir, _lock: lock })
     }
 
+    /// The path of the file with the node's identity.
     pub(super) fn identity(&self) -> DiskPath {
         self.path.join(IDENTITY)
     }
 
+    /// The path of the directory of the Raft group.
     pub(super) fn group(&self) -> DiskPath {
         self.path.join("groups").join("0")
     }
+}
+
+/// Whether `name` does not belong into the directory of a node. Names such as `lost+found` are tolerated.
+fn is_foreign(name: &OsString) -> bool {
+    !is_incidental(name) && !NAMES.iter().any(|own| name == own)
 }
 
 /// Refuses a system on which no test has run a node.

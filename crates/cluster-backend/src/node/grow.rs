@@ -1,16 +1,26 @@
-//! Turns a closed store into the first node of a new cluster, in the same directory.
+//! `Node::grow`: turns a closed store into the first node of a new cluster, in the same directory.
 //!
-//! The steps are: create the marker, build the node from hard links beside the files of the store, remove the
-//! store's identity, remove its other names, remove the marker. Each is durable before the next one begins.
+//! A store and a node each have an *identity* file, which makes the directory a store or a node. The *marker*
+//! is the empty file `growing`. Each of these steps is durable before the next one begins:
 //!
-//! Invariant: the directory is the whole store while it has the store's identity, and the whole node afterwards.
-//! Files that belong to the other form are removed only while the marker exists.
+//! 1. Create the marker.
+//! 2. Build the node beside the files of the store. Its store, in a subdirectory, consists of hard links to
+//!    those files.
+//! 3. Remove the identity of the store. From this moment the directory is a node.
+//! 4. Remove the other files of the store, the *leftovers*. The node keeps its links to their contents.
+//! 5. Remove the marker.
+//!
+//! After a crash before step 3, the next call starts over. After a later crash the node is *unfinished*, and
+//! any open of its directory completes steps 4 and 5.
+//!
+//! Invariant: the directory is the whole store while it has the store's identity, and the whole node
+//! afterwards. Files that belong to the other form are removed only while the marker exists.
 
 use std::ffi::OsString;
 use std::path::Path;
 
 use pentad_engine::env::is_incidental;
-use pentad_engine::{ClosedStore, Options, Retention};
+use pentad_engine::{ClosedStore, Options, Retention, Store};
 
 use super::directory::{DataDirectory, IDENTITY, LOCK, NAMES};
 use super::handle::Node;
@@ -25,13 +35,14 @@ impl Node {
     /// Turns the closed store in `dir` into the first node of a new cluster, without a copy of its data.
     /// Returns `false` if `dir` is a node already.
     ///
-    /// Sequences, the batch log, namespaces, deadlines and tokens stay. Start the node in `dir`, and let others
-    /// join with empty directories. From then on `dir` does not open as a plain store.
+    /// Sequences, the batch log, namespaces, deadlines and tokens stay. Start the node in `dir`, and let
+    /// others join with empty directories. From then on `dir` does not open as a plain store.
     ///
     /// # Errors
     ///
     /// If `dir` has no store or has other files too, if a writer or reader has the store open, or if the file
-    /// system has no hard links. An error or a crash leaves the whole store or the whole node; repeat the call.
+    /// system has no hard links. An error or a crash leaves the whole store or the whole node; repeat the
+    /// call.
     ///
     /// `pentad --store DIR cluster init` makes this call.
     ///
@@ -49,6 +60,7 @@ impl Node {
     }
 }
 
+/// Does the work of `Node::grow`, on any disk.
 fn grow(given: &DiskPath) -> Result<bool> {
     let dir = given.hold(ClosedStore::IDENTITY).map_err(|error| given.failed("open", &error))?;
     let names = dir.list()?;
@@ -60,40 +72,53 @@ fn grow(given: &DiskPath) -> Result<bool> {
     if is_node(&names) {
         return Ok(false);
     }
-    // A refusal comes before the first change. The open needs the lock for itself.
-    drop(lock(&dir)?);
-    let options = Options::new().create(false).auto_compact(false).environment(dir.environment());
-    // The shorter default retention of a node would cut the batch log. So the store must record its own, which it
-    // does under any other default than `Automatic`.
-    let retention = options.open_read_only(&dir)?.retention();
-    let store = options.retention(retention).default_retention(Retention::All).open(&dir)?;
-    let stopped = make_replica(store)?;
-    let store = lock(&dir)?;
+
+    // Check first, so that a refusal changes nothing. Then release the lock, because the open needs it.
+    drop(lock_and_check(&dir)?);
+    let stopped = make_replica(open_with_recorded_retention(&dir)?)?;
+
+    // Steps 1 and 2. After an error the directory becomes a plain store again.
+    let store = lock_and_check(&dir)?;
     if let Err(error) = build_node(&dir, &store, stopped) {
-        if let Err(error) = remove(&dir, is_of_node).and_then(|()| remove(&dir, |name| name == MARKER)) {
+        if let Err(error) = discard_node(&dir) {
             tracing::warn!(%error, "cannot remove the files of the unfinished node");
         }
         return Err(error);
     }
-    remove(&dir, |name| name == ClosedStore::IDENTITY)?;
+    // Steps 3 to 5.
+    remove_matching(&dir, |name| name == ClosedStore::IDENTITY)?;
     finish(&dir)?;
     Ok(true)
 }
 
+/// Opens the store in `dir`, and makes it record its present retention. Otherwise the shorter default
+/// retention of a node would cut its batch log.
+fn open_with_recorded_retention(dir: &DiskPath) -> Result<Store> {
+    let options = Options::new().create(false).auto_compact(false).environment(dir.environment());
+    let retention = options.open_read_only(dir)?.retention();
+    // A store does not record `Automatic` while that is also its default. So give it another default.
+    Ok(options.retention(retention).default_retention(Retention::All).open(dir)?)
+}
+
 /// Locks the store, and checks that a node can take its place.
-fn lock(dir: &DiskPath) -> Result<ClosedStore> {
+fn lock_and_check(dir: &DiskPath) -> Result<ClosedStore> {
     let store = ClosedStore::lock(&dir.environment(), dir)?;
     let refused = |why| Err(Error::new(ErrorKind::Mismatch, format!("{} {why}", dir.display())));
-    // The store of a node lies three levels below the directory of that node.
-    let around = dir.parent().parent().parent();
-    if *dir.parent() == *first_store(&around).parent() && has(&around.list()?, IDENTITY) {
-        return refused(format!("belongs to the node in {}", around.display()));
+
+    // The store must not be the replica of a node, which lies at `<node>/groups/0/<store>`.
+    let node_dir = dir.parent().parent().parent();
+    let is_in_group_dir = *dir.parent() == *first_store(&node_dir).parent();
+    if is_in_group_dir && has_name(&node_dir.list()?, IDENTITY) {
+        return refused(format!("belongs to the node in {}", node_dir.display()));
     }
+
+    // The files of a node are tolerated only if the marker shows that an earlier attempt has left them.
     let names = dir.list()?;
-    let is_known = |name: &OsString| {
-        is_incidental(name) || is_leftover(name) || name == LOCK || (is_of_node(name) && has(&names, MARKER))
+    let has_marker = has_name(&names, MARKER);
+    let is_expected = |name: &OsString| {
+        is_incidental(name) || is_leftover(name) || name == LOCK || (has_marker && is_node_file(name))
     };
-    match names.iter().find(|name| !is_known(name)) {
+    match names.iter().find(|name| !is_expected(name)) {
         Some(name) => {
             refused(format!("holds {}, which is not a file of a store; move it away", name.display()))
         }
@@ -101,51 +126,62 @@ fn lock(dir: &DiskPath) -> Result<ClosedStore> {
     }
 }
 
+/// Creates the marker, and then a whole node around links to the files of `store`. `stopped` has the last
+/// applied entry and the members that `store` records.
 fn build_node(dir: &DiskPath, store: &ClosedStore, stopped: StoppedStore) -> Result<()> {
     let marker = dir.join(MARKER);
     marker.create().and_then(|file| file.sync_whole()).map_err(|error| marker.failed("create", &error))?;
-    // The store may have changed since an interrupted attempt.
-    remove(dir, is_of_node)?;
+    // Discard the node of an interrupted attempt, because the store may have changed since then.
+    remove_matching(dir, is_node_file)?;
     first_store(dir).create_dir_all()?;
     store.link_into(&first_store(dir))?;
     found_cluster(dir, |_| Ok(stopped))
 }
 
-/// Removes the old names of the store's files from a locked, unfinished node.
-pub(super) fn finish(dir: &DiskPath) -> Result<()> {
-    // A killed process may not have synced the removal of the identity.
-    dir.sync_dir()?;
-    remove(dir, |name| is_leftover(name) && name != MARKER)?;
-    remove(dir, |name| name == MARKER)
+/// Undoes `build_node`. The marker goes last.
+fn discard_node(dir: &DiskPath) -> Result<()> {
+    remove_matching(dir, is_node_file)?;
+    remove_matching(dir, |name| name == MARKER)
 }
 
-/// Removes entries of `dir`, and syncs it.
-fn remove(dir: &DiskPath, is_unwanted: fn(&OsString) -> bool) -> Result<()> {
+/// Removes the leftovers and then the marker from an unfinished node. The caller holds the lock of `dir`.
+pub(super) fn finish(dir: &DiskPath) -> Result<()> {
+    // A killed process may not have synced the removal of the store's identity. That removal must be durable
+    // before the store loses any other file.
+    dir.sync_dir()?;
+    remove_matching(dir, |name| is_leftover(name) && name != MARKER)?;
+    remove_matching(dir, |name| name == MARKER)
+}
+
+/// Removes the entries of `dir` whose name `is_unwanted`, and syncs `dir`.
+fn remove_matching(dir: &DiskPath, is_unwanted: fn(&OsString) -> bool) -> Result<()> {
     for path in dir.list()?.into_iter().filter(is_unwanted).map(|name| dir.join(name)) {
         path.remove().map_err(|error| path.failed("remove", &error))?;
     }
     dir.sync_dir()
 }
 
-pub(super) fn has(names: &[OsString], wanted: &str) -> bool {
+pub(super) fn has_name(names: &[OsString], wanted: &str) -> bool {
     names.iter().any(|name| name == wanted)
 }
 
 fn is_node(names: &[OsString]) -> bool {
-    has(names, IDENTITY) && !has(names, ClosedStore::IDENTITY)
+    has_name(names, IDENTITY) && !has_name(names, ClosedStore::IDENTITY)
 }
 
 /// Whether a directory with these names needs [`finish`].
 pub(super) fn is_unfinished_node(names: &[OsString]) -> bool {
-    is_node(names) && has(names, MARKER)
+    is_node(names) && has_name(names, MARKER)
 }
 
-/// Whether [`finish`] removes this name. The node keeps the lock file of the store.
+/// Whether [`finish`] removes this name: the marker, and the files of the store. The node keeps the lock file
+/// of the store as its own.
 pub(super) fn is_leftover(name: &OsString) -> bool {
     name == MARKER || (name != LOCK && ClosedStore::owns(name))
 }
 
-fn is_of_node(name: &OsString) -> bool {
+/// Whether only a node has this name. The lock file belongs to both forms.
+fn is_node_file(name: &OsString) -> bool {
     name != LOCK && NAMES.iter().any(|known| name == known)
 }
 

@@ -1,4 +1,13 @@
 //! `Node`: the handle that users hold.
+//!
+//! A node consists of a `Server`, which owns the threads and answers clients, and a `RaftBackend` behind that
+//! server, which has the replica and the Raft group. The methods here only delegate:
+//!
+//! - Calls and status requests go to `Server::owner`, a client inside this process that has all rights.
+//! - Membership changes and snapshots go to the backend. `Node::run` moves them to the node's own threads, so
+//!   the caller needs no runtime.
+//!
+//! A node that serves a bucket has no `RaftBackend`, so the methods that need one fail there.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -40,7 +49,9 @@ pub struct Node {
     server: Server,
     /// `None` in the server of a bucket.
     raft: Option<Arc<RaftBackend>>,
+    /// Implements the traits such as `ClientApi` on top of the keyspace of `server`.
     interfaces: Interfaces,
+    /// The data directory, as the caller has named it.
     path: Arc<Path>,
 }
 
@@ -50,8 +61,8 @@ impl Node {
         NodeBuilder::new(dir.into())
     }
 
-    /// A node that serves a bucket, as [`start_bucket`](pentad_server::ServerBuilder::start_bucket) does without this
-    /// crate. Options and methods for Raft and for the replica do not apply to it.
+    /// A node that serves a bucket, as [`start_bucket`](pentad_server::ServerBuilder::start_bucket) does
+    /// without this crate. Options and methods for Raft and for the replica do not apply to it.
     pub fn bucket_builder(bucket: Arc<dyn SharedBucket>, role: BucketRole) -> NodeBuilder {
         NodeBuilder { bucket: Some((bucket, role)), ..Self::builder("") }
     }
@@ -74,8 +85,9 @@ impl Node {
         Ok(self.server.serve_protocol(address, protocol).await.map_err(Failure::from)?)
     }
 
-    /// The keys of the cluster behind the trait that all places share. Reads copy no value, and the futures need no
-    /// runtime of their caller. The keyspace keeps the node running, as a clone does.
+    /// The keys of the cluster as a [`Keyspace`], the trait that a directory, a cluster and a bucket all
+    /// implement. Reads copy no value, and the futures need no runtime of their caller. The keyspace keeps
+    /// the node running, as a clone does.
     pub fn keyspace(&self) -> Arc<dyn Keyspace> {
         Arc::clone(&self.interfaces.0)
     }
@@ -84,6 +96,7 @@ impl Node {
         &self.interfaces
     }
 
+    /// The Raft backend; an error in the server of a bucket.
     pub(crate) fn raft(&self) -> Result<&Arc<RaftBackend>> {
         Ok(self.raft.as_ref().ok_or_else(no_cluster)?)
     }
@@ -95,10 +108,11 @@ impl Node {
     ) -> Result<T> {
         let raft = self.raft()?;
         let task = raft.node.host.runtime.spawn(work(Arc::clone(raft)).boxed());
+        // `unconstrained` exempts this wait from the cooperative budget of the caller's task.
         unconstrained(task).await.map_err(|_| stopped())?
     }
 
-    /// Executes a call of a client.
+    /// Executes a call of the network protocol in this process, with all rights.
     pub async fn call(&self, call: wire::Call) -> wire::Reply {
         reply_to(call.into(), |kind, limit| self.server.owner().call_within(kind, limit)).await.into()
     }
@@ -118,8 +132,8 @@ impl Node {
         self.server.http_address()
     }
 
-    /// Waits until the node belongs to a cluster that has a leader, and has every write that was acknowledged before
-    /// this call. A new node first copies the data, so choose `limit` for the size of the store.
+    /// Waits until the node belongs to a cluster that has a leader, and has every write that was acknowledged
+    /// before this call. A new node first copies the data, so choose `limit` for the size of the store.
     ///
     /// # Errors
     ///
@@ -139,7 +153,8 @@ impl Node {
     /// [`ErrorKind::ReadOnly`](pentad_engine::ErrorKind::ReadOnly), because the other replicas would not get
     /// them. Write through the node instead.
     ///
-    /// The store never waits for the cluster. On a follower it may lack the newest writes, even those of this handle.
+    /// The store never waits for the cluster. On a follower it may lack the newest writes, even those of this
+    /// handle.
     ///
     /// # Errors
     ///
@@ -153,7 +168,8 @@ impl Node {
         self.full_status().into()
     }
 
-    /// The present status of the node. Unlike [`Node::status`], it has the free disk space and the replicas that differ.
+    /// The present status of the node. Unlike [`Node::status`], it has the free disk space and the replicas
+    /// that differ.
     pub fn full_status(&self) -> wire::latest::StatusResponse {
         self.server.owner().status()
     }
@@ -209,8 +225,8 @@ impl Node {
     ///
     /// # Errors
     ///
-    /// The errors of [`Node::add`]; also [`ErrorKind::Refused`] if the remaining voters would not have a responding
-    /// majority.
+    /// The errors of [`Node::add`]; also [`ErrorKind::Refused`] if the remaining voters would not have a
+    /// responding majority.
     pub async fn remove(&self, id: u32) -> Result<wire::MembersResponse> {
         let request = wire::RemoveRequest { id };
         let change =
@@ -247,7 +263,8 @@ impl Node {
     /// not respond. Repeat the call with the same addresses to continue.
     pub async fn bootstrap(&self, addresses: &[String]) -> Result<wire::MembersResponse> {
         let request = wire::BootstrapRequest { addresses: addresses.to_vec() };
-        Ok(self.run(|raft| async move { raft.membership.ask_bootstrap(request).await }).await?.into())
+        let founding = self.run(|raft| async move { raft.membership.ask_bootstrap(request).await });
+        Ok(founding.await?.into())
     }
 
     /// Takes a snapshot on this node, and allows the log that it covers to be purged. Returns the log index

@@ -1,9 +1,18 @@
-//! Creates the first node of a new cluster from a backup.
+//! `Node::restore`: creates the first node of a new cluster from a backup.
 //!
-//! Invariants: the backup is only read. The directory appears at its path after everything in it is verified
-//! and durable; until then it has a temporary name beside it. An empty directory may be a mount point, so it is
-//! filled from a temporary one inside it. No node starts while that exists. The new cluster has an id of its own, and
-//! its first node an id that the old cluster never used.
+//! The node is built in a temporary directory. The caller's function `fill` creates the store there, and
+//! `found_cluster` adds the Raft log and the identity of the node. Then the node moves to its target:
+//!
+//! - If the target does not exist, the temporary directory lies beside it, and is renamed.
+//! - If the target is an empty directory, it may be a mount point, which no rename can replace. The temporary
+//!   directory then lies inside the target, and its contents move up. No node starts in the target while the
+//!   temporary directory exists.
+//!
+//! `Node::grow` builds its node with the same functions.
+//!
+//! Invariants: the backup is only read. The node appears at its path only after everything in it is verified
+//! and durable. The new cluster has an id of its own, and its first node an id that the old cluster never
+//! used.
 
 use std::fs;
 use std::path::Path;
@@ -20,9 +29,9 @@ use crate::raft::{GroupDirectory, StoppedGroup, StoppedStore};
 use crate::random;
 
 /// The prefix of the temporary directory; a random number follows.
-const UNFINISHED: &str = ".pentad-restoring-";
-/// The first store of a group.
-const STORE: &str = "store-0001";
+const TEMPORARY_PREFIX: &str = ".pentad-restoring-";
+/// The name of the first store in the directory of a Raft group.
+const FIRST_STORE: &str = "store-0001";
 /// The lowest id of a restored node. A node that founds a cluster has id 1, so a restored one is never taken
 /// for a cluster founded by mistake.
 const ID_MIN: u64 = 2;
@@ -34,7 +43,8 @@ impl Node {
     /// anywhere else.
     ///
     /// Everything is durable when this returns. Then start the node, and let others join with empty
-    /// directories. The cluster has the tokens of the backup, so a token that was revoked since is valid again.
+    /// directories. The cluster has the tokens of the backup, so a token that was revoked since is valid
+    /// again.
     ///
     /// ```no_run
     /// use pentad_cluster_backend::{Backups, Node};
@@ -55,44 +65,56 @@ impl Node {
     ) -> Result<T, E> {
         super::directory::check_platform()?;
         let to = DiskPath::new(to.as_ref());
-        if to.is_dir() && to.list()?.iter().all(|name| is_incidental(name)) {
-            return fill_volume(&to, fill);
-        }
-        let sibling = free_sibling(&to)?;
-        let made = create_node(&sibling, fill).and_then(|made| {
-            sibling.rename(&to).map_err(|error| to.failed("name", &error))?;
-            to.parent().sync_dir()?;
-            Ok(made)
-        });
-        if made.is_err() {
-            sibling.discard();
-        }
-        made
+        // Names such as `lost+found` do not count as contents.
+        let is_empty_directory = to.is_dir() && to.list()?.iter().all(|name| is_incidental(name));
+        if is_empty_directory { restore_into_empty(&to, fill) } else { restore_as_new(&to, fill) }
     }
 }
 
-/// Creates the node in an empty directory, which stays in its place.
-fn fill_volume<T, E: From<Error>>(to: &DiskPath, fill: impl FnOnce(&Path) -> Result<T, E>) -> Result<T, E> {
-    let inner = to.join(format!("{UNFINISHED}{:016x}", random::number()?));
+/// Creates the node beside the missing directory `to`, and then gives it that name.
+fn restore_as_new<T, E: From<Error>>(
+    to: &DiskPath,
+    fill: impl FnOnce(&Path) -> Result<T, E>,
+) -> Result<T, E> {
+    let temporary = temporary_sibling(to)?;
+    let result = create_node(&temporary, fill).and_then(|filled| {
+        temporary.rename(to).map_err(|error| to.failed("name", &error))?;
+        to.parent().sync_dir()?;
+        Ok(filled)
+    });
+    if result.is_err() {
+        temporary.discard();
+    }
+    result
+}
+
+/// Creates the node inside the empty directory `to`, which stays in its place.
+fn restore_into_empty<T, E: From<Error>>(
+    to: &DiskPath,
+    fill: impl FnOnce(&Path) -> Result<T, E>,
+) -> Result<T, E> {
+    let temporary = to.join(temporary_name()?);
+    // The paths in `to` that an error has to take back.
     let mut moved = Vec::new();
-    let made = create_node(&inner, fill).and_then(|made| {
-        // If another restore was faster, the move of the directory fails.
+    let result = create_node(&temporary, fill).and_then(|filled| {
+        // The identity moves last, because it makes `to` a node. If another restore was faster, the move of
+        // `groups` fails.
         for name in ["groups", IDENTITY] {
-            inner.join(name).rename(&to.join(name)).map_err(|error| to.failed("fill", &error))?;
+            temporary.join(name).rename(&to.join(name)).map_err(|error| to.failed("fill", &error))?;
             moved.push(to.join(name));
             to.sync_dir()?;
         }
-        inner.remove().map_err(|error| inner.failed("remove", &error))?;
+        temporary.remove().map_err(|error| temporary.failed("remove", &error))?;
         to.sync_dir()?;
-        Ok(made)
+        Ok(filled)
     });
-    if made.is_err() {
+    if result.is_err() {
         for path in moved.iter().rev() {
             path.discard();
         }
-        inner.discard();
+        temporary.discard();
     }
-    made
+    result
 }
 
 /// Creates a whole node in `dir`, around the store that `fill` creates.
@@ -103,25 +125,28 @@ fn create_node<T, E: From<Error>>(dir: &DiskPath, fill: impl FnOnce(&Path) -> Re
     Ok(filled)
 }
 
-/// Prepares and closes the first store of a new cluster.
+/// Prepares a store to be the first replica of a new cluster, and closes it. Returns its Raft state: the last
+/// applied entry and the members.
 pub(super) fn make_replica(store: Store) -> Result<StoppedStore> {
+    // The time of the store may be ahead of the wall clock. All replicas must use the same offset.
     store.make_clock_offset_permanent()?;
     StoppedStore::initialize(store)
 }
 
 /// The path of the store of a new node in `dir`.
 pub(super) fn first_store(dir: &DiskPath) -> DiskPath {
-    dir.join("groups").join("0").join(STORE)
+    dir.join("groups").join("0").join(FIRST_STORE)
 }
 
-/// Creates the other files of a node around its first store, the identity last. `read` returns that store's state.
+/// Creates the other files of a node in `dir`, around its first store. `read_state` returns the Raft state of
+/// that store. The identity is written last, so the node is whole when it has one.
 pub(super) fn found_cluster(
     dir: &DiskPath,
-    read: impl FnOnce(&GroupDirectory) -> Result<StoppedStore>,
+    read_state: impl FnOnce(&GroupDirectory) -> Result<StoppedStore>,
 ) -> Result<()> {
     let directory = GroupDirectory::open(first_store(dir).parent(), None)?;
     directory.set_current(&first_store(dir))?;
-    let stopped = StoppedGroup::create(&directory, read(&directory)?)?;
+    let stopped = StoppedGroup::create(&directory, read_state(&directory)?)?;
     let node_id = u32::try_from((stopped.highest_id() + 1).max(ID_MIN));
     let node_id = node_id.map_err(|_| Error::new(ErrorKind::LimitExceeded, "all node ids are used up"))?;
     // The node gets its address when it starts.
@@ -135,8 +160,8 @@ pub(super) fn found_cluster(
     LocalNode::create(&dir.join(IDENTITY), identity).map(drop)
 }
 
-/// The temporary name of the directory until it is complete.
-fn free_sibling(to: &DiskPath) -> Result<DiskPath> {
+/// A path for the temporary directory beside `to`. Refuses a `to` that exists or cannot be created.
+fn temporary_sibling(to: &DiskPath) -> Result<DiskPath> {
     let refused = |why: &str| {
         let text = format!("cannot restore to {}: {why}", to.display());
         Err(Error::new(ErrorKind::InvalidInput, text))
@@ -150,5 +175,9 @@ fn free_sibling(to: &DiskPath) -> Result<DiskPath> {
     if !to.parent().is_dir() {
         return refused("its parent directory does not exist");
     }
-    Ok(to.parent().join(format!("{UNFINISHED}{:016x}", random::number()?)))
+    Ok(to.parent().join(temporary_name()?))
+}
+
+fn temporary_name() -> Result<String> {
+    Ok(format!("{TEMPORARY_PREFIX}{:016x}", random::number()?))
 }

@@ -1,4 +1,13 @@
-//! Starts a node: checks the options, opens the directory, starts the servers, and enters a cluster.
+//! `NodeBuilder::start`: starts a node.
+//!
+//! 1. `start` checks the options. The server then locks the directory, binds the ports, and starts its
+//!    threads.
+//! 2. `identity` loads or creates the node's identity, and `backend` creates the backend behind the server.
+//! 3. `enter` runs when the server is already serving, because other nodes must reach this one meanwhile. It
+//!    founds, joins or resumes a cluster, checks the address of the node, and starts the background tasks.
+//!
+//! The `Stage` in the identity says how far the node had got before this start: `Waiting` without a cluster,
+//! `Founding` one, `Joined` with only an id, or `Member`.
 //!
 //! Invariant: a failed start releases the ports and the directory, so the caller can try again at once.
 
@@ -19,7 +28,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::identity::{Identity, LocalNode, Stage};
 use crate::maintenance::{replica_check, tasks};
 use crate::membership::{Membership, Seeds};
-use crate::raft::GroupDirectory;
+use crate::raft::{Group, GroupDirectory, State};
 use crate::state::NodeState;
 use crate::{env, peers};
 
@@ -57,21 +66,24 @@ impl NodeBuilder {
         for address in &self.join {
             peers::check_address(address).map_err(Failure::invalid)?;
         }
-        let has_own_port = self.server.listen.as_ref().is_some_and(|address| !address.ends_with(":0"));
+        // With port 0, the system chooses a new port at each start.
+        let has_fixed_port = self.server.listen.as_ref().is_some_and(|address| !address.ends_with(":0"));
         let options = self.store_options();
         let lock = || Ok(DataDirectory::open(&self.dir)?);
-        let mut started = None;
+        // The server takes the backend as a trait object. The node needs its concrete type too.
+        let mut raft_backend = None;
         let server = self.server.start_backend(lock, |host, address, directory| {
-            // This comes first, because it frees the disk space that is reserved for the start.
+            // This comes before the identity, because it frees the disk space that is reserved for the start.
             let group =
                 GroupDirectory::open_with(directory.group(), self.retention, self.segment_bytes, options)?;
             let me = self.identity(&directory.identity(), &address)?;
             let raft = self.backend(host, group, me)?;
-            let entering = self.clone().enter(Arc::clone(&raft), has_own_port).err_into().boxed();
-            started = Some(Arc::clone(&raft));
+            let entering = self.clone().enter(Arc::clone(&raft), has_fixed_port).err_into().boxed();
+            raft_backend = Some(Arc::clone(&raft));
+            // The server runs `entering` as the last step of its start, and waits for it.
             Ok((raft as _, Some(entering)))
         })?;
-        Ok(Node::new(server, started, &self.dir))
+        Ok(Node::new(server, raft_backend, &self.dir))
     }
 
     fn store_options(&self) -> Options {
@@ -88,6 +100,7 @@ impl NodeBuilder {
         options
     }
 
+    /// Creates the shared state of the node, and the backend around it. The Raft group does not run yet.
     pub(super) fn backend(
         &self,
         host: Arc<Host>,
@@ -108,12 +121,33 @@ impl NodeBuilder {
     }
 
     /// Founds, joins or resumes a cluster, and starts the background tasks.
-    pub(super) async fn enter(self, raft: Arc<RaftBackend>, has_own_port: bool) -> Result<()> {
-        let RaftBackend { node, membership, health, .. } = &*raft;
-        // No cluster can know a port that was chosen just now.
-        let may_be_known = has_own_port && !self.is_new_cluster;
+    pub(super) async fn enter(self, raft: Arc<RaftBackend>, has_fixed_port: bool) -> Result<()> {
+        let RaftBackend { membership, health, .. } = &*raft;
+        // An existing cluster may know this address as that of a member whose disk is lost. No cluster can
+        // know a port that the system has chosen just now.
+        let may_be_known = has_fixed_port && !self.is_new_cluster;
+        self.enter_cluster(membership, may_be_known).await?;
+        self.settle_address(membership).await?;
+
+        tasks::start(membership, health);
+        if let Some(pause) = self.comparison {
+            env::spawn(replica_check::run(Arc::clone(health), pause));
+        }
+        if may_be_known {
+            let membership = Arc::clone(membership);
+            env::spawn(async move { membership.end_when_claimed().await });
+        }
+        Ok(())
+    }
+
+    /// Takes the next step into a cluster, according to the stage of the node. A step that has to wait for
+    /// other nodes continues in the background. `may_be_known` says whether an existing cluster may have a
+    /// member at this address.
+    async fn enter_cluster(&self, membership: &Arc<Membership>, may_be_known: bool) -> Result<()> {
+        let node = &membership.node;
         let stage = node.me.now().stage;
         if stage != Stage::Waiting && !self.join.is_empty() {
+            // The addresses to join must not lead to another cluster than that of this node.
             membership.check_seeds(&self.join).await?;
         }
         match stage {
@@ -126,7 +160,9 @@ impl NodeBuilder {
                     }
                 });
             }
+            // An invitation will start the Raft group.
             Stage::Waiting if self.waits => {}
+            // The node was stopped while it founded a cluster together with other nodes.
             Stage::Founding if !node.me.now().founders.is_empty() => {
                 let membership = Arc::clone(membership);
                 env::spawn(async move {
@@ -135,6 +171,7 @@ impl NodeBuilder {
                     }
                 });
             }
+            // The node founds a cluster alone, or finishes doing so.
             Stage::Waiting | Stage::Founding => {
                 if stage == Stage::Waiting && may_be_known {
                     membership.listen_for_members().await?;
@@ -145,59 +182,46 @@ impl NodeBuilder {
                 node.start_group().await?;
             }
         }
-        self.settle_address(membership).await?;
-        tasks::start(membership, health);
-        if let Some(pause) = self.comparison {
-            env::spawn(replica_check::run(Arc::clone(health), pause));
-        }
-        if may_be_known {
-            let membership = Arc::clone(membership);
-            env::spawn(async move { membership.end_when_claimed().await });
-        }
         Ok(())
     }
 
-    /// Waits until a cluster of one has a leader, and updates its address. In a larger cluster, checks that
-    /// the members know this node at its address.
+    /// Reconciles the present address of this node with the address in the membership.
+    ///
+    /// The only member of a cluster simply records its address. In a larger cluster, another address needs
+    /// the option `moved`, because the directory could be a copy.
     async fn settle_address(&self, membership: &Arc<Membership>) -> Result<()> {
+        // A node without a cluster has no group yet.
         let Ok(group) = membership.node.group() else {
             return Ok(());
         };
         let me = membership.node.me.now();
         let members = group.known_members().await?;
-        let known = members.iter().find(|member| member.id == me.node_id);
-        let is_alone = members.len() == 1 && known.is_some();
-        if !is_alone {
-            if let Some(member) = known
-                && member.address != me.address
-            {
-                if self.has_moved {
-                    return membership.move_from(member, &self.join).await;
-                }
-                let text = format!(
-                    "this is node {} of a cluster that knows it at {}, not at {}: is the directory a copy? \
-                     Listen on that address, pass --moved if the node has moved here, or remove the node \
-                     from the cluster and add an empty directory",
-                    me.node_id, member.address, me.address
-                );
-                return Err(Error::new(ErrorKind::Mismatch, text));
+        let Some(recorded) = members.iter().find(|member| member.id == me.node_id) else {
+            return Ok(());
+        };
+        if members.len() == 1 {
+            wait_until_leading(&group).await?;
+            if *recorded != me.as_voter() {
+                group.set_member(me.as_voter()).await?;
             }
             return Ok(());
         }
-        if group.wait_for(START_MAX, crate::raft::State::is_leader).await.is_none() {
-            let why = group.state().stopped.unwrap_or_else(|| "no reason was given".into());
-            return Err(Error::new(
-                ErrorKind::Unavailable,
-                format!("the node is the only member, but did not become the leader: {why}"),
-            ));
+        if recorded.address == me.address {
+            return Ok(());
         }
-        if known.is_some_and(|member| *member != me.as_voter()) {
-            group.set_member(me.as_voter()).await?;
+        if self.has_moved {
+            return membership.move_from(recorded, &self.join).await;
         }
-        Ok(())
+        let text = format!(
+            "this is node {} of a cluster that knows it at {}, not at {}: is the directory a copy? \
+             Listen on that address, pass --moved if the node has moved here, or remove the node \
+             from the cluster and add an empty directory",
+            me.node_id, recorded.address, me.address
+        );
+        Err(Error::new(ErrorKind::Mismatch, text))
     }
 
-    /// The identity in the file at `path`, or a new one.
+    /// The identity in the file at `path`, or a new one. In both cases it gets the present `address`.
     pub(super) fn identity(&self, path: &env::DiskPath, address: &str) -> Result<Arc<LocalNode>> {
         let Some(me) = LocalNode::load(path)? else {
             return LocalNode::create(path, Identity::new(address.to_owned())?);
@@ -210,4 +234,16 @@ impl NodeBuilder {
         })?;
         Ok(me)
     }
+}
+
+/// Waits until the only member of a cluster has elected itself.
+async fn wait_until_leading(group: &Group) -> Result<()> {
+    if group.wait_for(START_MAX, State::is_leader).await.is_some() {
+        return Ok(());
+    }
+    let why = group.state().stopped.unwrap_or_else(|| "no reason was given".into());
+    Err(Error::new(
+        ErrorKind::Unavailable,
+        format!("the node is the only member, but did not become the leader: {why}"),
+    ))
 }

@@ -1,8 +1,15 @@
 //! `Survivor`: turns a stopped node into a new cluster, after its old one has lost the majority for good.
 //!
-//! Invariants: the node stores the id of the new cluster before its log names it the only member. It
-//! therefore never leads the old cluster alone, wherever a recovery is interrupted. After an interruption it
-//! refuses to start until the recovery is run again. The recovery drops none of the node's data.
+//! An operator opens the surviving nodes, compares their last entries, and calls `recover` on one of them.
+//! The recovery has three durable steps:
+//!
+//! 1. The node's identity gets a new cluster id and the stage `Recovering`.
+//! 2. The Raft log gets an entry that names the node as the only member.
+//! 3. The identity gets the stage `Member` again.
+//!
+//! Invariants: because step 1 precedes step 2, the node never leads the old cluster alone, wherever a
+//! recovery is interrupted. A node in the stage `Recovering` refuses to start until the recovery is run
+//! again. The recovery drops none of the node's data.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -28,9 +35,11 @@ use crate::random;
 /// ```
 #[derive(Debug)]
 pub struct Survivor {
-    // Fields drop in this order, so the lock of the node is released last.
+    /// The Raft log, and the Raft state of the store.
     group: StoppedGroup,
+    /// The identity of the node.
     me: Arc<LocalNode>,
+    /// Holds the lock of the node. It is the last field, so the lock is released last.
     _directory: DataDirectory,
 }
 
@@ -45,22 +54,22 @@ impl Survivor {
     pub fn open(dir: impl AsRef<Path>) -> Result<Self> {
         super::directory::check_platform()?;
         let dir = dir.as_ref();
-        let no_member = |why: &str| {
+        let nothing_to_recover = |why: &str| {
             let text = format!("there is nothing to recover in {}: {why}", dir.display());
             Error::new(ErrorKind::InvalidInput, text)
         };
         if !dir.join("node").is_file() {
-            return Err(no_member("it is not the directory of a node"));
+            return Err(nothing_to_recover("it is not the directory of a node"));
         }
         let directory = DataDirectory::open(dir)?;
-        let me =
-            LocalNode::load(&directory.identity())?.ok_or_else(|| no_member("the node has no identity"))?;
+        let me = LocalNode::load(&directory.identity())?
+            .ok_or_else(|| nothing_to_recover("the node has no identity"))?;
         if matches!(me.now().stage, Stage::Waiting | Stage::Founding) {
-            return Err(no_member("the node has never belonged to a cluster"));
+            return Err(nothing_to_recover("the node has never belonged to a cluster"));
         }
         let group = StoppedGroup::open(&*GroupDirectory::open(directory.group(), None)?)?;
         if group.last().is_none() {
-            return Err(no_member("the node has received no data from its cluster"));
+            return Err(nothing_to_recover("the node has received no data from its cluster"));
         }
         Ok(Self { group, me, _directory: directory })
     }
@@ -84,8 +93,10 @@ impl Survivor {
     /// Whether the node needs no recovery: it is the only voter, and no earlier recovery was interrupted.
     pub fn is_majority(&self) -> bool {
         let me = self.me.now();
-        let voters = self.membership().voters;
-        me.stage != Stage::Recovering && voters.iter().all(|voters| voters.ids == [me.node_id])
+        // During a change of the members there may be two sets of voters.
+        let voter_sets = self.membership().voters;
+        let is_only_voter = voter_sets.iter().all(|voters| voters.ids == [me.node_id]);
+        is_only_voter && me.stage != Stage::Recovering
     }
 
     /// Founds a new cluster with this node as its only member. The change is durable when this returns.
@@ -101,7 +112,9 @@ impl Survivor {
     /// If a file cannot be written. The node then refuses to start, and the recovery can be run again.
     pub fn recover(self) -> Result<()> {
         let me = self.me.change(|me| {
+            // An interrupted recovery has done this step already, and its new cluster id stays.
             if me.stage != Stage::Recovering {
+                // The old id lets the new cluster continue the backups of the old one.
                 self.group.add_former_cluster(me.cluster_id.clone())?;
                 me.cluster_id = random::id()?.to_vec().into();
                 me.stage = Stage::Recovering;
