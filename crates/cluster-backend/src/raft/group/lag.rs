@@ -1,7 +1,14 @@
 //! Measures in time how far members are behind the leader's log. A number of entries says little, because an
 //! entry holds a few bytes or many megabytes.
 //!
-//! Invariant: an age is never too high. It counts from the first sample that saw the entry.
+//! Five times a second, the leader records the last index of its log with the time: a *sample*. The *age* of
+//! an entry is the time since the first sample that included it. A member's lag is the age of the first entry
+//! that it has not applied. `Group::state` calls `measure` to fill these values in.
+//!
+//! For example, the samples are index 10 at second 1, and index 25 at second 2. A member has applied the log
+//! up to entry 12. The second sample is the first to include entry 13, so at second 5 the lag is 3 seconds.
+//!
+//! Invariant: an age is never too high, because an entry exists before a sample includes it.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -10,15 +17,17 @@ use tokio::time::Instant;
 
 use super::state::{MemberState, State};
 
-/// With five samples per second, these cover 13 minutes. The oldest sample is kept besides.
+/// The most samples that are kept. With five samples per second, they cover 13 minutes.
 const SAMPLES_MAX: usize = 4_000;
 
 /// The recent history of a leader's log.
 #[derive(Debug, Default)]
 pub(super) struct Lag {
+    /// The term in which the samples were taken.
     term: u64,
-    /// The last index of the log at some moments, oldest first. Holds only entries that a member still lacks.
+    /// The samples, oldest first. A sample is dropped when every member has applied all of its entries.
     samples: VecDeque<Sample>,
+    /// When the leader last made progress in applying entries.
     applied: Option<AppliedSince>,
 }
 
@@ -37,7 +46,7 @@ struct AppliedSince {
 }
 
 impl Lag {
-    /// Records the present end of the log.
+    /// Records the present end of the log. A new term, or the loss of the leadership, discards all samples.
     pub(super) fn sample(&mut self, state: &State, now: Instant) {
         if !state.is_leader() || state.term != self.term {
             *self = Self { term: state.term, ..Self::default() };
@@ -52,30 +61,36 @@ impl Lag {
         if self.samples.back().is_none_or(|newest| newest.last_index < last_index) {
             self.samples.push_back(Sample { last_index, at: now });
         }
-        let slowest =
+
+        // The index that every member has both received and applied.
+        let slowest_index =
             state.members.iter().map(|member| applied_by(member).min(member.matched)).min().flatten();
-        self.samples.drain(..self.first_after(slowest));
+        self.samples.drain(..self.first_after(slowest_index));
         if self.samples.len() > SAMPLES_MAX {
+            // Keep the oldest sample, because it gives the lag of the slowest member.
             self.samples.remove(1);
         }
     }
 
-    /// Fills in the lag of all members, and the duration of a stall.
+    /// On the leader: fills in `lag` and `log_lag` of all members in `state`, and `state.stalled`.
     pub(in crate::raft) fn measure(&self, state: &mut State, now: Instant) {
         if !state.is_leader() || state.term != self.term {
             return;
         }
+        // The age of the entry that follows `index`; zero if no sample includes that entry.
         let age_after = |index| {
             let sample = self.samples.get(self.first_after(index));
             sample.map_or(Duration::ZERO, |sample| now - sample.at)
         };
         for member in &mut state.members {
             // No member can apply an entry before its commit, so that wait is no lag.
-            member.replication.lag = age_after(applied_by(member)).saturating_sub(age_after(state.committed));
+            let commit_wait = age_after(state.committed);
+            member.replication.lag = age_after(applied_by(member)).saturating_sub(commit_wait);
             if member.matched < state.committed {
                 member.replication.log_lag = age_after(member.matched);
             }
         }
+        // The leader is stalled for as long as an entry has waited and the leader has applied no entry.
         if let Some(applied) = self.applied
             && applied.index == state.applied
         {
@@ -99,14 +114,22 @@ mod tests {
     use super::*;
     use crate::raft::Replication;
 
-    /// The lag of a follower and the stall of its leader in seconds, after one sample per second. `at` returns
-    /// the last, the committed and the follower's index for each second.
-    fn measured(seconds: u64, at: fn(u64) -> (u64, u64, u64)) -> (u64, u64) {
+    /// The indexes of a leader and its follower at one moment. The leader has applied all committed entries.
+    struct Indexes {
+        last: u64,
+        committed: u64,
+        /// The follower has received and applied the log up to here.
+        followed: u64,
+    }
+
+    /// Takes one sample per second for `seconds`, and returns the lag of the follower and the stall of the
+    /// leader, both in seconds. `indexes_at` gives the indexes for each second.
+    fn lag_and_stall(seconds: u64, indexes_at: fn(u64) -> Indexes) -> (u64, u64) {
         let mut lag = Lag::default();
         let begun = Instant::now();
         let mut state = State::default();
         for second in 0..=seconds {
-            let (last, committed, followed) = at(second);
+            let Indexes { last, committed, followed } = indexes_at(second);
             let member = |index| MemberState {
                 matched: Some(index),
                 replication: Replication { applied: Some(index), ..Replication::default() },
@@ -129,15 +152,26 @@ mod tests {
 
     #[test]
     fn f28_lag_and_stalls_are_measured_in_time() {
-        assert_eq!(measured(100, |_| (7, 7, 7)), (0, 0), "an idle cluster");
-        assert_eq!(measured(100, |_| (7, 7, 6)), (100, 0), "one entry is enough for a lag");
-        assert_eq!(measured(100, |second| (second + 30, second + 30, second + 10)), (19, 0));
-        assert_eq!(
-            measured(100, |second| (second + 30, second, second)),
-            (0, 0),
-            "slow commits are no stall"
-        );
-        assert_eq!(measured(100, |second| (7 + second / 90, 7, 7)), (0, 10), "a stall begins with a write");
-        assert_eq!(measured(9_000, |second| (second + 1, second + 1, 0)), (9_000, 0));
+        let idle = |_| Indexes { last: 7, committed: 7, followed: 7 };
+        assert_eq!(lag_and_stall(100, idle), (0, 0), "an idle cluster");
+
+        let one_behind = |_| Indexes { last: 7, committed: 7, followed: 6 };
+        assert_eq!(lag_and_stall(100, one_behind), (100, 0), "one entry is enough for a lag");
+
+        // One entry arrives per second, and the follower lacks 20. The oldest of them is 19 seconds old.
+        let trailing =
+            |second: u64| Indexes { last: second + 30, committed: second + 30, followed: second + 10 };
+        assert_eq!(lag_and_stall(100, trailing), (19, 0));
+
+        let slow_commits = |second: u64| Indexes { last: second + 30, committed: second, followed: second };
+        assert_eq!(lag_and_stall(100, slow_commits), (0, 0), "slow commits are no stall");
+
+        // An entry arrives at second 90, and is never committed.
+        let stuck = |second: u64| Indexes { last: 7 + second / 90, committed: 7, followed: 7 };
+        assert_eq!(lag_and_stall(100, stuck), (0, 10), "a stall begins with a write");
+
+        // The lag stays right with more samples than `SAMPLES_MAX`.
+        let far_behind = |second: u64| Indexes { last: second + 1, committed: second + 1, followed: 0 };
+        assert_eq!(lag_and_stall(9_000, far_behind), (9_000, 0));
     }
 }

@@ -1,10 +1,13 @@
 //! Knows who leads, also while the disk hangs, and ends the calls that wait for a former leader.
 //!
-//! openraft syncs the name of a new leader before it reports any further state. On a hung disk it therefore names
-//! the former leader for ever, which may be this node. The senders of appends show the truth.
+//! openraft syncs its vote for a new leader before it reports any further state in its metrics. On a hung
+//! disk, the metrics therefore name the former leader for ever, which may be this node. So the group also
+//! records the newest sender of an append in `heard_leader`, and believes the newer of the two sources. A
+//! `LeaderId` is a term and a node, and a greater one is newer.
 //!
-//! A waiting write or read index checks at each heartbeat whether the leader has changed. If so, the call goes to
-//! the new leader. A write is repeated there under its request id.
+//! A waiting write or read index checks at each heartbeat whether the leader has changed. If so, the wait
+//! ends with an error, and its caller turns to the new leader. A write is repeated there under its request
+//! id.
 
 use std::pin::Pin;
 
@@ -29,16 +32,20 @@ impl Group {
             *heard = Some(leader).max(*heard);
             is_newer
         });
+        // The present leader still sends appends to this node, so a report of this node's removal may have
+        // been premature.
         if self.newest_leader() == Some(leader) {
             self.revoke_false_removal();
         }
     }
 
-    /// A leader that `metrics` do not show yet.
+    /// The leader that has sent an append, if `metrics` do not show it as the leader yet.
     pub(super) fn unsynced_leader(&self, metrics: &RaftMetrics<Types>) -> Option<LeaderId> {
-        let heard = *self.heard_leader.borrow();
+        let heard = (*self.heard_leader.borrow())?;
         let vote = &metrics.vote;
-        heard.filter(|heard| *heard > vote.leader_id || (*heard == vote.leader_id && !vote.committed))
+        // In openraft, a vote is `committed` once its candidate is known to have won.
+        let is_shown_as_candidate = heard == vote.leader_id && !vote.committed;
+        if heard > vote.leader_id || is_shown_as_candidate { Some(heard) } else { None }
     }
 
     /// Whether this node is the leader, to its knowledge. Cheaper than [`Group::state`], because every call
@@ -49,23 +56,25 @@ impl Group {
         metrics.state == ServerState::Leader && self.unsynced_leader(&metrics).is_none()
     }
 
+    /// The newest leader that this node knows, from openraft or from an append.
     fn newest_leader(&self) -> Option<LeaderId> {
         let vote = self.raft.metrics().borrow_watched().vote;
-        vote.committed.then_some(vote.leader_id).max(*self.heard_leader.borrow())
+        let synced_leader = vote.committed.then_some(vote.leader_id);
+        synced_leader.max(*self.heard_leader.borrow())
     }
 
     /// Waits for a call that depends on the present leader. Returns `None` at the deadline.
     ///
     /// # Errors
     ///
-    /// The errors of the call, or [`ErrorKind::Unavailable`] if another node leads by now. The outcome of a write is
-    /// then unknown.
+    /// The errors of the call, or [`ErrorKind::Unavailable`] if another node leads by now. The outcome of a
+    /// write is then unknown.
     pub(crate) async fn while_leader_stays<T>(
         &self,
         deadline: Instant,
         mut call: Pin<&mut impl Future<Output = Result<T>>>,
     ) -> Option<Result<T>> {
-        let asked = self.newest_leader();
+        let leader_at_start = self.newest_leader();
         // Most calls end before the first check, and so cost one timer and no subscription.
         loop {
             let check_at = deadline.min(env::now() + self.timing.heartbeat);
@@ -75,7 +84,7 @@ impl Group {
             if check_at == deadline {
                 return None;
             }
-            if self.newest_leader() > asked && !planted(Bug::WaitsForFormerLeader) {
+            if self.newest_leader() > leader_at_start && !planted(Bug::WaitsForFormerLeader) {
                 let text = "the leader has changed, and the former one has not answered";
                 return Some(Err(Error::new(ErrorKind::Unavailable, text).with_unknown_outcome()));
             }

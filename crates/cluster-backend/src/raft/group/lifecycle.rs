@@ -1,5 +1,15 @@
 //! Starts, initializes and stops a Raft group.
 //!
+//! `Group::start` takes these steps:
+//!
+//! 1. It opens the Raft log, and starts the state machine with its store.
+//! 2. It repairs the two mismatches that a crash can leave: a log that is behind the store, and a snapshot
+//!    that ends before the log begins.
+//! 3. It starts openraft, the queue of proposals, and the task that watches for stalls.
+//!
+//! The group of a new node has no members then. A founder gives it the first members with
+//! `Group::initialize`; any other node receives them from its leader.
+//!
 //! Invariants: a member never starts with an empty log, because it would have lost its votes. After a
 //! restart, a node grants no vote until its earlier promise to a leader has expired.
 
@@ -12,7 +22,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::RaftError;
-use openraft::{AsyncRuntime as _, Raft};
+use openraft::{AsyncRuntime as _, Config, Raft};
 use pentad_protocol::wire::complete as wire;
 use pentad_server::telemetry::Durations;
 
@@ -48,39 +58,45 @@ pub(crate) struct LogSettings {
     pub(crate) one_copy: bool,
 }
 
-/// Starts the log after the last applied entry, if the log lacks that entry.
+/// Empties the log and lets it continue after the last applied entry, if the log lacks that entry.
 ///
 /// A node applies committed entries before they are on its own disk. After a crash its log may therefore end
-/// earlier, or still hold the uncommitted entries that they replaced. openraft takes the latter for damage.
-fn follow_store(log: &LogStore, view: &View) -> io::Result<()> {
+/// before the last applied entry. It may even hold uncommitted entries that the applied entries have
+/// replaced, and openraft would take those for damage.
+fn align_log_with_store(log: &LogStore, view: &View) -> io::Result<()> {
     let Some(applied) = view.progress().applied else { return Ok(()) };
     if !log.lacks(applied)? || planted(Bug::ConflictingLogKept) {
         return Ok(());
     }
-    // The log cannot replay these entries any more.
+    // The log cannot replay the applied entries any more, so the store must have them durably.
     view.store().sync()?;
     log.restart_after(applied)
 }
 
-/// Takes a snapshot if the newest snapshot ends before the purged part of the log does.
+/// Takes a snapshot if the newest snapshot ends before the purged part of the log does. Other nodes could
+/// otherwise get the entries in between from neither. A full disk does not fail the start, because the
+/// maintenance loop takes the snapshot later.
 async fn cover_purged_log(log: &LogStore, snapshotter: &Arc<Snapshotter>) -> Result<()> {
     if snapshotter.newest_index() < log.purged() && !planted(Bug::SnapshotOlderThanPurge) {
         match snapshotter.take().await {
             Err(error) if error.kind() == ErrorKind::DiskFull => {
                 tracing::warn!(%error, "cannot yet take the snapshot that other nodes may need; retrying");
             }
-            taken => drop(taken?),
+            Err(error) => return Err(error),
+            Ok(_) => {}
         }
     }
     Ok(())
 }
 
+/// Warns the operator if the time of the store runs ahead of the wall clock.
 fn warn_of_clock_offset(view: &View) {
     let seconds = view.store().clock_offset().as_secs();
     if seconds > 0 {
         tracing::warn!(
             seconds,
-            "the time of this cluster stays ahead of the wall clock; if you set that clock forward, keys expire early"
+            "the time of this cluster stays ahead of the wall clock; if you set that clock forward, keys \
+             expire early"
         );
     }
 }
@@ -91,9 +107,10 @@ fn start_proposals(
     bundling: Arc<Bundling>,
     tasks: Option<&TaskSet>,
 ) -> Proposals<Box<WriteError>> {
-    let writer = raft.clone();
+    let raft_for_writes = raft.clone();
+    // Writes one log entry: a lone command as it is, and several commands as a bundle.
     let write = move |commands: Vec<wire::Command>| {
-        let raft = writer.clone();
+        let raft = raft_for_writes.clone();
         let command = crate::command::join(commands);
         async move { Ok(raft.client_write(command.into()).await?.data) }.boxed()
     };
@@ -111,8 +128,33 @@ fn task_set() -> Option<TaskSet> {
     Some(TaskSet::start())
 }
 
+/// Starts openraft, whose tasks run in `tasks` if there is such a set.
+async fn start_raft(
+    id: NodeId,
+    config: Arc<Config>,
+    network: Network,
+    log: LogStore,
+    applier: Applier,
+    tasks: Option<&TaskSet>,
+) -> Result<RaftHandle> {
+    let starting = Raft::new(id, config, network, log, applier);
+    let started = match tasks {
+        Some(tasks) => {
+            tasks.enter(|| env::RaftRuntime::spawn(starting)).await.map_err(|error| stopped(&error))?
+        }
+        None => starting.await,
+    };
+    started.map_err(|error| match error {
+        RaftError::Fatal(error) => start_error(&error),
+        RaftError::APIError(error) => Error::new(ErrorKind::InvalidInput, error.to_string()),
+    })
+}
+
 impl Group {
-    /// Opens the log and the state machine, and joins the group.
+    /// Opens the log and the state machine in `directory`, and starts to take part in the group as `me`.
+    ///
+    /// `must_have_log` is set for a node that is or was a member. `appends` collects the durations of the
+    /// writes to the log.
     pub(crate) fn start(
         directory: Arc<GroupDirectory>,
         me: Arc<LocalNode>,
@@ -123,10 +165,13 @@ impl Group {
     ) -> BoxFuture<'static, Result<Self>> {
         Box::pin(async move {
             let config = timing.config()?;
+
+            // Open the log.
             let segment_bytes = directory.space().segment_bytes();
-            let log = match must_have_log {
-                true => LogStore::open_existing(&directory.log(), segment_bytes)?,
-                false => LogStore::open(&directory.log(), segment_bytes)?,
+            let log = if must_have_log {
+                LogStore::open_existing(&directory.log(), segment_bytes)?
+            } else {
+                LogStore::open(&directory.log(), segment_bytes)?
             };
             let tasks = task_set();
             let permits = tasks.clone().map(DiskPermits::start).transpose();
@@ -137,15 +182,19 @@ impl Group {
                 log.close()?;
                 return Err(Error::new(ErrorKind::Damaged, "the Raft log is empty"));
             }
+
+            // Start the state machine, and make the log and the snapshot fit its store.
             let applier = Applier::start(Arc::clone(&directory))?
                 .with_log(log.clone(), log_settings.one_copy)
                 .with_permits(permits.clone());
             let view = Arc::clone(applier.view());
             let snapshotter = Arc::clone(applier.snapshotter());
-            follow_store(&log, &view).map_err(|error| {
+            align_log_with_store(&log, &view).map_err(|error| {
                 Error::new(kind_of(&error), format!("cannot continue the Raft log after the store: {error}"))
             })?;
             cover_purged_log(&log, &snapshotter).await?;
+
+            // Start openraft.
             let id = NodeId(me.now().node_id);
             warn_of_clock_offset(&view);
             let time = Arc::new(ClusterTime::new(Arc::clone(&view)));
@@ -161,19 +210,11 @@ impl Group {
                 vote_channels: Arc::default(),
                 log: log.clone(),
             };
-            let starting = Raft::new(id, config, network.clone(), log, applier);
-            let raft = match &tasks {
-                Some(tasks) => tasks
-                    .enter(|| env::RaftRuntime::spawn(starting))
-                    .await
-                    .map_err(|error| stopped(&error))?,
-                None => starting.await,
-            };
+            let raft = start_raft(id, config, network.clone(), log, applier, tasks.as_ref()).await?;
+
+            // Assemble the group. It shares these parts with openraft's copy of the network.
             let Network { me, time, followers, lost_entries, warnings, addresses, log, .. } = network;
-            let raft = raft.map_err(|error| match error {
-                RaftError::Fatal(error) => start_error(&error),
-                RaftError::APIError(error) => Error::new(ErrorKind::InvalidInput, error.to_string()),
-            })?;
+            // A restarted node may have promised a leader to vote for no other node, and waits that out.
             let silent_until = if had_log { env::now() + timing.election_min } else { env::now() };
             let suspensions = SuspensionDetector::new(Reading::now());
             let bundling = Arc::<Bundling>::default();
@@ -231,16 +272,19 @@ impl Group {
     /// Waits until the entry of [`Group::initialize`] is durable.
     pub(crate) async fn sync_first_entry(&self) -> Result<()> {
         while !self.log.is_used() {
-            // A round trip to openraft, which fails if the group has stopped.
+            // openraft appends the entry in a task of its own. This round trip lets that task run, and fails
+            // if the group has stopped.
             self.is_used().await?;
         }
         let log = self.log.clone();
         log.sync().await.map_err(|error| Error::io("sync the Raft log", &error))
     }
 
-    /// Leaves the group. Acknowledged entries are on disk, and nothing is acknowledged after this.
+    /// Stops openraft, and closes the store and the log. The node stays a member. Acknowledged entries are on
+    /// disk, and nothing is acknowledged after this.
     pub(crate) fn stop(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
+            // The state machine may be waiting for disk space, and must give that up.
             self.view.begin_ending();
             if let Err(error) = self.raft.shutdown().await {
                 tracing::warn!(%error, "the Raft group did not stop cleanly");
@@ -252,7 +296,10 @@ impl Group {
             match env::spawn_blocking(move || log.close()).await {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => {
-                    tracing::warn!(%error, "the Raft log was not closed cleanly; nothing that was acknowledged is lost")
+                    tracing::warn!(
+                        %error,
+                        "the Raft log was not closed cleanly; nothing that was acknowledged is lost"
+                    )
                 }
                 Err(error) => tracing::warn!(%error, "the Raft log was not closed"),
             }

@@ -1,4 +1,9 @@
-//! Reads the state of a group from the metrics of openraft, and waits for changes of it.
+//! Reads the state of a group, and waits for changes of it.
+//!
+//! openraft publishes its state in a watch channel, which it calls *metrics*. `Group::state` combines the
+//! metrics with the progress of the state machine, the reports of the followers, and the measured lag. The
+//! result is a `State`, which has no type of openraft. The smaller methods here answer one question from the
+//! metrics, without the cost of building a `State`.
 //!
 //! The result is the knowledge of this node, and may be out of date. Reads must use the read index instead.
 
@@ -29,7 +34,7 @@ impl Group {
         self.raft.metrics().borrow_watched().current_term
     }
 
-    /// Whether the newest set of voters lacks this node.
+    /// Whether the newest set of voters lacks this node. On a leader, this means that its removal has begun.
     pub(super) fn is_leaving(&self) -> bool {
         let me = NodeId(self.me.now().node_id);
         let metrics = self.raft.metrics();
@@ -38,19 +43,21 @@ impl Group {
             && !planted(Bug::LeaseOfLeavingLeader)
     }
 
-    /// Whether this node leads a cluster of one, and has applied an entry of its own term. Its replica then has
-    /// every acknowledged write: it acknowledges a write after applying it, and no other node can lead.
+    /// Whether this node leads a cluster of one, and has applied an entry of its own term. Its replica then
+    /// has every acknowledged write: it acknowledges a write after applying it, and no other node can lead.
     pub(crate) fn is_current_alone(&self) -> bool {
         let applied = self.view.progress().applied;
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        metrics.running_state.is_ok()
-            && metrics.state == ServerState::Leader
-            && metrics.membership_config.nodes().map(|(id, _)| *id).eq([metrics.id])
-            && applied.is_some_and(|applied| {
-                applied.leader_id.term == metrics.current_term
-                    && Some(applied) >= *metrics.membership_config.log_id()
-            })
+        if metrics.running_state.is_err() || metrics.state != ServerState::Leader {
+            return false;
+        }
+        let is_only_member = metrics.membership_config.nodes().map(|(id, _)| *id).eq([metrics.id]);
+        let Some(applied) = applied else { return false };
+        let has_applied_own_term = applied.leader_id.term == metrics.current_term;
+        // A membership counts from its append on. The other members are gone only when it is committed.
+        let has_applied_membership = Some(applied) >= *metrics.membership_config.log_id();
+        is_only_member && has_applied_own_term && has_applied_membership
     }
 
     /// Whether this node is the only member.
@@ -58,7 +65,8 @@ impl Group {
         self.raft.metrics().borrow_watched().membership_config.nodes().take(2).count() == 1
     }
 
-    /// The metrics of openraft, corrected for a new leader that a slow disk keeps openraft from reporting.
+    /// The metrics of openraft, corrected for a new leader. openraft reports a new leader only after a sync,
+    /// which a slow disk delays, although that leader already sends appends.
     fn corrected_metrics(&self) -> RaftMetrics<Types> {
         let mut metrics = self.raft.metrics().borrow_watched().clone();
         if let Some(leader) = self.unsynced_leader(&metrics)
@@ -69,6 +77,7 @@ impl Group {
             if matches!(metrics.state, ServerState::Leader | ServerState::Candidate) {
                 metrics.state = ServerState::Follower;
             }
+            // Only a leader has these three values.
             metrics.replication = None;
             metrics.heartbeat = None;
             metrics.last_quorum_acked = None;
@@ -90,41 +99,57 @@ impl Group {
         }
     }
 
+    /// The state of the member `id`. A node knows its own progress, and only a leader knows that of the
+    /// others.
+    fn member_state(
+        &self,
+        metrics: &RaftMetrics<Types>,
+        id: NodeId,
+        member: &Member,
+        is_voter: bool,
+        own_applied: Option<LogId>,
+    ) -> MemberState {
+        let replication = if id == metrics.id {
+            self.own_replication(own_applied)
+        } else if metrics.state == ServerState::Leader {
+            self.followers.replication(id.0)
+        } else {
+            Replication::default()
+        };
+        // openraft has these two maps only on a leader. Their values are `None` until the member answers.
+        let matched = metrics.replication.as_ref().and_then(|by_id| Some(by_id.get(&id)?.as_ref()?.index));
+        let heard = metrics.heartbeat.as_ref().and_then(|by_id| Some(by_id.get(&id)?.as_ref()?.elapsed()));
+        MemberState { info: member_to_wire(id, member), is_voter, matched, heard, replication }
+    }
+
     /// The state of the group, as this node sees it now.
     pub(crate) fn state(&self) -> State {
         let metrics = self.corrected_metrics();
         let voters: BTreeSet<NodeId> = metrics.membership_config.voter_ids().collect();
         let applied = self.view.progress().applied;
-        let replication = |id: NodeId| match (id == metrics.id, metrics.state) {
-            (true, _) => self.own_replication(applied),
-            (false, ServerState::Leader) => self.followers.replication(id.0),
-            (false, _) => Replication::default(),
+        let member_state = |(id, member): (&NodeId, &Member)| {
+            self.member_state(&metrics, *id, member, voters.contains(id), applied)
         };
-        let member = |(id, member): (&NodeId, &Member)| MemberState {
-            replication: replication(*id),
-            info: member_to_wire(*id, member),
-            is_voter: voters.contains(id),
-            matched: metrics.replication.as_ref().and_then(|all| Some(all.get(id)?.as_ref()?.index)),
-            heard: metrics.heartbeat.as_ref().and_then(|all| Some(all.get(id)?.as_ref()?.elapsed())),
-        };
-        let is_decided = metrics.membership_config.log_id() == metrics.committed_membership_config.log_id();
+        let is_membership_committed =
+            metrics.membership_config.log_id() == metrics.committed_membership_config.log_id();
         let is_joint = metrics.membership_config.get_joint_config().len() > 1;
         let mut state = State {
             role: role_of(metrics.state),
             term: metrics.current_term,
             leader: metrics.current_leader.map(|id| id.0),
-            members: metrics.membership_config.nodes().map(member).collect(),
+            members: metrics.membership_config.nodes().map(member_state).collect(),
             last_log: metrics.last_log_index,
             committed: metrics.local_committed.map(|id| id.index),
             applied: applied.map(|id| id.index),
             snapshot: metrics.snapshot.map(|id| id.index),
             purged: metrics.purged.map(|id| id.index),
             confirmed: metrics.last_quorum_acked.as_ref().map(|at| at.elapsed()),
+            // `measure` sets this below, and also the lag of the members.
             stalled: Duration::ZERO,
             own_stall: self.stall(),
             members_index: metrics.membership_config.log_id().map(|id| id.index),
-            is_changing: !is_decided || is_joint,
-            is_half_changed: is_decided && is_joint,
+            is_changing: !is_membership_committed || is_joint,
+            is_half_changed: is_membership_committed && is_joint,
             stopped: match &metrics.running_state {
                 Err(error) => Some(error.to_string()),
                 Ok(()) => self.contradiction.get().cloned(),
@@ -134,11 +159,13 @@ impl Group {
         state
     }
 
-    /// Waits until `fits` accepts the state. `None` after `limit`, or if the group has stopped.
+    /// Waits until the state meets `condition`, and returns that state. Returns `None` after `limit`, or if
+    /// the group has stopped. The condition is checked again whenever the metrics change or a new leader is
+    /// heard.
     pub(crate) fn wait_for<'a>(
         &'a self,
         limit: Duration,
-        fits: impl Fn(&State) -> bool + Send + 'a,
+        condition: impl Fn(&State) -> bool + Send + 'a,
     ) -> BoxFuture<'a, Option<State>> {
         Box::pin(async move {
             let mut metrics = self.raft.metrics();
@@ -146,7 +173,7 @@ impl Group {
             let deadline = env::now() + limit;
             loop {
                 let state = self.state();
-                if fits(&state) {
+                if condition(&state) {
                     return Some(state);
                 }
                 if state.stopped.is_some() {
@@ -159,20 +186,22 @@ impl Group {
                         changed = heard_leader.changed() => changed.ok(),
                     }
                 };
-                env::timeout_at(deadline, changed).await.ok()??;
+                // Give up at the deadline, and also if the sender of a channel is gone.
+                let Ok(Some(())) = env::timeout_at(deadline, changed).await else { return None };
             }
         })
     }
 
-    /// The members according to the log and the state machine. Valid immediately after the start.
+    /// The members according to the log and the state machine. This asks openraft itself, so unlike the
+    /// metrics the result is valid immediately after the start.
     pub(crate) fn known_members(&self) -> BoxFuture<'_, Result<Vec<wire::MemberInfo>>> {
         Box::pin(async move {
-            let known = self
+            let answer = self
                 .raft
                 .with_raft_state(|state| state.membership_state.effective().membership().clone())
                 .await;
-            let known = known.map_err(|error| stopped(&error))?;
-            Ok(known.nodes().map(|(id, member)| member_to_wire(*id, member)).collect())
+            let membership = answer.map_err(|error| stopped(&error))?;
+            Ok(membership.nodes().map(|(id, member)| member_to_wire(*id, member)).collect())
         })
     }
 

@@ -1,4 +1,11 @@
-//! The state of a group and of its members at one moment, without the types of openraft.
+//! `State`: a Raft group and its members at one moment, without the types of openraft.
+//!
+//! `Group::state` builds it. The status, the background tasks and the membership changes read it. A `State`
+//! has one `MemberState` for each member, which in turn has the member's `Replication`. Much of that is known
+//! only to the leader; on other nodes those fields keep their defaults.
+//!
+//! A position in the log is an `Option<u64>`, where `None` means no entry. `None` is less than every index,
+//! so positions are compared directly.
 
 use std::fmt;
 use std::time::Duration;
@@ -10,10 +17,13 @@ use crate::planted::{Bug, planted};
 
 /// The greatest lag with which a learner can become a voter.
 pub(super) const PROMOTION_LAG_MAX: Duration = Duration::from_secs(1);
+/// A sync counts as slow from about a second on. The measurement rounds down by up to 0.2 s.
+const SLOW_SYNC_MIN: Duration = Duration::from_millis(800);
 
 /// The state of a member.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MemberState {
+    /// The entry of the member in the membership: its id, its address and the identity of its store.
     pub(crate) info: wire::MemberInfo,
     pub(crate) is_voter: bool,
     /// The index up to which the member has the log; known only to the leader.
@@ -28,7 +38,8 @@ pub(crate) struct MemberState {
 pub(crate) struct Replication {
     /// The version of the member's program; empty if the member reports none.
     pub(crate) version: String,
-    /// The highest level of commands that the member knows; `None` until it answers this leader.
+    /// The highest level of commands that the member's version knows; `None` until it answers this leader.
+    /// Newer kinds of commands have higher levels.
     pub(crate) level: Option<u32>,
     /// The index up to which the member has applied the log; `None` if it reports none.
     pub(crate) applied: Option<u64>,
@@ -42,7 +53,9 @@ pub(crate) struct Replication {
     pub(crate) log_losses: u64,
     /// Whether the member still lacks entries that it has acknowledged and lost.
     pub(crate) is_set_back: bool,
+    /// Set while the member refuses the snapshot that it needs.
     pub(crate) snapshot_refusal: Option<Refusal>,
+    /// Set while the member receives a snapshot, and the entries after that snapshot.
     pub(crate) catch_up: Option<CatchUp>,
 }
 
@@ -51,10 +64,12 @@ pub(crate) struct Replication {
 pub(crate) struct CatchUp {
     /// The last entry that the snapshot covers.
     pub(crate) index: u64,
+    /// The size of the whole snapshot.
     pub(crate) snapshot_bytes: u64,
     /// The part of the snapshot that the member had before the transfer.
     pub(crate) reused_bytes: u64,
     pub(crate) sent_bytes: u64,
+    /// When the transfer began.
     pub(crate) begun: Instant,
     /// The end of the leader's log at about the time at which the transfer began.
     pub(crate) last_log: Option<u64>,
@@ -73,7 +88,9 @@ pub(crate) struct Refusal {
 /// The part of a node that has finished none of its waiting work, and for how long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stall {
+    /// Writes to the Raft log wait, and none finishes.
     Log(Duration),
+    /// Committed entries wait, and the store applies none.
     Store(Duration),
 }
 
@@ -104,32 +121,38 @@ pub(crate) struct State {
     pub(crate) role: wire::Role,
     pub(crate) term: u64,
     pub(crate) leader: Option<u32>,
+    /// The voters and learners of the newest membership in the log, which may be uncommitted.
     pub(crate) members: Vec<MemberState>,
+    /// The last entry in this node's log.
     pub(crate) last_log: Option<u64>,
+    /// The last entry that this node knows to be committed.
     pub(crate) committed: Option<u64>,
+    /// The last entry that this node's store has applied.
     pub(crate) applied: Option<u64>,
+    /// The last entry that this node's newest snapshot covers.
     pub(crate) snapshot: Option<u64>,
+    /// The last entry that was purged from this node's log.
     pub(crate) purged: Option<u64>,
     /// The time since a majority last confirmed this leader.
     pub(crate) confirmed: Option<Duration>,
-    /// How long entries have waited while this leader has applied none.
+    /// On the leader: how long entries have waited while it has applied none, whatever the cause.
     pub(crate) stalled: Duration,
-    /// The stall of this node itself, whether it leads or not.
+    /// Set while the log or the store of this node itself hangs, whether the node leads or not.
     pub(crate) own_stall: Option<Stall>,
     /// The index of the entry with the present members.
     pub(crate) members_index: Option<u64>,
     /// Whether a membership change is in progress.
     pub(crate) is_changing: bool,
-    /// Whether a membership change is committed in its first step only.
+    /// Whether a joint configuration is committed, and the second step of that change is still missing.
     pub(crate) is_half_changed: bool,
     /// The reason why the group has stopped, if it has.
     pub(crate) stopped: Option<String>,
 }
 
 impl MemberState {
-    /// Whether the member's last sync took about a second or more. The measurement rounds down by up to 0.2 s.
+    /// Whether the member's last sync took about a second or more.
     pub(crate) fn has_slow_disk(&self) -> bool {
-        self.replication.sync_time >= Duration::from_millis(800)
+        self.replication.sync_time >= SLOW_SYNC_MIN
     }
 
     /// Whether the leader has heard from the member in the last `silent_max`.
@@ -148,6 +171,7 @@ impl State {
         self.members.iter().filter(|member| member.is_voter).count() > 1
     }
 
+    /// The id and the address of the leader, if both are known.
     pub(crate) fn leader_hint(&self) -> Option<wire::LeaderHint> {
         let id = self.leader?;
         // A learner can hear from the leader before it knows the membership.
@@ -155,13 +179,15 @@ impl State {
         Some(wire::LeaderHint { id, address: member.info.address.clone() })
     }
 
-    /// Whether a member has applied the log, apart from the writes of the last moment. True for older versions,
-    /// which do not report it.
+    /// Whether a member has applied the log, apart from the writes of the last moment. True for older
+    /// versions, which do not report it.
     pub(crate) fn has_applied_log(&self, id: u32) -> bool {
         let Some(MemberState { replication, .. }) = self.member(id) else { return false };
+        let is_unreported = replication.applied.is_none();
         // The lag of a new member begins at zero, so it must also have reached the entry that added it.
-        replication.applied.is_none()
-            || (replication.applied >= self.members_index && replication.lag <= PROMOTION_LAG_MAX)
+        let has_applied_membership = replication.applied >= self.members_index;
+        is_unreported
+            || (has_applied_membership && replication.lag <= PROMOTION_LAG_MAX)
             || planted(Bug::PromotedBeforeApply)
     }
 
