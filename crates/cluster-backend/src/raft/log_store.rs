@@ -1,13 +1,19 @@
-//! The Raft log, stored in the engine's record log. Each Raft entry is a record; the vote and some ids are
-//! small records.
+//! `LogStore`: openraft's log storage, on top of the engine's `RecordLog`.
+//!
+//! A record log holds numbered records, and each Raft entry is the record with its index. The record log also
+//! holds *small records*, which are values under a name: here the vote and a few ids. A write only enters a
+//! queue. The log's own thread writes and syncs the queued calls in order, and then runs their callbacks.
+//!
+//! This file opens the log and has the writes of openraft. `reader` has its reads, and `stored_entry` the
+//! encoding.
 //!
 //! Invariants that openraft relies on:
 //! - An entry is readable when `append` returns.
 //! - When the callback of an append is called, the entry and all earlier writes, including votes, are on
 //!   stable storage. Votes, appends, truncations and purges go through one queue and keep their order.
-//! - When `save_vote` returns, the term and the candidate of the vote are on stable storage. If the previous vote
-//!   named the same term and candidate, `save_vote` queues the record and does not wait for its sync. Such a
-//!   record adds only that the candidate has won, and a crash may lose that fact.
+//! - When `save_vote` returns, the term and the candidate of the vote are on stable storage. If the previous
+//!   vote named the same term and candidate, `save_vote` queues the record and does not wait for its sync.
+//!   Such a record adds only that the candidate has won, and a crash may lose that fact.
 //! - After the first failure every later write fails.
 //!
 //! No call blocks the tasks of a running group on the disk.
@@ -46,11 +52,16 @@ mod writes;
 pub(crate) use durable::DurableLog;
 use writes::Writes;
 
-/// The keys of the small records.
+// The keys of the small records.
+/// The vote of this node.
 const VOTE: &str = "vote";
+/// The id of the last entry that is known to be committed.
 const COMMITTED: &str = "committed";
+/// The id of the last purged entry. The record log itself knows only its index.
 const PURGED: &str = "purged";
+/// The id up to which this node has once lost entries that it had acknowledged.
 const LOST: &str = "lost";
+/// The former ids of the cluster, one after the other.
 const FORMER_CLUSTERS: &str = "former-clusters";
 
 /// The length of the id of a cluster.
@@ -60,17 +71,21 @@ const CLUSTER_ID_BYTES: usize = 16;
 const READ_BYTES_MAX: u64 = 1 << 20;
 /// An append waits while more bytes than this are on their way to the disk.
 const UNWRITTEN_BYTES_MAX: u64 = 64 << 20;
-/// A worker writes an entry of up to this many bytes itself, if it gets a permit.
+/// The longest entry that a worker thread of the node may write and sync itself.
 const SHORT_BYTES_MAX: u64 = 64 << 10;
 
 /// The log of a Raft group. Clones share it.
 #[derive(Clone, Debug)]
 pub(crate) struct LogStore {
     log: RecordLog,
+    /// Counts the entries and votes that are on their way to the disk.
     writes: Arc<Writes>,
     /// The time from the request of an append until it is on stable storage.
     appends: Arc<Durations>,
+    /// A permit lets a worker thread of the node sync an entry itself, which saves the switch to the log's
+    /// thread and back.
     permits: Option<DiskPermits>,
+    /// Decides when the leader sends its next append to a follower. It learns of appends and commits here.
     pub(super) pacing: Pacing,
 }
 
@@ -79,8 +94,8 @@ impl LogStore {
     ///
     /// # Errors
     ///
-    /// The errors of [`RecordLogOptions::open`]. The kind [`Damaged`](pentad_engine::ErrorKind::Damaged) means that
-    /// acknowledged data is lost, so the node must not take part in the group any more.
+    /// The errors of [`RecordLogOptions::open`]. The kind [`Damaged`](pentad_engine::ErrorKind::Damaged)
+    /// means that acknowledged data is lost, so the node must not take part in the group any more.
     pub(crate) fn open(path: &DiskPath, segment_bytes: u64) -> pentad_engine::Result<Self> {
         Self::open_with(path, &options(path, segment_bytes))
     }
@@ -103,7 +118,8 @@ impl LogStore {
             permits: None,
             pacing: Pacing::default(),
         };
-        // The id is written before the purge, so a power cut can separate the two.
+        // A purge first writes the id of its last entry, and then removes the records. Finish a purge that a
+        // power cut has interrupted between the two steps.
         if let Ok(Some(purged)) = store.id(PURGED) {
             store.log.purge(purged.index)?;
         }
@@ -115,7 +131,7 @@ impl LogStore {
         Self { appends, ..self }
     }
 
-    /// Lets a worker write and sync a lone entry itself.
+    /// Lets a worker thread write and sync a single short entry itself while the log is idle.
     pub(crate) fn with_permits(self, permits: Option<DiskPermits>) -> Self {
         Self { permits, ..self }
     }
@@ -129,7 +145,8 @@ impl LogStore {
         self.log.purged()
     }
 
-    /// See [`RecordLog::cut_for`].
+    /// The newest entry that begins at least `bytes` before the entry `last`. A purge through it keeps less
+    /// than `bytes` before `last`.
     pub(crate) fn cut_for(&self, last: u64, bytes: u64) -> Option<u64> {
         self.log.cut_for(last, bytes)
     }
@@ -149,19 +166,21 @@ impl LogStore {
         self.id(LOST)
     }
 
-    /// Records [`LogStore::lost`]. The record is durable before any later entry.
+    /// Records the value of [`LogStore::lost`]. The record is durable before any later entry.
     pub(super) fn save_lost(&self, lost: Option<LogId>) -> io::Result<()> {
-        // A failure ends the log, so the next write reports it.
+        // The callback drops the result. A failure ends the log, so the next write reports it.
         Ok(self.queue().put_small(LOST, stored_entry::encode_id(lost), drop)?)
     }
 
-    /// The ids that the cluster had before its recoveries, oldest first.
+    /// The ids that the cluster had before, oldest first. Each recovery from a lost majority gives it a new
+    /// id.
     pub(super) fn former_clusters(&self) -> Vec<Bytes> {
         let ids = self.log.small(FORMER_CLUSTERS.as_bytes()).unwrap_or_default();
         ids.chunks_exact(CLUSTER_ID_BYTES).map(|id| ids.slice_ref(id)).collect()
     }
 
-    /// Adds the new ids among `ids` to [`LogStore::former_clusters`]. They are durable before any later entry.
+    /// Adds the new ids among `ids` to [`LogStore::former_clusters`]. They are durable before any later
+    /// entry.
     pub(super) fn add_former_clusters(&self, ids: &[Bytes]) -> io::Result<()> {
         for id in ids.iter().filter(|id| id.len() == CLUSTER_ID_BYTES) {
             let mut known = self.former_clusters();
@@ -196,7 +215,7 @@ impl LogStore {
         self.log.close()
     }
 
-    /// The log, for a call that writes.
+    /// The record log, for a call that queues a write. The simulation delays writes here.
     fn queue(&self) -> &RecordLog {
         #[cfg(test)]
         crate::simulation::delay_writes(&self.log);
@@ -209,11 +228,13 @@ impl LogStore {
         Vote::from_wire(message).map(Some).map_err(|error| self.damaged(VOTE, &error))
     }
 
+    /// The log id in the small record `key`; `None` if there is none.
     fn id(&self, key: &str) -> io::Result<Option<LogId>> {
         let Some(bytes) = self.log.small(key.as_bytes()) else { return Ok(None) };
         stored_entry::decode_stored_id(bytes).map_err(|error| self.damaged(key, &error))
     }
 
+    /// The error for the small record `key`, which cannot be decoded.
     fn damaged(&self, key: &str, error: &dyn std::fmt::Display) -> io::Error {
         let text = format!("`{key}` in {} cannot be read: {error}", self.log.path().display());
         io::Error::new(io::ErrorKind::InvalidData, text)
@@ -233,7 +254,9 @@ struct EncodedEntries {
     /// The index of the first entry; `None` if there are no entries.
     first: Option<u64>,
     records: Vec<Bytes>,
+    /// The total length of `records`.
     bytes: u64,
+    /// Whether an entry is a bundle, which several writes share.
     has_bundle: bool,
     /// Whether a planted bug acknowledges the entries before their sync.
     is_premature: bool,
@@ -249,12 +272,13 @@ impl EncodedEntries {
         let mut is_premature = planted(Bug::AcknowledgedBeforeSync);
         for entry in entries {
             is_premature |= planted(Bug::ChangeOvertaken) && matches!(entry.payload, Payload::Membership(_));
-            let next = *first.get_or_insert(entry.log_id.index) + records.len() as u64;
-            if entry.log_id.index != next {
+            let first_index = *first.get_or_insert(entry.log_id.index);
+            let expected_index = first_index + records.len() as u64;
+            if entry.log_id.index != expected_index {
                 return Err(format!(
                     "entry {} of the Raft log cannot follow entry {}",
                     entry.log_id,
-                    next - 1
+                    expected_index - 1
                 ));
             }
             let record = stored_entry::encode(&entry);
@@ -266,8 +290,8 @@ impl EncodedEntries {
     }
 }
 
-/// openraft gives up after any failure of the log, so the log waits on a full disk instead. Nothing is
-/// acknowledged in the meantime.
+/// The options of the record log at `path`. openraft gives up after any failure of the log, so on a full disk
+/// the log waits instead of failing. Nothing is acknowledged in the meantime.
 fn options(path: &DiskPath, segment_bytes: u64) -> RecordLogOptions {
     RecordLogOptions::new()
         .segment_bytes(segment_bytes)
@@ -276,7 +300,7 @@ fn options(path: &DiskPath, segment_bytes: u64) -> RecordLogOptions {
         .environment(path.environment())
 }
 
-/// Converts the result of a callback.
+/// The result that a callback of the record log has sent. A callback that was dropped counts as a failure.
 fn callback_result(outcome: Result<pentad_engine::Result<()>, oneshot::error::RecvError>) -> io::Result<()> {
     Ok(outcome.map_err(|_| io::Error::other("the Raft log was closed"))??)
 }
@@ -293,8 +317,8 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        // The node has promised its vote to this leader already. Only the news of its victory is left, which a crash
-        // may lose. A wait for that sync would silence the heartbeats.
+        // openraft saves a vote twice: when the node grants it, and when its candidate has won. A crash may
+        // lose the second record without harm, and a wait for its sync would silence the heartbeats.
         let is_promised = self.last_vote()?.is_some_and(|last| last.leader_id == vote.leader_id);
         let begun = crate::env::now();
         let (sender, outcome) = oneshot::channel();
@@ -311,6 +335,7 @@ impl RaftLogStorage<Types> for LogStore {
         }
         callback_result(outcome.await)?;
         let took = crate::env::now() - begun;
+        // After a slow sync the election timers have expired, so the node holds back pre-votes for a moment.
         self.writes.note_saved_vote(took);
         self.appends.record(took);
         Ok(())
@@ -342,26 +367,38 @@ impl RaftLogStorage<Types> for LogStore {
                 }
             };
         self.wait_for_capacity().await?;
+
+        // A single short write to an idle log is fastest if a worker thread syncs it itself.
         let writes = Arc::clone(&self.writes);
-        let is_idle = writes.begin(bytes);
-        let is_lone = is_idle && records.len() == 1 && !has_bundle && bytes <= SHORT_BYTES_MAX;
-        let permit = if is_lone { self.permits.as_ref().and_then(DiskPermits::try_take) } else { None };
+        let was_idle = writes.begin(bytes);
+        let is_single_short_write = records.len() == 1 && !has_bundle && bytes <= SHORT_BYTES_MAX;
+        let permit = if was_idle && is_single_short_write {
+            self.permits.as_ref().and_then(DiskPermits::try_take)
+        } else {
+            None
+        };
+
         let appends = Arc::clone(&self.appends);
         let begun = Instant::now();
-        let done = move |result: pentad_engine::Result<()>| {
+        let on_synced = move |result: pentad_engine::Result<()>| {
             appends.record(begun.elapsed());
             writes.finish(bytes);
             callback.io_completed(result.map_err(io::Error::from));
         };
+
         let last = first.map(|first| first + records.len() as u64 - 1);
         let queued = match first {
-            Some(first) if is_premature => self.queue().append(first, records, drop).map(|()| done(Ok(()))),
+            Some(first) if is_premature => {
+                self.queue().append(first, records, drop).map(|()| on_synced(Ok(())))
+            }
+            // Queue the entry without waking the log's thread, and let the holder of the permit write it.
             Some(first) if let Some(permit) = permit => {
                 let log = self.log.clone();
-                log.append_later(first, records, done).map(|()| permit.spawn(move || log.write_now()))
+                log.append_later(first, records, on_synced).map(|()| permit.spawn(move || log.write_now()))
             }
-            Some(first) => self.queue().append(first, records, done),
-            None => self.queue().flush(done),
+            Some(first) => self.queue().append(first, records, on_synced),
+            // Without entries, the callback still has to wait for all earlier writes.
+            None => self.queue().flush(on_synced),
         };
         if let Some(last) = last {
             self.pacing.appended(last);
@@ -377,7 +414,8 @@ impl RaftLogStorage<Types> for LogStore {
         if self.id(PURGED)?.is_some_and(|purged| purged.index >= through.index) {
             return Ok(());
         }
-        // The order matters: an open can finish a purge whose id it finds, but cannot replace a missing id.
+        // The id goes first. After a crash, the open can finish a purge whose id it finds. But it cannot
+        // recover the id from records that are gone.
         self.queue().put_small_later(PURGED, stored_entry::encode_id(Some(through)))?;
         Ok(self.queue().purge(through.index)?)
     }

@@ -1,5 +1,8 @@
 //! Tests of the Raft log: openraft's own suite, and behaviour that the suite does not cover: power cuts,
 //! failed syncs and reopening.
+//!
+//! Most tests use a simulated disk. Its `kill` returns the disk after the death of the process, with all
+//! written data. Its `crash` returns the disk after a power cut, which may lose any unsynced data.
 
 use std::io;
 use std::path::Path;
@@ -27,10 +30,12 @@ fn vote(term: u64) -> Vote {
     Vote { leader_id: LeaderId { term, node_id: NodeId(1) }, committed: true }
 }
 
+/// Blank entries of `term` at these indexes.
 fn entries(term: u64, indexes: std::ops::Range<u64>) -> Vec<Entry> {
     indexes.map(|index| Entry { log_id: id(term, index), payload: EntryPayload::Blank }).collect()
 }
 
+/// The options of a log on `disk`, with small segments. With `background`, the log has a thread of its own.
 fn options(disk: &SimDisk, background: bool) -> RecordLogOptions {
     let environment = Environment {
         disk: Arc::new(disk.clone()),
@@ -52,6 +57,7 @@ async fn append(store: &mut LogStore, entries: Vec<Entry>) -> io::Result<()> {
     outcome.await.unwrap()
 }
 
+/// The ids of all entries in the log.
 async fn ids(store: &mut LogStore) -> Vec<LogId> {
     store.try_get_log_entries(..).await.unwrap().into_iter().map(|entry| entry.log_id).collect()
 }
@@ -61,14 +67,18 @@ async fn f20_everything_is_there_after_reopening() {
     let disk = SimDisk::new(1);
     let mut store = open(&disk);
     assert!(!store.is_used());
+
+    // The leader of term 2 replaces entry 4 and adds two more. Then the entries 0 to 2 are purged.
     append(&mut store, entries(1, 0..5)).await.unwrap();
     store.save_vote(&vote(2)).await.unwrap();
     store.truncate_after(Some(id(1, 3))).await.unwrap();
     append(&mut store, entries(2, 4..7)).await.unwrap();
     store.save_committed(Some(id(2, 5))).await.unwrap();
     store.purge(id(1, 2)).await.unwrap();
-    for closed in [false, true] {
-        let mut store = if closed {
+
+    // The log is the same after a kill and after a clean close.
+    for is_closed in [false, true] {
+        let mut store = if is_closed {
             store.close().unwrap();
             open(&disk)
         } else {
@@ -94,6 +104,7 @@ async fn f20_a_purge_that_was_cut_off_is_finished_by_the_next_open() {
     disk.inject(Fault::error(Op::Write, 2, io::ErrorKind::Other));
     store.purge(id(1, 5)).await.unwrap();
     assert!(append(&mut store, entries(1, 9..10)).await.is_err());
+
     let mut store = open(&disk.kill());
     let state = store.get_log_state().await.unwrap();
     assert_eq!((state.last_purged_log_id, state.last_log_id), (Some(id(1, 5)), Some(id(1, 8))));
@@ -108,6 +119,8 @@ async fn f07_f20_after_a_failed_sync_nothing_is_acknowledged_any_more() {
     disk.inject(Fault::error(Op::Sync, 1, io::ErrorKind::Other));
     let error = append(&mut store, entries(1, 1..2)).await.unwrap_err();
     assert!(error.to_string().contains("injected"), "{error}");
+
+    // Every kind of write fails from now on.
     for error in [
         append(&mut store, entries(1, 2..3)).await.unwrap_err(),
         store.save_vote(&vote(9)).await.unwrap_err(),
@@ -118,6 +131,8 @@ async fn f07_f20_after_a_failed_sync_nothing_is_acknowledged_any_more() {
         assert!(error.to_string().contains("takes no more records"), "{error}");
     }
     assert_eq!(store.read_vote().await.unwrap(), None, "a vote that was refused is none");
+
+    // The entry from before the failure survives a power cut.
     let mut store = open(&disk.crash(7));
     assert_eq!(ids(&mut store).await[0], id(1, 0));
 }
@@ -131,6 +146,9 @@ async fn f09_f20_a_full_disk_is_waited_for_and_ends_nothing() {
     let mut store = LogStore::open_with(Path::new(LOG), &waiting).unwrap();
     append(&mut store, entries(1, 0..5)).await.unwrap();
     let mut next = 5;
+
+    // An append of 500 entries waits on a full disk. The first time, the disk gets space again, and the
+    // append succeeds. The second time, the log is closed, and the append fails.
     for is_closed in [false, true] {
         disk.set_capacity(Some(0));
         let (sender, mut outcome) = Types::oneshot();
@@ -150,6 +168,7 @@ async fn f09_f20_a_full_disk_is_waited_for_and_ends_nothing() {
             next += 500;
         }
     }
+
     drop(store);
     disk.set_capacity(None);
     assert!(ids(&mut open(&disk)).await.len() as u64 >= next, "what was acknowledged is there");
@@ -171,6 +190,8 @@ async fn f20_corruption_of_acknowledged_entries_is_refused_with_its_position() {
     let image = disk.image();
     let (segment, bytes) =
         image.iter().find(|(path, _)| path.extension().is_some_and(|e| e == "log")).unwrap();
+
+    // Flip one bit at a time, in each byte after the first 128 of the segment.
     let mut refused = 0;
     for at in 128..bytes.len() {
         let corrupted = SimDisk::from_image(2, &image);
@@ -181,6 +202,7 @@ async fn f20_corruption_of_acknowledged_entries_is_refused_with_its_position() {
         assert!(text.contains(".log") && text.contains("offset") && text.contains("join again"), "{text}");
         refused += 1;
     }
+    // The loop has really covered the entries.
     assert!(refused > 400, "{refused}");
 }
 
@@ -195,40 +217,55 @@ async fn f01_f20_a_power_cut_loses_nothing_that_was_acknowledged_and_reorders_no
         let mut voted: u64 = 0;
         let mut acknowledged: Vec<LogId> = Vec::new();
         for _ in 0..5 {
+            // Check what has survived. The disk may also have a vote or entries that were never confirmed.
             let mut store = open(&disk);
-            let found = store.read_vote().await.unwrap().map_or(0, |vote| vote.leader_id.term);
-            assert!(found == voted || found == voted + 1, "seed {seed}: voted {found} after {voted}");
-            let there = ids(&mut store).await;
-            assert!(there.starts_with(&acknowledged), "seed {seed}: {there:?} for {acknowledged:?}");
+            let stored_term = store.read_vote().await.unwrap().map_or(0, |vote| vote.leader_id.term);
             assert!(
-                there.iter().all(|id| id.leader_id.term <= found),
+                stored_term == voted || stored_term == voted + 1,
+                "seed {seed}: voted {stored_term} after {voted}"
+            );
+            let stored_ids = ids(&mut store).await;
+            assert!(
+                stored_ids.starts_with(&acknowledged),
+                "seed {seed}: {stored_ids:?} for {acknowledged:?}"
+            );
+            assert!(
+                stored_ids.iter().all(|id| id.leader_id.term <= stored_term),
                 "seed {seed}: an entry before its vote"
             );
+
+            // The power fails within the next 60 operations of the disk, while a new leader begins its term.
             disk.fail_after(disk.operations() + rng.below(60));
-            let cut = disk.clone();
-            let off = move || cut.crash(seed ^ 77);
-            // A new leader may replace the end of the log.
-            let kept = acknowledged.len().min(there.len());
-            if store.save_vote(&vote(voted.max(found) + 1)).await.is_ok() {
-                voted = voted.max(found) + 1;
-                if kept > 0 && store.truncate_after(Some(acknowledged[kept - 1])).await.is_ok() {
-                    for _ in 0..rng.below(6) {
-                        let first = store.log.last_index().unwrap() + 1;
-                        let count = 1 + rng.below(30);
-                        if append(&mut store, entries(voted, first..first + count)).await.is_err() {
-                            break;
-                        }
-                        acknowledged.extend((first..first + count).map(|index| id(voted, index)));
-                    }
-                } else if kept == 0 && append(&mut store, entries(voted, 0..1)).await.is_ok() {
-                    acknowledged = vec![id(voted, 0)];
-                }
-            } else {
-                voted = voted.max(found);
+            voted = voted.max(stored_term);
+            if store.save_vote(&vote(voted + 1)).await.is_ok() {
+                voted += 1;
+                append_as_leader(&mut store, voted, &mut acknowledged, &mut rng).await;
             }
-            disk = off();
+            disk = disk.crash(seed ^ 77);
             drop(store);
         }
+    }
+}
+
+/// Acts as the new leader of `term`: drops the entries after the `acknowledged` ones, and appends a random
+/// number of entries. Stops at the first failure. Adds each confirmed entry to `acknowledged`.
+async fn append_as_leader(store: &mut LogStore, term: u64, acknowledged: &mut Vec<LogId>, rng: &mut Rng) {
+    let Some(&last_acknowledged) = acknowledged.last() else {
+        if append(store, entries(term, 0..1)).await.is_ok() {
+            acknowledged.push(id(term, 0));
+        }
+        return;
+    };
+    if store.truncate_after(Some(last_acknowledged)).await.is_err() {
+        return;
+    }
+    for _ in 0..rng.below(6) {
+        let first = store.log.last_index().unwrap() + 1;
+        let count = 1 + rng.below(30);
+        if append(store, entries(term, first..first + count)).await.is_err() {
+            return;
+        }
+        acknowledged.extend((first..first + count).map(|index| id(term, index)));
     }
 }
 
@@ -239,6 +276,7 @@ async fn f35_reads_are_bounded_by_bytes_and_a_backlog_is_loaded_piece_by_piece()
 
     let dir = tempfile::tempdir().unwrap();
     let mut store = LogStore::open(&crate::env::DiskPath::new(dir.path()), 64 << 20).unwrap();
+    // Each entry has 300 KiB, so three of them fit into one read of a mebibyte.
     let large = |index: u64| {
         let put = wire::Put { key: "key".into(), value: vec![7; 300 << 10].into(), expiry: None };
         let operations = vec![wire::Operation { kind: Some(wire::operation::Kind::Put(put)) }];
@@ -248,20 +286,28 @@ async fn f35_reads_are_bounded_by_bytes_and_a_backlog_is_loaded_piece_by_piece()
         Entry { log_id: id(1, index), payload: EntryPayload::Normal(command.into()) }
     };
     append(&mut store, (0..10).map(large).collect()).await.unwrap();
-    let some = store.limited_get_log_entries(2, 10).await.unwrap();
-    assert_eq!(some.len(), 3, "as many as have a mebibyte together");
+
+    // Replication gets one piece. The read for the start of a group gets the whole range.
+    let piece = store.limited_get_log_entries(2, 10).await.unwrap();
+    assert_eq!(piece.len(), 3, "as many as have a mebibyte together");
     assert_eq!(store.try_get_log_entries(2..).await.unwrap().len(), 8);
+
+    // The state machine gets eight placeholders, and each `load` replaces up to three of them.
     let stream = store.entries_stream(1..9).await;
     let all: Vec<Entry> = stream.try_collect().await.unwrap();
     assert!(all.iter().all(crate::raft::types::is_placeholder));
     let mut backlog: Vec<_> = all.iter().map(|entry| (entry.clone(), ())).collect();
-    for whole in [3, 6, 8, 8] {
-        assert_eq!(store.load(&mut backlog).await.unwrap(), whole);
+    for loaded_count in [3, 6, 8, 8] {
+        assert_eq!(store.load(&mut backlog).await.unwrap(), loaded_count);
     }
     assert!(backlog.into_iter().map(|(entry, ())| entry).eq((1..9).map(large)));
+
+    // The placeholder of a purged entry cannot be loaded.
     store.purge(id(1, 1)).await.unwrap();
     let purged = store.load(&mut [(all[0].clone(), ()), (all[1].clone(), ())]).await;
     assert_eq!(purged.unwrap_err().kind(), io::ErrorKind::NotFound);
+
+    // A long entry is also readable after the log is opened again.
     store.close().unwrap();
     drop(store);
     let mut store = LogStore::open_existing(&crate::env::DiskPath::new(dir.path()), 64 << 20).unwrap();
@@ -272,9 +318,9 @@ async fn f35_reads_are_bounded_by_bytes_and_a_backlog_is_loaded_piece_by_piece()
 async fn entries_that_do_not_follow_each_other_are_refused() {
     let dir = tempfile::tempdir().unwrap();
     let mut store = LogStore::open(&crate::env::DiskPath::new(dir.path()), 64 << 20).unwrap();
-    let mut hole = entries(1, 0..3);
-    hole.remove(1);
-    assert!(append(&mut store, hole).await.is_err());
+    let mut with_hole = entries(1, 0..3);
+    with_hole.remove(1);
+    assert!(append(&mut store, with_hole).await.is_err());
     assert_eq!(store.get_log_state().await.unwrap().last_log_id, None);
 }
 
@@ -287,11 +333,16 @@ async fn what_begins_behind_a_purge_point_is_given_neither_to_replication_nor_to
     let mut store = open(&SimDisk::new(1));
     append(&mut store, entries(1, 0..9)).await.unwrap();
     store.purge(id(1, 4)).await.unwrap();
+
+    // The log has the entries 5 to 8. Replication gets nothing for a range that begins earlier.
     assert_eq!(store.limited_get_log_entries(3, 9).await.unwrap(), []);
     assert_eq!(store.limited_get_log_entries(5, 9).await.unwrap().len(), 4);
+
+    // The state machine gets an error for such a range.
     let streamed: Vec<_> = store.entries_stream(3..9).await.collect().await;
     assert!(streamed.len() == 1 && streamed[0].is_err(), "{streamed:?}");
     assert_eq!(store.entries_stream(5..9).await.count().await, 4);
+
     assert_eq!(store.try_get_log_entries(3..9).await.unwrap().len(), 4, "this one may begin later");
 }
 
@@ -307,14 +358,20 @@ async fn f20_what_is_purged_is_missed_and_what_was_never_there_is_the_end() {
     let read = async |store: &mut LogStore, range: std::ops::Range<u64>| -> Vec<io::Result<LogId>> {
         store.entries_stream(range).await.map(|entry| Ok(entry?.log_id)).collect().await
     };
+
+    // The log has the entries 6 to 9. A range that begins earlier gives one error, and nothing else.
     for range in [0..3, 2..6, 5..6, 4..9] {
         let outcome = read(&mut store, range.clone()).await;
         assert_eq!(outcome.len(), 1, "{range:?}");
         assert_eq!(outcome[0].as_ref().unwrap_err().kind(), io::ErrorKind::NotFound, "{range:?}");
     }
+
+    // A range that reaches beyond the log just ends.
     let all = read(&mut store, 6..100).await.into_iter().map(Result::unwrap).collect::<Vec<_>>();
     assert_eq!(all, (6..10).map(|index| id(1, index)).collect::<Vec<_>>());
     assert!(read(&mut store, 10..100).await.is_empty());
+
+    // Both rules also hold when the whole log is purged.
     append(&mut store, Vec::new()).await.unwrap();
     store.purge(id(1, 9)).await.unwrap();
     assert!(read(&mut store, 9..10).await[0].is_err());
