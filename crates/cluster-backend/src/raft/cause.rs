@@ -1,4 +1,9 @@
-//! Preserves the cause of a storage error on its way through openraft.
+//! Preserves the kind of a storage error on its way through openraft.
+//!
+//! The log and the state machine hand openraft an `io::Error`. openraft converts it to the type that we
+//! configure, `Cause`, which keeps the text and our `ErrorKind`. If the group fails to start, `start_error`
+//! takes the kind out again. The kind matters there: after `Damaged`, the operator is told to remove the node
+//! from its cluster.
 //!
 //! Invariant: an error reports lost data only if the code that detected the error said so. A full disk, a
 //! file that cannot be opened or a failed read does not imply any loss. A node with such an error can start
@@ -31,7 +36,9 @@ impl ErrorSource for Cause {
     }
 }
 
-/// The kind of the first recognised cause in the chain.
+/// Follows `error` and its sources to the first error with a telling kind: an error of this crate, an error
+/// of the engine, or an I/O error for invalid data or a full disk. Returns [`ErrorKind::Io`] if there is
+/// none.
 pub(super) fn kind_of(error: &(dyn StdError + 'static)) -> ErrorKind {
     let mut next = Some(error);
     while let Some(error) = next {
@@ -45,14 +52,14 @@ pub(super) fn kind_of(error: &(dyn StdError + 'static)) -> ErrorKind {
             next = error.source();
             continue;
         };
-        match (io_error.kind(), io_error.get_ref()) {
-            (io::ErrorKind::InvalidData, _) => return ErrorKind::Damaged,
-            (io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded, _) => return ErrorKind::DiskFull,
-            // `source` skips the inner error itself and returns only its source, so continue with the inner
-            // error.
-            (_, Some(inner)) => next = Some(inner),
-            (_, None) => return ErrorKind::Io,
+        match io_error.kind() {
+            io::ErrorKind::InvalidData => return ErrorKind::Damaged,
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => return ErrorKind::DiskFull,
+            _ => {}
         }
+        // An `io::Error` may wrap another error. Its `source` would skip that error, so use `get_ref`.
+        let Some(inner) = io_error.get_ref() else { return ErrorKind::Io };
+        next = Some(inner);
     }
     ErrorKind::Io
 }
@@ -73,7 +80,8 @@ mod tests {
 
     use super::*;
 
-    fn started_with(cause: Cause) -> Error {
+    /// The error of a start that failed to read its log because of `cause`.
+    fn error_of_start(cause: Cause) -> Error {
         start_error(&Fatal::StorageError(StorageError::read_logs(cause)))
     }
 
@@ -83,7 +91,10 @@ mod tests {
     fn f20_f25_only_what_is_lost_is_damage_when_a_node_starts() {
         let plain = |kind: io::ErrorKind| Cause::from_error(&io::Error::from(kind));
         let wrapped = |error: Error| Cause::from_error(&io::Error::other(error));
+        // These are the numbers of `EMFILE` and `EIO`.
         let no_descriptors = io::Error::from_raw_os_error(24);
+        let failed_read = io::Error::from_raw_os_error(5);
+        // Each case has a cause, and the kind that the start must report for it.
         let cases = [
             (plain(io::ErrorKind::InvalidData), ErrorKind::Damaged),
             (Cause::from_error(&io::Error::new(io::ErrorKind::InvalidData, "a vote")), ErrorKind::Damaged),
@@ -93,12 +104,12 @@ mod tests {
             (Cause::from_error(&io::Error::other(no_descriptors)), ErrorKind::Io),
             (plain(io::ErrorKind::Other), ErrorKind::Io),
             (plain(io::ErrorKind::StorageFull), ErrorKind::DiskFull),
-            (wrapped(Error::io("read a file", &io::Error::from_raw_os_error(5))), ErrorKind::Io),
+            (wrapped(Error::io("read a file", &failed_read)), ErrorKind::Io),
             (wrapped(Error::new(ErrorKind::Stopped, "closed")), ErrorKind::Stopped),
         ];
         for (cause, kind) in cases {
             let text = cause.text.clone();
-            let error = started_with(cause);
+            let error = error_of_start(cause);
             assert_eq!(error.kind(), kind, "{error}");
             assert!(error.to_string().contains(&text), "{error}");
         }

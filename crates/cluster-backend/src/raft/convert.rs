@@ -1,6 +1,10 @@
 //! Converts the types of openraft to messages of `pentad.v1` and back: ids, votes, memberships, entries and
 //! snapshot metadata.
 //!
+//! The Raft log, the snapshots and the network all use these Protobuf messages, the *wire* form. So no stored
+//! or sent byte depends on the types of openraft. Each type implements the trait `Wire`. A member has two
+//! plain functions instead, because openraft keeps its id apart from its data.
+//!
 //! Invariant: [`Wire::from_wire`] restores exactly what [`Wire::to_wire`] was given. Data that no node would
 //! have produced is an error, never a guess.
 
@@ -26,9 +30,9 @@ pub(crate) trait Wire: Sized {
 
     fn from_wire(message: Self::Message) -> Result<Self, Malformed>;
 
-    /// Converts a required field; `what` is the error if it is missing.
-    fn required(message: Option<Self::Message>, what: &'static str) -> Result<Self, Malformed> {
-        Self::from_wire(message.ok_or(Malformed(what))?)
+    /// Converts a required field; `if_missing` is the text of the error if the field is absent.
+    fn required(message: Option<Self::Message>, if_missing: &'static str) -> Result<Self, Malformed> {
+        Self::from_wire(message.ok_or(Malformed(if_missing))?)
     }
 
     /// Converts an optional field.
@@ -73,24 +77,26 @@ impl Wire for Membership {
     fn to_wire(&self) -> wire::Membership {
         let ids = |set: &BTreeSet<NodeId>| wire::NodeIds { ids: set.iter().map(|id| id.0).collect() };
         wire::Membership {
+            // A joint configuration has two sets of voters. The members include the learners.
             voters: self.get_joint_config().iter().map(ids).collect(),
             members: self.nodes().map(|(id, member)| member_to_wire(*id, member)).collect(),
         }
     }
 
     fn from_wire(message: wire::Membership) -> Result<Self, Malformed> {
-        let unusable = Malformed("a membership has an empty set of voters, or an unknown voter");
+        let invalid_voters = Malformed("a membership has an empty set of voters, or an unknown voter");
         if message.voters.iter().any(|set| set.ids.is_empty()) {
-            return Err(unusable);
+            return Err(invalid_voters);
         }
         let voters =
             message.voters.into_iter().map(|set| set.ids.into_iter().map(NodeId).collect()).collect();
-        let count = message.members.len();
+        let listed_count = message.members.len();
         let members: BTreeMap<NodeId, Member> = message.members.into_iter().map(member_from_wire).collect();
-        if members.len() != count {
+        if members.len() != listed_count {
             return Err(Malformed("a membership names a member twice"));
         }
-        Self::new(voters, members).map_err(|_| unusable)
+        // openraft checks that every voter is a member.
+        Self::new(voters, members).map_err(|_| invalid_voters)
     }
 }
 
@@ -127,10 +133,9 @@ impl Wire for Entry {
     fn from_wire(message: wire::RaftEntry) -> Result<Self, Malformed> {
         use wire::raft_entry::Payload;
         let log_id = LogId::required(message.id, "an entry has no log id")?;
-        let payload = match message
-            .payload
-            .ok_or(Malformed("an entry has no payload, or one of a newer version"))?
-        {
+        // Protobuf skips an unknown kind of payload, so that kind looks like a missing payload.
+        let no_payload = Malformed("an entry has no payload, or one of a newer version");
+        let payload = match message.payload.ok_or(no_payload)? {
             Payload::Blank(_) => EntryPayload::Blank,
             Payload::Command(command) => EntryPayload::Normal(command.into()),
             Payload::Membership(membership) => EntryPayload::Membership(Membership::from_wire(membership)?),

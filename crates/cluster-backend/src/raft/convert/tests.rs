@@ -9,7 +9,8 @@ use prost::Message;
 use super::*;
 use crate::raft::types::Payload;
 
-fn through_bytes<T>(value: &T)
+/// Checks that `value` is the same after its conversion to a message, to bytes, and back.
+fn assert_round_trip<T>(value: &T)
 where
     T: Wire + Debug + PartialEq,
     T::Message: Message + Default,
@@ -23,6 +24,7 @@ fn log_id(term: u64, node: u32, index: u64) -> LogId {
     LogId { leader_id: LeaderId { term, node_id: NodeId(node) }, index }
 }
 
+/// A member on the host `name`. The length of the name decides `becomes_voter`, so that both values occur.
 fn member(name: &str) -> Member {
     Member {
         address: format!("{name}:7420"),
@@ -33,13 +35,14 @@ fn member(name: &str) -> Member {
 }
 
 /// Two sets of voters, as during a change, and a learner.
-fn joint() -> Membership {
+fn joint_membership() -> Membership {
     let ids = |ids: &[u32]| ids.iter().copied().map(NodeId).collect::<BTreeSet<_>>();
     let members: BTreeMap<_, _> =
         [(1, "a"), (2, "bb"), (3, "ccc"), (9, "learner")].map(|(id, name)| (NodeId(id), member(name))).into();
     Membership::new(vec![ids(&[1, 2]), ids(&[1, 2, 3])], members).expect("valid")
 }
 
+/// A write of one put, with a request id, an expiry and a value that is not text.
 fn command() -> wire::Command {
     let put = wire::Put {
         key: Bytes::from_static(b"key"),
@@ -62,54 +65,64 @@ fn command() -> wire::Command {
 #[test]
 fn ids_and_votes_come_back() {
     for id in [log_id(0, 0, 0), log_id(1, 2, 3), log_id(u64::MAX, u32::MAX, u64::MAX)] {
-        through_bytes(&id);
+        assert_round_trip(&id);
         for committed in [false, true] {
-            through_bytes(&Vote { leader_id: id.leader_id, committed });
+            assert_round_trip(&Vote { leader_id: id.leader_id, committed });
         }
     }
 }
 
 #[test]
 fn memberships_come_back_with_every_member() {
-    through_bytes(&Membership::default());
-    through_bytes(&joint());
+    assert_round_trip(&Membership::default());
+    assert_round_trip(&joint_membership());
 }
 
 #[test]
 fn entries_of_every_kind_come_back() {
-    let payloads: [Payload; 3] =
-        [EntryPayload::Blank, EntryPayload::Normal(command().into()), EntryPayload::Membership(joint())];
+    let payloads: [Payload; 3] = [
+        EntryPayload::Blank,
+        EntryPayload::Normal(command().into()),
+        EntryPayload::Membership(joint_membership()),
+    ];
     for payload in payloads {
-        through_bytes(&Entry { log_id: log_id(3, 1, 77), payload });
+        assert_round_trip(&Entry { log_id: log_id(3, 1, 77), payload });
     }
 }
 
 #[test]
 fn snapshot_metadata_comes_back() {
-    for (last, membership) in [
-        (None, StoredMembership::default()),
-        (Some(log_id(4, 2, 9)), StoredMembership::new(Some(log_id(3, 1, 2)), joint())),
-    ] {
-        through_bytes(&SnapshotMeta { last_log_id: last, last_membership: membership });
-    }
+    let empty = SnapshotMeta { last_log_id: None, last_membership: StoredMembership::default() };
+    assert_round_trip(&empty);
+
+    // A snapshot up to entry 9, whose members were set by entry 2.
+    let last_membership = StoredMembership::new(Some(log_id(3, 1, 2)), joint_membership());
+    assert_round_trip(&SnapshotMeta { last_log_id: Some(log_id(4, 2, 9)), last_membership });
 }
 
 #[test]
 fn what_no_node_makes_is_refused() {
-    let whole = Entry { log_id: log_id(1, 1, 1), payload: EntryPayload::Membership(joint()) }.to_wire();
-    assert!(Entry::from_wire(wire::RaftEntry { id: None, ..whole.clone() }).is_err());
-    assert!(Entry::from_wire(wire::RaftEntry { payload: None, ..whole }).is_err());
+    // An entry needs both its id and its payload.
+    let valid =
+        Entry { log_id: log_id(1, 1, 1), payload: EntryPayload::Membership(joint_membership()) }.to_wire();
+    assert!(Entry::from_wire(wire::RaftEntry { id: None, ..valid.clone() }).is_err());
+    assert!(Entry::from_wire(wire::RaftEntry { payload: None, ..valid }).is_err());
 
+    // Node 5 is not among the members.
     let unknown_voter =
-        wire::Membership { voters: vec![wire::NodeIds { ids: vec![5] }], ..joint().to_wire() };
+        wire::Membership { voters: vec![wire::NodeIds { ids: vec![5] }], ..joint_membership().to_wire() };
     assert!(Membership::from_wire(unknown_voter).is_err());
-    let nobody = wire::Membership { voters: vec![wire::NodeIds::default()], ..joint().to_wire() };
-    assert!(Membership::from_wire(nobody).is_err());
-    let mut twice = joint().to_wire();
-    twice.members.push(twice.members[0].clone());
-    assert!(Membership::from_wire(twice).is_err());
+
+    let no_voters =
+        wire::Membership { voters: vec![wire::NodeIds::default()], ..joint_membership().to_wire() };
+    assert!(Membership::from_wire(no_voters).is_err());
+
+    let mut member_twice = joint_membership().to_wire();
+    member_twice.members.push(member_twice.members[0].clone());
+    assert!(Membership::from_wire(member_twice).is_err());
 }
 
+/// openraft logs commands, and the keys of users must stay out of logs.
 #[test]
 fn a_displayed_command_names_no_key() {
     assert_eq!(Command::from(command()).to_string(), "write of 1 operations");
