@@ -1,6 +1,11 @@
-//! Deliberate bugs, which show that the simulation can fail.
+//! Deliberate bugs, which show that the simulation of a cluster can fail.
 //!
-//! Only the unit tests of this crate can plant one. In every other build [`planted`] is the constant `false`.
+//! The code of a node calls `planted` at the place of each bug, and misbehaves if the answer is true.
+//! A test plants one bug for its thread, runs the simulation, and demands that a check notices the bug. So
+//! read each such call in this crate as `false`.
+//!
+//! Only the unit tests of this crate can plant a bug. In every other build [`planted`] is the constant
+//! `false`.
 
 /// A mistake that a node could make.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,7 +18,7 @@ pub(crate) enum Bug {
     AcknowledgedBeforeSync,
     /// The leader takes a refused append for an accepted one.
     ConflictCountsAsMatch,
-    /// A follower votes while the lease of its leader lasts.
+    /// A follower votes for another candidate while the lease of its leader lasts.
     LeaseWithoutVoteRefusal,
     /// A leader trusts its lease while it is being removed.
     LeaseOfLeavingLeader,
@@ -31,9 +36,9 @@ pub(crate) enum Bug {
     RetryAppliedTwice,
     /// A restarted replica does not know the requests that it has applied.
     RequestsNotLoaded,
-    /// The commit of a write lacks its position in the log.
+    /// The store commits a write without recording which entry of the Raft log it has applied.
     PositionNotCommitted,
-    /// The replay of a partly stored bundle applies all of its writes.
+    /// The replay of a partly stored bundle, an entry with several writes, applies all of its writes.
     BundleAppliedAgain,
     /// The leader gives the results of a bundle to the wrong callers.
     BundleResultsSwapped,
@@ -43,7 +48,8 @@ pub(crate) enum Bug {
     FirstConditionOnly,
     /// The leader removes the fence of a commit whose lock has ended.
     FenceAlwaysLifted,
-    /// `current` still names the old store after a snapshot has replaced it.
+    /// The file `current`, which names the node's store, still names the old store after a snapshot has
+    /// replaced it.
     InstalledStoreNotNamed,
     /// A small file gets its name before its contents are durable.
     RenamedBeforeSync,
@@ -55,11 +61,11 @@ pub(crate) enum Bug {
     SnapshotOlderThanPurge,
     /// A leader that is no member any more begins another change of members.
     RemovedLeaderChangesMembers,
-    /// No leader completes a change of members that another one has begun.
+    /// No leader completes a change of members that a former leader has left in its joint configuration.
     HalfChangeLeft,
-    /// The wall clock of the leader is the time of the cluster.
+    /// The time of the cluster is the wall clock of the leader, instead of advancing by measured durations.
     WallClockLeads,
-    /// Time stands still without writes.
+    /// The leader proposes no entries that advance the time, so keys do not expire without writes.
     NoClockEntries,
     /// A watch that continues on another node skips the commits in between.
     #[cfg(test)]
@@ -72,7 +78,7 @@ pub(crate) enum Bug {
     IdFromLaggingStore,
     /// A leader never sends entries again that a follower has acknowledged and lost.
     LostEntriesNotResent,
-    /// A node that has lost acknowledged entries votes by the log that it has left.
+    /// A node that has lost acknowledged entries compares a candidate only with the log that it still has.
     VoteIgnoresLostEntries,
     /// A leader sends a refused snapshot again without a pause.
     SnapshotResentAtOnce,
@@ -84,7 +90,7 @@ pub(crate) enum Bug {
     UncommittedRemovalReported,
     /// A node refuses the messages of a member whose removal is not committed.
     LeavingMemberRefused,
-    /// A node believes in its removal, although a leader still counts on it.
+    /// A node keeps believing a report of its removal, although a leader still treats it as a member.
     FalseRemovalKept,
     /// A leader stays the leader while its disk hangs.
     StalledLeaderStays,
@@ -96,17 +102,17 @@ pub(crate) enum Bug {
     MeasurementHidesStall,
     /// A node whose store hangs stands for election.
     StalledNodeCampaigns,
-    /// A node knows of a new leader only after it has synced that fact.
+    /// A node knows of a new leader only after it has synced its vote for that leader.
     LeaderKnownAfterSync,
-    /// A call waits for a leader that has a successor.
+    /// A call keeps waiting for a leader that has been replaced.
     WaitsForFormerLeader,
-    /// An empty node founds a cluster although other nodes of its list are silent.
+    /// An empty node founds a cluster although other nodes of its `join` list are silent.
     SilenceCountsAsEmpty,
     /// The other voters campaign while the target of a handover saves its vote.
     HandoverIgnoresDisk,
     /// A leader purges the log that a member needs after its snapshot.
     PurgeIgnoresTransfer,
-    /// A member receives the files of a snapshot again.
+    /// A member receives files of a snapshot that it already has.
     SnapshotFilesNotReused,
 }
 
