@@ -1,13 +1,24 @@
-//! `Cluster`: members, leadership and the state of the nodes, for operators.
+//! `Cluster`: members, leadership and the state of the nodes, for operators. `Client::cluster` returns it.
+//!
+//! Its methods are of three sorts:
+//!
+//! - A method that takes the address of a node to ask, such as `status_of`, asks only that node, once.
+//! - `status` and `former_ids` ask all known nodes at the same time.
+//! - A change of the members or of the leader goes through `request_change`, which looks for the leader.
+//!
+//! The status and the health each come in three forms, because a released message type never gains fields.
+//! `wire` has the first released form, `latest` has some additions, and `complete` has every field of this
+//! version.
 //!
 //! Invariant: a membership change is requested once. The client sends it to another node only if the first
-//! one refused it before starting, or could not be reached. If the connection breaks, the failure says that
+//! node refused it before starting, or could not be reached. If the connection breaks, the failure says that
 //! the outcome is unknown.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use pentad_protocol::wire::complete::cluster_client::ClusterClient;
 use pentad_protocol::wire::{
     AddLearnerRequest, BootstrapRequest, Failure, FailureKind, LeaderHint, MembersResponse, PromoteRequest,
@@ -28,6 +39,8 @@ use super::link::Link;
 
 /// How long the client looks for a leader. A cluster with a majority elects one within this time.
 const LEADER_SEARCH_MAX: Duration = Duration::from_secs(12);
+/// The shortest pause before the next attempt, if a failure names no new leader.
+const LEADER_SEARCH_PAUSE_MIN: Duration = Duration::from_millis(20);
 
 /// The cluster as a client sees it.
 #[derive(Clone, Copy, Debug)]
@@ -43,10 +56,10 @@ impl<'c> Cluster<'c> {
     /// The status of every known node by address, or the failure of a node that does not respond.
     pub async fn status(self) -> Vec<(String, Result<StatusResponse, Failure>)> {
         let links = self.client.inner.known_nodes.links();
-        let answered = futures_util::future::join_all(links.into_iter().map(status_with_link)).await;
-        answered
+        let answers = join_all(links.into_iter().map(status_with_link)).await;
+        answers
             .into_iter()
-            .map(|(link, answered)| (link.address().to_owned(), answered.map(Into::into)))
+            .map(|(link, status)| (link.address().to_owned(), status.map(Into::into)))
             .collect()
     }
 
@@ -59,7 +72,7 @@ impl<'c> Cluster<'c> {
         self.full_status_of(address).await.map(Into::into)
     }
 
-    /// As [`Self::status_of`], with the free disk space and the replicas that differ.
+    /// The status of the node at `address`, including its free disk space and the replicas that differ.
     ///
     /// # Errors
     ///
@@ -68,11 +81,12 @@ impl<'c> Cluster<'c> {
         self.complete_status_of(address).await.map(Into::into)
     }
 
-    /// As [`Self::full_status_of`], with every field of this version.
+    /// The status of the node at `address`, with every field of this version.
     #[doc(hidden)]
     pub async fn complete_status_of(self, address: &str) -> Result<complete::StatusResponse, Failure> {
-        let known = self.client.inner.known_nodes.links().into_iter().find(|link| link.address() == address);
-        let link = match known {
+        let known_link =
+            self.client.inner.known_nodes.links().into_iter().find(|link| link.address() == address);
+        let link = match known_link {
             Some(link) => link,
             None => Arc::new(Link::new(address, &self.client.inner.known_nodes.dialer)?),
         };
@@ -85,13 +99,13 @@ impl<'c> Cluster<'c> {
         status(&self.client.inner.known_nodes.leader_or_next()).await
     }
 
-    /// The ids that the cluster had before its recoveries, according to the nodes that respond. Its backups
-    /// continue in a directory of any of these.
+    /// The ids that the cluster had before its recoveries, according to the nodes that respond. A backup
+    /// directory that was made under any of these ids still accepts backups of this cluster.
     pub async fn former_ids(self) -> Vec<[u8; 16]> {
         let links = self.client.inner.known_nodes.links();
-        // A node of an older version knows no former ids, so those of all nodes count.
-        let answered = futures_util::future::join_all(links.into_iter().map(status_with_link)).await;
-        let statuses = answered.into_iter().filter_map(|(_, status)| status.ok());
+        // A node of an older version reports no former ids, so the result is the union over all nodes.
+        let answers = join_all(links.into_iter().map(status_with_link)).await;
+        let statuses = answers.into_iter().filter_map(|(_, status)| status.ok());
         let ids = statuses.flat_map(|status| status.former_cluster_ids);
         let distinct: BTreeSet<[u8; 16]> = ids.filter_map(|id| id[..].try_into().ok()).collect();
         Vec::from_iter(distinct)
@@ -106,7 +120,7 @@ impl<'c> Cluster<'c> {
         self.client.members().await
     }
 
-    /// As [`Self::members`], and whether the cluster accepts writes.
+    /// The present members, and whether the cluster accepts writes.
     ///
     /// # Errors
     ///
@@ -115,7 +129,7 @@ impl<'c> Cluster<'c> {
         self.complete_health().await.map(Into::into)
     }
 
-    /// As [`Self::health`], with every field of this version.
+    /// The members and the health of the cluster, with every field of this version.
     #[doc(hidden)]
     pub async fn complete_health(self) -> Result<complete::MembersResponse, Failure> {
         self.client.ask_for_members().await
@@ -129,7 +143,7 @@ impl<'c> Cluster<'c> {
     /// If a node already belongs to a cluster, or the others cannot reach it.
     pub async fn bootstrap(self, addresses: Vec<String>) -> Result<MembersResponse, Failure> {
         let request = BootstrapRequest { addresses };
-        self.change(|mut node| {
+        self.request_change(|mut node| {
             let request = request.clone();
             async move { node.bootstrap(request).await }
         })
@@ -145,7 +159,7 @@ impl<'c> Cluster<'c> {
     /// If the node cannot be reached, or already belongs to a cluster.
     pub async fn add(self, address: &str, becomes_voter: bool) -> Result<MembersResponse, Failure> {
         let request = AddLearnerRequest { address: address.to_owned(), becomes_voter };
-        self.change(|mut node| {
+        self.request_change(|mut node| {
             let request = request.clone();
             async move { node.add_learner(request).await }
         })
@@ -159,7 +173,9 @@ impl<'c> Cluster<'c> {
     ///
     /// If the member is not a learner, or lags behind.
     pub async fn promote(self, id: u32) -> Result<MembersResponse, Failure> {
-        self.change(|mut node| async move { node.promote(PromoteRequest { id }).await }).await.map(Into::into)
+        self.request_change(|mut node| async move { node.promote(PromoteRequest { id }).await })
+            .await
+            .map(Into::into)
     }
 
     /// Removes a member from the cluster.
@@ -168,7 +184,9 @@ impl<'c> Cluster<'c> {
     ///
     /// If the node is not a member, or is the last voter.
     pub async fn remove(self, id: u32) -> Result<MembersResponse, Failure> {
-        self.change(|mut node| async move { node.remove(RemoveRequest { id }).await }).await.map(Into::into)
+        self.request_change(|mut node| async move { node.remove(RemoveRequest { id }).await })
+            .await
+            .map(Into::into)
     }
 
     /// Transfers leadership to the voter `to`, or to the most up-to-date one, and returns the new leader.
@@ -178,16 +196,17 @@ impl<'c> Cluster<'c> {
     /// If the member is not a voter, lags too far behind, or does not become the leader.
     pub async fn transfer(self, to: Option<u32>) -> Result<Option<LeaderHint>, Failure> {
         let request = TransferLeadershipRequest { to };
-        let moved = self.change(|mut node| async move { node.transfer_leadership(request).await }).await?;
-        self.client.inner.known_nodes.learn_leader(moved.leader.as_ref());
-        // A leader of version 0.1.2 reports success whichever node has won.
-        if let (Some(to), Some(leader)) = (to, &moved.leader)
+        let response =
+            self.request_change(|mut node| async move { node.transfer_leadership(request).await }).await?;
+        self.client.inner.known_nodes.learn_leader(response.leader.as_ref());
+        // A leader of version 0.1.2 reports success even if another node than `to` has won the election.
+        if let (Some(to), Some(leader)) = (to, &response.leader)
             && leader.id != to
         {
             let text = format!("node {} became the leader instead of node {to}; try again", leader.id);
             return Err(Failure::new(FailureKind::Unavailable, text));
         }
-        Ok(moved.leader)
+        Ok(response.leader)
     }
 
     /// Makes the node at `address` take a snapshot and purge the Raft log that it covers. Without an address,
@@ -197,16 +216,16 @@ impl<'c> Cluster<'c> {
     ///
     /// If the node fails to take the snapshot.
     pub async fn snapshot(self, address: Option<&str>) -> Result<SnapshotResponse, Failure> {
-        match address {
-            None => self.change(|mut node| async move { node.snapshot(SnapshotRequest {}).await }).await,
-            Some(address) => {
-                let mut node = Link::new(address, &self.client.inner.known_nodes.dialer)?.cluster();
-                let until = Instant::now() + self.client.deadline;
-                match timeout_at(until, node.snapshot(SnapshotRequest {})).await {
-                    Ok(answered) => Ok(answered.map_err(failure_of_request)?.into_inner()),
-                    Err(_) => Err(Failure::new(FailureKind::TimedOut, "no answer in time")),
-                }
-            }
+        let Some(address) = address else {
+            return self
+                .request_change(|mut node| async move { node.snapshot(SnapshotRequest {}).await })
+                .await;
+        };
+        let mut node = Link::new(address, &self.client.inner.known_nodes.dialer)?.cluster();
+        let until = Instant::now() + self.client.deadline;
+        match timeout_at(until, node.snapshot(SnapshotRequest {})).await {
+            Ok(answered) => Ok(answered.map_err(failure_of_request)?.into_inner()),
+            Err(_) => Err(Failure::new(FailureKind::TimedOut, "no answer in time")),
         }
     }
 
@@ -218,11 +237,13 @@ impl<'c> Cluster<'c> {
     /// If the node does not respond, or cannot reach a majority; [`FailureKind::Unsupported`] if it is too
     /// old for backups.
     pub async fn backup_from(self, address: &str) -> Result<BackupStream, Failure> {
+        // The empty name asks for a single backup, which is no round of a continuous backup.
         self.backup_round_from(address, "", 0).await
     }
 
-    /// Makes the node at `address` take a backup for one round of the continuous backup `name`. The node keeps its
-    /// log from the segment `copied` on.
+    /// Makes the node at `address` take a backup for one round of the continuous backup `name`. `copied` is
+    /// the id of the last log segment in the previous round, or 0. The node keeps its log from that segment
+    /// on.
     #[doc(hidden)]
     pub async fn backup_round_from(
         self,
@@ -230,16 +251,26 @@ impl<'c> Cluster<'c> {
         name: &str,
         copied: u64,
     ) -> Result<BackupStream, Failure> {
-        let first = crate::wire::BackupRequest { segment: name.to_owned(), start: copied, end: 0 };
+        // In the first request of a backup, `segment` and `start` carry the name and the segment id.
+        let first_request = crate::wire::BackupRequest { segment: name.to_owned(), start: copied, end: 0 };
         let link = Link::new(address, &self.client.inner.known_nodes.dialer)?;
-        match timeout_at(Instant::now() + self.client.deadline, BackupStream::open(&link, first)).await {
+        match timeout_at(Instant::now() + self.client.deadline, BackupStream::open(&link, first_request))
+            .await
+        {
             Ok(opened) => opened,
             Err(_) => Err(Failure::new(FailureKind::TimedOut, format!("{address} took no backup in time"))),
         }
     }
 
-    /// Requests a change from the leader, and from the next leader if it changes.
-    async fn change<T, F>(self, ask: impl Fn(ClusterClient<Route>) -> F) -> Result<T, Failure>
+    /// Sends a change to the probable leader. `send_request` makes the gRPC call on the node that it is
+    /// given.
+    ///
+    /// The request is repeated only if the node has certainly not begun the change. The repetitions end at
+    /// the client's deadline, or after `LEADER_SEARCH_MAX` if the failure names no leader.
+    async fn request_change<T, F>(
+        self,
+        send_request: impl Fn(ClusterClient<Route>) -> F,
+    ) -> Result<T, Failure>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
@@ -248,36 +279,68 @@ impl<'c> Cluster<'c> {
         let mut backoff = Backoff::default();
         loop {
             let link = self.client.inner.known_nodes.leader_or_next();
-            let (never_left, failure) = match timeout_at(until, self.client.inner.check_member(&link)).await {
-                Ok(Ok(())) => match timeout_at(until, ask(link.cluster())).await {
-                    Ok(Ok(answered)) => return Ok(answered.into_inner()),
-                    Ok(Err(status)) => (never_left(&status), Failure::of_change(status)),
-                    Err(_) => return Err(advised(Failure::unknown_outcome("no answer in time"))),
+            // The request does not name its cluster, so the client checks the node's cluster first.
+            let cluster_check = timeout_at(until, self.client.inner.check_member(&link)).await;
+            let FailedAttempt { failure, is_unsent_and_retryable } = match cluster_check {
+                Ok(Ok(())) => match timeout_at(until, send_request(link.cluster())).await {
+                    Ok(Ok(response)) => return Ok(response.into_inner()),
+                    Ok(Err(status)) => FailedAttempt::of_request(status),
+                    Err(_elapsed) => return Err(with_advice(Failure::unknown_outcome("no answer in time"))),
                 },
-                Ok(Err(failure)) => (is_retryable(&failure), Failure { outcome_unknown: false, ..failure }),
-                Err(_) => (true, Failure::new(FailureKind::TimedOut, "no answer in time")),
+                Ok(Err(failure)) => FailedAttempt::of_cluster_check(failure),
+                Err(_elapsed) => FailedAttempt {
+                    failure: Failure::new(FailureKind::TimedOut, "no answer in time"),
+                    is_unsent_and_retryable: true,
+                },
             };
+
             let pause = backoff.next();
             let is_refused = matches!(failure.kind(), FailureKind::NotLeader | FailureKind::Stopped);
+            let is_safe_to_repeat = (is_refused || is_unsent_and_retryable) && !failure.outcome_unknown;
             let is_leaderless = failure.leader.is_none() && begun.elapsed() >= LEADER_SEARCH_MAX;
-            let may_retry = (is_refused || never_left) && !failure.outcome_unknown && !is_leaderless;
+            let may_retry = is_safe_to_repeat && !is_leaderless;
             if !may_retry || Instant::now() + pause >= until {
                 let message = format!("{}: {}", link.address(), failure.message);
-                return Err(advised(Failure { message, ..failure }));
+                return Err(with_advice(Failure { message, ..failure }));
             }
-            if !self.client.inner.known_nodes.learn_leader(failure.leader.as_ref()) {
+
+            // If the failure names a new leader, the next attempt goes there without a pause.
+            let is_new_leader = self.client.inner.known_nodes.learn_leader(failure.leader.as_ref());
+            if !is_new_leader {
                 link.back_off();
                 self.client.inner.search_leader();
-                sleep(pause.max(Duration::from_millis(20))).await;
+                sleep(pause.max(LEADER_SEARCH_PAUSE_MIN)).await;
             }
         }
     }
 }
 
-/// Adds advice to a failure whose outcome is unknown.
-fn advised(failure: Failure) -> Failure {
-    match failure.outcome_unknown {
-        true => failure.with_action("check the members before you repeat the request"),
-        false => failure,
+/// A failed attempt to request a change from one node.
+struct FailedAttempt {
+    failure: Failure,
+    /// Whether the change was never sent, for a reason that another attempt may avoid.
+    is_unsent_and_retryable: bool,
+}
+
+impl FailedAttempt {
+    /// The request for the change has failed. It was never sent if no connection to the node existed.
+    fn of_request(status: Status) -> Self {
+        let is_unsent_and_retryable = never_left(&status);
+        Self { failure: Failure::of_change(status), is_unsent_and_retryable }
+    }
+
+    /// The check of the node's cluster has failed. The change was not sent, so its outcome is known.
+    fn of_cluster_check(failure: Failure) -> Self {
+        let is_unsent_and_retryable = is_retryable(&failure);
+        Self { failure: Failure { outcome_unknown: false, ..failure }, is_unsent_and_retryable }
+    }
+}
+
+/// Adds advice for the operator to `failure`, if its outcome is unknown.
+fn with_advice(failure: Failure) -> Failure {
+    if failure.outcome_unknown {
+        failure.with_action("check the members before you repeat the request")
+    } else {
+        failure
     }
 }

@@ -1,4 +1,17 @@
 //! Discovers the cluster: when the client connects, and again when the leader has changed.
+//!
+//! `ClientBuilder` calls `connect` with the addresses that the user has named:
+//!
+//! 1. The client asks all these nodes for their status at the same time.
+//! 2. After the first answer from a member of a cluster, it waits only `OTHER_NODES_WAIT` for the other
+//!    nodes. The connection fails if two answers name different clusters.
+//! 3. It takes the leader and the id of the cluster from that first answer, and asks that node for the
+//!    members.
+//! 4. A task reads the answers that come later. If one names another cluster, the client refuses all later
+//!    calls.
+//!
+//! After a failed attempt of a call, `Inner::search_leader` asks all known nodes for the leader again. The
+//! requests for the status and the members of one node are here too.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
@@ -25,8 +38,23 @@ use super::link::Link;
 const OTHER_NODES_WAIT: Duration = Duration::from_millis(250);
 /// Timeout for a request about status or members.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+/// The wait that a failed connection recommends before the next one.
+const CONNECT_RETRY_AFTER_MS: u64 = 1_000;
 
-/// Connects to the cluster that the nodes at `addresses` belong to.
+/// A node, and the result of asking it for its status.
+type StatusAnswer = (Arc<Link>, Result<StatusResponse, Failure>);
+/// The status requests that have not ended yet.
+type StatusRequests = FuturesUnordered<BoxFuture<'static, StatusAnswer>>;
+
+/// The node from which the client learns its cluster. The cluster of every other node is compared with this
+/// node's.
+struct ReferenceNode {
+    link: Arc<Link>,
+    status: StatusResponse,
+}
+
+/// Connects to the cluster that the nodes at `addresses` belong to. `background` is the private runtime of a
+/// client that blocks.
 pub(super) async fn connect(
     builder: ClientBuilder,
     addresses: &[String],
@@ -36,97 +64,107 @@ pub(super) async fn connect(
     let deadline = builder.deadline;
     let inner = Inner::new(builder, KnownNodes::new(addresses, dialer)?, background)?;
     let client = Client::of(Arc::new(inner), deadline);
-    let mut asked: StatusRequests =
+
+    let mut requests: StatusRequests =
         client.inner.known_nodes.links().into_iter().map(|link| status_with_link(link).boxed()).collect();
-    let mut failures = Vec::new();
-    // The first responding node that belongs to a cluster, or else the first responding node.
-    let mut found: Option<(Arc<Link>, StatusResponse)> = None;
-    let mut until = None;
-    while let Some((link, answered)) = next_of(&mut asked, until).await {
-        match answered.and_then(|status| check_version(&link, status)) {
-            Ok(status) => {
-                if let Some((first, known)) = &found {
-                    check_same(first, known, &link, &status)?;
-                }
-                if !cluster_of(&status).is_empty() {
-                    until.get_or_insert_with(|| Instant::now() + OTHER_NODES_WAIT);
-                }
-                if found.as_ref().is_none_or(|(_, known)| cluster_of(known).is_empty()) {
-                    found = Some((link, status));
-                }
-            }
-            Err(failure) => failures.push((link, failure)),
-        }
+    let reference = choose_reference_node(&mut requests).await?;
+
+    let status = &reference.status;
+    let leader = LeaderHint { id: status.leader_id.unwrap_or(0), address: status.leader_address.clone() };
+    client.inner.serves_bucket.get_or_init(|| status.serves_bucket);
+    client.inner.known_nodes.learn_leader(Some(&leader));
+    client.inner.known_nodes.learn_cluster(&cluster_of(status));
+    // Knowing all members saves forwarding. A failure is ignored, because a node without a cluster cannot
+    // list any.
+    if let Ok(members) = members(&reference.link).await {
+        client.inner.known_nodes.learn_members(&members);
     }
-    if let Some((link, status)) = found {
-        let leader = LeaderHint { id: status.leader_id.unwrap_or(0), address: status.leader_address.clone() };
-        client.inner.serves_bucket.get_or_init(|| status.serves_bucket);
-        client.inner.known_nodes.learn_leader(Some(&leader));
-        client.inner.known_nodes.learn_cluster(&cluster_of(&status));
-        // Knowing all members saves forwarding. A node without a cluster cannot list any.
-        if let Ok(members) = members(&link).await {
-            client.inner.known_nodes.learn_members(&members);
-        }
-        if !asked.is_empty() {
-            tokio::spawn(check_late_responses(
-                Arc::downgrade(&client.inner.cluster_conflict),
-                asked,
-                link,
-                status,
-            ));
-        }
-        return Ok(client);
+
+    if !requests.is_empty() {
+        let cluster_conflict = Arc::downgrade(&client.inner.cluster_conflict);
+        tokio::spawn(check_late_responses(cluster_conflict, requests, reference));
     }
-    Err(no_node_answers(failures))
+    Ok(client)
 }
 
-/// Combines the failures of all named nodes into the failure of the connection.
+/// Reads the answers to `requests`, and returns the first node that belongs to a cluster. If no node does, it
+/// returns the last node that has answered. The requests of slow nodes stay in `requests`.
+async fn choose_reference_node(requests: &mut StatusRequests) -> Result<ReferenceNode, Failure> {
+    let mut failures = Vec::new();
+    let mut reference: Option<ReferenceNode> = None;
+    // The first answer from a member of a cluster sets this end of the wait.
+    let mut until = None;
+    while let Some((link, answer)) = next_answer(requests, until).await {
+        let status = match answer.and_then(|status| check_version(&link, status)) {
+            Ok(status) => status,
+            Err(failure) => {
+                failures.push((link, failure));
+                continue;
+            }
+        };
+        if let Some(reference) = &reference {
+            check_same_cluster(&reference.link, &reference.status, &link, &status)?;
+        }
+        if !cluster_of(&status).is_empty() {
+            until.get_or_insert_with(|| Instant::now() + OTHER_NODES_WAIT);
+        }
+        let has_found_cluster = reference.as_ref().is_some_and(|node| !cluster_of(&node.status).is_empty());
+        if !has_found_cluster {
+            reference = Some(ReferenceNode { link, status });
+        }
+    }
+    reference.ok_or_else(|| no_node_answers(failures))
+}
+
+/// The next answer; `None` after the last one, or when `until` has passed.
+async fn next_answer(requests: &mut StatusRequests, until: Option<Instant>) -> Option<StatusAnswer> {
+    match until {
+        None => requests.next().await,
+        Some(until) => timeout_at(until, requests.next()).await.ok().flatten(),
+    }
+}
+
+/// Combines the failures of all named nodes into the failure of the connection. Its kind is that of the first
+/// failure.
 fn no_node_answers(failures: Vec<(Arc<Link>, Failure)>) -> Failure {
-    // All nodes refuse an invalid token with the same message, so it is reported once.
-    let mut reasons: Vec<(String, String)> = Vec::new();
-    for (link, failure) in &failures {
-        match reasons.iter_mut().find(|(_, message)| *message == failure.message) {
+    let reasons = describe_failures(&failures);
+    let kind = failures.first().map_or(FailureKind::Unavailable, |(_, failure)| failure.kind());
+    let supported_versions = failures
+        .into_iter()
+        .map(|(_, failure)| failure.supported_versions)
+        .find(|versions| !versions.is_empty())
+        .unwrap_or_default();
+    let failure = Failure::new(kind, format!("no node answers as a member of a cluster ({reasons})"));
+    Failure { supported_versions, ..failure.with_retry_after_ms(CONNECT_RETRY_AFTER_MS) }
+}
+
+/// Lists each distinct message once, with its nodes: `a:1, b:1: message; c:1: other message`. All nodes
+/// refuse an invalid token with the same message, for example.
+fn describe_failures(failures: &[(Arc<Link>, Failure)]) -> String {
+    let mut groups: Vec<(String, String)> = Vec::new();
+    for (link, failure) in failures {
+        match groups.iter_mut().find(|(_, message)| *message == failure.message) {
             Some((addresses, _)) => *addresses = format!("{addresses}, {}", link.address()),
-            None => reasons.push((link.address().to_owned(), failure.message.clone())),
+            None => groups.push((link.address().to_owned(), failure.message.clone())),
         }
     }
     let reasons: Vec<String> =
-        reasons.into_iter().map(|(addresses, message)| format!("{addresses}: {message}")).collect();
-    let kind = failures.first().map_or(FailureKind::Unavailable, |(_, failure)| failure.kind());
-    let versions = failures
-        .into_iter()
-        .map(|(_, failure)| failure.supported_versions)
-        .find(|versions| !versions.is_empty());
-    let failure =
-        Failure::new(kind, format!("no node answers as a member of a cluster ({})", reasons.join("; ")));
-    Failure { supported_versions: versions.unwrap_or_default(), ..failure.with_retry_after_ms(1_000) }
+        groups.into_iter().map(|(addresses, message)| format!("{addresses}: {message}")).collect();
+    reasons.join("; ")
 }
 
-/// Pending status requests.
-type StatusRequests = FuturesUnordered<BoxFuture<'static, (Arc<Link>, Result<StatusResponse, Failure>)>>;
-
-/// The next response; `None` after the last one or at the timeout.
-async fn next_of(
-    asked: &mut StatusRequests,
-    until: Option<Instant>,
-) -> Option<(Arc<Link>, Result<StatusResponse, Failure>)> {
-    match until {
-        None => asked.next().await,
-        Some(until) => timeout_at(until, asked.next()).await.ok().flatten(),
-    }
-}
-
-/// Reads late responses, and makes the client refuse all calls if one comes from another cluster.
+/// Reads the answers that come after the client has connected. If one names another cluster than `reference`
+/// does, this sets `cluster_conflict`, which makes the client refuse its calls.
 async fn check_late_responses(
     cluster_conflict: Weak<OnceLock<Failure>>,
-    mut asked: StatusRequests,
-    first: Arc<Link>,
-    known: StatusResponse,
+    mut requests: StatusRequests,
+    reference: ReferenceNode,
 ) {
-    while let Some((link, answered)) = asked.next().await {
+    while let Some((link, answer)) = requests.next().await {
+        // The upgrade fails when the client was dropped.
         let Some(cluster_conflict) = cluster_conflict.upgrade() else { return };
-        if let Ok(status) = answered
-            && let Err(failure) = check_same(&first, &known, &link, &status)
+        if let Ok(status) = answer
+            && let Err(failure) = check_same_cluster(&reference.link, &reference.status, &link, &status)
         {
             // The first conflict is enough.
             cluster_conflict.get_or_init(|| failure);
@@ -140,15 +178,19 @@ fn cluster_of(status: &StatusResponse) -> Bytes {
     status.node.as_ref().map(|node| node.cluster_id.clone()).unwrap_or_default()
 }
 
+/// Whether two cluster ids conflict. An empty id stands for no cluster, and conflicts with no other id.
+fn are_different_clusters(first: &Bytes, second: &Bytes) -> bool {
+    !first.is_empty() && !second.is_empty() && first != second
+}
+
 /// Refuses two nodes of different clusters: the calls would be split between the clusters.
-fn check_same(
+fn check_same_cluster(
     first: &Link,
-    known: &StatusResponse,
+    first_status: &StatusResponse,
     second: &Link,
-    status: &StatusResponse,
+    second_status: &StatusResponse,
 ) -> Result<(), Failure> {
-    let clusters = [cluster_of(known), cluster_of(status)];
-    if clusters.iter().any(Bytes::is_empty) || clusters[0] == clusters[1] {
+    if !are_different_clusters(&cluster_of(first_status), &cluster_of(second_status)) {
         return Ok(());
     }
     let text = format!(
@@ -160,6 +202,7 @@ fn check_same(
     Err(Failure::new(FailureKind::Mismatch, text))
 }
 
+/// Returns `status` if the node speaks the protocol version of this client, or lists no versions.
 fn check_version(link: &Link, status: StatusResponse) -> Result<StatusResponse, Failure> {
     if status.protocol_versions.is_empty() || status.protocol_versions.contains(&PROTOCOL_VERSION) {
         return Ok(status);
@@ -169,7 +212,8 @@ fn check_version(link: &Link, status: StatusResponse) -> Result<StatusResponse, 
     Err(Failure { supported_versions, ..Failure::new(FailureKind::Mismatch, text) })
 }
 
-/// Requests the status of a node, and marks the node as silent if it does not answer.
+/// Requests the status of a node. If the node does not answer, this marks it as silent, so that calls prefer
+/// other nodes.
 pub(super) async fn status(link: &Arc<Link>) -> Result<StatusResponse, Failure> {
     let mut client = link.cluster();
     let answered = match timeout(REQUEST_TIMEOUT, client.status(StatusRequest {})).await {
@@ -183,7 +227,7 @@ pub(super) async fn status(link: &Arc<Link>) -> Result<StatusResponse, Failure> 
 }
 
 /// Requests the status of a node and returns it with the link, for callers that ask several nodes at once.
-pub(super) async fn status_with_link(link: Arc<Link>) -> (Arc<Link>, Result<StatusResponse, Failure>) {
+pub(super) async fn status_with_link(link: Arc<Link>) -> StatusAnswer {
     let answered = status(&link).await;
     (link, answered)
 }
@@ -202,20 +246,21 @@ pub(super) async fn members(link: &Link) -> Result<MembersResponse, Failure> {
 }
 
 /// The failure for a node of another cluster. The next node may serve the call.
-pub(super) fn foreign(link: &Link) -> Failure {
+pub(super) fn node_of_other_cluster(link: &Link) -> Failure {
     let text = format!("{} belongs to another cluster now; connect again to use that one", link.address());
     Failure::new(FailureKind::Unavailable, text)
 }
 
 impl Inner {
-    /// Checks that a node belongs to the cluster of this client, before a request that names no cluster.
+    /// Checks that a node belongs to no other cluster than that of this client. Call it before a request that
+    /// carries no cluster id, because the node cannot refuse such a request itself.
     pub(super) async fn check_member(&self, link: &Arc<Link>) -> Result<(), Failure> {
         let theirs = cluster_of(&status(link).await?);
         let ours = self.known_nodes.cluster_id();
-        if ours.is_empty() || theirs.is_empty() || ours == theirs { Ok(()) } else { Err(foreign(link)) }
+        if are_different_clusters(&ours, &theirs) { Err(node_of_other_cluster(link)) } else { Ok(()) }
     }
 
-    /// Refuses the call if the given nodes belong to two clusters.
+    /// Refuses a call if a late answer has shown that the named nodes belong to two clusters.
     pub(super) fn check_one_cluster(&self) -> Result<(), Failure> {
         match self.cluster_conflict.get() {
             Some(failure) => Err(failure.clone()),
@@ -225,25 +270,28 @@ impl Inner {
 
     /// Looks for the leader in the background, unless a search is already running.
     pub(super) fn search_leader(self: &Arc<Self>) {
-        if self.is_searching.swap(true, Ordering::AcqRel) {
+        let was_searching = self.is_searching.swap(true, Ordering::AcqRel);
+        if was_searching {
             return;
         }
         let inner = Arc::clone(self);
         tokio::spawn(async move {
-            let mut asked: FuturesUnordered<_> =
+            let mut requests: FuturesUnordered<_> =
                 inner.known_nodes.links().into_iter().map(members_with_link).collect();
-            while let Some((link, answered)) = asked.next().await {
-                match answered {
-                    Ok(members) if members.leader_id.is_none() => {}
-                    Ok(members) => {
-                        let is_our_cluster = inner.known_nodes.learn_members(&members);
-                        if is_our_cluster {
-                            break;
-                        }
-                        link.back_off();
-                    }
-                    Err(_) => link.back_off(),
+            // The first answer that names a leader of this client's cluster ends the search.
+            while let Some((link, answer)) = requests.next().await {
+                let Ok(members) = answer else {
+                    link.back_off();
+                    continue;
+                };
+                if members.leader_id.is_none() {
+                    continue;
                 }
+                let is_our_cluster = inner.known_nodes.learn_members(&members);
+                if is_our_cluster {
+                    break;
+                }
+                link.back_off();
             }
             inner.is_searching.store(false, Ordering::Release);
         });
@@ -260,6 +308,7 @@ mod tests {
     use super::*;
     use pentad_protocol::wire::NodeIdentity;
 
+    /// The status of a node that belongs to the cluster with this id.
     fn node_of(cluster: &'static [u8]) -> StatusResponse {
         let node = NodeIdentity { cluster_id: Bytes::from_static(cluster), ..NodeIdentity::default() };
         StatusResponse { node: Some(node), ..StatusResponse::default() }
@@ -270,10 +319,13 @@ mod tests {
     #[tokio::test]
     async fn f23_nodes_of_two_clusters_are_refused_by_name() {
         let [a, b] = ["a:1", "b:1"].map(|address| Link::new(address, &Dialer::default()).unwrap());
+
+        // Two nodes of one cluster pass, and so does a node without a cluster.
         for (first, second) in [(&b"1"[..], &b"1"[..]), (b"", b"1"), (b"1", b"")] {
-            check_same(&a, &node_of(first), &b, &node_of(second)).unwrap();
+            check_same_cluster(&a, &node_of(first), &b, &node_of(second)).unwrap();
         }
-        let failure = check_same(&a, &node_of(b"1"), &b, &node_of(b"2")).unwrap_err();
+
+        let failure = check_same_cluster(&a, &node_of(b"1"), &b, &node_of(b"2")).unwrap_err();
         assert!(failure.message.contains("a:1 and b:1 belong to two clusters"), "{failure}");
     }
 }

@@ -1,7 +1,16 @@
 //! `Hold`: an id under which nodes hold a view for this client.
 //!
-//! Invariant: every node that may have received the id gets a release when the hold is dropped. The release follows
-//! the earlier calls on the same stream. A node that has lost the stream has released everything.
+//! A *view* is the state of the store at one commit. A node keeps a snapshot of it between calls, under an id
+//! that the client chooses. A snapshot view owns a `Hold`, and so does each read that may take several pages.
+//!
+//! 1. Before the retry loop sends a call with the id, it records the node: `record_request`.
+//! 2. The node that answers becomes the *holder*: `record_answer`. Later calls go to the holder first.
+//! 3. A node frees the id by itself after the last page of a read, unless the read asks to keep it:
+//!    `record_end`.
+//! 4. Dropping the `Hold` sends a release to the recorded nodes that remain.
+//!
+//! Invariant: every node that may still have the id gets a release when the hold is dropped. The release
+//! follows the earlier calls on the same stream. A node that has lost the stream has released everything.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,12 +23,14 @@ use super::call_stream::Outbound;
 use super::handle::Client;
 use super::link::{Lane, Link};
 
-/// The length of a release, rounded up.
+/// The encoded length of a release, rounded up.
 const RELEASE_BYTES: usize = 32;
 
 #[derive(Debug)]
 pub(crate) struct Hold {
+    /// Unique in this process, and never 0, which means "no hold" in the protocol.
     pub(crate) id: u64,
+    /// The client's limit on bytes in flight. Every queued call carries a permit from it, even a release.
     in_flight: Arc<Semaphore>,
     nodes: Mutex<Nodes>,
 }
@@ -34,9 +45,9 @@ struct Nodes {
 
 impl Hold {
     pub(crate) fn new(client: &Client) -> Self {
-        static NEXT: AtomicU64 = AtomicU64::new(1);
+        static NEXT_ID: AtomicU64 = AtomicU64::new(1);
         let in_flight = Arc::clone(&client.inner.in_flight);
-        Self { id: NEXT.fetch_add(1, Ordering::Relaxed), in_flight, nodes: Mutex::default() }
+        Self { id: NEXT_ID.fetch_add(1, Ordering::Relaxed), in_flight, nodes: Mutex::default() }
     }
 
     /// The node that holds the view, unless its stream was lost.
@@ -57,7 +68,7 @@ impl Hold {
         self.nodes().holder = Some(Arc::clone(link));
     }
 
-    /// Records that the last answer has ended the hold on its node.
+    /// Records that the holder has freed the id with its last answer, and so needs no release.
     pub(crate) fn record_end(&self) {
         let mut nodes = self.nodes();
         if let Some(holder) = nodes.holder.take() {
@@ -74,29 +85,36 @@ impl Hold {
 impl Drop for Hold {
     fn drop(&mut self) {
         for stream in self.nodes().asked.iter().filter_map(|link| link.open_stream(Lane::Calls)) {
+            // A drop cannot wait, so the release takes a permit for zero bytes.
             let Ok(permit) = Arc::clone(&self.in_flight).try_acquire_many_owned(0) else { return };
-            let release = Some(view_request::Kind::Release(Nothing {}));
-            let request = Some(ViewRequest { id: self.id, kind: release, ..ViewRequest::default() });
-            let kind = call::Kind::View(ViewCall { request, ..ViewCall::default() });
-            let _closed_or_not_waited_for =
-                stream.send(Outbound { kind, due: Instant::now(), bytes: RELEASE_BYTES, permit });
+            let release =
+                Outbound { kind: release_call(self.id), due: Instant::now(), bytes: RELEASE_BYTES, permit };
+            // Nobody waits for the reply. If the stream has closed, the node releases the view by itself.
+            drop(stream.send(release));
         }
     }
 }
 
-/// The request of a call on a view.
+/// The call that releases the view which a node holds under `id`.
+fn release_call(id: u64) -> call::Kind {
+    let release = view_request::Kind::Release(Nothing {});
+    let request = ViewRequest { id, kind: Some(release), ..ViewRequest::default() };
+    call::Kind::View(ViewCall { request: Some(request), ..ViewCall::default() })
+}
+
+/// The request of a call on a view; `None` for any other call.
 pub(super) fn view_request(kind: &call::Kind) -> Option<&ViewRequest> {
     if let call::Kind::View(call) = kind { call.request.as_ref() } else { None }
 }
 
-/// Whether a call is sent although nobody waits for its reply.
+/// Whether a call releases a view. The stream sends such a call although nobody waits for its reply.
 pub(super) fn is_release(kind: &call::Kind) -> bool {
     view_request(kind).is_some_and(|request| matches!(request.kind, Some(view_request::Kind::Release(_))))
 }
 
-/// Whether a node may need the whole deadline for a call: it sorts all entries, or skips a part of a long value.
+/// Whether a node may need the whole deadline for a call. That is so if the node has to skip a part of a long
+/// value, or to sort all entries by age.
 pub(super) fn is_slow(kind: &call::Kind) -> bool {
-    view_request(kind).is_some_and(|request| {
-        request.skip_bytes > 0 || matches!(request.kind, Some(view_request::Kind::NewestFirst(_)))
-    })
+    let Some(request) = view_request(kind) else { return false };
+    request.skip_bytes > 0 || matches!(request.kind, Some(view_request::Kind::NewestFirst(_)))
 }

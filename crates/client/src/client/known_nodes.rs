@@ -1,8 +1,13 @@
-//! The nodes that a client knows, and the probable leader.
+//! The nodes that a client knows, and the probable leader. Each attempt of a call gets its node from here.
+//!
+//! The list holds one `Link`, a connection, for each node. It starts with the *named* nodes, whose addresses
+//! the user gave. The `learn_` methods add what the nodes report: the id of the cluster, its members and its
+//! leader. `leader_or_next` chooses the leader, and `next` spreads calls over the nodes in round-robin order.
+//! Both avoid nodes that have just failed.
 //!
 //! Invariant: this knowledge saves time but is never needed for correctness: every node serves every call, by
-//! forwarding it if necessary. The nodes that the caller named are kept, whatever the members of the cluster
-//! are.
+//! forwarding it if necessary. The named nodes are kept, whatever the members of the cluster are. So the list
+//! is never empty.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -18,8 +23,9 @@ use super::link::{Link, Readiness};
 #[derive(Debug)]
 pub(super) struct KnownNodes {
     state: RwLock<State>,
-    /// How many of the links the caller named; these come first.
+    /// The number of named nodes. Their links come first in the list.
     pub(super) named: usize,
+    /// Makes the connections to the nodes.
     pub(super) dialer: Dialer,
     /// Round-robin position.
     turn: AtomicUsize,
@@ -28,7 +34,9 @@ pub(super) struct KnownNodes {
 #[derive(Debug)]
 struct State {
     links: Vec<Arc<Link>>,
+    /// The node that was last reported as the leader.
     leader: Option<Arc<Link>>,
+    /// Empty until a node has reported it.
     cluster_id: Bytes,
 }
 
@@ -45,20 +53,23 @@ impl KnownNodes {
             return Err(Failure::invalid("a client needs the address of at least one node"));
         }
         let named = links.len();
-        let mut first = [0];
-        // A random start, so that clients started together do not all begin with the first node.
-        let _in_step = getrandom::fill(&mut first);
-        let turn = AtomicUsize::new(usize::from(first[0]));
+        // The round robin starts at a random node, so that clients that start together use different nodes.
+        // Without random bytes it starts at the first node, which is still correct.
+        let mut random_byte = [0];
+        _ = getrandom::fill(&mut random_byte);
+        let turn = AtomicUsize::new(usize::from(random_byte[0]));
         let state = State { links, leader: None, cluster_id: Bytes::new() };
         Ok(Self { state: RwLock::new(state), named, dialer, turn })
     }
 
-    /// Copies the nodes, the leader and the id of the cluster. The copy has new connections on the present runtime.
+    /// Copies the nodes, the leader and the id of the cluster. The copy has new connections on the present
+    /// runtime.
     pub(super) fn twin(&self) -> Result<Self, Failure> {
         let state = self.read();
         let addresses: Vec<_> = state.links.iter().map(|link| link.address().to_owned()).collect();
         let twin = Self { named: self.named, ..Self::new(&addresses, self.dialer.clone())? };
         twin.learn_cluster(&state.cluster_id);
+        // `learn_leader` reads only the address of a hint, so any id will do.
         let leader =
             state.leader.as_ref().map(|leader| LeaderHint { id: 0, address: leader.address().to_owned() });
         twin.learn_leader(leader.as_ref());
@@ -70,7 +81,8 @@ impl KnownNodes {
         self.read().links.clone()
     }
 
-    /// The runtime of the client, on which the first named node was dialled.
+    /// The runtime of the client. Each link remembers the runtime that it was made on, and the first link was
+    /// made together with the client.
     pub(super) fn runtime(&self) -> Handle {
         self.read().links[0].stream_pool.runtime.clone()
     }
@@ -91,7 +103,8 @@ impl KnownNodes {
         leader.filter(|leader| leader.readiness() == Readiness::Ready).unwrap_or_else(|| self.next())
     }
 
-    /// The next node in turn, among those with the best [`Readiness`].
+    /// The next node in turn. It passes over a node that has just failed or is silent, if there is a better
+    /// one.
     pub(super) fn next(&self) -> Arc<Link> {
         self.next_avoiding(&[])
     }
@@ -103,6 +116,8 @@ impl KnownNodes {
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         let count = state.links.len();
         let in_turn = (0..count).map(|step| &state.links[turn.wrapping_add(step) % count]);
+        // The smallest key wins, and `false` sorts before `true`. Among equal keys, the first node in turn
+        // wins.
         let best = in_turn.min_by_key(|link| {
             let readiness = link.readiness();
             let is_silent = readiness == Readiness::Silent;
@@ -117,43 +132,46 @@ impl KnownNodes {
         self.write().cluster_id = cluster_id.clone();
     }
 
-    /// Stores the leader. Returns whether it is a new one.
+    /// Stores the leader that `hint` names, and returns whether it differs from the stored leader. Without a
+    /// hint or a valid address, the client forgets its leader and the result is false.
     pub(super) fn learn_leader(&self, hint: Option<&LeaderHint>) -> bool {
         let mut state = self.write();
-        let known = state.leader.as_ref().map(|leader| leader.address().to_owned());
+        let previous_address = state.leader.as_ref().map(|leader| leader.address().to_owned());
         let Some(hint) = hint.filter(|hint| !hint.address.is_empty()) else {
             state.leader = None;
             return false;
         };
-        if known.as_deref() == Some(&hint.address) {
+        if previous_address.as_deref() == Some(&hint.address) {
             return false;
         }
-        state.leader = state.link_to(&hint.address, &self.dialer);
+        state.leader = state.find_or_add_link(&hint.address, &self.dialer);
         state.leader.is_some()
     }
 
-    /// Stores the members: adds new ones and removes former ones. Returns false, and changes nothing, if they
-    /// belong to another cluster.
-    pub(super) fn learn_members(&self, members: &MembersResponse) -> bool {
+    /// Stores the members and their leader: adds new members, and removes former ones unless they are named
+    /// nodes. Returns false, and changes nothing, if the response comes from another cluster.
+    pub(super) fn learn_members(&self, response: &MembersResponse) -> bool {
         let mut state = self.write();
         if state.cluster_id.is_empty() {
-            state.cluster_id = members.cluster_id.clone();
-        } else if state.cluster_id != members.cluster_id {
+            state.cluster_id = response.cluster_id.clone();
+        } else if state.cluster_id != response.cluster_id {
             return false;
         }
-        for member in &members.members {
-            // A member without an address cannot be reached.
-            let _unreachable = state.link_to(&member.address, &self.dialer);
+
+        for member in &response.members {
+            // A member without a valid address gets no link.
+            state.find_or_add_link(&member.address, &self.dialer);
         }
-        let named = self.named;
-        let is_member = |link: &Link| members.members.iter().any(|member| member.address == link.address());
-        let mut at = 0;
+        let is_member = |link: &Link| response.members.iter().any(|member| member.address == link.address());
+        let mut index = 0;
         state.links.retain(|link| {
-            at += 1;
-            at <= named || is_member(link)
+            let is_named = index < self.named;
+            index += 1;
+            is_named || is_member(link)
         });
-        let leader = members.members.iter().find(|member| Some(member.id) == members.leader_id);
-        state.leader = leader.and_then(|leader| state.link_to(&leader.address, &self.dialer));
+
+        let leader = response.members.iter().find(|member| Some(member.id) == response.leader_id);
+        state.leader = leader.and_then(|leader| state.find_or_add_link(&leader.address, &self.dialer));
         true
     }
 
@@ -167,8 +185,8 @@ impl KnownNodes {
 }
 
 impl State {
-    /// The link to an address; `None` if the address is invalid.
-    fn link_to(&mut self, address: &str, dialer: &Dialer) -> Option<Arc<Link>> {
+    /// The link to `address`, which is added to the list if it is new; `None` if the address is invalid.
+    fn find_or_add_link(&mut self, address: &str, dialer: &Dialer) -> Option<Arc<Link>> {
         if let Some(link) = self.links.iter().find(|link| link.address() == address) {
             return Some(Arc::clone(link));
         }
@@ -198,16 +216,20 @@ mod tests {
                 .unwrap();
         let members =
             |members, leader_id| MembersResponse { members, leader_id, ..MembersResponse::default() };
+
+        // The repeated address counts once. Member 3 is added, and member 4 has no address.
         known_nodes.learn_members(&members(vec![member(1, "a:1"), member(3, "c:1"), member(4, "")], Some(3)));
         assert_eq!(addresses(&known_nodes), ["a:1", "b:1", "c:1"]);
         assert_eq!(known_nodes.leader_or_next().address(), "c:1");
+
+        // The nodes at a:1 and c:1 leave the cluster, but a:1 is a named node.
         known_nodes.learn_members(&members(vec![member(2, "b:1")], None));
         assert_eq!(addresses(&known_nodes), ["a:1", "b:1"]);
         assert!(known_nodes.read().leader.is_none());
     }
 
-    /// A former member had been recovered into a cluster of its own. It answered the search for a leader first,
-    /// and the client sent its writes there from then on.
+    /// A former member had been recovered into a cluster of its own. It answered the search for a leader
+    /// first, and the client sent its writes there from then on.
     #[tokio::test]
     async fn f23_a_client_does_not_change_over_to_another_cluster() {
         let known_nodes = KnownNodes::new(&["a:1".to_owned()], Dialer::default()).unwrap();
@@ -219,6 +241,7 @@ mod tests {
                 cluster_id: cluster.into(),
                 ..MembersResponse::default()
             });
+            // The first response sets the cluster and the leader, and the second changes neither.
             assert_eq!(
                 (known_nodes.cluster_id(), known_nodes.leader_or_next().address()),
                 ("old".into(), "a:1")
@@ -230,15 +253,20 @@ mod tests {
     async fn a_node_that_failed_is_asked_last() {
         let known_nodes = KnownNodes::new(&["a:1".to_owned(), "b:1".to_owned()], Dialer::default()).unwrap();
         let hint = LeaderHint { id: 1, address: "a:1".to_owned() };
-        assert!(known_nodes.learn_leader(Some(&hint)) && !known_nodes.learn_leader(Some(&hint)));
+        assert!(known_nodes.learn_leader(Some(&hint)), "the leader is new");
+        assert!(!known_nodes.learn_leader(Some(&hint)), "the leader is known already");
+
+        // The leader fails. The clock is paused, so its backoff does not end.
         known_nodes.leader_or_next().back_off();
         for _ in 0..4 {
             assert_eq!(known_nodes.leader_or_next().address(), "b:1");
         }
+
+        // The other node fails too.
         known_nodes.next().back_off();
-        let all_rest: std::collections::BTreeSet<_> =
+        let chosen: std::collections::BTreeSet<_> =
             (0..2).map(|_| known_nodes.next().address().to_owned()).collect();
-        assert_eq!(all_rest.len(), 2, "when all rest, all are asked in turn");
+        assert_eq!(chosen.len(), 2, "when all nodes back off, all are asked in turn");
     }
 
     #[test]

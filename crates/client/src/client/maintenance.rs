@@ -1,7 +1,10 @@
-//! Compaction and verification of the replica of one running node.
+//! Compaction and verification of the replica of one running node, as methods of `Cluster`.
 //!
-//! Invariant: the deadline of the client does not limit this work. A call fails only if the node fails, refuses,
-//! or stops reporting its progress.
+//! Each is one gRPC call, on a connection of its own. The node answers with a stream of events: a progress
+//! report every second, the damaged places that a verification finds, and at last the result.
+//!
+//! Invariant: the deadline of the client does not limit this work. A call fails only if the node fails,
+//! refuses, or stops reporting its progress.
 
 use std::time::Duration;
 
@@ -35,7 +38,7 @@ impl Cluster<'_> {
         request: CompactRequest,
         mut progress: impl FnMut(MaintenanceProgress),
     ) -> Result<Compacted, Failure> {
-        let mut events = Events::open(self.maintenance(address)?.compact(request)).await?;
+        let mut events = Events::open(self.maintenance_client(address)?.compact(request)).await?;
         loop {
             if let Event::Compacted(compacted) = events.next(&mut progress).await? {
                 return Ok(compacted);
@@ -54,31 +57,34 @@ impl Cluster<'_> {
         address: &str,
         mut progress: impl FnMut(MaintenanceProgress),
     ) -> Result<(Verified, Vec<Damage>), Failure> {
-        let mut events = Events::open(self.maintenance(address)?.verify(VerifyRequest {})).await?;
-        let mut found = Vec::new();
+        let mut events = Events::open(self.maintenance_client(address)?.verify(VerifyRequest {})).await?;
+        let mut damages = Vec::new();
         loop {
             match events.next(&mut progress).await? {
-                Event::Damage(damage) => found.push(damage),
-                Event::Verified(verified) => return Ok((verified, found)),
+                Event::Damage(damage) => damages.push(damage),
+                Event::Verified(verified) => return Ok((verified, damages)),
                 Event::Progress(_) | Event::Compacted(_) => {}
             }
         }
     }
 
-    fn maintenance(self, address: &str) -> Result<MaintenanceClient<Route>, Failure> {
+    fn maintenance_client(self, address: &str) -> Result<MaintenanceClient<Route>, Failure> {
         Ok(MaintenanceClient::new(self.client.inner.known_nodes.dialer.route(address)?))
     }
 }
 
-/// The messages of one call.
-struct Events(Streaming<MaintenanceResponse>);
+/// The events of one compaction or verification.
+struct Events {
+    messages: Streaming<MaintenanceResponse>,
+}
 
 impl Events {
+    /// Waits until the node has accepted `call`.
     async fn open(
         call: impl Future<Output = Result<Response<Streaming<MaintenanceResponse>>, Status>>,
     ) -> Result<Self, Failure> {
-        match unless_silent(call).await {
-            Ok(response) => Ok(Self(response.into_inner())),
+        match await_answer(call).await {
+            Ok(response) => Ok(Self { messages: response.into_inner() }),
             Err(failure) if failure.kind() == FailureKind::Unsupported => {
                 let text = "the node is too old to compact or verify on request; upgrade it";
                 Err(Failure::new(FailureKind::Unsupported, text))
@@ -87,23 +93,32 @@ impl Events {
         }
     }
 
-    /// The next known event that is not a report of progress.
+    /// The next event that is not a progress report. The reports before it go to `progress`.
     async fn next(&mut self, progress: &mut impl FnMut(MaintenanceProgress)) -> Result<Event, Failure> {
         loop {
-            let ended = || Failure::new(FailureKind::Unavailable, "the node ended the call without a result");
-            match unless_silent(self.0.message()).await?.ok_or_else(ended)?.event {
-                Some(Event::Progress(done)) => progress(done),
+            let Some(message) = await_answer(self.messages.message()).await? else {
+                return Err(Failure::new(
+                    FailureKind::Unavailable,
+                    "the node ended the call without a result",
+                ));
+            };
+            match message.event {
+                Some(Event::Progress(report)) => progress(report),
                 Some(event) => return Ok(event),
+                // This version of the client does not know the event.
                 None => {}
             }
         }
     }
 }
 
-async fn unless_silent<T>(answer: impl Future<Output = Result<T, Status>>) -> Result<T, Failure> {
-    let silent = |_| {
-        let text = format!("the node has sent nothing for {} seconds", SILENCE_MAX.as_secs());
-        Failure::new(FailureKind::TimedOut, text)
-    };
-    timeout(SILENCE_MAX, answer).await.map_err(silent)?.map_err(failure_of_request)
+/// Waits for an answer of the node, at most for `SILENCE_MAX`.
+async fn await_answer<T>(answer: impl Future<Output = Result<T, Status>>) -> Result<T, Failure> {
+    match timeout(SILENCE_MAX, answer).await {
+        Ok(result) => result.map_err(failure_of_request),
+        Err(_elapsed) => {
+            let text = format!("the node has sent nothing for {} seconds", SILENCE_MAX.as_secs());
+            Err(Failure::new(FailureKind::TimedOut, text))
+        }
+    }
 }

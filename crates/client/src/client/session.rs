@@ -1,10 +1,17 @@
-//! The request numbers of a client's writes.
+//! The request numbers of a client's writes, which make it safe to repeat a write.
+//!
+//! The retry loop calls `Session::begin` once for a write, and sends the same `RequestId` with every attempt.
+//! Nodes remember the result under that id, and answer a repetition with the first result.
+//!
+//! A number is *open* while the client may still send its write. It is *settled* when the write has a result
+//! or was given up. Each id carries the lowest open number as `settled_below`. For example, if 1 and 3 are
+//! settled and 2 is open, write 4 carries `settled_below = 2`.
 //!
 //! Invariants:
 //! - Every session draws a new random id and never stores it. Numbers start at 1, so under the id of an
 //!   earlier session nodes would take a new write for a repetition of an old one.
-//! - Each number is used once. It is settled when its write has a result or was given up: the client will not
-//!   send it again, so nodes may forget its result, and refuse it if it still arrives.
+//! - Each number is used for one write. The client never sends a settled number again, so nodes may forget
+//!   its result, and refuse it if it still arrives.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
@@ -16,13 +23,16 @@ use pentad_protocol::wire::{Failure, RequestId};
 /// The numbered writes of one client.
 #[derive(Debug)]
 pub(super) struct Session {
+    /// The random id of this session.
     client: Bytes,
     numbers: Mutex<Numbers>,
 }
 
 #[derive(Debug)]
 struct Numbers {
+    /// The number of the next write.
     next: u64,
+    /// The numbers that the client may still send.
     open: BTreeSet<u64>,
 }
 
@@ -34,7 +44,7 @@ impl Session {
         Ok(Self { client: Bytes::copy_from_slice(&id), numbers: Mutex::new(numbers) })
     }
 
-    /// The next number. It stays open until the guard is dropped.
+    /// Takes the next number for a write. The number stays open until the returned guard is dropped.
     pub(super) fn begin(&self) -> OpenNumber<'_> {
         let mut numbers = self.numbers();
         let number = numbers.next;
@@ -50,7 +60,7 @@ impl Session {
     }
 }
 
-/// A number that may still be sent.
+/// A number that may still be sent. Dropping this guard settles the number.
 #[derive(Debug)]
 pub(super) struct OpenNumber<'s> {
     session: &'s Session,
@@ -73,8 +83,11 @@ mod tests {
         let first = session.begin();
         let second = session.begin();
         assert_eq!((first.id.number, second.id.number, second.id.settled_below), (1, 2, 1));
+
+        // Number 3 is taken and settled within the assertion.
         drop(second);
         assert_eq!(session.begin().id.settled_below, 1, "the first is still open");
+
         drop(first);
         let last = session.begin();
         assert_eq!((last.id.number, last.id.settled_below), (4, 4));

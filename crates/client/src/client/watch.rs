@@ -1,5 +1,13 @@
 //! `Watch`: a stream of changes that survives the loss of connections and nodes.
 //!
+//! The public types come first. `Watch` only passes on the events of a `WatchReader`, which does the work:
+//!
+//! 1. It asks a node to stream the changes, from the first commit that the user has not received yet.
+//! 2. It turns the messages into events. A long commit arrives in several messages, which the reader joins.
+//! 3. If the stream fails or falls silent, it drops the incomplete commit, pauses, and begins again at step 1
+//!    with the next node. It gives up if the failure is final, or after failures for as long as the client's
+//!    deadline.
+//!
 //! Invariant: the watch returns every matching commit once, whole and in order, from the requested one on,
 //! however often it changes nodes. Commits that no node retains are reported as lost. Expiries take no
 //! sequence, so the watch may miss them while it changes nodes.
@@ -29,11 +37,17 @@ use super::watch_start;
 
 /// Nodes report their progress every two seconds. After this much silence the client tries another node.
 const SILENCE_MAX: Duration = Duration::from_secs(8);
-/// A new watch asks full nodes for this long, because the drop of another watch may be on its way.
-const RELEASE_TIME: Duration = Duration::from_millis(300);
+/// If all nodes are at their limit of watches, a new watch keeps asking for this long. The nodes may not have
+/// noticed yet that another watch was dropped.
+const FULL_NODES_WAIT: Duration = Duration::from_millis(300);
+/// A commit message with this sequence is no commit, but carries a piece of a long value.
+const VALUE_PIECE_SEQUENCE: u64 = 0;
 
-/// The events of a watch, each with the first commit that has not been returned yet.
-pub(super) type Events = BoxStream<'static, Result<(WatchEvent, u64), Failure>>;
+/// An event, and the sequence from which a new watch would have to continue after that event.
+type PositionedEvent = (WatchEvent, u64);
+
+/// The events of a watch, as a `WatchReader` returns them.
+pub(super) type Events = BoxStream<'static, Result<PositionedEvent, Failure>>;
 
 /// Collects the pieces of a long value.
 #[doc(hidden)]
@@ -121,27 +135,29 @@ pub enum WatchEvent {
 
 /// A stream of changes. It ends after an error, or at the newest commit if [`WatchFrom::until_now`] is set.
 ///
-/// It returns an error if a node refuses the watch, if its namespace is dropped, or if no node responds within
-/// the client's deadline. [`Watch::resume_at`] returns the start for a new watch.
+/// It returns an error if a node refuses the watch, if its namespace is dropped, or if no node responds
+/// within the client's deadline. [`Watch::resume_at`] returns the start for a new watch.
 ///
-/// Once active, an unread watch buffers 256 KiB of changes, and delays no other call or watch. A new watch soon fails
-/// with [`FailureKind::Overloaded`] if every node that answers is at its limit of watches.
+/// Once active, an unread watch buffers 256 KiB of changes, and delays no other call or watch. A new watch
+/// soon fails with [`FailureKind::Overloaded`] if every node that answers is at its limit of watches.
 pub struct Watch {
     events: Events,
-    next: Option<u64>,
+    /// The first commit that has not been returned yet, if it is known.
+    resume_at: Option<u64>,
     /// Whether the watch returns the progress reports of the nodes, as further `Watching` events.
-    has_progress: bool,
+    returns_progress: bool,
     /// Whether the first `Watching` event was returned.
     is_active: bool,
 }
 
 impl fmt::Debug for Watch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Watch").field("next", &self.next).finish_non_exhaustive()
+        f.debug_struct("Watch").field("next", &self.resume_at).finish_non_exhaustive()
     }
 }
 
 impl Watch {
+    /// Begins to open the watch in the background. An empty `namespace` means the default keyspace.
     pub(super) fn new(client: Client, namespace: String, filter: WatchFilter, from: WatchFrom) -> Self {
         let filter = match filter {
             WatchFilter::All => None,
@@ -151,17 +167,18 @@ impl Watch {
         let WatchFrom { sequence, previous, until_now, whole_log } = from;
         let request = WatchRequest { filter, from: sequence, previous, until_now, whole_log };
         let events = watch_start::start(client, namespace, request);
-        Self { events: events.fuse().boxed(), next: sequence, has_progress: false, is_active: false }
+        Self { events: events.fuse().boxed(), resume_at: sequence, returns_progress: false, is_active: false }
     }
 
+    /// Makes the watch return the progress reports of the nodes too.
     pub(crate) fn with_progress(self) -> Self {
-        Self { has_progress: true, ..self }
+        Self { returns_progress: true, ..self }
     }
 
     /// The commit from which a later watch has to continue; all matching ones before it were returned. `None`
     /// until a watch for new commits has returned its first event.
     pub fn resume_at(&self) -> Option<u64> {
-        self.next
+        self.resume_at
     }
 }
 
@@ -170,15 +187,15 @@ impl Stream for Watch {
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         loop {
-            let Some((event, next)) = ready!(self.events.poll_next_unpin(context)?) else {
+            let Some((event, resume_at)) = ready!(self.events.poll_next_unpin(context)?) else {
                 return Poll::Ready(None);
             };
-            self.next = Some(next);
+            self.resume_at = Some(resume_at);
             // The first `Watching` event says that the watch is active. Later ones only report progress.
             let is_watching = matches!(event, WatchEvent::Watching(_));
             let is_progress = is_watching && self.is_active;
             self.is_active |= is_watching;
-            if self.has_progress || !is_progress {
+            if self.returns_progress || !is_progress {
                 return Poll::Ready(Some(Ok(event)));
             }
         }
@@ -194,17 +211,21 @@ pub(super) struct WatchReader {
     namespace: String,
     /// The request for the next node; `from` is the first commit not yet returned.
     request: WatchRequest,
-    open: Option<(Streaming<WatchResponse>, Slot)>,
-    /// The addresses of the nodes that have refused the watch at their limit, one after the other.
+    /// The messages of the present node, and the place of that stream on a pooled connection.
+    stream: Option<(Streaming<WatchResponse>, Slot)>,
+    /// The addresses of the *full* nodes, which have refused the watch because they are at their limit of
+    /// watches. The list is in the order of the refusals, and any other outcome of an attempt to open the
+    /// watch empties it.
     full_nodes: Vec<String>,
-    /// The parts of an incomplete commit.
-    parts: Vec<Change>,
+    /// The changes that have arrived of an incomplete commit.
+    pending_changes: Vec<Change>,
     /// The pieces that have arrived of the long value of the next change.
     value_pieces: Option<Box<dyn ValueBuffer>>,
     /// The pieces that have arrived of the long previous value of the next change.
     previous_pieces: Option<Box<dyn ValueBuffer>>,
     /// Whether a node has accepted the watch.
     was_accepted: bool,
+    /// Whether the watch has ended, with an error or at the newest commit.
     is_over: bool,
 }
 
@@ -220,9 +241,9 @@ impl WatchReader {
             first_node,
             namespace,
             request,
-            open: None,
+            stream: None,
             full_nodes: Vec::new(),
-            parts: Vec::new(),
+            pending_changes: Vec::new(),
             value_pieces: None,
             previous_pieces: None,
             was_accepted: false,
@@ -230,56 +251,65 @@ impl WatchReader {
         }
     }
 
-    /// Waits until a node has accepted the watch, or until it has failed. Later connections are those of `owner`.
+    /// Waits until a node has accepted the watch, or until the watch has failed. Returns all events,
+    /// including the first.
+    ///
+    /// Another client than the user's may have opened the watch, on another runtime. If the watch has to
+    /// change nodes later, it uses the connections of `owner`, the user's client.
     pub(super) async fn into_events(mut self, owner: Client) -> Events {
-        let first = self.next().await;
+        let first_event = self.next_event().await;
         self.client = owner;
-        let rest = stream::unfold(self, async |mut watching| {
-            let event = watching.next().await?;
-            Some((event, watching))
+        let later_events = stream::unfold(self, async |mut reader| {
+            let event = reader.next_event().await?;
+            Some((event, reader))
         });
-        stream::iter(first).chain(rest).boxed()
+        stream::iter(first_event).chain(later_events).boxed()
     }
 
-    async fn next(&mut self) -> Option<Result<(WatchEvent, u64), Failure>> {
+    /// The next event, from whichever node can supply it; `None` after the end of the watch.
+    async fn next_event(&mut self) -> Option<Result<PositionedEvent, Failure>> {
+        if self.is_over {
+            return None;
+        }
         let mut backoff = Backoff::default();
-        // Set at the first failure, because a long quiet time before it does not count.
+        // The deadline counts from the first failure in a row, not from the quiet time before it.
         let mut give_up_at = None;
         loop {
-            if self.is_over {
-                return None;
-            }
-            let failure = match self.message().await {
+            let failure = match self.next_message().await {
                 Ok(Some(message)) => {
                     backoff = Backoff::default();
                     give_up_at = None;
-                    if let Some(event) = message.event.and_then(|event| self.process_event(event)) {
-                        return Some(Ok((event, self.request.from.unwrap_or_default())));
-                    }
-                    continue;
+                    // A message without an event has a kind that this version of the client does not know.
+                    let Some(node_event) = message.event else { continue };
+                    let Some(event) = self.process_event(node_event) else { continue };
+                    let resume_at = self.request.from.unwrap_or_default();
+                    return Some(Ok((event, resume_at)));
                 }
                 Ok(None) if self.request.until_now => {
                     self.is_over = true;
-                    continue;
+                    return None;
                 }
                 Ok(None) => Failure::new(FailureKind::Unavailable, "the node ended the watch"),
                 Err(failure) => failure,
             };
+
             self.drop_stream();
             let until = *give_up_at.get_or_insert_with(|| Instant::now() + self.client.deadline);
             let may_retry = match failure.kind() {
-                FailureKind::Pruned => match self.find_missing(until).await {
-                    Missing::Elsewhere => true,
-                    Missing::Nowhere => false,
-                    Missing::Lost(oldest) => {
+                FailureKind::Pruned => match self.locate_missing_commit(until).await {
+                    MissingCommit::Elsewhere => true,
+                    MissingCommit::Nowhere => false,
+                    MissingCommit::Lost { oldest } => {
                         self.request.from = Some(oldest);
                         return Some(Ok((WatchEvent::Lost(oldest), oldest)));
                     }
                 },
-                _ if is_at_limit(&failure) && self.has_asked_all() => {
+                _ if is_at_watch_limit(&failure) && self.are_all_nodes_full() => {
                     self.full_nodes.clear();
-                    // A watch that has lost its node waits for a free place.
-                    self.was_accepted || (until - self.client.deadline).elapsed() < RELEASE_TIME
+                    // A watch that has lost its node waits for a free place until its deadline. A new watch
+                    // waits only briefly.
+                    let first_failure_at = until - self.client.deadline;
+                    self.was_accepted || first_failure_at.elapsed() < FULL_NODES_WAIT
                 }
                 _ => is_retryable(&failure),
             };
@@ -294,124 +324,110 @@ impl WatchReader {
 
     /// Closes the stream, and forgets the incomplete commit. The next node sends that commit from its start.
     fn drop_stream(&mut self) {
-        self.open = None;
-        self.parts = Vec::new();
+        self.stream = None;
+        self.pending_changes = Vec::new();
         self.value_pieces = None;
         self.previous_pieces = None;
     }
 
-    /// Whether a full node was asked twice, which happens only if no other node is left.
-    fn has_asked_all(&self) -> bool {
+    /// Whether every node that answers is full. The reader chooses a full node again only if no other node is
+    /// left, so the sign is that the last refusal came from a node that had refused before.
+    fn are_all_nodes_full(&self) -> bool {
         self.full_nodes.split_last().is_some_and(|(last, earlier)| earlier.contains(last))
     }
 
-    /// Finds out why the node lacks the next commit: it may lag behind the others, or retain fewer commits.
-    async fn find_missing(&self, until: Instant) -> Missing {
-        let Some(from) = self.request.from else { return Missing::Nowhere };
-        let left = until.saturating_duration_since(Instant::now());
-        let Ok(extent) = self.client.with_deadline(left).keys().extent().await else {
-            // No node can answer at the moment.
-            return Missing::Elsewhere;
+    /// Finds out why a node lacks the commit that the watch needs next. The node may lag behind the others,
+    /// or retain fewer commits. So this asks the cluster for the range of commits that it retains.
+    async fn locate_missing_commit(&self, until: Instant) -> MissingCommit {
+        let Some(needed) = self.request.from else { return MissingCommit::Nowhere };
+        let time_left = until.saturating_duration_since(Instant::now());
+        let Ok(extent) = self.client.with_deadline(time_left).keys().extent().await else {
+            // No node can answer at the moment, so the watch tries again.
+            return MissingCommit::Elsewhere;
         };
-        let next = extent.sequence + 1;
-        let oldest = extent.oldest_batch.unwrap_or(next);
-        match from {
-            _ if from > next => Missing::Nowhere,
-            _ if from >= oldest => Missing::Elsewhere,
-            _ if self.was_accepted => Missing::Lost(oldest),
-            _ => Missing::Nowhere,
+        let next_commit = extent.sequence + 1;
+        let oldest = extent.oldest_batch.unwrap_or(next_commit);
+        if needed > next_commit {
+            MissingCommit::Nowhere
+        } else if needed >= oldest {
+            MissingCommit::Elsewhere
+        } else if self.was_accepted {
+            MissingCommit::Lost { oldest }
+        } else {
+            MissingCommit::Nowhere
         }
     }
 
     /// The next message, from a new node if there is no open stream; `None` if the node ended the stream.
-    async fn message(&mut self) -> Result<Option<WatchResponse>, Failure> {
-        if self.open.is_none() {
-            let known_nodes = &self.client.inner.known_nodes;
-            let link = self.first_node.take().unwrap_or_else(|| known_nodes.next_avoiding(&self.full_nodes));
-            // After any other failure, the full nodes get another chance.
-            let mut full_nodes = std::mem::take(&mut self.full_nodes);
-            if let Err(failure) = self.client.inner.check_member(&link).await {
-                link.back_off();
-                return Err(failure);
-            }
-            if let Err(failure) = self.open_at(&link).await {
-                if is_at_limit(&failure) {
-                    full_nodes.push(link.address().to_owned());
-                    self.full_nodes = full_nodes;
-                } else if is_retryable(&failure) {
-                    link.back_off();
-                }
-                return Err(failure);
-            }
+    async fn next_message(&mut self) -> Result<Option<WatchResponse>, Failure> {
+        if self.stream.is_none() {
+            self.open_at_next_node().await?;
         }
-        let Some((open, _)) = &mut self.open else { return Ok(None) };
-        match timeout(SILENCE_MAX, open.message()).await {
+        let Some((messages, _slot)) = &mut self.stream else { return Ok(None) };
+        match timeout(SILENCE_MAX, messages.message()).await {
             Ok(message) => Ok(message?),
-            Err(_) => Err(silent("the node")),
+            Err(_elapsed) => Err(no_answer_from("the node")),
         }
     }
 
+    /// Chooses a node and opens the stream there. If that fails, the next choice avoids this node.
+    async fn open_at_next_node(&mut self) -> Result<(), Failure> {
+        let known_nodes = &self.client.inner.known_nodes;
+        let link = self.first_node.take().unwrap_or_else(|| known_nodes.next_avoiding(&self.full_nodes));
+        // The list is put back only if this node is full too. After any other outcome, the full nodes get
+        // another chance.
+        let mut full_nodes = std::mem::take(&mut self.full_nodes);
+        // The request does not name its cluster, so the client checks the node's cluster first.
+        if let Err(failure) = self.client.inner.check_member(&link).await {
+            link.back_off();
+            return Err(failure);
+        }
+        let Err(failure) = self.open_at(&link).await else { return Ok(()) };
+        if is_at_watch_limit(&failure) {
+            full_nodes.push(link.address().to_owned());
+            self.full_nodes = full_nodes;
+        } else if is_retryable(&failure) {
+            link.back_off();
+        }
+        Err(failure)
+    }
+
+    /// Opens the stream at the node of `link`.
     async fn open_at(&mut self, link: &Link) -> Result<(), Failure> {
         let slot = link.stream_pool.reserve(&self.client.inner.known_nodes.dialer, link.address())?;
         let namespace = self.namespace.clone();
         let watch = Some(self.request.clone());
-        // While a watch changes nodes, its namespace may be dropped and created again.
-        let resumed_at = if self.was_accepted && !namespace.is_empty() { self.request.from } else { None };
-        let asked = timeout(SILENCE_MAX, async {
+        // While a watch changes nodes, its namespace may be dropped and created again under the same name.
+        // The watch must not continue in that new namespace.
+        let resumes_in_namespace = self.was_accepted && !namespace.is_empty();
+        let resumed_at = if resumes_in_namespace { self.request.from } else { None };
+        let opening = timeout(SILENCE_MAX, async {
             let request = WatchWithinRequest { namespace: namespace.clone(), watch, in_pieces: true };
-            let opened = slot.keys().watch_within(request).await?;
+            let response = slot.keys().watch_within(request).await?;
             if let Some(next) = resumed_at {
-                check_not_recreated(link, namespace, next.saturating_sub(1)).await?;
+                let last_covered = next.saturating_sub(1);
+                check_not_recreated(link, namespace, last_covered).await?;
             }
-            Ok(opened)
+            Ok(response)
         });
-        let opened = asked.await.unwrap_or_else(|_| {
+        let response = opening.await.unwrap_or_else(|_elapsed| {
+            // The connection may be at the node's limit of streams, so it gets no further streams.
             link.stream_pool.retire(&slot);
-            Err(silent(link.address()))
+            Err(no_answer_from(link.address()))
         })?;
-        self.open = Some((opened.into_inner(), slot));
+        self.stream = Some((response.into_inner(), slot));
         Ok(())
     }
 
-    /// Adds one message to the commit that is arriving. Returns the commit once it is complete.
-    ///
-    /// A long commit arrives in parts, and all but the last part are marked `is_continued`. A long value arrives in
-    /// pieces: messages with the sequence 0 carry its beginning, and the first change of the next part carries its end.
-    fn join_commit(&mut self, part: WatchedCommit) -> Option<WatchedCommit> {
-        let WatchedCommit { sequence, time_ns, mut changes, is_continued } = part;
-        let is_piece = sequence == 0;
-        if let Some(first) = changes.first_mut() {
-            let new_buffer = self.client.inner.settings.value_buffer;
-            for (value, pieces) in
-                [(&mut first.value, &mut self.value_pieces), (&mut first.previous, &mut self.previous_pieces)]
-            {
-                let Some(value) = value else { continue };
-                if is_piece {
-                    pieces.get_or_insert_with(new_buffer).append(value);
-                } else if let Some(mut whole) = pieces.take() {
-                    whole.append(value);
-                    *value = whole.finish();
-                }
-            }
-        }
-        if is_piece {
-            return None;
-        }
-        self.parts.extend(changes);
-        if is_continued {
-            return None;
-        }
-        self.request.from = Some(sequence + 1);
-        let changes = std::mem::take(&mut self.parts);
-        Some(WatchedCommit { sequence, time_ns, changes, is_continued: false })
-    }
-
-    /// Processes an event from the node. Returns the event for the user, if there is one.
+    /// Processes an event from the node, and moves the position of the watch. Returns the event for the user,
+    /// if there is one.
     fn process_event(&mut self, event: watch_response::Event) -> Option<WatchEvent> {
         use watch_response::Event;
         match event {
             Event::WatchingFrom(sequence) => {
-                // After a new connection this is a progress report. The watch of a snapshot then looks for expiries.
+                // Each new node sends this event. The repetitions are passed on as progress reports, because
+                // the watch of a snapshot then looks for expiries, which it may have missed between two
+                // nodes.
                 self.was_accepted = true;
                 self.request.from = Some(sequence);
                 Some(WatchEvent::Watching(sequence))
@@ -423,25 +439,73 @@ impl WatchReader {
                 Some(WatchEvent::Lost(sequence))
             }
             Event::ToldBefore(sequence) => {
-                // The user has received everything before this commit: the stream is read only when the next
-                // event is requested.
+                // The node has sent every commit before `sequence`. The user has received them too, because
+                // the stream is read only when the next event is requested.
                 self.request.from = self.request.from.max(Some(sequence));
                 self.request.from.map(WatchEvent::Watching)
             }
         }
     }
+
+    /// Adds one message to the commit that is arriving. Returns the commit once it is complete.
+    ///
+    /// A long commit arrives in *parts*, and all but the last part are marked `is_continued`. A long value
+    /// arrives in *pieces*. Messages of their own carry its first pieces, and the first change of the next
+    /// part carries its end.
+    fn join_commit(&mut self, part: WatchedCommit) -> Option<WatchedCommit> {
+        let WatchedCommit { sequence, time_ns, mut changes, is_continued } = part;
+        if sequence == VALUE_PIECE_SEQUENCE {
+            if let Some(change) = changes.first() {
+                self.collect_pieces(change);
+            }
+            return None;
+        }
+        if let Some(change) = changes.first_mut() {
+            prepend_pieces(&mut self.value_pieces, &mut change.value);
+            prepend_pieces(&mut self.previous_pieces, &mut change.previous);
+        }
+        self.pending_changes.extend(changes);
+        if is_continued {
+            return None;
+        }
+        self.request.from = Some(sequence + 1);
+        let changes = std::mem::take(&mut self.pending_changes);
+        Some(WatchedCommit { sequence, time_ns, changes, is_continued: false })
+    }
+
+    /// Keeps the pieces of the value and of the previous value that `change` carries.
+    fn collect_pieces(&mut self, change: &Change) {
+        let new_buffer = self.client.inner.settings.value_buffer;
+        if let Some(piece) = &change.value {
+            self.value_pieces.get_or_insert_with(new_buffer).append(piece);
+        }
+        if let Some(piece) = &change.previous {
+            self.previous_pieces.get_or_insert_with(new_buffer).append(piece);
+        }
+    }
 }
 
-fn silent(node: &str) -> Failure {
+/// If `value` is the end of a long value, replaces it with the whole value, and empties `pieces`.
+fn prepend_pieces(pieces: &mut Option<Box<dyn ValueBuffer>>, value: &mut Option<Bytes>) {
+    let Some(value) = value else { return };
+    if let Some(mut buffer) = pieces.take() {
+        buffer.append(value);
+        *value = buffer.finish();
+    }
+}
+
+fn no_answer_from(node: &str) -> Failure {
     Failure::new(FailureKind::Unavailable, format!("{node}: no answer in time"))
 }
 
-/// Whether a node has all the watches that it allows. Only the message tells this from a brief overload.
-fn is_at_limit(failure: &Failure) -> bool {
+/// Whether a node has all the watches that it allows. A brief overload has the same kind of failure, so only
+/// the message shows the difference: "this node is at its limit of 2 watches".
+fn is_at_watch_limit(failure: &Failure) -> bool {
     failure.kind() == FailureKind::Overloaded && failure.message.ends_with(" watches")
 }
 
-/// Fails if the node knows that `namespace` was dropped after `sequence`. It then refuses a read at that commit.
+/// Fails if the node knows that `namespace` was dropped after the commit `sequence`. The check is a read of
+/// no keys at that commit, which such a node refuses with `KeyNotFound`.
 async fn check_not_recreated(link: &Link, namespace: String, sequence: u64) -> Result<(), Failure> {
     let read = GetMultiRequest {
         keys: Vec::new(),
@@ -452,19 +516,20 @@ async fn check_not_recreated(link: &Link, namespace: String, sequence: u64) -> R
         call::Kind::Within(WithinRequest { namespace, kind: Some(within_request::Kind::GetMulti(read)) });
     match link.keys().ask(Call { kind: Some(kind), ..Call::default() }).await.map_err(Failure::from) {
         Err(failure) if failure.kind() == FailureKind::KeyNotFound || is_retryable(&failure) => Err(failure),
-        // A watch needs only the batch log, which may reach further back than reads do.
+        // Any other refusal is no obstacle. A watch needs only the log of commits, which may reach further
+        // back than reads do.
         _ => Ok(()),
     }
 }
 
 /// The reason why a node lacks a commit.
-enum Missing {
+enum MissingCommit {
     /// Other nodes have the commit; this one may get it soon.
     Elsewhere,
     /// The commit does not exist yet, or was already dropped when the watch began.
     Nowhere,
-    /// The commit was dropped during the watch. This is the oldest retained one.
-    Lost(u64),
+    /// The commit was dropped during the watch. `oldest` is the oldest commit that is still retained.
+    Lost { oldest: u64 },
 }
 
 /// Whether the request may succeed at another node, or at the same one later.

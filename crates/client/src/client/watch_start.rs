@@ -1,11 +1,19 @@
-//! Opens a watch when it is called, and orders the later calls of its client behind it.
+//! Opens a watch as soon as the user asks for it, and makes the later calls of its client wait for it.
 //!
-//! A task opens the watch. That task may be stuck: its node may hang, or a blocking call may occupy its runtime.
-//! So a call that has waited for a moment hedges: it opens the watch again, on its own runtime and at the leader.
-//! The first attempt that ends supplies the events, and the others are dropped.
+//! A user may start a watch for new commits, and then list or write keys. The watch must be active first, or
+//! it would miss changes. So:
 //!
-//! Invariant: a call is sent only after each earlier watch for new commits is active, has failed or was dropped. A watch
-//! from a given commit holds no call back.
+//! 1. `start` registers the watch with its client, and spawns a task that opens it at some node.
+//! 2. Each later call passes through `Client::wait_for_watches`, which waits for the registered watches.
+//! 3. The task may be stuck: its node may hang, or a blocking call may occupy its runtime. So a call that has
+//!    waited for a moment *hedges*: it opens the same watch again, on its own runtime and at the leader.
+//! 4. The first attempt that ends supplies the events, and the other attempts are dropped.
+//!
+//! Calls run on one of two runtimes: the caller's, or a private one. A client on the caller's runtime has a
+//! *twin* on a private runtime for its blocking calls, and the two share their list of watches.
+//!
+//! Invariant: a call is sent only after each earlier watch for new commits is active, has failed or was
+//! dropped. A watch from a given commit holds no call back.
 
 use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError, Weak};
 use std::time::Duration;
@@ -22,7 +30,8 @@ use super::watch::{Events, WatchReader};
 /// How long a call waits for a watch before it hedges.
 const HEDGE_DELAY: Duration = Duration::from_millis(250);
 
-/// The watches for new commits that a client and its twin are opening. Their tasks own them.
+/// The watches for new commits that a client and its twin are opening. The tasks that open a watch own it, so
+/// its entry here is dead once these tasks have ended.
 #[derive(Debug, Default)]
 pub(super) struct WatchStarts(Mutex<Vec<Weak<WatchStart>>>);
 
@@ -33,12 +42,14 @@ impl WatchStarts {
 
     fn add(&self, start: &Arc<WatchStart>) {
         let mut starts = self.lock();
+        // Dead entries are removed only when the vector would have to grow, so most additions do not scan it.
         if starts.len() == starts.capacity() {
             starts.retain(|start| start.strong_count() > 0);
         }
         starts.push(Arc::downgrade(start));
     }
 
+    /// The watches that are still being opened.
     fn list(&self) -> Vec<Arc<WatchStart>> {
         let mut starts = self.lock();
         starts.retain(|start| start.strong_count() > 0);
@@ -46,20 +57,25 @@ impl WatchStarts {
     }
 }
 
+/// One watch that is being opened. All attempts to open it share this state.
 struct WatchStart {
+    /// The client on which the user has started the watch.
     owner: Client,
     namespace: String,
     request: WatchRequest,
+    /// Hands the stream of the first finished attempt to the user's `Watch`. It closes when the user drops
+    /// that watch.
     events: mpsc::Sender<Events>,
+    /// Becomes true when an attempt has ended: the watch is active or has failed.
     is_finished: watch::Sender<bool>,
-    /// All calls on one runtime share a hedge.
+    /// All calls on one runtime share a hedge, so each of the two runtimes starts at most one.
     hedge_on_callers_runtime: Once,
     hedge_on_private_runtime: Once,
 }
 
 /// Begins to open a watch, and returns its events.
 pub(super) fn start(owner: Client, namespace: String, request: WatchRequest) -> Events {
-    let (events, mut opened) = mpsc::channel(1);
+    let (events, mut events_receiver) = mpsc::channel(1);
     let start = Arc::new(WatchStart {
         owner,
         namespace,
@@ -69,12 +85,16 @@ pub(super) fn start(owner: Client, namespace: String, request: WatchRequest) -> 
         hedge_on_callers_runtime: Once::new(),
         hedge_on_private_runtime: Once::new(),
     });
-    if start.request.from.is_none() {
+    let is_for_new_commits = start.request.from.is_none();
+    if is_for_new_commits {
         start.owner.inner.watch_starts.add(&start);
     }
-    start.attempt(&start.owner, None);
+    let any_node = None;
+    start.spawn_attempt(&start.owner, any_node);
+
     let opening = async move {
-        opened.recv().await.unwrap_or_else(|| {
+        // The channel closes without a stream only if the runtime has dropped all attempts.
+        events_receiver.recv().await.unwrap_or_else(|| {
             let failure = Failure::new(FailureKind::Stopped, "the runtime of the client has ended");
             stream::iter([Err(failure)]).boxed()
         })
@@ -83,16 +103,17 @@ pub(super) fn start(owner: Client, namespace: String, request: WatchRequest) -> 
 }
 
 impl WatchStart {
-    /// Opens the watch in a task, with the runtime and the connections of `client`.
-    fn attempt(self: &Arc<Self>, client: &Client, first_node: Option<Arc<Link>>) {
+    /// Opens the watch in a task, with the runtime and the connections of `client`. The task asks
+    /// `first_node` first, or else the next node in turn.
+    fn spawn_attempt(self: &Arc<Self>, client: &Client, first_node: Option<Arc<Link>>) {
         let opener = client.with_deadline(self.owner.deadline);
-        let watching = WatchReader::new(opener, self.namespace.clone(), self.request.clone(), first_node);
+        let reader = WatchReader::new(opener, self.namespace.clone(), self.request.clone(), first_node);
         let start = Arc::clone(self);
         client.inner.known_nodes.runtime().spawn(async move {
             tokio::select! {
                 biased;
                 () = start.finished() => {}
-                events = Box::pin(watching.into_events(start.owner.clone())) => {
+                events = Box::pin(reader.into_events(start.owner.clone())) => {
                     // This fails if another attempt was faster, or if the watch was dropped.
                     drop(start.events.try_send(events));
                     start.is_finished.send_replace(true);
@@ -101,12 +122,13 @@ impl WatchStart {
         });
     }
 
+    /// Starts another attempt at the leader, on the runtime of `client`, unless that runtime has hedged
+    /// already.
     fn hedge(self: &Arc<Self>, client: &Client) {
-        let hedge = match client.runtime() {
-            Some(_) => &self.hedge_on_private_runtime,
-            None => &self.hedge_on_callers_runtime,
-        };
-        hedge.call_once(|| self.attempt(client, Some(client.inner.known_nodes.leader_or_next())));
+        let has_private_runtime = client.runtime().is_some();
+        let hedge =
+            if has_private_runtime { &self.hedge_on_private_runtime } else { &self.hedge_on_callers_runtime };
+        hedge.call_once(|| self.spawn_attempt(client, Some(client.inner.known_nodes.leader_or_next())));
     }
 
     /// Waits until the watch is active, has failed or was dropped.
@@ -120,24 +142,27 @@ impl WatchStart {
 }
 
 impl Client {
-    /// Holds a call back while earlier watches are being opened, at most until its deadline.
-    pub(super) async fn wait_for_watches(&self, deadline: Instant) -> Result<(), Failure> {
+    /// Holds a call back while earlier watches are being opened, at most until `until`, the end of its
+    /// deadline.
+    pub(super) async fn wait_for_watches(&self, until: Instant) -> Result<(), Failure> {
         let starts = self.inner.watch_starts.list();
         if starts.is_empty() {
             return Ok(());
         }
         // Boxed, because the future of every call is as large as its largest path.
-        Box::pin(self.wait_for_starts(starts, deadline)).await
+        Box::pin(self.wait_for_starts(starts, until)).await
     }
 
-    async fn wait_for_starts(&self, starts: Vec<Arc<WatchStart>>, deadline: Instant) -> Result<(), Failure> {
+    /// Waits for each of `starts`, and hedges those that take too long.
+    async fn wait_for_starts(&self, starts: Vec<Arc<WatchStart>>, until: Instant) -> Result<(), Failure> {
+        // A call with a short deadline hedges earlier, so that the hedge still has time.
         let hedge_at = Instant::now() + HEDGE_DELAY.min(self.deadline / 4);
         for start in starts {
             if timeout_at(hedge_at, start.finished()).await.is_ok() {
                 continue;
             }
             start.hedge(self);
-            if timeout_at(deadline, start.finished()).await.is_err() {
+            if timeout_at(until, start.finished()).await.is_err() {
                 let text = "the call was not sent, because no node has accepted an earlier watch of this client in time";
                 return Err(Failure::new(FailureKind::Unavailable, text));
             }
