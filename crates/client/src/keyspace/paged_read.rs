@@ -1,7 +1,18 @@
-//! `PagedRead`: one read on a view, page by page.
+//! `PagedRead`: one read on a view, page by page. `Remote` and `SnapshotView` read through it.
 //!
-//! Invariants: all pages come from one view. Each request describes all the work that remains, so the read can
-//! continue at another node, also in the middle of a value.
+//! A *view* is the state of the store at one commit and one time. A *page* is one reply of a node. A page has
+//! some complete entries, and may end with a *piece* of a value that is too long for it. The read has three
+//! layers:
+//!
+//! 1. `fetch` sends the request and receives a page. It then changes the request to ask only for what
+//!    remains.
+//! 2. `next_piece` returns the entries of the pages as they are, and fetches when a page is used up.
+//! 3. `next_entry` joins the pieces of a long value.
+//!
+//! Between two pages, the node keeps the view under an id that the client has chosen: the *hold*.
+//!
+//! Invariants: all pages come from one view. Each request describes all the work that remains, so the read
+//! can continue at another node, also in the middle of a value.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -23,10 +34,13 @@ use crate::{Client, Failure, PAGE_BYTES_MAX};
 const LOOKUPS_MAX: usize = 4_096;
 /// A stream ends after this many calls in a row without an answer.
 const FAILURES_MAX: u8 = 3;
+/// The value of `ViewName::holder` for a view that has no hold of its own.
+pub(super) const NO_HOLDER: u64 = 0;
 
 pub(super) struct PagedRead {
     client: Client,
     consistency: Consistency,
+    /// The request for the next page. `fetch` adds the lookups to a copy of it.
     pub(super) request: ViewRequest,
     /// The lookups whose entries have not arrived completely.
     lookups: VecDeque<ViewLookup>,
@@ -35,18 +49,23 @@ pub(super) struct PagedRead {
     /// The hold of the view, if the view was opened before this read.
     view_hold: Option<Arc<Hold>>,
     /// The entries of the last page that have not been returned yet.
-    entries: std::vec::IntoIter<ViewEntry>,
+    unread_entries: std::vec::IntoIter<ViewEntry>,
+    /// Whether another page has to be fetched.
     has_more: bool,
     /// The pieces of a long value that have arrived so far. They outlast a failed call.
-    partial: Vec<u8>,
+    partial_value: Vec<u8>,
 }
 
 impl PagedRead {
-    /// A read of the present state.
-    pub(super) fn new(client: &Client, name: &str, consistency: Consistency, kind: Kind) -> Self {
+    /// A read of the present state of `namespace`. Nothing is sent yet.
+    pub(super) fn new(client: &Client, namespace: &str, consistency: Consistency, kind: Kind) -> Self {
         let hold = Hold::new(client);
-        let request =
-            ViewRequest { id: hold.id, namespace: name.to_owned(), kind: Some(kind), ..Default::default() };
+        let request = ViewRequest {
+            id: hold.id,
+            namespace: namespace.to_owned(),
+            kind: Some(kind),
+            ..Default::default()
+        };
         Self {
             client: client.clone(),
             consistency,
@@ -54,9 +73,9 @@ impl PagedRead {
             lookups: VecDeque::new(),
             hold,
             view_hold: None,
-            entries: std::vec::IntoIter::default(),
+            unread_entries: std::vec::IntoIter::default(),
             has_more: true,
-            partial: Vec::new(),
+            partial_value: Vec::new(),
         }
     }
 
@@ -66,21 +85,41 @@ impl PagedRead {
         Self { view_hold: Some(Arc::clone(hold)), ..self }
     }
 
-    /// Sets the lookups of a read whose kind is [`lookups`].
+    /// Names the entries to read. The kind of the read must come from [`lookups_request`].
     pub(super) fn with_lookups(self, lookups: &[Lookup<'_>]) -> Self {
-        let by = |lookup: &Lookup<'_>| match *lookup {
-            Lookup::Key(key) => By::Key(Bytes::copy_from_slice(key)),
-            Lookup::KeyOrHash(key) => By::KeyOrHash(Bytes::copy_from_slice(key)),
-            Lookup::Hash(hash) => By::Hash(hash),
-        };
-        Self { lookups: lookups.iter().map(|lookup| ViewLookup { by: Some(by(lookup)) }).collect(), ..self }
+        Self { lookups: lookups.iter().map(wire_lookup).collect(), ..self }
     }
 
-    /// Fetches the next page, and keeps its entries for [`PagedRead::entry`].
+    /// Fetches the next page, and returns it without its entries. They are kept for
+    /// [`PagedRead::next_piece`].
     pub(super) async fn fetch(&mut self) -> Result<ViewResponse> {
+        let request = self.next_request();
+        let keeps_hold = request.hold;
+        let consistency = crate::Consistency::from(self.consistency).into();
+        let kind = call::Kind::View(ViewCall { consistency, request: Some(request) });
+        let holds = Vec::from_iter(std::iter::once(&self.hold).chain(self.view_hold.as_deref()));
+        let reply::Kind::View(mut page) = self.client.call_holding(kind, &holds).await? else {
+            let is_write = false;
+            return Err(Failure::wrong_reply(is_write).into());
+        };
+
+        // The node frees the hold by itself after the last page of a request, unless it was asked to keep the
+        // hold.
+        if !page.has_more && !keeps_hold {
+            self.hold.record_end();
+        }
+        self.client.see(page.sequence);
+        self.advance(&page)?;
+        self.unread_entries = std::mem::take(&mut page.entries).into_iter();
+        Ok(page)
+    }
+
+    /// The request for the next page, with as many of the remaining lookups as one request may carry.
+    fn next_request(&self) -> ViewRequest {
         let mut request = self.request.clone();
         if let Some(Kind::Lookups(ViewLookups { lookups, .. })) = &mut request.kind {
-            // `skip_bytes` continues the value of the first lookup, which is then requested alone.
+            // In the middle of a long value, `skip_bytes` applies to the first lookup, which is then
+            // requested alone.
             let count_max = if request.skip_bytes > 0 { 1 } else { LOOKUPS_MAX };
             let mut bytes = 0;
             for lookup in self.lookups.iter().take(count_max) {
@@ -90,50 +129,41 @@ impl PagedRead {
                 bytes += lookup.encoded_len();
                 lookups.push(lookup.clone());
             }
+            // The node does not know of the lookups that were left out, so it must be told to keep the view.
             request.hold = lookups.len() < self.lookups.len();
         }
-        let consistency = crate::Consistency::from(self.consistency).into();
-        let keeps_hold = request.hold;
-        let kind = call::Kind::View(ViewCall { consistency, request: Some(request) });
-        let holds = Vec::from_iter(std::iter::once(&self.hold).chain(self.view_hold.as_deref()));
-        let reply::Kind::View(mut page) = self.client.call_holding(kind, &holds).await? else {
-            return Err(Failure::wrong_reply(false).into());
-        };
-        if !page.has_more && !keeps_hold {
-            self.hold.record_end();
-        }
-        self.client.see(page.sequence);
-        self.advance(&page)?;
-        self.entries = std::mem::take(&mut page.entries).into_iter();
-        Ok(page)
+        request
     }
 
     /// Removes the entries of `page` from the request, so that the request describes the work that remains.
-    ///
-    /// A page has some complete entries, and may end with a piece of a long value.
     fn advance(&mut self, page: &ViewResponse) -> Result<()> {
-        let complete = page.entries.iter().take_while(|entry| entry.missing_bytes == 0).count();
-        let piece = page.entries.get(complete).and_then(|entry| entry.value.as_ref());
-        let piece_bytes = piece.map_or(0, Bytes::len);
+        let complete_count = page.entries.iter().take_while(|entry| entry.missing_bytes == 0).count();
+        let trailing_piece = page.entries.get(complete_count).and_then(|entry| entry.value.as_ref());
+        let piece_bytes = trailing_piece.map_or(0, Bytes::len);
 
         let request = &mut self.request;
         request.page += 1;
+        // In a read of the present state, the first page fixes the view for all later pages.
         request.view.get_or_insert(ViewName {
             sequence: page.sequence,
             time_ns: Some(page.time_ns),
-            holder: 0,
+            holder: NO_HOLDER,
         });
-        if complete > 0 {
+        // `skip_bytes` counts the received bytes of the first value that is still incomplete.
+        if complete_count > 0 {
             request.skip_bytes = 0;
         }
         request.skip_bytes += piece_bytes as u64;
         match &mut request.kind {
-            Some(Kind::Lookups(_)) => drop(self.lookups.drain(..complete.min(self.lookups.len()))),
-            Some(Kind::Scan(scan)) if complete > 0 => {
-                scan.after.clone_from(&page.entries[complete - 1].key);
-                scan.limit = scan.limit.saturating_sub(complete as u64);
+            Some(Kind::Lookups(_)) => {
+                let answered_count = complete_count.min(self.lookups.len());
+                self.lookups.drain(..answered_count);
             }
-            Some(Kind::NewestFirst(ages)) => ages.skip += complete as u64,
+            Some(Kind::Scan(scan)) if complete_count > 0 => {
+                scan.after.clone_from(&page.entries[complete_count - 1].key);
+                scan.limit = scan.limit.saturating_sub(complete_count as u64);
+            }
+            Some(Kind::NewestFirst(listing)) => listing.skip += complete_count as u64,
             _ => {}
         }
 
@@ -142,68 +172,81 @@ impl PagedRead {
             Some(Kind::LastValue(_)) => piece_bytes > 0,
             _ => page.has_more,
         };
-        if self.has_more && complete == 0 && piece_bytes == 0 {
+        // Without progress, the read would request the same page forever.
+        let has_progressed = complete_count > 0 || piece_bytes > 0;
+        if self.has_more && !has_progressed {
             return Err(malformed("a page has no entry, and is not the last one"));
         }
         Ok(())
     }
 
     /// The next entry, or the next piece of a long one.
-    pub(super) async fn piece(&mut self) -> Result<Option<ViewEntry>> {
-        if self.entries.len() == 0 && self.has_more {
+    pub(super) async fn next_piece(&mut self) -> Result<Option<ViewEntry>> {
+        if self.unread_entries.len() == 0 && self.has_more {
             self.fetch().await?;
         }
-        Ok(self.entries.next())
+        Ok(self.unread_entries.next())
     }
 
     /// The next entry with its whole value.
-    pub(super) async fn entry(&mut self) -> Result<Option<ViewEntry>> {
-        while let Some(entry) = self.piece().await? {
-            if entry.missing_bytes == 0 && self.partial.is_empty() {
+    pub(super) async fn next_entry(&mut self) -> Result<Option<ViewEntry>> {
+        while let Some(entry) = self.next_piece().await? {
+            let ends_value = entry.missing_bytes == 0;
+            if ends_value && self.partial_value.is_empty() {
                 return Ok(Some(entry));
             }
-            self.partial.extend_from_slice(entry.value.as_deref().unwrap_or_default());
-            if entry.missing_bytes == 0 {
-                return Ok(Some(ViewEntry {
-                    value: Some(std::mem::take(&mut self.partial).into()),
-                    ..entry
-                }));
+            self.partial_value.extend_from_slice(entry.value.as_deref().unwrap_or_default());
+            if ends_value {
+                let whole_value = Bytes::from(std::mem::take(&mut self.partial_value));
+                return Ok(Some(ViewEntry { value: Some(whole_value), ..entry }));
             }
-            let missing = usize::try_from(entry.missing_bytes).unwrap_or(usize::MAX);
-            self.partial.try_reserve_exact(missing).map_err(|error| {
-                let length = missing.saturating_add(self.partial.len());
-                let text = format!("cannot read a value of {length} bytes at once: {error}");
-                Error::new(ErrorKind::LimitExceeded, text)
-            })?;
+            self.reserve_rest_of_value(entry.missing_bytes)?;
         }
-        if self.partial.is_empty() { Ok(None) } else { Err(malformed("a value ends before its length")) }
+        if self.partial_value.is_empty() {
+            Ok(None)
+        } else {
+            Err(malformed("a value ends before its length"))
+        }
+    }
+
+    /// Allocates the memory for the missing bytes of a long value. If there is too little, the read fails,
+    /// where an ordinary allocation would abort the process.
+    fn reserve_rest_of_value(&mut self, missing_bytes: u64) -> Result<()> {
+        let missing = usize::try_from(missing_bytes).unwrap_or(usize::MAX);
+        self.partial_value.try_reserve_exact(missing).map_err(|error| {
+            let length = missing.saturating_add(self.partial_value.len());
+            let text = format!("cannot read a value of {length} bytes at once: {error}");
+            Error::new(ErrorKind::LimitExceeded, text)
+        })
     }
 
     /// The values of all entries.
     pub(super) async fn values(mut self) -> Result<Vec<Option<Bytes>>> {
         let mut values = Vec::with_capacity(self.lookups.len());
-        while let Some(entry) = self.entry().await? {
+        while let Some(entry) = self.next_entry().await? {
             values.push(entry.value);
         }
         Ok(values)
     }
 
-    /// The remaining entries. The stream tries again after a call without an answer, and ends after other errors.
+    /// The remaining entries, with whole values. After the error `Unavailable` the caller may poll the stream
+    /// again, which repeats the call. Any other error ends the stream.
     pub(super) fn entries(self) -> Items<ViewEntry> {
         self.into_stream(LongValues::Whole)
     }
 
-    /// Like [`PagedRead::entries`], but a long value arrives as several entries, one for each piece.
+    /// The remaining entries, where a long value arrives as several entries, one for each piece.
     pub(super) fn pieces(self) -> Items<ViewEntry> {
         self.into_stream(LongValues::InPieces)
     }
 
     fn into_stream(self, long_values: LongValues) -> Items<ViewEntry> {
+        // The state is the read and its number of failures in a row. It is `None` after the last error.
         let items = stream::unfold(Some((self, 0)), move |state| async move {
             let (mut read, failures) = state?;
             let next = match long_values {
-                LongValues::Whole => read.entry().await,
-                LongValues::InPieces => read.piece().await,
+                LongValues::Whole => read.next_entry().await,
+                LongValues::InPieces => read.next_piece().await,
             };
             let item = next.transpose()?;
             let failures = match &item {
@@ -233,11 +276,20 @@ pub(super) enum Fetch {
     ValueAndInfo,
 }
 
-/// The request for single entries. [`PagedRead::with_lookups`] names the entries.
-pub(super) fn lookups(fetch: Fetch) -> Kind {
+/// The kind of a read that looks up single entries. [`PagedRead::with_lookups`] names the entries.
+pub(super) fn lookups_request(fetch: Fetch) -> Kind {
     let values = matches!(fetch, Fetch::ValueOnly | Fetch::ValueAndInfo);
     let infos = matches!(fetch, Fetch::InfoOnly | Fetch::ValueAndInfo);
     Kind::Lookups(ViewLookups { lookups: Vec::new(), values, infos })
+}
+
+fn wire_lookup(lookup: &Lookup<'_>) -> ViewLookup {
+    let by = match *lookup {
+        Lookup::Key(key) => By::Key(Bytes::copy_from_slice(key)),
+        Lookup::KeyOrHash(key) => By::KeyOrHash(Bytes::copy_from_slice(key)),
+        Lookup::Hash(hash) => By::Hash(hash),
+    };
+    ViewLookup { by: Some(by) }
 }
 
 fn malformed(text: &str) -> Error {

@@ -1,4 +1,14 @@
-//! `Remote`: the keyspace of a cluster, through a client.
+//! `Remote`: the keyspace of a cluster, through a client. `Client::keyspace` and the storage traits of a
+//! client use it.
+//!
+//! Each method of `Keyspace` becomes calls of the client. There are two families of reads:
+//!
+//! - *Plain* reads, through `Keys`, which all nodes know. The reply has to fit into one message.
+//! - *Paged* reads, through `PagedRead`. They can return values of any length, and find entries by the hash
+//!   of their key. An older node refuses them as `Unsupported`.
+//!
+//! A get of a key tries the plain read first. Most other reads try the paged read first, and fall back to
+//! plain reads on an older node. Such a fallback is a future, which runs only if it is needed.
 
 use std::sync::{Arc, OnceLock};
 
@@ -14,9 +24,9 @@ use pentad_protocol::keyspace::turn::OwnTurns;
 use pentad_protocol::keyspace::{calls, write};
 use pentad_protocol::wire::complete::{Nothing, view_request::Kind};
 
-use super::paged_read::{Fetch, PagedRead, lookups};
+use super::paged_read::{Fetch, PagedRead, lookups_request};
 use super::retained::{HistoryView, describe, key_of, keys_of, too_old};
-use super::snapshot_view::{SnapshotView, fall_back_if_unsupported, info_of, rows, scan_request};
+use super::snapshot_view::{SnapshotView, fall_back_if_unsupported, info_of, scan_request, stream_rows};
 use super::watch::{self, RemoteWatch};
 use crate::{Caller as _, Client, FailureKind, Keys, Within};
 
@@ -24,9 +34,13 @@ use crate::{Caller as _, Client, FailureKind, Keys, Within};
 pub(crate) struct Remote {
     /// The client of the user.
     origin: Client,
-    /// The client that makes the calls: `origin`, or its twin on a private runtime, which starts with the first call.
+    /// The client that makes the calls. It is `origin`, or a copy of it on a private runtime. That copy
+    /// starts with the first call.
     calling: OnceLock<Client>,
+    /// The namespace; empty for the default keyspace.
     name: String,
+    /// Requests turns for transactions. While a transaction has its turn, the leader holds back other writes
+    /// of its keys.
     turns: Arc<OwnTurns>,
     is_read_only: bool,
 }
@@ -53,7 +67,7 @@ impl Remote {
         Self { is_read_only: true, ..self }
     }
 
-    /// The client, for a write.
+    /// The client that makes the calls, for a write. Fails if this keyspace is read-only.
     fn writer(&self) -> Result<&Client> {
         if self.is_read_only {
             return Err(Error::new(
@@ -64,22 +78,28 @@ impl Remote {
         self.client()
     }
 
+    /// The plain reads of this namespace.
     fn keys(&self, consistency: Consistency) -> Result<Keys<Within<'_, &Client>>> {
         Ok(self.client()?.keys().reading(consistency.into()).in_namespace(&self.name))
     }
 
+    /// Prepares a paged read of the present state of this namespace.
     fn paged_read(&self, consistency: Consistency, kind: Kind) -> Result<PagedRead> {
         Ok(PagedRead::new(self.client()?, &self.name, consistency, kind))
     }
 
-    /// A read of values in pieces. Nobody compares its replies with the writes of the client, so it must not lag.
+    /// Prepares a paged read of values.
+    ///
+    /// A client must see its own writes. It repeats a plain eventual get whose reply is too old, but does not
+    /// check pages in that way. So once the client has written, this read is linearizable.
     fn paged_values(&self, mut consistency: Consistency) -> Result<PagedRead> {
         if consistency == Consistency::Eventual && self.origin.last_write() > 0 {
             consistency = Consistency::Linearizable;
         }
-        self.paged_read(consistency, lookups(Fetch::ValueOnly))
+        self.paged_read(consistency, lookups_request(Fetch::ValueOnly))
     }
 
+    /// The client that makes the calls. The first use may start its private runtime.
     fn client(&self) -> Result<&Client> {
         if let Some(client) = self.calling.get() {
             return Ok(client);
@@ -87,19 +107,28 @@ impl Remote {
         let client = self.origin.detached()?;
         Ok(self.calling.get_or_init(|| client))
     }
+
+    /// The same keyspace for another namespace, which the caller has found or created.
+    fn with_namespace(&self, name: &str) -> Arc<dyn Keyspace> {
+        Arc::new(Self { name: name.to_owned(), ..self.clone() })
+    }
 }
 
-/// Chooses between two ways to read values. `whole` reads them in one message, which all nodes can do.
-/// `in_pieces` is needed if a lookup may name a hash, or if the values turn out too long for one message.
+/// Chooses between two ways to read values. `whole` is the plain read, in one message. `in_pieces` is the
+/// paged read, which is needed if a lookup may name a hash, or if the values turn out too long for one
+/// message.
 async fn read_whole_or_in_pieces<T>(
     lookups: &[Lookup<'_>],
     whole: impl Future<Output = Result<T>>,
     in_pieces: impl Future<Output = Result<T>>,
 ) -> Result<T> {
-    if !lookups.iter().all(|lookup| matches!(lookup, Lookup::Key(_))) {
+    let has_only_keys = lookups.iter().all(|lookup| matches!(lookup, Lookup::Key(_)));
+    if !has_only_keys {
         return fall_back_if_unsupported(Box::pin(in_pieces).await, whole).await;
     }
     match whole.await {
+        // A reply that is too long for a message is refused as invalid input. If the node is too old for
+        // pages, the caller gets that first error.
         Err(error) if error.kind() == ErrorKind::InvalidInput => {
             fall_back_if_unsupported(Box::pin(in_pieces).await, async { Err(error) }).await
         }
@@ -135,53 +164,63 @@ impl Keyspace for Remote {
         let keys = self.keys(consistency)?;
         let whole = async { Ok(keys.get(key_of(lookup)?).await?) };
         let in_pieces = async {
-            let entry = self.paged_values(consistency)?.with_lookups(&[lookup]).entry().await?;
+            let entry = self.paged_values(consistency)?.with_lookups(&[lookup]).next_entry().await?;
             Ok(entry.and_then(|entry| entry.value))
         };
         read_whole_or_in_pieces(&[lookup], whole, in_pieces).await
     }
 
-    async fn get_many(&self, wanted: &[Lookup<'_>], consistency: Consistency) -> Result<Vec<Option<Bytes>>> {
+    async fn get_many(&self, lookups: &[Lookup<'_>], consistency: Consistency) -> Result<Vec<Option<Bytes>>> {
         let keys = self.keys(consistency)?;
-        let whole = async { Ok(keys.get_many(keys_of(wanted)?).await?) };
-        let in_pieces = async { self.paged_values(consistency)?.with_lookups(wanted).values().await };
-        read_whole_or_in_pieces(wanted, whole, in_pieces).await
+        let whole = async { Ok(keys.get_many(keys_of(lookups)?).await?) };
+        let in_pieces = async { self.paged_values(consistency)?.with_lookups(lookups).values().await };
+        read_whole_or_in_pieces(lookups, whole, in_pieces).await
     }
 
     async fn info(&self, lookup: Lookup<'_>, consistency: Consistency) -> Result<Option<Info>> {
-        let entry =
-            self.paged_read(consistency, lookups(Fetch::InfoOnly))?.with_lookups(&[lookup]).entry().await;
+        let entry = self
+            .paged_read(consistency, lookups_request(Fetch::InfoOnly))?
+            .with_lookups(&[lookup])
+            .next_entry()
+            .await;
+        let info = entry.map(|entry| entry.as_ref().and_then(info_of));
         let fallback = async { describe(self.keys(consistency)?, lookup).await };
-        fall_back_if_unsupported(entry.map(|entry| info_of(&entry?)), fallback).await
+        fall_back_if_unsupported(info, fallback).await
     }
 
     async fn scan(&self, scan: Scan, consistency: Consistency) -> Result<(u64, Items<Row>)> {
         let client = self.client()?;
         let mut read = self.paged_read(consistency, scan_request(&scan))?;
-        let listed = read.fetch().await.map(|page| {
-            let fallback = HistoryView {
+        // The first page fixes the view, and so gives the sequence to return.
+        let paged_scan = read.fetch().await.map(|page| {
+            // A later page may reach an older node. The scan then continues with plain reads of the same
+            // commit.
+            let same_commit = HistoryView {
                 client: client.clone(),
                 name: self.name.clone(),
                 consistency,
                 sequence: page.sequence,
                 time: page.time_ns,
             };
-            (page.sequence, rows(read, fallback, scan.clone()))
+            (page.sequence, stream_rows(read, same_commit, scan.clone()))
         });
         let fallback = async {
             let view = HistoryView::open(client, &self.name, At::Now(consistency)).await?;
             Ok((view.sequence, view.scan(scan)))
         };
-        fall_back_if_unsupported(listed, fallback).await
+        fall_back_if_unsupported(paged_scan, fallback).await
     }
 
     async fn last_value(&self) -> Result<Option<Bytes>> {
-        let entry = self.paged_read(Consistency::Linearizable, Kind::LastValue(Nothing {}))?.entry().await;
+        let entry =
+            self.paged_read(Consistency::Linearizable, Kind::LastValue(Nothing {}))?.next_entry().await;
+        let value = entry.map(|entry| entry.and_then(|entry| entry.value));
         let fallback = async {
             let view = HistoryView::open(self.client()?, &self.name, At::NOW).await?;
-            Ok(view.newest_first(Values::All, 1).try_next().await?.and_then(|entry| entry.value))
+            let newest = view.newest_first(Values::All, 1).try_next().await?;
+            Ok(newest.and_then(|entry| entry.value))
         };
-        fall_back_if_unsupported(entry.map(|entry| entry?.value), fallback).await
+        fall_back_if_unsupported(value, fallback).await
     }
 
     async fn commit(&self, batch: Batch) -> Result<Outcome> {
@@ -198,6 +237,7 @@ impl Keyspace for Remote {
     }
 
     fn upload(&self) -> Result<Box<dyn Upload>> {
+        // This fails on a read-only keyspace. The upload itself always uses the private runtime.
         self.writer()?;
         write::upload(self.origin.detached()?, self)
     }
@@ -217,12 +257,13 @@ impl Keyspace for Remote {
 
     async fn pairs(&self, sequence: u64) -> Result<Option<Vec<(Bytes, Bytes)>>> {
         match self.keys(Consistency::Linearizable)?.batch(sequence).await {
-            // The commit is longer than a message.
+            // The commit is longer than a message, so it has to come from the stream of commits below.
             Err(failure) if failure.kind() == FailureKind::InvalidInput => {}
             pairs => return Ok(pairs?),
         }
         let first = self.commits(sequence).await?.try_next().await?;
         let commit = first.filter(|commit| commit.sequence == sequence);
+        // A delete has no value, and gives no pair.
         let pair = |change: Change| Some((change.key, change.value?));
         Ok(commit.map(|commit| commit.changes.into_iter().filter_map(pair).collect()))
     }
@@ -238,6 +279,7 @@ impl Keyspace for Remote {
     }
 
     fn sequence_seen(&self) -> u64 {
+        // `see` returns the highest sequence so far, which 0 cannot raise.
         self.origin.see(0)
     }
 
@@ -247,14 +289,19 @@ impl Keyspace for Remote {
     }
 
     async fn namespace(&self, name: &str, create: bool) -> Result<Option<Arc<dyn Keyspace>>> {
-        if !create || self.is_read_only {
+        if !create {
+            return self.find_namespace(name, Consistency::Linearizable).await;
+        }
+        // A read-only keyspace can still return a namespace that exists. For a missing one, `writer` fails
+        // below.
+        if self.is_read_only {
             let found = self.find_namespace(name, Consistency::Linearizable).await?;
-            if !create || found.is_some() {
+            if found.is_some() {
                 return Ok(found);
             }
         }
         calls::ensure_namespace(self.writer()?, name).await?;
-        Ok(Some(Arc::new(Self { name: name.to_owned(), ..self.clone() })))
+        Ok(Some(self.with_namespace(name)))
     }
 
     async fn find_namespace(
@@ -263,7 +310,7 @@ impl Keyspace for Remote {
         consistency: Consistency,
     ) -> Result<Option<Arc<dyn Keyspace>>> {
         let exists = calls::has_namespace(self.client()?, name, consistency).await?;
-        Ok(exists.then(|| Arc::new(Self { name: name.to_owned(), ..self.clone() }) as _))
+        Ok(exists.then(|| self.with_namespace(name)))
     }
 
     async fn namespaces(&self, consistency: Consistency) -> Result<Namespaces> {

@@ -1,7 +1,12 @@
-//! `HistoryView`: a view that is read from the retained history. No node holds a snapshot for it, so it needs
-//! only calls that all nodes know.
+//! `HistoryView`: a view that is read from the retained history, for nodes that are too old to hold a
+//! snapshot.
+//!
+//! A *view* is the state of the store at one commit and one time. Nodes retain their recent commits, and can
+//! read as of any of them. So this view is only a sequence and a time, which it names in ordinary reads. No
+//! node keeps anything for it. `Remote` and `SnapshotView` fall back to it when a node answers `Unsupported`.
 //!
 //! Invariant: reads name the sequence and the time of the view, and fail when no node retains that commit.
+//! Only `newest_first` and the check that a namespace exists read the present state.
 
 use std::sync::Arc;
 
@@ -12,20 +17,24 @@ use pentad_keyspace::{
     Values, View, async_trait,
 };
 use pentad_protocol::keyspace::calls::has_namespace;
-use pentad_protocol::wire::NewestFirstRequest;
+use pentad_protocol::wire::{self, NewestFirstRequest};
 
 use crate::{Client, Keys, PageRequest, Within};
 
 #[derive(Clone, Debug)]
 pub(super) struct HistoryView {
     pub(super) client: Client,
+    /// The namespace; empty for the default keyspace.
     pub(super) name: String,
     pub(super) consistency: Consistency,
+    /// The last commit that the view sees; 0 for the empty store.
     pub(super) sequence: u64,
+    /// The store time at which the view judges deadlines, in nanoseconds.
     pub(super) time: u64,
 }
 
 impl HistoryView {
+    /// Finds the sequence and the time of the view `at` of the namespace `name`.
     pub(super) async fn open(client: &Client, name: &str, at: At) -> Result<Self> {
         let keys = client.keys().in_namespace(name);
         let (consistency, sequence, time) = match at {
@@ -37,7 +46,9 @@ impl HistoryView {
                 let keys = keys.at(sequence);
                 // An empty read checks that a node retains the commit.
                 keys.get_many(Vec::new()).await?;
-                // Only the metadata of a key has the time of the commit, and a token may not cover this key.
+                // Only the reply about the metadata of a key reports the time of the commit, so this asks
+                // about the empty key. A token that is limited to a prefix may not read that key, and the
+                // time is 0 then.
                 let time = match keys.describe_at_commit(Bytes::new()).await.map_err(Error::from) {
                     Err(error) if error.kind() == ErrorKind::PermissionDenied => 0,
                     described => described?.now_ns,
@@ -48,14 +59,16 @@ impl HistoryView {
         Ok(Self { client: client.clone(), name: name.to_owned(), consistency, sequence, time })
     }
 
-    /// The calls that read this view. `None` for the empty store, which older nodes do not read by its sequence.
+    /// The calls that read this view. `None` if the view is of the empty store, because older nodes cannot
+    /// read at the sequence 0. The caller then returns an empty result itself.
     fn keys(&self) -> Option<Keys<Within<'_, &Client>>> {
         let keys = self.client.keys().reading(self.consistency.into()).in_namespace(&self.name);
         (self.sequence > 0).then(|| keys.in_view(crate::View::new(self.sequence, self.time)))
     }
 }
 
-/// The key of a lookup. Older nodes accept no prehashed entries, so a key stands for its hash too.
+/// The key of a lookup, for an older node. Such a node stores no entries under a hash alone, so `KeyOrHash`
+/// can match only by its key.
 pub(super) fn key_of(lookup: Lookup<'_>) -> Result<&[u8]> {
     match lookup {
         Lookup::Key(key) | Lookup::KeyOrHash(key) => Ok(key),
@@ -67,7 +80,8 @@ pub(super) fn keys_of(lookups: &[Lookup<'_>]) -> Result<Vec<Bytes>> {
     lookups.iter().map(|lookup| key_of(*lookup).map(Bytes::copy_from_slice)).collect()
 }
 
-/// The metadata of an entry. Older nodes count no offsets.
+/// Reads the metadata of an entry with a call that all nodes know. That call reports no offset, so the offset
+/// is 0.
 pub(super) async fn describe(keys: Keys<Within<'_, &Client>>, lookup: Lookup<'_>) -> Result<Option<Info>> {
     Ok(keys.describe(key_of(lookup)?).await?.map(|found| Info {
         sequence: found.modified_sequence,
@@ -80,8 +94,34 @@ pub(super) async fn describe(keys: Keys<Within<'_, &Client>>, lookup: Lookup<'_>
     }))
 }
 
+/// The error for an `action` that has no fallback on an older node.
 pub(super) fn too_old(action: &str) -> Error {
     Error::new(ErrorKind::Unsupported, format!("the node is too old to {action}; upgrade all nodes"))
+}
+
+/// The position of a scan between two pages.
+struct ScanCursor {
+    view: HistoryView,
+    /// The request for the next page. Its token says where the last page has ended.
+    request: PageRequest,
+    /// The most rows that the scan may still return; 0 after the last page.
+    rows_left: usize,
+}
+
+impl ScanCursor {
+    /// The rows of the next page; `None` after the last page.
+    async fn next_page(&mut self) -> Result<Option<Vec<wire::Row>>> {
+        if self.rows_left == 0 {
+            return Ok(None);
+        }
+        let Some(keys) = self.view.keys() else { return Ok(None) };
+        let limit = u32::try_from(self.rows_left).unwrap_or(u32::MAX);
+        let page = keys.page(PageRequest { limit, ..self.request.clone() }).await?;
+        let is_last_page = page.next.is_none();
+        self.rows_left = if is_last_page { 0 } else { self.rows_left.saturating_sub(page.rows.len()) };
+        self.request.token = page.next;
+        Ok(Some(page.rows))
+    }
 }
 
 #[async_trait]
@@ -113,25 +153,15 @@ impl View for HistoryView {
         let Scan { range, reverse: descending, values, deadlines, limit } = scan;
         let keys_only = values == Values::None;
         let request = PageRequest { descending, keys_only, deadlines, ..PageRequest::new(range.into()) };
-        let pages =
-            stream::try_unfold((self.clone(), request, limit), move |(view, request, left)| async move {
-                if left == 0 {
-                    return Ok::<_, Error>(None);
-                }
-                let Some(keys) = view.keys() else { return Ok(None) };
-                let limit = u32::try_from(left).unwrap_or(u32::MAX);
-                let page = keys.page(PageRequest { limit, ..request.clone() }).await?;
-                let left = if page.next.is_some() { left.saturating_sub(page.rows.len()) } else { 0 };
-                let rows = page.rows.into_iter().map(move |row| {
-                    Ok(Row {
-                        key: row.key,
-                        value: (!keys_only).then_some(row.value),
-                        deadline: row.deadline_ns,
-                    })
-                });
-                let next_request = PageRequest { token: page.next, ..request };
-                Ok(Some((stream::iter(rows), (view, next_request, left))))
-            });
+        let cursor = ScanCursor { view: self.clone(), request, rows_left: limit };
+        let to_row = move |row: wire::Row| -> Result<Row> {
+            let value = (!keys_only).then_some(row.value);
+            Ok(Row { key: row.key, value, deadline: row.deadline_ns })
+        };
+        let pages = stream::try_unfold(cursor, move |mut cursor| async move {
+            let Some(rows) = cursor.next_page().await? else { return Ok::<_, Error>(None) };
+            Ok(Some((stream::iter(rows.into_iter().map(to_row)), cursor)))
+        });
         pages.try_flatten().boxed()
     }
 
@@ -146,25 +176,28 @@ impl View for HistoryView {
         Ok(Estimate { keys: estimate.keys, bytes: estimate.bytes })
     }
 
-    /// An older node lists its present entries, so the listing lacks those that were replaced after this view.
+    /// An older node can list only its present entries, and this drops those that are newer than the view. So
+    /// the listing lacks the keys that were replaced or deleted after the view.
     fn newest_first(&self, values: Values, limit: usize) -> Items<Aged> {
         let keys_only = values == Values::None;
         let sequence = self.sequence;
         let request = NewestFirstRequest {
             namespace: self.name.clone(),
             consistency: crate::Consistency::from(self.consistency).into(),
+            // 0 means no limit. `limit` is applied below, after the newer entries are dropped.
             limit: 0,
             keys_only,
         };
-        let rows =
-            stream::try_unfold((self.client.clone(), request, None), |(client, request, open)| async move {
-                let mut open = match open {
-                    Some(open) => open,
-                    None => client.drive(client.newest_first(request.clone())).await?,
-                };
-                let row = client.drive(open.next()).await?;
-                Ok::<_, Error>(row.map(|row| (row, (client, request, Some(open)))))
-            });
+        // The listing is `None` until the first poll opens it. `drive` lets any thread poll the stream.
+        let start = (self.client.clone(), request, None);
+        let rows = stream::try_unfold(start, |(client, request, listing)| async move {
+            let mut listing = match listing {
+                Some(listing) => listing,
+                None => client.drive(client.newest_first(request.clone())).await?,
+            };
+            let row = client.drive(listing.next()).await?;
+            Ok::<_, Error>(row.map(|row| (row, (client, request, Some(listing)))))
+        });
         let rows_in_view = rows.try_filter(move |row| std::future::ready(row.sequence <= sequence));
         let entries = rows_in_view.map_ok(move |row| {
             let value = (!keys_only).then_some(row.value);

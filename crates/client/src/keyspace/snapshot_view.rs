@@ -1,10 +1,17 @@
-//! `SnapshotView`: a view for which a node holds a snapshot until this client releases it.
+//! `SnapshotView`: a view for which a node holds a snapshot until this client releases it. `Keyspace::view`
+//! of a client returns it.
 //!
-//! Invariant: the view never changes. If its node is lost, another node reads the view from the retained history
-//! and holds it from then on.
+//! A *view* is the state of the store at one commit and one time. It lives as follows:
 //!
-//! A node that is too old to hold snapshots answers `Unsupported`. Each read then falls back to a [`HistoryView`] of
-//! the same commit, which needs only calls that all nodes know.
+//! 1. `open` asks a node to keep a snapshot under an id that the client chooses: the *hold*.
+//! 2. Each read is a `PagedRead` that names the commit, the time and the hold. It goes to that node first.
+//! 3. When the view and all its reads are dropped, the hold releases the snapshot.
+//!
+//! A node that is too old to hold snapshots answers `Unsupported`. Each read then falls back to a
+//! [`HistoryView`] of the same commit, which needs only calls that all nodes know.
+//!
+//! Invariant: the view never changes. If its node is lost, another node reads the view from its history of
+//! recent commits, and holds it from then on.
 
 use std::sync::Arc;
 
@@ -17,33 +24,36 @@ use pentad_keyspace::{
 use pentad_protocol::wire::complete::view_request::Kind;
 use pentad_protocol::wire::complete::{Nothing, ViewAges, ViewEntry, ViewName, ViewScan, ViewValues};
 
-use super::paged_read::{Fetch, PagedRead, lookups};
+use super::paged_read::{Fetch, NO_HOLDER, PagedRead, lookups_request};
 use super::retained::HistoryView;
 use crate::Client;
 use crate::client::Hold;
 
 #[derive(Debug)]
 pub(super) struct SnapshotView {
-    /// Names the namespace, the commit and the time of the view, and serves the reads that an older node refuses.
+    /// Names the namespace, the commit and the time of the view, and serves the reads that an older node
+    /// refuses.
     fallback: HistoryView,
     /// The id under which nodes hold the snapshot. Dropping the last reference releases the snapshot.
     hold: Arc<Hold>,
 }
 
 impl SnapshotView {
-    /// Opens a view of the namespace `name`. Returns a [`HistoryView`] if the node is too old to hold a snapshot.
+    /// Opens a view of the namespace `name`. Returns a [`HistoryView`] if the node is too old to hold a
+    /// snapshot.
     pub(super) async fn open(client: &Client, name: &str, at: At) -> Result<Arc<dyn View>> {
         let (consistency, view) = match at {
             At::Now(consistency) => (consistency, None),
             At::Commit(sequence) => {
-                (Consistency::Linearizable, Some(ViewName { sequence, time_ns: None, holder: 0 }))
+                (Consistency::Linearizable, Some(ViewName { sequence, time_ns: None, holder: NO_HOLDER }))
             }
         };
+        // `Open` reads no entry. Its reply only gives the commit and the time of the view.
         let mut read = PagedRead::new(client, name, consistency, Kind::Open(Nothing {}));
         read.request.view = view;
-        let held = Self::hold_snapshot(read, client, name, consistency).await;
+        let snapshot_view = Self::hold_snapshot(read, client, name, consistency).await;
         let from_history = async { Ok(Arc::new(HistoryView::open(client, name, at).await?) as _) };
-        fall_back_if_unsupported(held, from_history).await
+        fall_back_if_unsupported(snapshot_view, from_history).await
     }
 
     /// Sends the opening `read`, and asks the node to hold the snapshot that it reads.
@@ -67,17 +77,25 @@ impl SnapshotView {
 
     /// Streams the value of `lookup` from the byte `start` on. Returns `None` if there is no such entry.
     async fn read_pieces(&self, lookup: Lookup<'_>, start: u64) -> Result<Option<Items<Bytes>>> {
-        let mut read = self.paged_read(lookups(Fetch::ValueOnly)).with_lookups(&[lookup]);
+        let mut read = self.paged_lookups(Fetch::ValueOnly, &[lookup]);
         read.request.skip_bytes = start;
-        let Some(first) = read.piece().await?.and_then(|entry| entry.value) else { return Ok(None) };
-        let rest = read.pieces().map_ok(|piece| piece.value.unwrap_or_default());
-        Ok(Some(stream::iter([Ok(first)]).chain(rest).fuse().boxed()))
+        // The first piece is read at once, because it shows whether the entry exists.
+        let Some(first_piece) = read.next_piece().await?.and_then(|entry| entry.value) else {
+            return Ok(None);
+        };
+        let later_pieces = read.pieces().map_ok(|piece| piece.value.unwrap_or_default());
+        Ok(Some(stream::iter([Ok(first_piece)]).chain(later_pieces).fuse().boxed()))
     }
 
     /// Prepares a read of this view. Nothing is sent yet.
     fn paged_read(&self, kind: Kind) -> PagedRead {
         let HistoryView { client, name, consistency, sequence, time } = &self.fallback;
         PagedRead::new(client, name, *consistency, kind).in_view(*sequence, *time, &self.hold)
+    }
+
+    /// Prepares a read of single entries of this view. Nothing is sent yet.
+    fn paged_lookups(&self, fetch: Fetch, lookups: &[Lookup<'_>]) -> PagedRead {
+        self.paged_read(lookups_request(fetch)).with_lookups(lookups)
     }
 }
 
@@ -92,6 +110,7 @@ pub(super) async fn fall_back_if_unsupported<T>(
     }
 }
 
+/// The metadata in the answer to a lookup; `None` if the lookup has found nothing.
 pub(super) fn info_of(entry: &ViewEntry) -> Option<Info> {
     entry.info.map(|info| Info {
         sequence: entry.sequence,
@@ -111,12 +130,14 @@ fn value_and_info(entry: ViewEntry) -> Option<(Bytes, Info)> {
 
 fn wire_values(values: Values) -> i32 {
     i32::from(match values {
+        // `Unspecified` is the default of the protocol, and means all values.
         Values::All => ViewValues::Unspecified,
         Values::Short => ViewValues::Short,
         Values::None => ViewValues::None,
     })
 }
 
+/// The kind of a `PagedRead` that executes `scan` from its beginning.
 pub(super) fn scan_request(scan: &Scan) -> Kind {
     Kind::Scan(ViewScan {
         bounds: Some(scan.range.clone().into()),
@@ -129,7 +150,9 @@ pub(super) fn scan_request(scan: &Scan) -> Kind {
 }
 
 /// Streams the rows of `read`. If the read reaches an older node, `fallback` lists the rest of `scan`.
-pub(super) fn rows(read: PagedRead, fallback: HistoryView, mut scan: Scan) -> Items<Row> {
+pub(super) fn stream_rows(read: PagedRead, fallback: HistoryView, mut scan: Scan) -> Items<Row> {
+    // Each entry becomes a stream: one row, one error, or all remaining rows. `left_stream` and
+    // `right_stream` only give these streams a common type.
     let rows = read.entries().flat_map(move |entry| match entry {
         Ok(ViewEntry { key, value, deadline_ns, .. }) => {
             let key = key.unwrap_or_default();
@@ -155,31 +178,33 @@ impl View for SnapshotView {
     }
 
     async fn get(&self, lookup: Lookup<'_>) -> Result<Option<Bytes>> {
-        let entry = self.paged_read(lookups(Fetch::ValueOnly)).with_lookups(&[lookup]).entry().await;
-        fall_back_if_unsupported(entry.map(|entry| entry?.value), self.fallback.get(lookup)).await
+        let entry = self.paged_lookups(Fetch::ValueOnly, &[lookup]).next_entry().await;
+        let value = entry.map(|entry| entry.and_then(|entry| entry.value));
+        fall_back_if_unsupported(value, self.fallback.get(lookup)).await
     }
 
     async fn get_many(&self, keys: &[Lookup<'_>]) -> Result<Vec<Option<Bytes>>> {
-        let values = self.paged_read(lookups(Fetch::ValueOnly)).with_lookups(keys).values().await;
+        let values = self.paged_lookups(Fetch::ValueOnly, keys).values().await;
         fall_back_if_unsupported(values, self.fallback.get_many(keys)).await
     }
 
     async fn info(&self, lookup: Lookup<'_>) -> Result<Option<Info>> {
-        let entry = self.paged_read(lookups(Fetch::InfoOnly)).with_lookups(&[lookup]).entry().await;
-        fall_back_if_unsupported(entry.map(|entry| info_of(&entry?)), self.fallback.info(lookup)).await
+        let entry = self.paged_lookups(Fetch::InfoOnly, &[lookup]).next_entry().await;
+        let info = entry.map(|entry| entry.as_ref().and_then(info_of));
+        fall_back_if_unsupported(info, self.fallback.info(lookup)).await
     }
 
     async fn entry(&self, lookup: Lookup<'_>) -> Result<Option<(Bytes, Info)>> {
-        let entry = self.paged_read(lookups(Fetch::ValueAndInfo)).with_lookups(&[lookup]).entry().await;
-        fall_back_if_unsupported(entry.map(|entry| value_and_info(entry?)), self.fallback.entry(lookup)).await
+        let entry = self.paged_lookups(Fetch::ValueAndInfo, &[lookup]).next_entry().await;
+        let found = entry.map(|entry| entry.and_then(value_and_info));
+        fall_back_if_unsupported(found, self.fallback.entry(lookup)).await
     }
 
     async fn entry_many(&self, keys: &[Lookup<'_>]) -> Result<Vec<Option<(Bytes, Info)>>> {
         if keys.is_empty() {
             return Ok(Vec::new());
         }
-        let entries =
-            self.paged_read(lookups(Fetch::ValueAndInfo)).with_lookups(keys).entries().map_ok(value_and_info);
+        let entries = self.paged_lookups(Fetch::ValueAndInfo, keys).entries().map_ok(value_and_info);
         fall_back_if_unsupported(entries.try_collect().await, self.fallback.entry_many(keys)).await
     }
 
@@ -192,7 +217,7 @@ impl View for SnapshotView {
         if start >= info.length {
             return Ok(Some(stream::empty().boxed()));
         }
-        // A node sends a short value whole, whatever the request skips.
+        // A node sends a short value whole and ignores `skip_bytes`, so the client skips the bytes itself.
         if info.length <= SHORT_BYTES_MAX {
             return Ok(self.pieces(lookup).await?.map(|pieces| skip_bytes(pieces, start)));
         }
@@ -204,12 +229,13 @@ impl View for SnapshotView {
     }
 
     fn scan(&self, scan: Scan) -> Items<Row> {
-        rows(self.paged_read(scan_request(&scan)), self.fallback.clone(), scan)
+        stream_rows(self.paged_read(scan_request(&scan)), self.fallback.clone(), scan)
     }
 
     async fn count(&self, range: KeyRange) -> Result<u64> {
         if self.fallback.client.serves_bucket() {
-            // The server has to download the range, which can outlast the deadline of one call.
+            // The server of a bucket has to download the range to count it, which can outlast the deadline of
+            // one call. In a scan, each page has a deadline of its own.
             let rows = self.scan(Scan::keys(range));
             return rows.try_fold(0, |count, _| std::future::ready(Ok(count + 1))).await;
         }
@@ -224,12 +250,13 @@ impl View for SnapshotView {
     }
 
     fn newest_first(&self, values: Values, limit: usize) -> Items<Aged> {
-        let ages = ViewAges { skip: 0, limit: limit as u64, values: wire_values(values) };
+        let listing = ViewAges { skip: 0, limit: limit as u64, values: wire_values(values) };
         let fallback = self.fallback.clone();
-        let entries = self.paged_read(Kind::NewestFirst(ages)).entries().enumerate();
-        let entries = entries.flat_map(move |(listed, entry)| match entry {
-            // An older node lists its present entries, so it cannot continue a listing.
-            Err(error) if error.kind() == ErrorKind::Unsupported && listed == 0 => {
+        let entries = self.paged_read(Kind::NewestFirst(listing)).entries().enumerate();
+        let entries = entries.flat_map(move |(position, entry)| match entry {
+            // An older node lists only its present entries, so it cannot continue a listing that another node
+            // has begun. The fallback is possible only before the first entry.
+            Err(error) if error.kind() == ErrorKind::Unsupported && position == 0 => {
                 fallback.newest_first(values, limit).left_stream()
             }
             entry => {
@@ -241,9 +268,10 @@ impl View for SnapshotView {
     }
 
     async fn namespace(&self, name: &str) -> Result<Option<Arc<dyn View>>> {
+        // This read only checks that the namespace exists in the view.
         let mut read = self.paged_read(Kind::Open(Nothing {}));
         name.clone_into(&mut read.request.namespace);
-        // The node holds all namespaces of a view, so this one needs no hold of its own.
+        // The snapshot on the node covers all namespaces, so the new view shares the hold of this view.
         let fallback = HistoryView { name: name.to_owned(), ..self.fallback.clone() };
         let view: Arc<dyn View> = Arc::new(Self { fallback, hold: Arc::clone(&self.hold) });
         match read.fetch().await {
