@@ -1,7 +1,7 @@
 //! The network client of Pentad. It re-exports the wire protocol of `pentad-protocol`.
 //!
-//! Start with `pentad-any`, whose code runs on a directory, a cluster and a bucket. Take this crate to
-//! administer a cluster, or to use the wire protocol directly.
+//! Most programs should use `pentad-any` instead, whose code runs on a directory, a cluster and a bucket.
+//! Take this crate to administer a cluster, or to use the wire protocol directly.
 //!
 //! ```no_run
 //! use pentad_client::{Client, ClientApi};
@@ -14,16 +14,22 @@
 //! # }
 //! ```
 //!
-//! [`Client`] implements all five traits: [`ClientApi`], [`KvBackend`], [`StoreEngine`], [`AsyncDataStoreReader`]
-//! and [`AsyncDataStoreWriter`]. Some of their methods have the same name, so import only the trait that you use.
+//! # Three ways to reach the keys
 //!
-//! [`Client::keyspace`] has everything beyond the traits, as in every other place: held views, ranges, conditional
-//! commits, watches, namespaces and values of any length. It needs no runtime of the caller, and neither does a
-//! client from [`ClientBuilder::connect_blocking`].
+//! - [`Client`] implements the five storage traits of Pentad: [`ClientApi`], [`KvBackend`], [`StoreEngine`],
+//!   [`AsyncDataStoreReader`] and [`AsyncDataStoreWriter`]. Some of their methods have the same name, so
+//!   import only the trait that you use.
+//! - [`Client::keyspace`] returns the interface that a cluster shares with a directory and a bucket. It adds
+//!   snapshot views, ranges, conditional commits, watches, namespaces and values of any length.
+//! - [`Client::keys`] and [`Client::watch`] are close to the messages of the protocol. Each reply of [`Keys`]
+//!   has to fit into one message.
 //!
-//! [`Client::keys`] and [`Client::watch`] are close to the messages of the protocol. [`Keys`] works over any
-//! [`Caller`]: a type that takes one call and returns its reply or a [`Failure`]. Its replies have to fit into one
-//! message. Two macros implement traits for a caller of your own:
+//! The keyspace works without a Tokio runtime, and so does a client from [`ClientBuilder::connect_blocking`].
+//!
+//! # A caller of your own
+//!
+//! [`Keys`] works over any [`Caller`]: a type that takes one call and returns its reply or a [`Failure`]. Two
+//! macros implement [`ClientApi`] and [`KvBackend`] for such a type. This caller prints each call:
 //!
 //! ```
 //! use pentad_client::wire::{MembersResponse, call, reply};

@@ -1,4 +1,9 @@
-//! `Tokens`: creates, lists and revokes client tokens.
+//! `Tokens`: creates, lists and revokes the tokens with which clients authenticate. `Client::tokens` returns
+//! it.
+//!
+//! A token is an id and a secret. Its *grant* lists its rights. The namespace `TOKENS` has one entry for each
+//! token: the key is the id, and the value is a `TokenRecord` with the grant and the hash of the secret. The
+//! rights of a client certificate are stored in the same way, without a secret.
 //!
 //! Invariant: tokens are entries of an ordinary namespace that only administrators can reach. They are
 //! therefore replicated, backed up and restored like all other data.
@@ -36,26 +41,28 @@ impl<C: Caller + Clone> Tokens<C> {
     ///
     /// # Errors
     ///
-    /// `INVALID_INPUT` for a grant without a scope; the failure of the caller, as for all methods here.
+    /// `INVALID_INPUT` for a grant without a scope. Like all methods here, it also fails if the [`Caller`]
+    /// fails.
     pub async fn create(&self, grant: Grant) -> Result<Token, Failure> {
         let token = Token::draw()?;
-        self.put(&token.id(), token.record(grant)).await?;
+        self.store_record(&token.id(), token.record(grant)).await?;
         Ok(token)
     }
 
-    /// Grants rights to the client certificates with this common name, in place of their earlier rights. Returns
-    /// the id for [`Tokens::revoke`].
+    /// Grants rights to the client certificates with this common name, in place of their earlier rights.
+    /// Returns the id for [`Tokens::revoke`].
     ///
     /// # Errors
     ///
     /// As [`Tokens::create`].
     pub async fn grant_certificate(&self, name: &str, grant: Grant) -> Result<String, Failure> {
         let id = certificate_id(name);
-        self.put(&id, TokenRecord::without_secret(grant)).await?;
+        self.store_record(&id, TokenRecord::without_secret(grant)).await?;
         Ok(id)
     }
 
-    async fn put(&self, id: &str, record: TokenRecord) -> Result<(), Failure> {
+    /// Stores `record` under `id`. The first record creates the namespace.
+    async fn store_record(&self, id: &str, record: TokenRecord) -> Result<(), Failure> {
         if record.scopes.is_empty() {
             return Err(Failure::invalid("a token needs a scope: read, write or admin"));
         }
@@ -74,18 +81,11 @@ impl<C: Caller + Clone> Tokens<C> {
     pub async fn list(&self) -> Result<Vec<(String, Grant)>, Failure> {
         let keys = self.keys.clone().in_namespace(TOKENS);
         let rows: Vec<_> = match keys.rows(PageRequest::default()).boxed().try_collect().await {
+            // The namespace does not exist before the first token.
             Err(failure) if failure.kind() == FailureKind::KeyNotFound => Vec::new(),
             rows => rows?,
         };
-        let token = |row: Row| {
-            let id = String::from_utf8_lossy(&row.key).into_owned();
-            let record = TokenRecord::decode(row.value).map_err(|_| {
-                let text = format!("the record of the token {id} cannot be read; revoke it");
-                Failure::new(FailureKind::Damaged, text)
-            })?;
-            Ok((id, record.grant()))
-        };
-        rows.into_iter().map(token).collect()
+        rows.into_iter().map(decode_token).collect()
     }
 
     /// Revokes a token and returns whether it existed. Nodes refuse it from their next call on.
@@ -98,8 +98,19 @@ impl<C: Caller + Clone> Tokens<C> {
         batch.delete(id);
         match self.keys.clone().in_namespace(TOKENS).commit(batch).await {
             Ok(result) => Ok(result.deleted > 0),
+            // Without the namespace there is no token to revoke.
             Err(failure) if failure.kind() == FailureKind::KeyNotFound => Ok(false),
             Err(failure) => Err(failure),
         }
     }
+}
+
+/// The id and the rights of the token that `row` stores.
+fn decode_token(row: Row) -> Result<(String, Grant), Failure> {
+    let id = String::from_utf8_lossy(&row.key).into_owned();
+    let Ok(record) = TokenRecord::decode(row.value) else {
+        let text = format!("the record of the token {id} cannot be read; revoke it");
+        return Err(Failure::new(FailureKind::Damaged, text));
+    };
+    Ok((id, record.grant()))
 }
