@@ -1,7 +1,12 @@
-//! A snapshot of this replica as a backup.
+//! Presents a Raft snapshot of this replica as a backup, and copies a backup into a local directory.
 //!
-//! Backups are snapshots. The node waits for a confirmed read index, and its server sends the files. Replicas
-//! are stores with ids of their own; a directory of a cluster's backups accepts all of them.
+//! A backup is a *record*, the file `NNNNNNNN.backup`, and the files in `segments/` that the record lists. A
+//! Raft snapshot has that layout. `RaftBackend::backup` lets the replica catch up, takes a snapshot,
+//! and wraps it in a `SnapshotBackup`. The server then sends the files to a client, or `copy_to_directory`
+//! stores them on this machine.
+//!
+//! Each replica is a store with an id of its own. A backup directory is tied to the id of the cluster
+//! instead, so it accepts backups from every replica.
 
 use std::collections::HashMap;
 use std::io;
@@ -18,20 +23,25 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::raft::SnapshotFiles;
 use crate::state::NodeState;
 
+/// The bytes that are copied at a time.
 const PIECE_BYTES: usize = 1 << 20;
 
+/// A snapshot, read as a backup. Its files stay on the disk for as long as this exists.
 pub(super) struct SnapshotBackup {
     snapshot: Arc<SnapshotFiles>,
+    /// The contents of the record.
     record: Vec<u8>,
+    /// The length of each file, by its path below the directory of the snapshot.
     lengths: HashMap<String, u64>,
 }
 
 impl SnapshotBackup {
     pub(super) fn new(snapshot: Arc<SnapshotFiles>) -> Result<Self> {
         let lengths = HashMap::from_iter(snapshot.files()?.into_iter().map(|file| (file.name, file.bytes)));
-        let name = lengths.keys().find(|name| name.ends_with(".backup"));
-        let name = name.ok_or_else(|| Error::new(ErrorKind::Damaged, "the snapshot has no record"))?;
-        let path = snapshot.path().join(name);
+        let Some(record_name) = lengths.keys().find(|name| name.ends_with(".backup")) else {
+            return Err(Error::new(ErrorKind::Damaged, "the snapshot has no record"));
+        };
+        let path = snapshot.path().join(record_name);
         let record = path.read().map_err(|error| path.failed("read", &error))?;
         Ok(Self { snapshot, record, lengths })
     }
@@ -49,28 +59,35 @@ impl BackupFiles for SnapshotBackup {
     fn read(&self, segment: &str, at: u64, buffer: &mut [u8]) -> pentad_keyspace::Result<()> {
         let path = self.snapshot.path().join("segments").join(segment);
         let failed = |error: io::Error| io_failure(format!("read {}", path.display()), &error).into();
-        let length = path.open().and_then(|file| file.read_full_at(buffer, at)).map_err(failed)?;
-        if length < buffer.len() { Err(failed(io::ErrorKind::UnexpectedEof.into())) } else { Ok(()) }
+        let read_bytes = path.open().and_then(|file| file.read_full_at(buffer, at)).map_err(failed)?;
+        if read_bytes < buffer.len() { Err(failed(io::ErrorKind::UnexpectedEof.into())) } else { Ok(()) }
     }
 }
 
 /// Adds a backup to the directory `to`, as a client of the cluster would. Blocks until it is durable.
-pub(super) fn store(files: &dyn BackupFiles, node: &NodeState, to: &Path) -> Result<Backup> {
-    let unnamed = |_| Error::new(ErrorKind::Damaged, "the node has no cluster id");
-    let cluster = node.me.now().cluster_id[..].try_into().map_err(unnamed)?;
-    let former =
+pub(super) fn copy_to_directory(files: &dyn BackupFiles, node: &NodeState, to: &Path) -> Result<Backup> {
+    // The conversions turn an id into an array of 16 bytes. The id of a node without a cluster is empty.
+    let no_cluster_id = |_| Error::new(ErrorKind::Damaged, "the node has no cluster id");
+    let cluster_id = node.me.now().cluster_id[..].try_into().map_err(no_cluster_id)?;
+    // A recovery gives the cluster a new id, and the directory may have backups under an earlier id.
+    let former_ids =
         Vec::from_iter(node.group()?.former_clusters().iter().filter_map(|id| id[..].try_into().ok()));
-    let mut arriving =
-        Backups::receive_after_recovery(to, cluster, &former, files.record(), &Options::new())?;
-    let parts = Vec::from_iter(arriving.missing().map(|part| (part.name.clone(), part.start..part.end)));
-    for (part, (name, range)) in parts.into_iter().enumerate() {
+    let mut receiver =
+        Backups::receive_after_recovery(to, cluster_id, &former_ids, files.record(), &Options::new())?;
+
+    // Earlier backups may have supplied some bytes already. A part is a range of a segment that is still
+    // missing.
+    let missing_parts =
+        Vec::from_iter(receiver.missing().map(|part| (part.name.clone(), part.start..part.end)));
+    for (part_index, (segment, range)) in missing_parts.into_iter().enumerate() {
         let mut piece = vec![0; PIECE_BYTES];
-        for at in range.clone().step_by(PIECE_BYTES) {
-            piece.truncate(usize::try_from(range.end - at).unwrap_or(PIECE_BYTES));
-            files.read(&name, at, &mut piece).map_err(Failure::from)?;
-            arriving.write(part, &piece)?;
+        for offset in range.clone().step_by(PIECE_BYTES) {
+            // This shortens only the last piece of the part.
+            piece.truncate(usize::try_from(range.end - offset).unwrap_or(PIECE_BYTES));
+            files.read(&segment, offset, &mut piece).map_err(Failure::from)?;
+            receiver.write(part_index, &piece)?;
         }
     }
-    let taken = arriving.finish()?.backup;
-    Ok(Backup::new(taken.number, taken.sequence.0, taken.bytes))
+    let backup = receiver.finish()?.backup;
+    Ok(Backup::new(backup.number, backup.sequence.0, backup.bytes))
 }

@@ -1,7 +1,20 @@
-//! The service `Peer`: calls between nodes.
+//! The gRPC service `Peer`: the calls that other nodes make to this node.
 //!
-//! Invariant: a message whose header does not match has no effect; see
-//! [`Group::check`](crate::raft::Group::check).
+//! Each method unwraps the request, hands it to the right part of the node, and wraps the answer. Most go to
+//! the `Group`, this node's part in Raft, which exists once the node belongs to a cluster.
+//!
+//! A message between members has a *header*, which names its sender and the receiver that the sender expects.
+//! The node uses the header in two ways:
+//!
+//! - `Membership::note_sender` records it if another cluster takes this address for one of its members. That
+//!   shows, for example, that a member has lost its directory. This works without a group too.
+//! - [`Group::check`](crate::raft::Group::check) refuses a header that does not fit the membership. The group
+//!   does that itself for the messages of Raft, and this file does it for `forward`, `relay` and
+//!   `read_index`.
+//!
+//! Some answers have a field `failure`. Such a method reports a refusal there, and not as a gRPC status.
+//!
+//! Invariant: a message that `Group::check` refuses is not executed.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -21,18 +34,34 @@ use crate::raft::{Certainty, Group, Inbound};
 
 /// How long to wait for the first message of a stream that this node will refuse.
 const FIRST_MESSAGE_WAIT_MAX: Duration = Duration::from_secs(1);
+/// The `expected_node_id` in the greeting of a node that does not know the id of the receiver.
+const UNKNOWN_NODE_ID: u32 = 0;
 
 impl RaftBackend {
-    /// Refuses a sender that is no member.
+    /// Refuses a message whose header does not fit this node or its membership.
     fn check_sender(&self, header: Option<&wire::PeerHeader>) -> Result<(), Status> {
         self.group_for(header)?.check(header).map(drop).map_err(status_of)
     }
 
-    /// Returns the Raft group of this node for a message with this header.
+    /// Records the sender of a message, and returns the Raft group of this node. This does not check the
+    /// header.
     fn group_for(&self, header: Option<&wire::PeerHeader>) -> Result<Group, Status> {
         self.membership.note_sender(header);
         self.node.group().map_err(status_of)
     }
+}
+
+/// Refuses a greeting without a common protocol version, or for another node than `own_id`.
+fn check_greeting(greeting: &wire::Greeting, own_id: u32) -> Result<(), Error> {
+    if !greeting.versions.iter().any(|version| VERSIONS.contains(version)) {
+        let text = format!("this node speaks the versions {VERSIONS:?} of the protocol between nodes");
+        return Err(Error::new(ErrorKind::Mismatch, text));
+    }
+    if greeting.expected_node_id != UNKNOWN_NODE_ID && greeting.expected_node_id != own_id {
+        let text = format!("this is node {own_id}, not {}", greeting.expected_node_id);
+        return Err(Error::new(ErrorKind::Mismatch, text));
+    }
+    Ok(())
 }
 
 /// The stream of a peer, with its errors converted.
@@ -42,27 +71,24 @@ fn inbound<T: Send + 'static>(stream: Streaming<T>) -> Inbound<T> {
 
 #[tonic::async_trait]
 impl Peer for RaftBackend {
+    /// Opens every connection: both nodes say who they are and which versions they speak.
     async fn greet(&self, request: Request<wire::Greeting>) -> Result<Response<wire::Greeting>, Status> {
         let greeting = request.into_inner();
         let me = self.node.me.now();
-        if !greeting.versions.iter().any(|version| VERSIONS.contains(version)) {
-            let text = format!("this node speaks the versions {VERSIONS:?} of the protocol between nodes");
-            return Err(status_of(Error::new(ErrorKind::Mismatch, text)));
-        }
-        if greeting.expected_node_id != 0 && greeting.expected_node_id != me.node_id {
-            let text = format!("this is node {}, not {}", me.node_id, greeting.expected_node_id);
-            return Err(status_of(Error::new(ErrorKind::Mismatch, text)));
-        }
+        check_greeting(&greeting, me.node_id).map_err(status_of)?;
         if let Some(node) = &greeting.node {
+            // The sender may be a member that has moved to a new address.
             self.membership.note_greeting(node);
         }
+        // The seeds are the addresses that this node was told to join, if any.
         let seeds = self.membership.seeds.get();
         let answer = wire::Greeting {
             join: seeds.map(|seeds| seeds.addresses.clone()).unwrap_or_default(),
             stays_learner: seeds.is_some_and(|seeds| !seeds.becomes_voter),
             versions: VERSIONS.to_vec(),
             node: Some(me.to_wire()),
-            expected_node_id: greeting.node.map_or(0, |node| node.node_id),
+            expected_node_id: greeting.node.map_or(UNKNOWN_NODE_ID, |node| node.node_id),
+            // The highest level of log commands that this version can apply.
             level: crate::raft::LEVEL,
         };
         Ok(Response::new(answer))
@@ -70,6 +96,7 @@ impl Peer for RaftBackend {
 
     type AppendStream = Pin<Box<dyn Stream<Item = Result<wire::AppendResponse, Status>> + Send>>;
 
+    /// Receives a stream of AppendEntries messages. Only its first message has a header.
     async fn append(
         &self,
         request: Request<Streaming<wire::AppendRequest>>,
@@ -78,7 +105,8 @@ impl Peer for RaftBackend {
         let group = match self.node.group() {
             Ok(group) => group,
             Err(error) => {
-                // The first message names the member that the sender expects at this address.
+                // This node refuses the stream, but first reads its header, which names the member that the
+                // sender expects at this address.
                 if let Ok(Some(Ok(first))) = env::timeout(FIRST_MESSAGE_WAIT_MAX, messages.next()).await {
                     self.membership.note_sender(first.header.as_ref());
                 }
@@ -86,12 +114,12 @@ impl Peer for RaftBackend {
             }
         };
         let membership = Arc::clone(&self.membership);
-        let inspected = messages.inspect(move |message| {
+        let noted_messages = messages.inspect(move |message| {
             if let Ok(wire::AppendRequest { header: Some(header), .. }) = message {
                 membership.note_sender(Some(header));
             }
         });
-        let answers = group.append(Box::pin(inspected));
+        let answers = group.append(Box::pin(noted_messages));
         Ok(Response::new(Box::pin(answers.map(|answer| answer.map_err(status_of)))))
     }
 
@@ -113,6 +141,7 @@ impl Peer for RaftBackend {
         group.pre_vote(request).await.map(Response::new).map_err(status_of)
     }
 
+    /// Receives a snapshot from the leader, and installs it.
     async fn snapshot(
         &self,
         request: Request<Streaming<wire::SnapshotChunk>>,
@@ -128,6 +157,8 @@ impl Peer for RaftBackend {
         Ok(Response::new(receipt))
     }
 
+    /// Reports how many bytes of each file of a snapshot have arrived, so that an interrupted transfer can
+    /// continue.
     async fn snapshot_state(
         &self,
         request: Request<wire::SnapshotStateRequest>,
@@ -138,6 +169,7 @@ impl Peer for RaftBackend {
         Ok(Response::new(wire::SnapshotStateResponse { bytes }))
     }
 
+    /// The leader asks this node to stand for election at once.
     async fn transfer_leader(
         &self,
         request: Request<wire::TransferLeaderRequest>,
@@ -148,24 +180,28 @@ impl Peer for RaftBackend {
         Ok(Response::new(wire::TransferLeaderResponse { failure }))
     }
 
+    /// A member asks this node to enter its cluster under the given id. The node has no group yet to check
+    /// the header.
     async fn invite(
         &self,
         request: Request<wire::InviteRequest>,
     ) -> Result<Response<wire::InviteResponse>, Status> {
         let invitation = request.into_inner();
-        let from = invitation.header.and_then(|header| header.from).unwrap_or_default();
-        let entered = self.membership.enter(&from.cluster_id, invitation.node_id).await;
+        let inviter = invitation.header.and_then(|header| header.from).unwrap_or_default();
+        let entered = self.membership.enter(&inviter.cluster_id, invitation.node_id).await;
         let failure = entered.err().map(wire::Failure::from);
         Ok(Response::new(wire::InviteResponse { node: Some(self.node.me.now().to_wire()), failure }))
     }
 
+    /// Executes a write that a follower has forwarded to this leader.
     async fn forward(&self, request: Request<wire::ForwardRequest>) -> Result<Response<wire::Reply>, Status> {
         let forwarded = request.into_inner();
         self.check_sender(forwarded.header.as_ref())?;
-        let answer = |kind, limit| self.writes.answer_as_leader(kind, limit).err_into();
-        Ok(Response::new(reply_to(forwarded.call.unwrap_or_default(), answer).await))
+        let execute = |kind, limit| self.writes.answer_as_leader(kind, limit).err_into();
+        Ok(Response::new(reply_to(forwarded.call.unwrap_or_default(), execute).await))
     }
 
+    /// Returns the checksum of a range of entries, so that the caller can compare replicas.
     async fn digest(
         &self,
         request: Request<wire::DigestRequest>,
@@ -173,6 +209,7 @@ impl Peer for RaftBackend {
         self.health.digest(request.into_inner()).await.map(Response::new).map_err(status_of)
     }
 
+    /// Passes a message to the server of another protocol, such as Redis, on this node.
     async fn relay(
         &self,
         request: Request<wire::RelayRequest>,
@@ -182,6 +219,7 @@ impl Peer for RaftBackend {
         Ok(Response::new(self.node.host.receive(request).await?))
     }
 
+    /// Gives a follower the log index that it must have applied before it serves a read.
     async fn read_index(
         &self,
         request: Request<wire::ReadIndexRequest>,
@@ -195,6 +233,7 @@ impl Peer for RaftBackend {
         };
         let answer = match group.read_index(certainty).await {
             Ok(index) => {
+                // A reader on the follower waits for this index, so the followers hear of its commit at once.
                 group.notify_commit(index);
                 wire::ReadIndexResponse { index, failure: None }
             }

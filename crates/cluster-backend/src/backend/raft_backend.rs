@@ -1,4 +1,16 @@
 //! `RaftBackend`: the parts of a node, as its server calls them.
+//!
+//! The server of `pentad-server` speaks to clients, checks their rights, and executes reads on a keyspace. It
+//! leaves the rest to the trait `Backend`, which this file implements for a node of a cluster:
+//!
+//! - For a read, `source` waits until the local replica is recent enough, and returns its keyspace.
+//! - `write` sends a write through Raft.
+//! - `grpc` serves the calls that only a cluster has: membership changes, and the calls between nodes.
+//! - The other methods report the health, take backups, and stop the node.
+//!
+//! `node.group()` is this node's part in Raft. It fails while the node belongs to no cluster, and after the
+//! node has failed. `group.view().store()` is the present replica, which a snapshot from the leader can
+//! replace.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -14,7 +26,7 @@ use pentad_protocol::wire::complete::{self as wire, call, peer_server::PeerServe
 use pentad_server::backend::{Backend, CALL_MAX, Generation, Members, Read, Source};
 use pentad_server::error::{Failure, FailureKind, Result, stopped};
 use pentad_server::grpc::unary;
-use pentad_server::peers::AGAIN;
+use pentad_server::peers::AGAIN as RETRY_DELAY;
 use pentad_server::telemetry::Exposition;
 use tokio::task::unconstrained;
 use tonic::body::Body;
@@ -33,7 +45,10 @@ use crate::state::NodeState;
 
 /// How long the replica may take to catch up before a backup, or in one attempt to become ready.
 const CATCH_UP_MAX: Duration = Duration::from_secs(30);
+/// The pause before `ready` looks for a leader again.
+const LEADER_POLL_PAUSE: Duration = Duration::from_millis(5);
 
+/// The parts of a node. `Opaque` only hides a large type from the compiler, which shortens the builds.
 pub(crate) struct RaftBackend {
     pub(crate) node: Arc<NodeState>,
     reads: Opaque<Arc<Reads>>,
@@ -54,11 +69,26 @@ impl RaftBackend {
         }))
     }
 
+    /// The present replica.
     pub(crate) fn store(&self) -> Result<Arc<Store>, Error> {
         Ok(self.node.group()?.view().store())
     }
+
+    /// Hands the leadership to another voter before a shutdown. A failure is only logged.
+    async fn transfer_before_stop(&self, limit: Duration) {
+        let any_voter = None;
+        match env::timeout(limit, self.membership.transfer(any_voter)).await {
+            Ok(Ok(leader)) => tracing::info!(node = leader.id, "another node leads now"),
+            Ok(Err(error)) => {
+                tracing::warn!(%error, "cannot transfer the leadership before the shutdown; the others will elect a leader")
+            }
+            Err(_) => tracing::warn!("the leadership transfer timed out; the others will elect a leader"),
+        }
+    }
 }
 
+/// A namespace of `store`, for the server to read; the empty name means the main keyspace. The store itself
+/// serves as the *generation*, by which `is_replaced` later recognises it.
 fn source_of(store: Arc<Store>, namespace: &str) -> Result<Source> {
     Ok(Source { keyspace: Arc::new(Directory::new(keyspace(&store, namespace)?)), generation: Some(store) })
 }
@@ -77,13 +107,17 @@ impl Backend for RaftBackend {
         let consistency = read.consistency;
         let begun = env::now();
         let store = if let Some(limit) = read.limit {
+            // A caller with a limit runs on the threads of the server, and can wait right here.
             self.reads.store(consistency, limit).await?
         } else if let Some(store) = unconstrained(self.reads.store_at_once(consistency)).await {
+            // Any other caller may have no runtime. It stays on its own thread if the replica need not catch
+            // up. `unconstrained` ignores Tokio's budget, which is never renewed for a caller that blocks.
             store
         } else {
+            // The wait for the replica needs timers, so it runs on the threads of the server.
             let reads = Arc::clone(&self.reads);
-            let left = begun + CALL_MAX - env::now();
-            let waiting = self.node.host.run(async move { reads.store(consistency, left).await });
+            let time_left = begun + CALL_MAX - env::now();
+            let waiting = self.node.host.run(async move { reads.store(consistency, time_left).await });
             Box::pin(waiting).await.ok_or_else(stopped)??
         };
         source_of(store, read.namespace)
@@ -96,6 +130,7 @@ impl Backend for RaftBackend {
         Ok(self.writes.answer(kind, limit).await?)
     }
 
+    /// The last commit of the replica. This bypasses `node.group()`, so that it also works after a failure.
     fn sequence(&self) -> u64 {
         self.node.group.borrow().as_ref().map_or(0, |group| group.view().store().sequence().0)
     }
@@ -116,24 +151,32 @@ impl Backend for RaftBackend {
         true
     }
 
+    /// Whether the replica has every acknowledged write without asking anybody. Only the leader of a cluster
+    /// of one knows that.
     fn is_current(&self) -> bool {
         self.node.group().is_ok_and(|group| group.is_current_alone())
     }
 
+    /// Whether a snapshot from the leader has replaced the store that `source_of` gave as `generation`.
     fn is_replaced(&self, generation: &Generation) -> Result<bool> {
         let store = self.store()?;
-        Ok(generation.as_ref().is_some_and(|old| !std::ptr::addr_eq(&raw const **old, &raw const *store)))
+        let Some(old_store) = generation else { return Ok(false) };
+        // The two pointers have different types, so only their addresses are compared.
+        Ok(!std::ptr::addr_eq(Arc::as_ptr(old_store), Arc::as_ptr(&store)))
     }
 
     fn offset(&self, info: &Info) -> Result<u64> {
         Ok(offset_of(&*self.store()?, info.sequence).map_err(Error::from)?)
     }
 
+    /// This node's estimate of the time of the cluster, converted to the wall clock.
     fn time(&self) -> Result<u64> {
         let group = self.node.group()?;
         Ok(group.view().store().to_wall_time(Timestamp(group.time_estimate())).0)
     }
 
+    /// The time by which tokens expire. A follower uses the time of its replica, which advances only with log
+    /// entries.
     fn token_time(&self) -> Result<u64> {
         let group = self.node.group()?;
         Ok(group.view().store().to_wall_time(Timestamp(group.time_now())).0)
@@ -144,6 +187,7 @@ impl Backend for RaftBackend {
         Ok(env::spawn_blocking(move || upload_bytes(&store)).await.map_err(|_| stopped())??)
     }
 
+    /// Fails on a node that gets no further commits: it was removed, or it is a follower whose disk hangs.
     fn check_member(&self) -> Result<()> {
         self.node.check_not_removed()?;
         if let Some(group) = self.node.group.borrow().as_ref() {
@@ -153,32 +197,40 @@ impl Backend for RaftBackend {
     }
 
     fn check_live(&self) -> Result<()> {
-        let stopped = self.node.group().ok().and_then(|group| group.state().stopped);
-        stopped.map_or(Ok(()), |why| Err(Failure::new(FailureKind::Stopped, why)))
+        let stop_reason = self.node.group().ok().and_then(|group| group.state().stopped);
+        match stop_reason {
+            Some(reason) => Err(Failure::new(FailureKind::Stopped, reason)),
+            None => Ok(()),
+        }
     }
 
     fn is_serving(&self) -> bool {
-        self.node.group().is_ok_and(|group| group.state().leader.is_some()) && self.check_member().is_ok()
+        let knows_leader = self.node.group().is_ok_and(|group| group.state().leader.is_some());
+        knows_leader && self.check_member().is_ok()
     }
 
     async fn check_leader(&self) -> Result<()> {
         Ok(self.health.check_commits().await?)
     }
 
+    /// Waits until a leader is known, and then until the replica has every acknowledged commit. The wait has
+    /// no end of its own: the server drops it at the time limit of its caller.
     async fn ready(&self) {
         while !self.node.leader(CALL_MAX).await.is_ok_and(|leader| leader.is_some()) {
-            env::sleep(Duration::from_millis(5)).await;
+            env::sleep(LEADER_POLL_PAUSE).await;
         }
-        // The server ends this wait at the limit of its caller.
+        // `refresh` waits as a linearizable read does.
         while !self.is_current() && self.refresh(CATCH_UP_MAX).await.is_err() {
-            env::sleep(AGAIN).await;
+            env::sleep(RETRY_DELAY).await;
         }
     }
 
     fn addresses(&self) -> Result<Vec<(u32, String)>> {
         let group = self.node.group()?;
-        let now = |info: &wire::MemberInfo| (info.id, group.addresses().now(info.id, &info.address));
-        Ok(group.state().members.iter().map(|member| now(&member.info)).collect())
+        // A member may have moved since the membership recorded its address.
+        let present_address =
+            |info: &wire::MemberInfo| (info.id, group.addresses().now(info.id, &info.address));
+        Ok(group.state().members.iter().map(|member| present_address(&member.info)).collect())
     }
 
     fn metrics(&self, out: &mut Exposition) {
@@ -193,15 +245,20 @@ impl Backend for RaftBackend {
         Some(self.node.group().ok()?.space().kept_bytes())
     }
 
+    /// Lets the replica catch up with every acknowledged write, and returns a snapshot of it as the backup.
     async fn backup(&self) -> Result<Arc<dyn BackupFiles>> {
         self.refresh(CATCH_UP_MAX).await?;
         Ok(Arc::new(SnapshotBackup::new(self.node.group()?.backup().await?)?))
     }
 
-    /// A snapshot lets compactions go on during the long first round. But it copies the active segment, so the later
-    /// rounds read the files of the store.
+    /// One round of the continuous backup `name`, which has copied the log up to the segment `copied`.
+    ///
+    /// If the log lacks that segment, as in the first round, the round is long. It then reads a snapshot, so
+    /// that compactions can go on meanwhile. But a snapshot copies the active segment, so the short later
+    /// rounds read the files of the store itself.
     async fn backup_round(&self, name: &str, copied: u64) -> Result<Arc<dyn BackupFiles>> {
-        if !self.current()?.files()?.hold_log(name, copied) {
+        let has_segment = self.current()?.files()?.hold_log(name, copied);
+        if !has_segment {
             return self.backup().await;
         }
         self.refresh(CATCH_UP_MAX).await?;
@@ -215,44 +272,53 @@ impl Backend for RaftBackend {
     fn take_backup(self: Arc<Self>, to: &Path) -> Result<Backup> {
         let node = Arc::clone(&self.node);
         let files = wait(node.host.run(async move { self.backup().await })).ok_or_else(stopped)??;
-        match backup::store(&*files, &node, to) {
-            // An attempt marks the damaged files of the target, and the next one copies them again.
-            Err(error) if error.kind() == ErrorKind::Damaged => Ok(backup::store(&*files, &node, to)?),
+        match backup::copy_to_directory(&*files, &node, to) {
+            // The first attempt has marked the damaged files in the directory `to`, so a second attempt
+            // copies them again.
+            Err(error) if error.kind() == ErrorKind::Damaged => {
+                Ok(backup::copy_to_directory(&*files, &node, to)?)
+            }
             stored => Ok(stored?),
         }
     }
 
-    /// The last snapshot has links to the old segments, so they still take their space.
+    /// Takes a new snapshot. The last snapshot has hard links to the compacted segments, which take their
+    /// space until that snapshot is replaced.
     async fn after_compaction(&self) -> Result<()> {
         match self.node.group()?.force_snapshot().await {
-            // On a full disk `maintenance/disk_space.rs` takes this snapshot, with the help of the ballast.
-            Err(error) if error.kind() != ErrorKind::DiskFull => {
+            Ok(()) => Ok(()),
+            // On a full disk, the task that watches the disk takes this snapshot. It can free reserved space
+            // for that.
+            Err(error) if error.kind() == ErrorKind::DiskFull => Ok(()),
+            Err(error) => {
                 let text = format!(
                     "the store is compacted, but its old files stay until the next snapshot: {error}"
                 );
                 Err(Error::new(error.kind(), text).into())
             }
-            _ => Ok(()),
         }
     }
 
+    /// Serves the gRPC methods that the server does not know: the changes of the service `Cluster`, and all
+    /// of `Peer`.
     async fn grpc(self: Arc<Self>, request: http::Request<Body>) -> http::Response<Body> {
-        let members = &self.membership;
+        let membership = &self.membership;
+        // A follower forwards a change to the leader, but a change is never forwarded twice.
         let is_forwarded = request.headers().contains_key(FORWARDED);
         let forwarding = if is_forwarded { Forwarding::Forbidden } else { Forwarding::Allowed };
-        let snapshot =
+        let take_snapshot =
             |_: wire::SnapshotRequest| snapshot(&self.node).map_ok(|index| wire::SnapshotResponse { index });
         match request.uri().path().strip_prefix("/pentad.v1.Cluster/") {
-            Some("Bootstrap") => unary(request, |message| members.ask_bootstrap(message)).await,
-            Some("Join") => unary(request, |message| members.ask_join(message, forwarding)).await,
-            Some("AddLearner") => unary(request, |message| members.ask_add(message, forwarding)).await,
-            Some("Promote") => unary(request, |message| members.ask_promote(message, forwarding)).await,
-            Some("Remove") => unary(request, |message| members.ask_remove(message, forwarding)).await,
+            Some("Bootstrap") => unary(request, |message| membership.ask_bootstrap(message)).await,
+            Some("Join") => unary(request, |message| membership.ask_join(message, forwarding)).await,
+            Some("AddLearner") => unary(request, |message| membership.ask_add(message, forwarding)).await,
+            Some("Promote") => unary(request, |message| membership.ask_promote(message, forwarding)).await,
+            Some("Remove") => unary(request, |message| membership.ask_remove(message, forwarding)).await,
             Some("TransferLeadership") => {
-                unary(request, |message| members.ask_transfer(message, forwarding)).await
+                unary(request, |message| membership.ask_transfer(message, forwarding)).await
             }
-            Some("Snapshot") => unary(request, snapshot).await,
-            // This service also refuses the methods that no version has.
+            Some("Snapshot") => unary(request, take_snapshot).await,
+            // Everything else goes to the service `Peer`, which also refuses unknown methods.
             _ => {
                 let mut peers = PeerServer::from_arc(self).max_decoding_message_size(MESSAGE_BYTES_MAX);
                 let Ok(response) = peers.call(request).await;
@@ -261,19 +327,16 @@ impl Backend for RaftBackend {
         }
     }
 
-    /// Transfers the leadership, finishes the calls, and leaves the group. The node keeps serving until then: the next leader
-    /// needs its vote, has to contact this node, and may not have a connection to this node yet.
+    /// Transfers the leadership, finishes the calls in progress, and stops Raft. Each of the first two steps
+    /// may take `limit`.
+    ///
+    /// The node keeps serving during the transfer. The next leader needs its vote, and may first have to
+    /// connect to it.
     async fn stop(&self, limit: Duration) {
         let Ok(group) = self.node.group() else { return self.node.host.begin_closing() };
         let state = group.state();
         if state.is_leader() && state.has_several_voters() {
-            match env::timeout(limit, self.membership.transfer(None)).await {
-                Ok(Ok(leader)) => tracing::info!(node = leader.id, "another node leads now"),
-                Ok(Err(error)) => {
-                    tracing::warn!(%error, "cannot transfer the leadership before the shutdown; the others will elect a leader")
-                }
-                Err(_) => tracing::warn!("the leadership transfer timed out; the others will elect a leader"),
-            }
+            self.transfer_before_stop(limit).await;
         }
         if env::timeout(limit, self.node.host.finish_calls()).await.is_err() {
             tracing::warn!("some calls have not finished before the shutdown");
