@@ -1,4 +1,12 @@
-//! Converts a write to a batch of the engine, and the outcome of the batch to a message.
+//! Converts a write to a batch of the engine, and the outcome of the batch to a message. Every replica does
+//! this when it applies a write from the Raft log.
+//!
+//! A write has a list of conditions and a list of operations. `batch_of` adds the conditions, then the
+//! operations, and then sets the options of the write. Each list begins in the main keyspace. An item
+//! `Within` selects another namespace for the items after it in its list.
+//!
+//! A value that is too long for one log entry is *staged*: earlier entries carry it as an *upload*, and the
+//! write names only the id of that upload.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,23 +24,27 @@ use pentad_server::writes::unknown;
 use super::long_put;
 use crate::error::{Error, ErrorKind, Result};
 
-/// Finds the keyspace of a name. With `None` the batch stays in its keyspace.
-type Find<'f> = &'f dyn Fn(&str) -> Result<Option<Store>>;
+/// Returns the keyspace with the given name. If it returns `None`, the batch stays in its present keyspace.
+type FindKeyspace<'f> = &'f dyn Fn(&str) -> Result<Option<Store>>;
 
-/// The values of the uploads that a write refers to, by id.
+/// The values of the uploads that a write refers to, by the id of the upload.
 #[derive(Default)]
 pub(crate) struct StagedValues {
+    /// The values that the write stores.
     pub(crate) streams: BTreeMap<Bytes, StagedStream>,
+    /// The values that its conditions compare with.
     pub(crate) expected: BTreeMap<Bytes, Bytes>,
 }
 
-/// Converts `write` to a batch, which depends only on the write, its uploads and the namespaces that `find` returns.
-/// Namespaces that the write creates must already exist. If the write was decoded from `record`, the store may
-/// refer to its long values there.
+/// Converts `write` to a batch, which depends only on the write, its uploads and the results of
+/// `find_keyspace`. Namespaces that the write creates must already exist.
+///
+/// `record` is the record of the Raft log that the write was decoded from, if the store may share it. The
+/// store can then point to the long values in that record instead of copying them.
 ///
 /// # Errors
 ///
-/// - The errors of `find`;
+/// - The errors of `find_keyspace`;
 /// - [`ErrorKind::Unsupported`] if a required field is missing. Kinds of operations or conditions from a
 ///   newer version look like this, so the write itself may be valid;
 /// - [`ErrorKind::InvalidInput`] for contradictory bounds.
@@ -40,39 +52,52 @@ pub(crate) fn batch_of(
     write: &wire::Write,
     record: Option<&SharedRecord>,
     staged: &StagedValues,
-    find: Find<'_>,
+    find_keyspace: FindKeyspace<'_>,
 ) -> Result<Batch> {
     let mut batch = Batch::with_capacity(write.operations.len(), 0);
+    // This sets the limit of older versions, because all replicas must refuse the same writes.
     batch.limit_operations();
     for condition in &write.conditions {
-        add_condition(&mut batch, condition, staged, find)?;
+        add_condition(&mut batch, condition, staged, find_keyspace)?;
     }
     let is_within =
         |condition: &wire::Condition| matches!(condition.expect, Some(condition::Expect::Within(_)));
     if write.conditions.iter().any(is_within) {
-        // The namespaces of the conditions do not apply to the operations.
-        select_namespace(&mut batch, &wire::Namespace::default(), find)?;
+        // The operations begin in the main keyspace again, whose name is empty.
+        select_namespace(&mut batch, &wire::Namespace::default(), find_keyspace)?;
     }
     for operation in &write.operations {
-        add_operation(&mut batch, operation, record, staged, find)?;
+        add_operation(&mut batch, operation, record, staged, find_keyspace)?;
     }
+    apply_options(&mut batch, write);
+    Ok(batch)
+}
+
+/// Passes the options of `write` on to `batch`.
+fn apply_options(batch: &mut Batch, write: &wire::Write) {
     if write.previous {
         batch.with_previous();
     }
     if write.merges_hashes {
+        // A key and its hash name the same entry.
         batch.merge_hashes();
     }
     if write.always {
+        // The commit takes a sequence even if it changes nothing.
         batch.always();
     }
     if let Some(keys_max) = write.keys_max {
         batch.limit_keys(keys_max);
     }
-    Ok(batch)
 }
 
-fn select_namespace(batch: &mut Batch, namespace: &wire::Namespace, find: Find<'_>) -> Result<()> {
-    if let Some(keyspace) = find(&namespace.name)? {
+/// Directs the next conditions or operations of `batch` to `namespace`.
+fn select_namespace(
+    batch: &mut Batch,
+    namespace: &wire::Namespace,
+    find_keyspace: FindKeyspace<'_>,
+) -> Result<()> {
+    if let Some(keyspace) = find_keyspace(&namespace.name)? {
         batch.in_namespace(&keyspace);
     }
     Ok(())
@@ -82,10 +107,11 @@ fn add_condition(
     batch: &mut Batch,
     condition: &wire::Condition,
     staged: &StagedValues,
-    find: Find<'_>,
+    find_keyspace: FindKeyspace<'_>,
 ) -> Result<()> {
+    // The first two kinds are complete by themselves. The others are expectations about `condition.key`.
     let expect = match condition.expect.as_ref().ok_or_else(|| unknown("condition"))? {
-        condition::Expect::Within(namespace) => return select_namespace(batch, namespace, find),
+        condition::Expect::Within(namespace) => return select_namespace(batch, namespace, find_keyspace),
         condition::Expect::Range(range) => {
             batch.when_range(range_of(range.bounds.as_ref())?, range.keys, Sequence(range.since));
             return Ok(());
@@ -100,6 +126,7 @@ fn add_condition(
     Ok(())
 }
 
+/// The value of the upload that `staged` names.
 fn staged_value<T: Clone>(values: &BTreeMap<Bytes, T>, staged: Option<&wire::Staged>) -> Result<T> {
     let value = staged.and_then(|staged| values.get(&staged.upload)).cloned();
     value.ok_or_else(|| Error::new(ErrorKind::InvalidInput, "a put of a staged value names no upload"))
@@ -110,12 +137,16 @@ fn add_operation(
     operation: &wire::Operation,
     record: Option<&SharedRecord>,
     staged: &StagedValues,
-    find: Find<'_>,
+    find_keyspace: FindKeyspace<'_>,
 ) -> Result<()> {
+    // The methods of `Batch` return the batch for chaining, so that is the type of every arm. It is not used.
     match operation.kind.as_ref().ok_or_else(|| unknown("operation"))? {
         Kind::Put(put) => {
-            let shared = record.zip(long_put(operation)).map(|(record, put)| record.part(&put.value));
-            let value = shared.unwrap_or_else(|| (&put.value).into());
+            let value = match (record, long_put(operation)) {
+                // The store can point to a long value in the Raft log, so that it is written only once.
+                (Some(record), Some(_)) => record.part(&put.value),
+                _ => (&put.value).into(),
+            };
             batch.put_expiring(&put.key, value, expiry_of(put.expiry.as_ref())?)
         }
         Kind::Delete(delete) => batch.delete(&delete.key),
@@ -123,7 +154,9 @@ fn add_operation(
         Kind::Increment(increment) => batch.increment(&increment.key, increment.delta),
         Kind::SetExpiry(set) => batch.set_expiry(&set.key, expiry_of(set.expiry.as_ref())?),
         Kind::Rename(rename) => batch.rename(&rename.from, &rename.to),
-        Kind::Within(namespace) => return select_namespace(batch, namespace, find),
+        Kind::Within(namespace) => return select_namespace(batch, namespace, find_keyspace),
+        // These add nothing to the batch. The namespace exists already, and `Tail` only asks for a field in
+        // the result.
         Kind::MakeNamespace(_) | Kind::Tail(_) => batch,
         Kind::DropNamespace(namespace) => batch.drop_namespace(&namespace.name),
         Kind::PutStaged(put) => batch.put_expiring(
@@ -137,6 +170,8 @@ fn add_operation(
         Kind::PutHashed(put) => batch.put_hashed(put.hash, &put.value),
         Kind::DeleteWithHashed(delete) => batch.delete_with_hashed(&delete.key),
         Kind::DeleteHashed(hash) => batch.delete_hashed(*hash),
+        // A step of an upload, or the application of an uploaded write, must be the only operation of its
+        // write. The replica handles such a write without this function.
         Kind::Stage(_) | Kind::StagedWrite(_) => return Err(not_alone().into()),
     };
     Ok(())
@@ -148,12 +183,14 @@ fn expiry_of(expiry: Option<&wire::Expiry>) -> Result<Expiry> {
     };
     Ok(match expiry.when.as_ref().ok_or_else(|| unknown("expiry"))? {
         When::AtNs(at) => Expiry::At(Timestamp(*at)),
-        // Only the parts of a staged write have durations. They count from the time of the entry on every node.
+        // The leader has replaced durations by deadlines, except in a write that was uploaded in parts. These
+        // durations count from the time of the log entry, which is the same on every node.
         When::AfterNs(after) => Expiry::After(Duration::from_nanos(*after)),
     })
 }
 
-/// The result of a write. It omits everything that differs between nodes, such as the tail of the log.
+/// The result of a write. It omits the fields of `outcome` that differ between nodes, such as the end of the
+/// store's own log.
 pub(crate) fn write_result(outcome: &Outcome) -> WriteResult {
     WriteResult {
         applied: outcome.applied,
