@@ -1,13 +1,25 @@
-//! Measures the free space on the disk of a node, and decides whether it is enough for puts.
+//! `DiskSpace`: measures the free space on the disk of a node, and decides whether it is enough for puts.
 //!
-//! The leader refuses puts if its own disk lacks space. It also refuses them while no majority has that
-//! space; followers report their free space in their replies to appends. If a write still meets a full disk,
-//! nothing was written, and the node retries it until space is free. Only a new snapshot frees the log and
-//! the files that the old one holds. If the snapshot does not fit, the node seals the last segment of the
-//! store, so that the snapshot consists of links, and releases the ballast for it.
+//! A node keeps a *reserve* (`kept_bytes`) for everything that frees space: deletes, compaction, and
+//! snapshots that allow the Raft log to be purged. As the free space shrinks, the disk passes through three
+//! states:
 //!
-//! Invariant: puts are refused while there is still space for everything that frees space: deletes,
-//! compaction, and snapshots that allow the log to be purged. An admitted write counts before it is written,
+//! | state | when | effect |
+//! | --- | --- | --- |
+//! | *scarce* | less than twice the reserve is free | a background task tries to free space |
+//! | *low* | less than the reserve is free | a put waits for that task, or is refused |
+//! | *full* | low, and the task has tried in vain | a put is refused at once |
+//!
+//! A low disk stays low until 1.25 times the reserve is free.
+//!
+//! The task, in `maintenance/disk_space.rs`, calls `measure` regularly. The leader calls `admit_or_wait`
+//! before it proposes a write that needs space. It also refuses such a write while no majority of the voters
+//! has space. Followers report a full disk in their replies to appends.
+//!
+//! If a write still meets a disk without free blocks, nothing was written, and the node retries it until
+//! space is free.
+//!
+//! Invariant: puts are refused before they use up the reserve. An admitted write counts before it is written,
 //! once for the Raft log and once for the store.
 
 use std::io;
@@ -25,9 +37,9 @@ use crate::error::{Error, ErrorKind, Result};
 const KEPT_BYTES_MAX: u64 = 256 << 20;
 /// On a smaller disk the reserve is the size of the disk divided by this number.
 const KEPT_DIVISOR: u64 = 8;
-/// A small disk has space for at least this many segments. A node has two logs, and each allocates one
-/// segment at a time.
-const SEGMENTS: u64 = 32;
+/// A small disk has space for at least this many segments. A node has two logs, that of Raft and that
+/// of the store, and each allocates one segment at a time.
+const SEGMENTS_PER_DISK_MIN: u64 = 32;
 /// The length of a segment in either log, on a large disk.
 const SEGMENT_BYTES_MAX: u64 = 64 << 20;
 const SEGMENT_BYTES_MIN: u64 = 1 << 20;
@@ -35,32 +47,37 @@ const SEGMENT_BYTES_MIN: u64 = 1 << 20;
 const COPIES_PER_WRITE: u64 = 2;
 /// The pause of a write that waits for space.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
+const MIB: u64 = 1 << 20;
 
 /// The free space on the disk of a directory.
 #[derive(Debug)]
 pub(crate) struct DiskSpace {
     path: DiskPath,
+    /// The size of the disk; 0 if the file system does not report it.
     total_bytes: u64,
+    /// The length of a segment, if it is configured instead of derived from the size of the disk.
     segment_bytes: Option<u64>,
+    /// The result of the last measurement.
     free_bytes: AtomicU64,
-    /// Bytes of admitted writes without a result.
+    /// The bytes of the admitted writes that have not finished yet.
     admitted_bytes: AtomicU64,
-    /// Bytes of writes admitted since the last measurement.
+    /// The bytes of the writes that have asked for admission since the last measurement.
     unmeasured_bytes: AtomicU64,
     is_low: AtomicBool,
     /// Whether so many other voters lack space that no majority has any.
     is_majority_low: AtomicBool,
     /// Whether the node may still free space: it has not tried since the disk became low.
     is_reclaiming: AtomicBool,
-    /// Since when no write has found space.
+    /// When the present shortage began: the time of the first refusal since a write was last admitted.
     short_since: Mutex<Option<Instant>>,
 }
 
 impl DiskSpace {
     /// Measures the disk of `path`, which must exist.
     pub(crate) fn of(path: &DiskPath) -> Result<Self> {
-        // With a descriptor of its own, a measurement works while the process has none left.
-        let path = &path.hold("ballast").map_err(|error| unmeasured(path, &error))?;
+        // `hold` keeps the directory open, so a measurement works even while the process has no free file
+        // descriptor. Its argument only names the file whose owner any new files would get.
+        let path = &path.hold("ballast").map_err(|error| measurement_error(path, &error))?;
         Ok(Self::new(path, total_bytes(path)?, free_bytes(path)?))
     }
 
@@ -77,7 +94,7 @@ impl DiskSpace {
             is_reclaiming: AtomicBool::new(true),
             short_since: Mutex::new(None),
         };
-        space.note(free_bytes);
+        space.record_free_bytes(free_bytes);
         space
     }
 
@@ -93,18 +110,19 @@ impl DiskSpace {
         if let Some(process) = crate::simulation::process() {
             return process.storage.segment_bytes;
         }
-        // Some file systems do not report their size.
         self.segment_bytes.unwrap_or(match self.total_bytes {
+            // Some file systems do not report their size.
             0 => SEGMENT_BYTES_MAX,
             total => {
-                let bytes = (total / SEGMENTS).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX);
+                let bytes = (total / SEGMENTS_PER_DISK_MIN).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX);
                 // Round down to whole mebibytes.
-                bytes >> 20 << 20
+                bytes / MIB * MIB
             }
         })
     }
 
-    /// The default retention of the batch log. It is less on a small disk.
+    /// How many bytes of recent commits the store retains by default, for watches: one segment. That is less
+    /// on a small disk.
     pub(crate) fn retained_bytes(&self) -> u64 {
         self.segment_bytes()
     }
@@ -138,7 +156,8 @@ impl DiskSpace {
         self.free_bytes() < self.kept_bytes() * 2
     }
 
-    /// Whether the disk could take a write of `bytes` twice, without becoming scarce.
+    /// Whether puts are accepted, and the disk has twice the space that a write of `bytes` needs. It will
+    /// then not become scarce.
     pub(crate) fn has_plenty_for(&self, bytes: u64) -> bool {
         self.refusal(self.needed_for(bytes).saturating_mul(2)).is_none()
     }
@@ -146,11 +165,12 @@ impl DiskSpace {
     /// Measures the free space.
     pub(crate) fn measure(&self) -> Result<()> {
         self.unmeasured_bytes.store(0, Ordering::Relaxed);
-        self.note(free_bytes(&self.path)?);
+        self.record_free_bytes(free_bytes(&self.path)?);
         Ok(())
     }
 
-    fn note(&self, free_bytes: u64) {
+    /// Stores a measurement. Between the reserve and `resume_bytes`, `is_low` keeps its value.
+    fn record_free_bytes(&self, free_bytes: u64) {
         self.free_bytes.store(free_bytes, Ordering::Relaxed);
         if free_bytes < self.kept_bytes() {
             self.is_low.store(true, Ordering::Relaxed);
@@ -159,13 +179,13 @@ impl DiskSpace {
         }
     }
 
-    /// The free space at which puts resume. It exceeds the reserve, so that the node does not alternate between
-    /// accepting and refusing them.
+    /// The free space at which puts resume. It exceeds the reserve, so that the node does not alternate
+    /// between accepting and refusing them.
     fn resume_bytes(&self) -> u64 {
         self.kept_bytes() + self.kept_bytes() / 4
     }
 
-    /// The free space that writes of `bytes` need.
+    /// The free space that writes of `bytes` need: the reserve, and their two copies.
     fn needed_for(&self, bytes: u64) -> u64 {
         self.kept_bytes().saturating_add(bytes.saturating_mul(COPIES_PER_WRITE))
     }
@@ -175,11 +195,14 @@ impl DiskSpace {
         self.is_majority_low.store(is_low, Ordering::Relaxed);
     }
 
-    /// Whether a write should wait a moment, because the node is about to free space.
-    fn is_reclaiming(&self) -> bool {
+    /// Whether a refused write should wait a moment, because the node may still free space. That does not
+    /// help if the other voters lack space.
+    fn is_worth_waiting(&self) -> bool {
         self.is_reclaiming.load(Ordering::Relaxed) && !self.is_majority_low.load(Ordering::Relaxed)
     }
 
+    /// Records whether the node may still free space. The task that frees space passes `false` when the disk
+    /// has stayed low.
     pub(crate) fn set_reclaiming(&self, is_reclaiming: bool) {
         self.is_reclaiming.store(is_reclaiming, Ordering::Relaxed);
     }
@@ -190,44 +213,55 @@ impl DiskSpace {
     ///
     /// [`ErrorKind::DiskFull`] if there is too little space. Nothing was written.
     fn admit(&self, bytes: u64) -> Result<Admission<'_>> {
-        let unseen = self.unmeasured_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
-        if unseen > self.kept_bytes() / 16 {
+        let margin = self.kept_bytes() / 16;
+
+        // The last measurement is outdated once the writes since then exceed the margin.
+        let unmeasured_bytes = self.unmeasured_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
+        if unmeasured_bytes > margin {
             // If the measurement fails, the write itself will find out.
             self.measure().unwrap_or_default();
         }
-        // Refusals can keep the free space just above the reserve, so the first one there makes the disk low. With
-        // more space, only large writes fail, and they must not stop the others.
-        let nearly_kept = self.kept_bytes() + self.kept_bytes() / 16;
-        if self.free_bytes() < self.needed_for(bytes).min(nearly_kept) {
+
+        // Just above the reserve, most puts fail, and so the free space never falls below it. A put that does
+        // not fit there therefore makes the disk low. Further above, only large writes fail, and they must
+        // not stop the others.
+        let free_bytes = self.free_bytes();
+        let is_near_reserve = free_bytes < self.kept_bytes() + margin;
+        if is_near_reserve && free_bytes < self.needed_for(bytes) {
             self.is_low.store(true, Ordering::Relaxed);
         }
-        let admitted = self.admitted_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
-        let taken = Admission { space: self, bytes };
-        match self.refusal(self.needed_for(admitted)) {
+
+        // The write has to fit together with all unfinished writes. A refusal drops the guard, which takes it
+        // back.
+        let admitted_bytes = self.admitted_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
+        let admission = Admission { space: self, bytes };
+        match self.refusal(self.needed_for(admitted_bytes)) {
             Some(text) => Err(Error::new(ErrorKind::DiskFull, text)),
-            None => Ok(taken),
+            None => Ok(admission),
         }
     }
 
-    /// Admits a write that needs space, and waits for that space while the node may still free some. The write counts
-    /// until the guard is dropped.
+    /// Admits a write that needs space, and waits for that space while the node may still free some. The
+    /// write counts until the guard is dropped.
     ///
-    /// `limit` counts from the first write that found no space, because a client may give up an attempt sooner and
-    /// repeat it.
+    /// `limit` counts from the first write of this shortage, not from this call. A client may give up an
+    /// attempt sooner and repeat it, and would otherwise never hear of the full disk.
     pub(crate) async fn admit_or_wait(&self, bytes: u64, limit: Duration) -> Result<Admission<'_>> {
         let short_since = || self.short_since.lock().unwrap_or_else(PoisonError::into_inner);
         let mut deadline = None;
         loop {
             let refusal = match self.admit(bytes) {
-                Ok(taken) => {
+                Ok(admission) => {
                     *short_since() = None;
-                    return Ok(taken);
+                    return Ok(admission);
                 }
                 Err(refusal) => refusal,
             };
-            let deadline =
-                *deadline.get_or_insert_with(|| *short_since().get_or_insert_with(env::now) + limit);
-            if !self.is_reclaiming() || env::now() >= deadline {
+            let deadline = *deadline.get_or_insert_with(|| {
+                let shortage_start = *short_since().get_or_insert_with(env::now);
+                shortage_start + limit
+            });
+            if !self.is_worth_waiting() || env::now() >= deadline {
                 return Err(refusal);
             }
             // Boxed, because the future of every write is as large as its largest path.
@@ -240,28 +274,34 @@ impl DiskSpace {
         self.refusal(0)
     }
 
-    fn refusal(&self, wanted_bytes: u64) -> Option<String> {
-        if self.is_low() || self.free_bytes() < wanted_bytes {
-            let mib = |bytes: u64| bytes.div_ceil(1 << 20);
-            let outlook = match self.is_low() {
-                true => format!("Puts resume at {} MiB", mib(self.resume_bytes())),
-                false => format!("A smaller write may fit; this one needs {} MiB", mib(wanted_bytes)),
-            };
-            return Some(format!(
-                "the disk of the leader is nearly full: {} MiB are free, and {} MiB are kept for deletes \
-                 and for the node itself. Reads and deletes continue. Delete unneeded keys, or free space on \
-                 the disk. {outlook}",
-                self.free_bytes() >> 20,
-                self.kept_bytes() >> 20,
-            ));
+    /// The reason to refuse a put that needs `needed_bytes` of free space, if there is one.
+    fn refusal(&self, needed_bytes: u64) -> Option<String> {
+        if self.is_low() || self.free_bytes() < needed_bytes {
+            return Some(self.describe_shortage(needed_bytes));
         }
         let text = "the disks of so many voters are nearly full that no majority could store the write; reads and \
              deletes continue. Delete unneeded keys, or free space on these disks";
         self.is_majority_low.load(Ordering::Relaxed).then(|| text.to_owned())
     }
+
+    /// The message for a put that this node's own disk has no space for.
+    fn describe_shortage(&self, needed_bytes: u64) -> String {
+        let outlook = if self.is_low() {
+            format!("Puts resume at {} MiB", self.resume_bytes().div_ceil(MIB))
+        } else {
+            format!("A smaller write may fit; this one needs {} MiB", needed_bytes.div_ceil(MIB))
+        };
+        format!(
+            "the disk of the leader is nearly full: {} MiB are free, and {} MiB are kept for deletes \
+             and for the node itself. Reads and deletes continue. Delete unneeded keys, or free space on \
+             the disk. {outlook}",
+            self.free_bytes() / MIB,
+            self.kept_bytes() / MIB,
+        )
+    }
 }
 
-/// An admitted write.
+/// An admitted write. Its bytes count against the free space until this guard is dropped.
 #[derive(Debug)]
 pub(crate) struct Admission<'r> {
     space: &'r DiskSpace,
@@ -284,7 +324,7 @@ fn total_bytes(path: &DiskPath) -> Result<u64> {
         unix => rustix::fs::statvfs(&**path).map(|found| found.f_blocks.saturating_mul(found.f_frsize)),
         _ => Err(io::ErrorKind::Unsupported),
     };
-    total.map_err(|error| unmeasured(path, &error.into()))
+    total.map_err(|error| measurement_error(path, &error.into()))
 }
 
 /// The bytes on the disk of `path` that are free for this process.
@@ -294,18 +334,16 @@ fn free_bytes(path: &DiskPath) -> Result<u64> {
         return Ok(process.storage.free_bytes());
     }
     let found = path.free_bytes().and_then(|bytes| bytes.ok_or(io::ErrorKind::Unsupported.into()));
-    found.map_err(|error| unmeasured(path, &error))
+    found.map_err(|error| measurement_error(path, &error))
 }
 
-fn unmeasured(path: &DiskPath, error: &io::Error) -> Error {
+fn measurement_error(path: &DiskPath, error: &io::Error) -> Error {
     Error::io(format!("measure the free space on the disk of {}", path.display()), error)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    const MIB: u64 = 1 << 20;
 
     fn space(total_mib: u64, free_mib: u64) -> DiskSpace {
         // This path cannot be measured, so the free space stays as the test sets it.
@@ -316,7 +354,9 @@ mod tests {
     /// even for the deletes that would have freed some.
     #[test]
     fn f09_puts_are_refused_while_there_is_space_for_deletes() {
+        // The reserve is an eighth of a small disk, and 256 MiB of a large one.
         for (total, kept) in [(200, 25), (1 << 20, 256)] {
+            // A write of 5 MiB takes 10 of the 11 MiB above the reserve.
             let space = space(total, kept + 11);
             space.admit(5 * MIB).expect("it fits twice");
             let first = space.admit(5 * MIB).expect("what is written is not counted twice");
@@ -326,12 +366,14 @@ mod tests {
                 "the first is not written yet"
             );
             drop(first);
-            space.note(kept * MIB - 1);
+
+            // Below the reserve, every put is refused until there is clearly more space.
+            space.record_free_bytes(kept * MIB - 1);
             assert!(space.is_low());
             assert_eq!(space.admit(0).unwrap_err().kind(), ErrorKind::DiskFull);
-            space.note(kept * MIB + 1);
+            space.record_free_bytes(kept * MIB + 1);
             assert!(space.is_low(), "a little more is no reason yet");
-            space.note(2 * kept * MIB);
+            space.record_free_bytes(2 * kept * MIB);
             space.admit(MIB).expect("there is space again");
         }
     }
@@ -339,18 +381,20 @@ mod tests {
     /// A node just above its reserve refused every put of an import, and reported that it accepts writes.
     #[test]
     fn f36_a_refused_put_just_above_the_reserve_shows_in_the_status() {
+        // The reserve is 8 MiB, so a write of 2 MiB needs 8 + 2 * 2 MiB.
         let space = space(64, 9);
         assert!(space.admit(2 * MIB).unwrap_err().to_string().ends_with("this one needs 12 MiB"));
         assert_eq!(space.refuses_puts(), None, "only this write is too large");
 
-        space.note(8 * MIB + 100_000);
+        // Just above the reserve, the first refusal makes the disk low, and a measurement does not undo that.
+        space.record_free_bytes(8 * MIB + 100_000);
         assert_eq!(space.refuses_puts(), None, "no write has failed yet");
         space.admit(200_000).unwrap_err();
-        space.note(8 * MIB + 100_000);
+        space.record_free_bytes(8 * MIB + 100_000);
         assert!(space.refuses_puts().unwrap().ends_with("Puts resume at 10 MiB"));
         space.admit(1).expect_err("the status holds for all puts");
 
-        space.note(10 * MIB);
+        space.record_free_bytes(10 * MIB);
         assert_eq!(space.refuses_puts(), None);
         space.admit(200_000).unwrap();
     }
@@ -368,8 +412,9 @@ mod tests {
     /// heard of an unknown outcome, and not of the full disk.
     #[tokio::test]
     async fn f09_a_write_that_never_fits_is_refused_as_that() {
+        // 1 MiB is free above the reserve, and a write of 1 MiB needs two.
         let space = space(64, 9);
-        assert!(space.is_reclaiming() && !space.is_low());
+        assert!(space.is_worth_waiting() && !space.is_low());
         let admitted =
             tokio::time::timeout(Duration::from_secs(60), space.admit_or_wait(MIB, RETRY_DELAY)).await;
         assert_eq!(admitted.expect("the wait ends").unwrap_err().kind(), ErrorKind::DiskFull);
@@ -382,14 +427,20 @@ mod tests {
         let space = space(64, 9);
         let second = Duration::from_secs(1);
         let attempt = || tokio::time::timeout(3 * second, space.admit_or_wait(MIB, 7 * second));
-        assert!(attempt().await.is_err() && attempt().await.is_err());
+
+        // The client gives up after 3 and after 6 seconds. The third attempt gets the refusal at 7 seconds.
+        assert!(attempt().await.is_err());
+        assert!(attempt().await.is_err());
         assert_eq!(attempt().await.expect("the wait ends").unwrap_err().kind(), ErrorKind::DiskFull);
+
+        // An admitted write ends the shortage.
         space.admit_or_wait(1, second).await.unwrap();
         assert!(attempt().await.is_err(), "a new shortage has a new wait");
     }
 
     #[test]
     fn segments_are_short_on_a_small_disk() {
+        // A segment is 1/32 of the disk, in whole MiB between 1 and 64.
         assert_eq!(
             [10, 200, 1_000, 1 << 20].map(|total| space(total, total).segment_bytes() / MIB),
             [1, 6, 31, 64]
