@@ -1,7 +1,15 @@
-//! A path together with the disk that resolves it, and the operations of a node on files and trees.
+//! `DiskPath`: a path together with the disk that resolves it, and the operations of a node on files and
+//! trees.
 //!
-//! Invariant: every path that is joined to the data directory of a node leads into the directory that the node
-//! opened, even after a move. Only the methods that say so sync.
+//! A node uses it instead of `std::fs`. The *disk* is the engine's interface to a file system: the real one,
+//! or a simulated one in tests. At its start, a node calls `hold` on its data directory, and derives its
+//! other paths from the result with `join`.
+//!
+//! A method that returns the crate's `Result` names the path in its error. A method that returns `io::Result`
+//! leaves that to its caller, which can use `failed`.
+//!
+//! Invariant: every path that is joined to the data directory of a node leads into the directory that the
+//! node opened, even if that directory is moved. A method syncs only if its description says so.
 
 use std::ffi::OsString;
 use std::io::{self, ErrorKind};
@@ -37,7 +45,7 @@ impl AsRef<Path> for DiskPath {
 }
 
 impl DiskPath {
-    /// A path that the machine resolves anew at each use.
+    /// A path on the disk of the machine. It is looked up by name at each use.
     pub(crate) fn new(path: impl Into<PathBuf>) -> Self {
         Self { disk: crate::env::environment().disk, path: path.into() }
     }
@@ -47,25 +55,34 @@ impl DiskPath {
         Self { disk, path: path.into() }
     }
 
-    /// Opens this directory, so that the result stays with it; see [`Disk::hold`].
+    /// Opens this directory. The result, and every path below it, keeps leading into the directory even after
+    /// a move. New files there get the owner of the file `marker` in it, so that a run by root does not lock
+    /// that owner out.
     pub(crate) fn hold(&self, marker: &str) -> io::Result<Self> {
         let path = self.disk.canonicalize(&self.path)?;
+        // A disk that cannot hold a directory returns `None`, and goes on by name.
         let disk = self.disk.hold(&path, marker)?.unwrap_or_else(|| Arc::clone(&self.disk));
         Ok(Self { disk, path })
     }
 
     /// The path `name` below this one. An absolute `name` replaces it.
     pub(crate) fn join(&self, name: impl AsRef<Path>) -> Self {
-        self.at(self.path.join(name))
+        self.on_same_disk(self.path.join(name))
     }
 
-    /// The directory that contains this path.
+    /// The directory that contains this path; `.` if the path names none.
     pub(crate) fn parent(&self) -> Self {
-        let parent = self.path.parent().filter(|parent| !parent.as_os_str().is_empty());
-        self.at(parent.unwrap_or(Path::new(".")).to_owned())
+        let parent = self.named_parent();
+        self.on_same_disk(parent.unwrap_or(Path::new(".")).to_owned())
     }
 
-    fn at(&self, path: PathBuf) -> Self {
+    /// The parent, if the path names one. For a bare name such as `data`, `Path::parent` returns the empty
+    /// path.
+    fn named_parent(&self) -> Option<&Path> {
+        self.path.parent().filter(|parent| !parent.as_os_str().is_empty())
+    }
+
+    fn on_same_disk(&self, path: PathBuf) -> Self {
         Self { disk: Arc::clone(&self.disk), path }
     }
 
@@ -90,7 +107,7 @@ impl DiskPath {
         Ok(names)
     }
 
-    /// The names in this directory that are valid UTF-8, sorted. No node has made the other names.
+    /// The names in this directory that are valid UTF-8, sorted. A node creates no other names.
     pub(crate) fn names(&self) -> Result<Vec<String>> {
         Ok(self.list()?.into_iter().filter_map(|name| name.into_string().ok()).collect())
     }
@@ -109,8 +126,8 @@ impl DiskPath {
     pub(crate) fn read(&self) -> io::Result<Vec<u8>> {
         let file = self.open()?;
         let mut bytes = vec![0; usize::try_from(file.length()?).map_err(io::Error::other)?];
-        let read = file.read_full_at(&mut bytes, 0)?;
-        bytes.truncate(read);
+        let read_bytes = file.read_full_at(&mut bytes, 0)?;
+        bytes.truncate(read_bytes);
         Ok(bytes)
     }
 
@@ -138,15 +155,17 @@ impl DiskPath {
         Ok(file)
     }
 
-    /// Locks a file for this process alone, and creates it if it is missing. `None` if another process has it.
+    /// Locks a file for this process alone, and creates it if it is missing. `None` if another process has
+    /// it.
     pub(crate) fn lock(&self) -> io::Result<Option<Box<dyn Lock>>> {
         self.open_or_create()?;
         self.disk.lock(&self.path, LockMode::Exclusive)
     }
 
-    /// Replaces a small file atomically. The change is durable when this returns.
+    /// Replaces a small file atomically: writes and syncs a temporary file, renames it, and syncs the
+    /// directory. The change is durable when this returns.
     pub(crate) fn replace(&self, bytes: &[u8]) -> Result<()> {
-        let temporary = self.at(self.path.with_extension("new"));
+        let temporary = self.on_same_disk(self.path.with_extension("new"));
         let write = || {
             let file = temporary.create()?;
             file.write_all_at(bytes, 0)?;
@@ -164,10 +183,11 @@ impl DiskPath {
         if self.is_dir() {
             return Ok(());
         }
-        if self.path.parent().is_some_and(|parent| !parent.as_os_str().is_empty()) {
+        if self.named_parent().is_some() {
             self.parent().create_dir_all()?;
         }
         match self.disk.create_dir(&self.path) {
+            // A failure does not matter if somebody else has created the directory meanwhile.
             Err(error) if !self.is_dir() => Err(self.failed("create", &error)),
             _ => Ok(()),
         }
@@ -178,12 +198,13 @@ impl DiskPath {
         self.disk.rename(&self.path, &to.path)
     }
 
-    /// Gives a file the second name `to`.
+    /// Makes `to` a hard link to this file.
     pub(crate) fn link(&self, to: &Self) -> io::Result<()> {
         self.disk.link(&self.path, &to.path)
     }
 
-    /// Moves a directory into another one.
+    /// Renames this directory to `to`, which may have another parent. Only the simulated disk needs more than
+    /// a rename for that.
     pub(crate) fn move_dir(&self, to: &Self) -> io::Result<()> {
         #[cfg(test)]
         if crate::simulation::is_running() {
@@ -195,6 +216,8 @@ impl DiskPath {
     /// Removes a file, or a directory with its contents. Follows no symbolic link.
     pub(crate) fn remove(&self) -> io::Result<()> {
         match self.disk.remove_file(&self.path) {
+            // The path is tried as a file first. That fails for a directory, which is then emptied and
+            // removed.
             Err(_) if self.is_dir() && !self.path.is_symlink() => {
                 for name in self.disk.list(&self.path)? {
                     self.join(name).remove()?;
@@ -221,18 +244,18 @@ impl DiskPath {
 
     /// Syncs a directory with all its contents.
     pub(crate) fn sync_tree(&self) -> Result<()> {
-        for inner in self.names()?.iter().map(|name| self.join(name)) {
-            if inner.is_dir() {
-                inner.sync_tree()?;
+        for child in self.names()?.iter().map(|name| self.join(name)) {
+            if child.is_dir() {
+                child.sync_tree()?;
             } else {
-                let synced = inner.open().and_then(|file| file.sync_whole());
-                synced.map_err(|error| inner.failed("sync", &error))?;
+                let synced = child.open().and_then(|file| file.sync_whole());
+                synced.map_err(|error| child.failed("sync", &error))?;
             }
         }
         self.sync_dir()
     }
 
-    /// The error of an action on this path.
+    /// The error of `action` on this path, where `action` is a verb such as "read".
     pub(crate) fn failed(&self, action: &str, error: &io::Error) -> Error {
         Error::io(format!("{action} {}", self.display()), error)
     }

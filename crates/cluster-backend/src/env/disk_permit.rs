@@ -1,16 +1,24 @@
-//! Lets a worker of the node wait for the disk itself, while the node has nothing else to do.
+//! Lets a Tokio worker of the node wait for the disk itself, while the node has nothing else to do.
 //!
-//! A handover to another thread and back takes about as long as a sync of a fast disk. So the worker syncs and
-//! applies a lone write itself. Under load the threads of the log and of the state machine do that.
-//! On a node of one, this gives `SET` by one client 1.17 times the rate (`cargo xtask bench --rows redis`).
+//! Normally one thread syncs the Raft log, and another applies entries. But a handover to another thread and
+//! back takes about as long as a sync of a fast disk. So the worker syncs and applies a *lone write* itself:
+//! a write of up to 64 KiB that finds the log idle. Only a leader applies it on the worker. On a node of one,
+//! this gives `SET` by one client 1.17 times the rate (`cargo xtask bench --rows redis`).
 //!
-//! A lone write has up to 64 KiB and finds the log idle. Only a leader applies it on the worker. After a read
-//! the node refuses 64 permits, because a reader would wait for the sync. Eventual reads through the keyspace
-//! do not count. The watchdog acts after 10 to 20 ms, so a slow disk delays a heartbeat only that long.
+//! The tasks of Raft run in a `TaskSet`. A *turn* is a task of Tokio that polls them, and that can also run
+//! one blocking *job*. A lone write takes these steps:
 //!
-//! Invariants: at most one worker of a node waits for the disk, and never the only one. It holds no task of the
-//! consensus meanwhile. Tokio may leave sockets and timers unattended while a worker is busy, so a watchdog
-//! wakes another worker after two ticks at most.
+//! 1. The log or the state machine asks for the node's only *permit*, with `try_take`. Without it, the work
+//!    goes to the usual thread.
+//! 2. `DiskPermit::spawn` or `run_when_idle` runs the job in a turn. The end of the job frees the permit.
+//! 3. Tokio may leave sockets and timers unattended while that worker blocks. So a *watchdog* thread wakes
+//!    another worker if the job takes 10 to 20 ms. A slow disk delays a heartbeat only that long.
+//!
+//! After a read the node refuses the next 64 permits, because a reader would wait for the sync. Eventual
+//! reads through the keyspace do not count.
+//!
+//! Invariants: at most one worker of a node waits for the disk, and never the only one. It holds no task of
+//! the consensus meanwhile. The watchdog wakes another worker after two ticks at most.
 
 use std::fmt;
 use std::io;
@@ -31,11 +39,13 @@ pub(crate) struct DiskPermits(Arc<Inner>);
 
 struct Inner {
     tasks: TaskSet,
-    /// Counts the permits and their ends, so it is odd while a permit exists.
-    steps: Arc<AtomicU64>,
-    refusals: AtomicU32,
-    /// Whether the watchdog is awake.
-    is_watched: Arc<AtomicBool>,
+    /// Grows by one when a permit is taken, and again when it is dropped. So it is odd while a permit exists,
+    /// and the watchdog can tell one long permit from a series of short ones.
+    permit_events: Arc<AtomicU64>,
+    /// How many more requests for a permit are refused because of a recent read.
+    refusals_left: AtomicU32,
+    /// Whether the watchdog is ticking, or has been sent a wakeup.
+    is_watchdog_awake: Arc<AtomicBool>,
     /// Wakes the watchdog, and ends it when dropped.
     watchdog: mpsc::Sender<()>,
 }
@@ -47,66 +57,87 @@ impl DiskPermits {
     /// Starts the watchdog for the workers that run `tasks`.
     pub(crate) fn start(tasks: TaskSet) -> io::Result<Self> {
         let (watchdog, wakeups) = mpsc::channel();
-        let inner =
-            Inner { tasks, steps: Arc::default(), refusals: 0.into(), is_watched: Arc::default(), watchdog };
+        let inner = Inner {
+            tasks,
+            permit_events: Arc::default(),
+            refusals_left: 0.into(),
+            is_watchdog_awake: Arc::default(),
+            watchdog,
+        };
         let tasks = inner.tasks.clone();
-        let steps = Arc::clone(&inner.steps);
-        let is_watched = Arc::clone(&inner.is_watched);
-        let run = move || {
+        let permit_events = Arc::clone(&inner.permit_events);
+        let is_watchdog_awake = Arc::clone(&inner.is_watchdog_awake);
+        let run_watchdog = move || {
             for () in wakeups {
-                watch(&tasks, &steps, &is_watched);
+                tick_until_idle(&tasks, &permit_events, &is_watchdog_awake);
             }
         };
-        std::thread::Builder::new().name("pentad-watchdog".into()).spawn(run)?;
+        std::thread::Builder::new().name("pentad-watchdog".into()).spawn(run_watchdog)?;
         Ok(Self(Arc::new(inner)))
     }
 
     /// Notes that a client reads.
     pub(crate) fn note_read(&self) {
-        // Readers share this cache line, and seldom have to write it.
-        if self.0.refusals.load(Ordering::Relaxed) != REFUSALS_AFTER_READ {
-            self.0.refusals.store(REFUSALS_AFTER_READ, Ordering::Relaxed);
+        // All readers share this cache line, so they write it only if the value changes.
+        if self.0.refusals_left.load(Ordering::Relaxed) != REFUSALS_AFTER_READ {
+            self.0.refusals_left.store(REFUSALS_AFTER_READ, Ordering::Relaxed);
         }
     }
 
-    /// A permit for a task of the set, unless the node has other work.
+    /// The permit, for a task of the set. `None` after a recent read, on a runtime with only one worker, and
+    /// while another permit exists.
     pub(crate) fn try_take(&self) -> Option<DiskPermit> {
-        let Inner { tasks, steps, refusals, is_watched, watchdog } = &*self.0;
-        // If a recent read has left refusals, this call uses one up.
-        let refusal = refusals.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
-        if refusal.is_ok() || tasks.runtime().metrics().num_workers() < 2 {
+        let Inner { tasks, permit_events, refusals_left, is_watchdog_awake, watchdog } = &*self.0;
+        // The update succeeds if a refusal was left, and uses that refusal up.
+        let use_refusal = |left: u32| left.checked_sub(1);
+        let follows_read =
+            refusals_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, use_refusal).is_ok();
+        if follows_read || tasks.runtime().metrics().num_workers() < 2 {
             return None;
         }
-        let begin = |step: u64| step.is_multiple_of(2).then_some(step + 1);
-        steps.fetch_update(Ordering::SeqCst, Ordering::SeqCst, begin).ok()?;
+
+        let take_if_free = |events: u64| if is_permit_taken(events) { None } else { Some(events + 1) };
+        permit_events.fetch_update(Ordering::SeqCst, Ordering::SeqCst, take_if_free).ok()?;
         let permit = DiskPermit(Arc::clone(&self.0));
-        let was_watched = is_watched.swap(true, Ordering::SeqCst);
-        if !was_watched {
+
+        let was_awake = is_watchdog_awake.swap(true, Ordering::SeqCst);
+        if !was_awake {
+            // Without a watchdog no worker may block, so a failure drops the permit.
             watchdog.send(()).ok()?;
         }
         Some(permit)
     }
 }
 
-/// Ticks until a tick has passed without a permit.
-fn watch(tasks: &TaskSet, steps: &AtomicU64, is_watched: &AtomicBool) {
+/// Whether a permit exists at this value of `Inner::permit_events`.
+fn is_permit_taken(permit_events: u64) -> bool {
+    !permit_events.is_multiple_of(2)
+}
+
+/// The work of the watchdog after a wakeup. It ticks until a whole tick has passed without a permit.
+fn tick_until_idle(tasks: &TaskSet, permit_events: &AtomicU64, is_watchdog_awake: &AtomicBool) {
     loop {
-        let before = steps.load(Ordering::SeqCst);
+        let events_before = permit_events.load(Ordering::SeqCst);
         std::thread::sleep(TICK);
-        if steps.load(Ordering::SeqCst) != before {
+        if permit_events.load(Ordering::SeqCst) != events_before {
+            // Permits come and go, so no job has lasted the whole tick.
             continue;
         }
-        if !before.is_multiple_of(2) {
-            // The worker that takes this turn attends to sockets and timers afterwards.
+        if is_permit_taken(events_before) {
+            // One job has lasted the whole tick. A turn without a job wakes another worker, which attends to
+            // sockets and timers afterwards.
             tasks.start_turn(None);
             continue;
         }
-        is_watched.store(false, Ordering::SeqCst);
-        // A permit from just before the store has sent no wakeup.
-        if steps.load(Ordering::SeqCst) == before {
+
+        // No permit has existed for a tick, so the watchdog goes to sleep.
+        is_watchdog_awake.store(false, Ordering::SeqCst);
+        if permit_events.load(Ordering::SeqCst) == events_before {
             return;
         }
-        let has_wakeup = is_watched.swap(true, Ordering::SeqCst);
+        // A permit was taken just now. If its taker saw the flag cleared, it sends a wakeup, which starts
+        // this function again. Otherwise no wakeup comes, and the ticks have to go on.
+        let has_wakeup = is_watchdog_awake.swap(true, Ordering::SeqCst);
         if has_wakeup {
             return;
         }
@@ -114,20 +145,23 @@ fn watch(tasks: &TaskSet, steps: &AtomicU64, is_watched: &AtomicBool) {
 }
 
 impl DiskPermit {
-    /// Runs `job` in a new task, normally the next one of this worker. Other workers can take over all tasks that
-    /// this one has woken.
+    /// Runs `job` in a new turn, which is normally the next task of this worker. Other workers can take over
+    /// all tasks that this worker has woken.
     pub(crate) fn spawn(self, job: impl FnOnce() + Send + 'static) {
-        self.0.tasks.clone().start_turn(Some(self.holding(job)));
+        self.0.tasks.clone().start_turn(Some(self.release_after(job)));
     }
 
-    /// Runs `job` in the present turn, which saves a task. Tokio keeps the task that a worker has woken last for
-    /// that worker, so one task outside the set may wait for the job. Only a leader may call this, because its
-    /// heartbeats never leave the set.
+    /// Runs `job` in the present turn, once all tasks of the set wait. That saves a task of Tokio.
+    ///
+    /// Tokio lets no other worker steal the task that a worker has woken last. So one task outside the set
+    /// may have to wait for the job. Only a leader may call this, because its heartbeats run entirely within
+    /// the set.
     pub(crate) fn run_when_idle(self, job: impl FnOnce() + Send + 'static) {
-        self.0.tasks.clone().when_idle(self.holding(job));
+        self.0.tasks.clone().when_idle(self.release_after(job));
     }
 
-    fn holding(self, job: impl FnOnce() + Send + 'static) -> Box<dyn FnOnce() + Send> {
+    /// Wraps `job`, so that the permit lasts until the job has ended.
+    fn release_after(self, job: impl FnOnce() + Send + 'static) -> Box<dyn FnOnce() + Send> {
         Box::new(move || {
             job();
             drop(self);
@@ -137,7 +171,7 @@ impl DiskPermit {
 
 impl Drop for DiskPermit {
     fn drop(&mut self) {
-        self.0.steps.fetch_add(1, Ordering::SeqCst);
+        self.0.permit_events.fetch_add(1, Ordering::SeqCst);
     }
 }
 
@@ -159,7 +193,8 @@ mod tests {
         (runtime, tasks.clone(), DiskPermits::start(tasks).unwrap())
     }
 
-    /// The job waits for a later timer of the set, as a stalled disk would outlast heartbeats.
+    /// The job blocks until a later timer of the set has fired, as a stalled disk outlasts heartbeats. So the
+    /// job succeeds only if another worker runs that timer.
     #[test]
     fn timers_of_the_set_go_on_while_a_worker_waits_for_the_disk() {
         let (_runtime, tasks, permits) = start(2);
@@ -188,11 +223,14 @@ mod tests {
     fn there_is_one_permit_and_none_beside_readers_or_for_the_only_worker() {
         let (_runtime, _, permits) = start(2);
         let permit = permits.try_take().unwrap();
-        assert!(permits.try_take().is_none());
+        assert!(permits.try_take().is_none(), "there is only one permit");
         drop(permit);
+
         permits.note_read();
         assert!((0..REFUSALS_AFTER_READ).all(|_| permits.try_take().is_none()));
         assert!(permits.try_take().is_some());
-        assert!(start(1).2.try_take().is_none());
+
+        let (_small_runtime, _, permits_of_only_worker) = start(1);
+        assert!(permits_of_only_worker.try_take().is_none());
     }
 }

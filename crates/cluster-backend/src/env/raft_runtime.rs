@@ -1,4 +1,8 @@
-//! The runtime of openraft: Tokio, but a task that is started within a [`TaskSet`] joins that set.
+//! `RaftRuntime`: the async runtime that the node gives to openraft.
+//!
+//! Everything except `spawn` is passed on to openraft's `TokioRuntime`. `spawn` adds the task to the
+//! [`TaskSet`] that the calling thread has entered, if there is one. The tasks of such a set share one task
+//! of Tokio, so they wake each other without a context switch.
 
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
@@ -14,6 +18,7 @@ use super::task_set::TaskSet;
 #[derive(Debug)]
 pub(crate) struct RaftRuntime(TokioRuntime);
 
+/// The error of a task that has panicked, or that was dropped before its end.
 #[derive(Debug, thiserror::Error)]
 #[error("the task has ended without a result")]
 pub(crate) struct JoinError {
@@ -38,14 +43,18 @@ impl AsyncRuntime for RaftRuntime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        let (done, result) = oneshot::channel();
-        let task = AssertUnwindSafe(future.boxed()).catch_unwind().map(|result| drop(done.send(result)));
+        // A task of a set has no join handle, so its output or its panic comes back through a channel.
+        let (outcome_sender, outcome_receiver) = oneshot::channel();
+        let caught = AssertUnwindSafe(future.boxed()).catch_unwind();
+        // The send fails if the join handle was dropped, and then nobody wants the outcome.
+        let task = caught.map(|outcome| drop(outcome_sender.send(outcome)));
         match TaskSet::current() {
             Some(tasks) => tasks.spawn(task.boxed()),
+            // Dropping the handle of Tokio lets the task run on.
             None => drop(super::real::spawn(task)),
         }
         Box::pin(async {
-            match result.await {
+            match outcome_receiver.await {
                 Ok(Ok(output)) => Ok(output),
                 Ok(Err(_panic)) => Err(JoinError { is_panic: true }),
                 Err(_dropped) => Err(JoinError { is_panic: false }),
