@@ -1,4 +1,10 @@
-//! The metrics of Raft and of the disk. A published name never changes its meaning.
+//! The metrics of Raft and of the disk. The server adds them to its own when it is scraped.
+//!
+//! `Exposition` writes the text format of Prometheus. `gauge` and `counter` write a metric with one value.
+//! `gauges` and `counters` begin a *family*, which gets one `sample` for each set of labels. The help text of
+//! each metric says what it means.
+//!
+//! Invariant: a published name never changes its meaning.
 
 use std::sync::atomic::Ordering;
 
@@ -9,16 +15,22 @@ use crate::disk::DiskSpace;
 use crate::raft::{Group, State};
 
 impl Health {
+    /// Adds all metrics of this node. A node without a running Raft group adds none.
     pub(crate) fn metrics(&self, out: &mut Exposition) {
         let Ok(group) = self.node.group() else { return };
         let state = group.state();
-        consensus(out, self, &group, &state);
-        members(out, self, &state);
-        disk(out, group.space());
+        add_leadership(out, self, &group, &state);
+        add_log(out, self, &group, &state);
+        add_members(out, self, &state);
+        if state.is_leader() {
+            add_replication(out, self, &state);
+        }
+        add_disk(out, group.space());
     }
 }
 
-fn consensus(out: &mut Exposition, health: &Health, group: &Group, state: &State) {
+/// Adds the role of this node, its ability to work, and the elections.
+fn add_leadership(out: &mut Exposition, health: &Health, group: &Group, state: &State) {
     let accepts_writes = state.is_leader() && health.refuses_puts(group, state).is_none();
     out.gauge(
         "pentad_accepts_writes",
@@ -45,6 +57,10 @@ fn consensus(out: &mut Exposition, health: &Health, group: &Group, state: &State
         "Changes of the leader since the node was started.",
         changes,
     );
+}
+
+/// Adds the positions in the Raft log, the snapshots, and the duration of appends.
+fn add_log(out: &mut Exposition, health: &Health, group: &Group, state: &State) {
     for (name, help, index) in [
         ("pentad_raft_last_log_index", "Index of the last entry of the Raft log.", state.last_log),
         (
@@ -73,27 +89,31 @@ fn consensus(out: &mut Exposition, health: &Health, group: &Group, state: &State
     .histogram(&[], &health.node.appends.read());
 }
 
-/// Adds the members. Only the leader knows the state of the others.
-fn members(out: &mut Exposition, health: &Health, state: &State) {
+/// Adds the number of members, and their losses of log entries.
+fn add_members(out: &mut Exposition, health: &Health, state: &State) {
     let voters = state.members.iter().filter(|member| member.is_voter).count();
     let mut family = out.gauges("pentad_raft_members", "Members of the cluster.");
     family.sample(&[("kind", "voter")], voters);
     family.sample(&[("kind", "learner")], state.members.len() - voters);
+
     let me = health.node.me.now().node_id;
-    let known = || state.members.iter().filter(|member| state.is_leader() || member.info.id == me);
+    // Only the leader knows the state of the other members.
+    let known_members = state.members.iter().filter(|member| state.is_leader() || member.info.id == me);
     let mut family = out.counters(
         "pentad_raft_member_log_losses_total",
         "Number of times that a member lost acknowledged entries, for example to an older image of its disk.",
     );
-    for member in known() {
+    for member in known_members {
         family.sample(&[("member", &member.info.id.to_string())], member.replication.log_losses);
     }
-    if !state.is_leader() {
-        return;
-    }
+}
+
+/// Adds what only the leader knows: the version, the lag and the reachability of each member.
+fn add_replication(out: &mut Exposition, health: &Health, state: &State) {
+    // The information is in the labels, and the value is always 1.
     let mut family =
         out.gauges("pentad_raft_member_info", "The version of a member; empty if it reports none.");
-    for member in known() {
+    for member in &state.members {
         family
             .sample(&[("member", &member.info.id.to_string()), ("version", &member.replication.version)], 1);
     }
@@ -101,9 +121,11 @@ fn members(out: &mut Exposition, health: &Health, state: &State) {
         "pentad_raft_member_lag_seconds",
         "Age of the oldest committed entry that a member has not applied.",
     );
-    for member in known() {
+    for member in &state.members {
         family.sample(&[("member", &member.info.id.to_string())], member.replication.lag.as_secs_f64());
     }
+
+    let me = health.node.me.now().node_id;
     let silent_max = health.node.timing.silent_max();
     let others = || state.members.iter().filter(|member| member.info.id != me);
     let mut family = out.gauges("pentad_raft_member_is_reachable", "Whether a member answers the leader.");
@@ -121,7 +143,7 @@ fn members(out: &mut Exposition, health: &Health, state: &State) {
     }
 }
 
-fn disk(out: &mut Exposition, space: &DiskSpace) {
+fn add_disk(out: &mut Exposition, space: &DiskSpace) {
     out.gauge("pentad_disk_free_bytes", "Free bytes on the disk of the node.", space.free_bytes());
     out.gauge("pentad_disk_size_bytes", "Size of the disk of the node.", space.total_bytes());
     out.gauge(

@@ -1,6 +1,14 @@
-//! Builds the status of this node, and collects the status of the other members.
+//! `Health`: builds the status of this node, and collects the status of the other members.
+//!
+//! - `status` answers from what this node knows, without asking anybody.
+//! - `members` asks all members for their status at the same time. From the answers it derives the role and
+//!   the health of each member, and whether the cluster accepts writes.
+//!
+//! `Health` also keeps what background tasks have observed: some counters for the metrics, and the replicas
+//! that differ.
 //!
 //! Invariant: a member counts as reachable only if it responds in time with the store id from the membership.
+//! Another node that has taken over its address does not count.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
@@ -14,12 +22,13 @@ use pentad_server::peers::STATUS_MAX;
 use super::members::combine_health;
 use super::writability::writability_of;
 use crate::error::Result;
-use crate::raft::Group;
+use crate::raft::{Group, MemberState};
 use crate::state::NodeState;
 use crate::{env, peers};
 
 pub(crate) struct Health {
     pub(crate) node: Arc<NodeState>,
+    /// The replicas that a comparison of checksums has found to differ from the majority.
     pub(crate) differences: Differences,
     /// The number of new terms. Each had an election.
     pub(crate) elections: AtomicU64,
@@ -43,9 +52,9 @@ impl Health {
     /// The present status of the node, including its view of the cluster.
     pub(crate) fn status(&self) -> wire::StatusResponse {
         let me = self.node.me.now();
-        let status = empty_status(me.to_wire());
+        let status_without_cluster = empty_status(me.to_wire());
         let Ok(group) = self.node.group() else {
-            return status;
+            return status_without_cluster;
         };
         let state = group.state();
         let store = group.view().store();
@@ -72,11 +81,12 @@ impl Health {
             health: self.member_health(&state),
             why_no_commits: self.why_no_commits(&state).unwrap_or_default(),
             former_cluster_ids: group.former_clusters(),
-            ..status
+            ..status_without_cluster
         }
     }
 
-    /// The status of a member; `None` if it does not answer in time.
+    /// The status of a member; `None` if it does not answer in time, or if another node answers at its
+    /// address.
     pub(crate) async fn status_of(
         &self,
         group: &Group,
@@ -85,12 +95,15 @@ impl Health {
         if info.id == self.node.me.now().node_id {
             return Some(self.status());
         }
-        let channel = self.node.channel(&group.addresses().now(info.id, &info.address)).ok()?;
+        // The member may have moved since the membership recorded its address.
+        let address = group.addresses().now(info.id, &info.address);
+        let channel = self.node.channel(&address).ok()?;
         let mut client = peers::cluster_client(channel);
         let answer = env::timeout(STATUS_MAX, client.status(wire::StatusRequest {})).await;
         let Ok(Ok(answer)) = answer else { return None };
         let status = answer.into_inner();
-        status.node.as_ref().is_some_and(|node| node.store_id == info.store_id).then_some(status)
+        let is_that_member = status.node.as_ref().is_some_and(|node| node.store_id == info.store_id);
+        is_that_member.then_some(status)
     }
 
     /// The present members. Asks each of the others for its status.
@@ -99,44 +112,57 @@ impl Health {
         Ok(members)
     }
 
-    /// The present members, and the status of each in the same order. Asks each of the other members for its status.
+    /// The present members, and the status of each in the same order. Asks each of the other members for its
+    /// status.
     pub(crate) async fn members_and_answers(&self) -> Result<Members> {
         let group = self.node.group()?;
         let state = group.state();
         let me = self.node.me.now();
-        let asked = state.members.iter().map(|member| self.status_of(&group, &member.info));
-        let statuses = join_all(asked).await;
+        let requests = state.members.iter().map(|member| self.status_of(&group, &member.info));
+        let statuses = join_all(requests).await;
         let writability = writability_of(&state, &statuses);
-        let members = state.members.iter().zip(&statuses).map(|(member, status)| {
-            let role = match (status, member.is_voter) {
-                (_, false) => wire::Role::Learner,
-                _ if state.leader == Some(member.info.id) => wire::Role::Leader,
-                (Some(status), true) if status.role() == wire::Role::Candidate => wire::Role::Candidate,
-                (_, true) => wire::Role::Follower,
-            };
-            let kind = match (member.is_voter, member.info.becomes_voter) {
-                (true, _) => wire::MemberStatus::Active,
-                (false, true) => wire::MemberStatus::Promotable,
-                (false, false) => wire::MemberStatus::ReadOnly,
-            };
-            wire::Member {
-                id: member.info.id,
-                address: group.addresses().now(member.info.id, &member.info.address),
-                role: role.into(),
-                status: kind.into(),
-                matched_index: member.matched,
-                applied_index: status.as_ref().and_then(|status| status.applied_index),
-                reachable: status.is_some(),
-            }
+        let members = state.members.iter().zip(&statuses).map(|(member, status)| wire::Member {
+            id: member.info.id,
+            address: group.addresses().now(member.info.id, &member.info.address),
+            role: role_of(member, status.as_ref(), state.leader).into(),
+            status: voting_status_of(member).into(),
+            matched_index: member.matched,
+            applied_index: status.as_ref().and_then(|status| status.applied_index),
+            reachable: status.is_some(),
         });
-        let members = wire::MembersResponse {
+        let response = wire::MembersResponse {
             members: members.collect(),
             leader_id: state.leader,
             cluster_id: me.cluster_id.clone(),
             writability: Some(writability),
             health: combine_health(&state, &statuses),
         };
-        Ok((members, statuses))
+        Ok((response, statuses))
+    }
+}
+
+/// The role of a member. Only its own `status` can show that it is a candidate, so a silent voter that is not
+/// the `leader` counts as a follower.
+fn role_of(member: &MemberState, status: Option<&wire::StatusResponse>, leader: Option<u32>) -> wire::Role {
+    if !member.is_voter {
+        wire::Role::Learner
+    } else if leader == Some(member.info.id) {
+        wire::Role::Leader
+    } else if status.is_some_and(|status| status.role() == wire::Role::Candidate) {
+        wire::Role::Candidate
+    } else {
+        wire::Role::Follower
+    }
+}
+
+/// Whether a member is a voter, a learner that will be promoted, or a learner for good.
+fn voting_status_of(member: &MemberState) -> wire::MemberStatus {
+    if member.is_voter {
+        wire::MemberStatus::Active
+    } else if member.info.becomes_voter {
+        wire::MemberStatus::Promotable
+    } else {
+        wire::MemberStatus::ReadOnly
     }
 }
 
@@ -150,13 +176,14 @@ impl Differences {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).keys().copied().collect()
     }
 
-    pub(crate) fn note(&self, node: u32, what: &str) {
-        let first =
-            self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(node, what.to_owned()).is_none();
-        if first {
+    /// Records that the replica of `node` differs, and logs that the first time. `place` says where, as words
+    /// that continue the message.
+    pub(crate) fn note(&self, node: u32, place: &str) {
+        let earlier = self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(node, place.to_owned());
+        if earlier.is_none() {
             tracing::error!(
                 node,
-                "the replica of this node differs from the others {what}. Remove the node with `pentad \
+                "the replica of this node differs from the others {place}. Remove the node with `pentad \
                  cluster remove {node}`, and add an empty directory"
             );
         }
