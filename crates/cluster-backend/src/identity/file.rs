@@ -1,8 +1,18 @@
 //! The identity of a node, stored in the file `node` of its directory.
 //!
-//! The file has a magic line, the length of a message (u32 big-endian), the message, and the CRC-32 of the
-//! message (u32 big-endian). Invariants: the file is replaced as a whole, and durable before anything depends
-//! on it. A stored id never changes.
+//! `Identity` is the data: the ids of the node and of its cluster, its address, and its `Stage`. `LocalNode`
+//! holds the present identity for all tasks of the node, and writes each change to the file before the tasks
+//! see it.
+//!
+//! | bytes | contents of the file |
+//! | --- | --- |
+//! | 14 | the line `pentad node 1` |
+//! | 4 | the length of the message, big-endian |
+//! | that length | the Protobuf message `StoredIdentity` |
+//! | 4 | the CRC-32 of the message, big-endian |
+//!
+//! Invariants: the file is replaced as a whole, and durable before anything depends on it. A stored id never
+//! changes.
 
 use std::io;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -36,6 +46,30 @@ pub(crate) enum Stage {
     Recovering,
 }
 
+impl Stage {
+    /// The number that stands for this stage in the file.
+    fn to_number(self) -> u32 {
+        match self {
+            Self::Waiting => 0,
+            Self::Founding => 1,
+            Self::Joined => 2,
+            Self::Member => 3,
+            Self::Recovering => 4,
+        }
+    }
+
+    fn from_number(number: u32) -> Option<Self> {
+        match number {
+            0 => Some(Self::Waiting),
+            1 => Some(Self::Founding),
+            2 => Some(Self::Joined),
+            3 => Some(Self::Member),
+            4 => Some(Self::Recovering),
+            _ => None,
+        }
+    }
+}
+
 /// The identity of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Identity {
@@ -44,7 +78,10 @@ pub(crate) struct Identity {
     pub(crate) node_id: u32,
     /// Empty while the node belongs to no cluster.
     pub(crate) cluster_id: Bytes,
+    /// 16 random bytes, drawn when the directory was created. They distinguish this node from another with
+    /// the same id or address.
     pub(crate) store_id: Bytes,
+    /// 16 more random bytes. A copy of the directory that becomes a node of its own gets new ones.
     pub(crate) incarnation: Bytes,
     /// The address for other nodes; empty for a node that is embedded only.
     pub(crate) address: String,
@@ -52,10 +89,12 @@ pub(crate) struct Identity {
     pub(crate) founders: Vec<String>,
 }
 
+/// The message in the file.
 #[derive(Clone, PartialEq, Message)]
 struct StoredIdentity {
     #[prost(message, optional, tag = "1")]
     node: Option<wire::NodeIdentity>,
+    /// The result of `Stage::to_number`.
     #[prost(uint32, tag = "2")]
     stage: u32,
     #[prost(string, repeated, tag = "3")]
@@ -73,6 +112,7 @@ impl Identity {
     pub(crate) fn to_wire(&self) -> wire::NodeIdentity {
         wire::NodeIdentity {
             cluster_id: self.cluster_id.clone(),
+            // A cluster has only one Raft group, with the id 0.
             group_id: 0,
             node_id: self.node_id,
             store_id: self.store_id.clone(),
@@ -92,37 +132,26 @@ impl Identity {
         }
     }
 
+    /// The contents of the file.
     fn encode(&self) -> Vec<u8> {
-        let stage = match self.stage {
-            Stage::Waiting => 0,
-            Stage::Founding => 1,
-            Stage::Joined => 2,
-            Stage::Member => 3,
-            Stage::Recovering => 4,
-        };
+        let stage = self.stage.to_number();
         let stored = StoredIdentity { node: Some(self.to_wire()), stage, founders: self.founders.clone() };
         let message = stored.encode_to_vec();
         let length = u32::try_from(message.len()).expect("an identity is short");
         [MAGIC, &length.to_be_bytes(), &message, &crc32fast::hash(&message).to_be_bytes()].concat()
     }
 
+    /// Parses the contents of the file; `None` if they are damaged or of an unknown format.
     fn decode(bytes: &[u8]) -> Option<Self> {
-        let (length, rest) = bytes.strip_prefix(MAGIC)?.split_first_chunk::<4>()?;
-        let length = usize::try_from(u32::from_be_bytes(*length)).ok()?;
-        let (message, checksum) = rest.split_at_checked(length)?;
+        let (length_bytes, after_length) = bytes.strip_prefix(MAGIC)?.split_first_chunk::<4>()?;
+        let length = usize::try_from(u32::from_be_bytes(*length_bytes)).ok()?;
+        let (message, checksum) = after_length.split_at_checked(length)?;
         if *checksum != crc32fast::hash(message).to_be_bytes() {
             return None;
         }
         let StoredIdentity { node, stage, founders } = StoredIdentity::decode(message).ok()?;
         let wire::NodeIdentity { cluster_id, node_id, store_id, incarnation, address, .. } = node?;
-        let stage = match stage {
-            0 => Stage::Waiting,
-            1 => Stage::Founding,
-            2 => Stage::Joined,
-            3 => Stage::Member,
-            4 => Stage::Recovering,
-            _ => return None,
-        };
+        let stage = Stage::from_number(stage)?;
         Some(Self { stage, node_id, cluster_id, store_id, incarnation, address, founders })
     }
 }
@@ -131,12 +160,14 @@ impl Identity {
 #[derive(Debug)]
 pub(crate) struct LocalNode {
     path: DiskPath,
+    /// The identity that the file holds. Readers take no lock.
     current: ArcSwap<Identity>,
-    /// Held during a change.
+    /// Held during a change, so that two changes cannot overwrite each other.
     changing: Mutex<()>,
-    /// Set when the node starts. Not stored.
+    /// Makes the connections to other nodes. It is set when the node starts, and is not in the file.
     pub(crate) peers: OnceLock<Arc<Peers>>,
-    /// Not stored.
+    /// Whether this node was removed from its cluster, or is claimed by another cluster. It is not in the
+    /// file.
     membership_status: MembershipStatus,
 }
 
@@ -159,16 +190,16 @@ impl LocalNode {
             );
             return Err(Error::new(ErrorKind::Damaged, text));
         };
-        Ok(Some(Self::of(path, identity)))
+        Ok(Some(Self::with_identity(path, identity)))
     }
 
     /// Stores a new identity at `path`. It is durable when this returns.
     pub(crate) fn create(path: &DiskPath, identity: Identity) -> Result<Arc<Self>> {
         path.replace(&identity.encode())?;
-        Ok(Self::of(path, identity))
+        Ok(Self::with_identity(path, identity))
     }
 
-    fn of(path: &DiskPath, identity: Identity) -> Arc<Self> {
+    fn with_identity(path: &DiskPath, identity: Identity) -> Arc<Self> {
         let current = ArcSwap::from_pointee(identity);
         Arc::new(Self {
             path: path.clone(),
@@ -185,13 +216,15 @@ impl LocalNode {
     ///
     /// A description of the invalid address.
     pub(crate) fn channel(&self, address: &str) -> std::result::Result<Channel, String> {
-        // If a task of a set calls this, the connection runs in that set.
-        let in_set = |endpoint: tonic::transport::Endpoint| match TaskSet::current() {
+        // If the caller runs in a `TaskSet`, the tasks of the connection join that set, which saves context
+        // switches.
+        let use_task_set = |endpoint: tonic::transport::Endpoint| match TaskSet::current() {
             Some(tasks) => endpoint.executor(tasks),
             None => endpoint,
         };
         peers::channel(address, |address| {
-            self.peers.get().ok_or("the node has not started")?.connect(address, in_set)
+            let connector = self.peers.get().ok_or("the node has not started")?;
+            connector.connect(address, use_task_set)
         })
     }
 
@@ -200,7 +233,8 @@ impl LocalNode {
         &self.membership_status
     }
 
-    /// Evaluates why another node refuses this one.
+    /// Takes the message with which another node has refused this node. If it says that this node was
+    /// removed, the node stops answering calls.
     pub(crate) fn note_refused(&self, why: &str) {
         self.membership_status.note_refused(self.now().node_id, why);
     }
@@ -215,11 +249,11 @@ impl LocalNode {
         self.current.load_full()
     }
 
-    /// Changes the identity. The change is durable when this returns. `change` may refuse with an error.
-    pub(crate) fn change(&self, change: impl FnOnce(&mut Identity) -> Result<()>) -> Result<Arc<Identity>> {
+    /// Changes the identity. The change is durable when this returns. If `edit` fails, nothing changes.
+    pub(crate) fn change(&self, edit: impl FnOnce(&mut Identity) -> Result<()>) -> Result<Arc<Identity>> {
         let _changing = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
         let mut identity = Identity::clone(&self.current.load());
-        change(&mut identity)?;
+        edit(&mut identity)?;
         if identity != **self.current.load() {
             self.path.replace(&identity.encode())?;
             self.current.store(Arc::new(identity));
@@ -252,15 +286,17 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let path = DiskPath::new(dir.path().join("node"));
         assert!(LocalNode::load(&path).expect("nothing there").is_none());
+
         let me = LocalNode::create(&path, identity()).expect("written");
         me.change(|identity| {
             identity.stage = Stage::Member;
             Ok(())
         })
         .expect("written");
-        let again = LocalNode::load(&path).expect("read").expect("there").now();
-        assert_eq!(again, me.now());
-        assert_eq!(again.stage, Stage::Member);
+
+        let reloaded = LocalNode::load(&path).expect("read").expect("there").now();
+        assert_eq!(reloaded, me.now());
+        assert_eq!(reloaded.stage, Stage::Member);
     }
 
     #[test]
