@@ -1,10 +1,23 @@
-//! Watches the disk of a node. It frees space before puts have to be refused, and reserves some blocks for
-//! the next start.
+//! The background task that watches the disk of a node. It frees space before puts have to be refused, and
+//! reserves some blocks for the next start.
 //!
-//! Three things can be freed: the part of the Raft log that a snapshot covers, even below the usual number of
-//! kept entries; files of the store that only the snapshot still uses; and, when puts are refused, deleted
-//! entries that only older sequences see. Invariant: log entries that a responding member still lacks are kept,
-//! within the usual limits of the log.
+//! A node keeps a reserve of free space. Its disk is *scarce* below twice the reserve, and *low* below the
+//! reserve, where puts are refused. The *ballast* is a file that holds blocks for the next start. Every 100
+//! ms the task does this:
+//!
+//! 1. It measures the free space. On the leader, it also checks whether a majority of the voters has space.
+//! 2. If the disk is scarce, it tries to free space, at most every two seconds.
+//! 3. It reports to the operator when the disk becomes low, and when it recovers.
+//! 4. It lets the ballast grow with the node.
+//! 5. If this node leads and its disk stays low, it hands the leadership to a voter with space.
+//!
+//! Three things can be freed:
+//!
+//! - the part of the Raft log that a snapshot covers, even below the usual number of kept entries;
+//! - files that the store has replaced, and that only the last snapshot still links to;
+//! - on a low disk, the *history*: replaced and deleted entries that only reads of older commits see.
+//!
+//! Invariant: log entries that a responding member still lacks are kept, within the usual limits of the log.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,24 +35,32 @@ const CHECK_EVERY: Duration = Duration::from_millis(100);
 /// The pause between two attempts to free space.
 const RECLAIM_EVERY: Duration = Duration::from_secs(2);
 /// How long the log may take to be purged.
-const PURGED_MAX: Duration = Duration::from_secs(2);
+const PURGE_WAIT_MAX: Duration = Duration::from_secs(2);
 /// How long unused files may take to disappear.
-const REMOVAL_MAX: Duration = Duration::from_secs(2);
-/// The pause between two updates of the reserve for the next start.
+const REMOVAL_WAIT_MAX: Duration = Duration::from_secs(2);
+/// The pause between two updates of the ballast.
 const BALLAST_EVERY: Duration = Duration::from_secs(10);
 /// The pause between two leadership transfers because of a full disk.
 const TRANSFER_EVERY: Duration = Duration::from_secs(30);
+const MIB: u64 = 1 << 20;
 
-/// The last actions and their times.
+/// The state that the task keeps between two checks.
 struct SpaceManager {
+    /// Gives access to the node, and transfers the leadership.
     membership: Arc<Membership>,
+    /// The time of the last update of the ballast.
     ballast_at: Option<Instant>,
+    /// The time of the last attempt to transfer the leadership.
     transferred_at: Option<Instant>,
+    /// The time of the last attempt to free space.
     reclaimed_at: Option<Instant>,
-    /// The total bytes reclaimed by compaction at the last snapshot that was taken to free space.
+    /// The total bytes that compaction had reclaimed at the last snapshot that was taken to free space.
     reclaimed_bytes: u64,
+    /// Whether the last attempt to free space has failed. Only the first failure in a row is logged.
     has_reclaim_failed: bool,
+    /// Whether the disk was low at the last check. Only a change is reported.
     was_low: bool,
+    /// Whether a majority lacked space at the last check.
     was_majority_low: bool,
 }
 
@@ -68,6 +89,7 @@ pub(crate) async fn run(membership: Arc<Membership>) {
         }
         manager.check_voters(&group, &state);
         if !group.space().is_scarce() {
+            // When the disk next becomes low, puts wait for an attempt to free space.
             group.space().set_reclaiming(true);
         } else if is_due(manager.reclaimed_at, RECLAIM_EVERY) {
             manager.reclaim(&group).await;
@@ -79,19 +101,22 @@ pub(crate) async fn run(membership: Arc<Membership>) {
     }
 }
 
+/// Whether an action is due that last ran at `last`, or never.
 fn is_due(last: Option<Instant>, every: Duration) -> bool {
     last.is_none_or(|last| env::now() - last >= every)
 }
 
-/// The last entry that the node may purge to free space. Entries that a responsive member lacks stay, within the usual
-/// limits of the log.
+/// The last entry that the node may purge to free space; `None` without a snapshot. Entries that a responsive
+/// member lacks stay, within the usual limits of the log.
 fn last_purgeable(group: &Group, state: &State, silent_max: Duration) -> Option<u64> {
     let snapshot = state.snapshot?;
     let responsive = state.members.iter().filter(|member| member.is_responsive(silent_max));
     let slowest_matched = responsive.map(|member| member.matched.unwrap_or(0)).min();
-    let through = slowest_matched.map_or(snapshot, |matched| matched.min(snapshot));
-    // The log beyond the usual limits may have stayed for a member that catches up.
-    Some(through).max(group.usual_cut(snapshot))
+    let unneeded_through = slowest_matched.map_or(snapshot, |matched| matched.min(snapshot));
+    // The log may have grown beyond its usual limits for a member that catches up. That excess goes in any
+    // case.
+    let usual_cut = group.usual_cut(snapshot);
+    usual_cut.max(Some(unneeded_through))
 }
 
 impl SpaceManager {
@@ -100,25 +125,27 @@ impl SpaceManager {
     fn check_voters(&mut self, group: &Group, state: &State) {
         let me = self.membership.node.me.now().node_id;
         let voters = || state.members.iter().filter(|member| member.is_voter);
-        let have_space = voters().filter(|voter| voter.info.id == me || !group.is_disk_full(voter.info.id));
-        let is_low = state.is_leader() && have_space.count() <= voters().count() / 2;
-        group.space().set_majority_low(is_low);
-        if is_low && !self.was_majority_low {
+        let with_space = voters().filter(|voter| voter.info.id == me || !group.is_disk_full(voter.info.id));
+        // Only the leader hears of the other disks.
+        let is_majority_low = state.is_leader() && with_space.count() <= voters().count() / 2;
+        group.space().set_majority_low(is_majority_low);
+        if is_majority_low && !self.was_majority_low {
             let text =
                 "the disks of other voters are nearly full: puts are refused until a majority has free space";
             self.membership.node.host.telemetry.events.warn(text);
         }
-        self.was_majority_low = is_low;
+        self.was_majority_low = is_majority_low;
     }
 
     /// Reports once that the disk is almost full, and once that it has space again.
     fn report(&mut self, group: &Group) {
         let space = group.space();
         let was_low = self.was_low;
-        self.was_low = space.is_low();
+        let is_low = space.is_low();
+        self.was_low = is_low;
         let events = &self.membership.node.host.telemetry.events;
-        let free_mib = space.free_bytes() >> 20;
-        match (was_low, self.was_low) {
+        let free_mib = space.free_bytes() / MIB;
+        match (was_low, is_low) {
             (false, true) => events.warn(format!(
                 "the disk is nearly full: puts are refused, reads and deletes continue; {free_mib} MiB are free"
             )),
@@ -129,6 +156,7 @@ impl SpaceManager {
         }
     }
 
+    /// Makes one attempt to free space, and waits for its effect.
     async fn reclaim(&mut self, group: &Group) {
         let space = group.space();
         let reclaimed = self.snapshot_and_purge(group).await;
@@ -140,11 +168,16 @@ impl SpaceManager {
         self.has_reclaim_failed = reclaimed.is_err();
         let frees_space = reclaimed.unwrap_or(false);
         // Files disappear a little later than their last use.
-        let deadline = env::now() + REMOVAL_MAX;
-        while space.measure().is_ok() && space.is_low() && frees_space && env::now() < deadline {
+        let deadline = env::now() + REMOVAL_WAIT_MAX;
+        while space.measure().is_ok() {
+            let expects_more_space = frees_space && space.is_low();
+            if !expects_more_space || env::now() >= deadline {
+                break;
+            }
             env::sleep(CHECK_EVERY).await;
         }
-        // Writes that wait for space continue now, with the result.
+        // If the disk is still low, this ends the wait of the writes that hope for space, and they are
+        // refused.
         space.set_reclaiming(!space.is_low());
     }
 
@@ -153,39 +186,60 @@ impl SpaceManager {
     async fn snapshot_and_purge(&mut self, group: &Group) -> Result<bool> {
         let store = group.view().store();
         let stats = store.stats();
-        // A delete leaves the history only after further writes, which a full disk refuses. If the batch log
-        // retains every commit, compaction could free nothing.
+        // Deleted entries stay in the history until further writes push them out, and a low disk refuses
+        // those writes. So the history has to end here. That is useless if the store still retains its very
+        // first commit for watches, because compaction could then free nothing.
         let can_compact = stats.oldest_batch != Some(Sequence(1));
-        if group.space().is_low() && can_compact && stats.held_bytes > stats.snapshot_bytes {
+        // `held_bytes` are replaced entries that stay readable. Open views need `snapshot_bytes` of them in
+        // any case.
+        let history_takes_space = stats.held_bytes > stats.snapshot_bytes;
+        if group.space().is_low() && can_compact && history_takes_space {
             store.forget_history();
         }
+
         let reclaimed_bytes = stats.compaction_reclaimed_bytes;
-        let is_stale = reclaimed_bytes != self.reclaimed_bytes
-            || group.obsolete_snapshot_bytes()? > 0
-            || group.view().unsaved_bytes() >= group.space().segment_bytes() / 2;
-        if is_stale {
+        let needs_snapshot = self.would_snapshot_free_space(group, reclaimed_bytes)?;
+        if needs_snapshot {
             self.snapshot(group).await?;
             self.reclaimed_bytes = reclaimed_bytes;
         }
+
         let state = group.state();
-        let through = last_purgeable(group, &state, self.membership.node.timing.silent_max());
-        let Some(through) = through.filter(|through| state.purged < Some(*through)) else {
-            return Ok(is_stale);
+        let Some(through) = last_purgeable(group, &state, self.membership.node.timing.silent_max()) else {
+            return Ok(needs_snapshot);
         };
+        let is_purged_already = state.purged >= Some(through);
+        if is_purged_already {
+            return Ok(needs_snapshot);
+        }
         group.purge(through).await?;
-        group.wait_for(PURGED_MAX, |state| state.purged >= Some(through)).await;
+        group.wait_for(PURGE_WAIT_MAX, |state| state.purged >= Some(through)).await;
         Ok(true)
     }
 
-    /// Takes a snapshot, also on a disk without a free block. Compaction may have taken the last blocks, and its
-    /// inputs stay until the older snapshot goes.
+    /// Whether a new snapshot would release files or log. `reclaimed_bytes` is the present total of
+    /// compaction.
+    fn would_snapshot_free_space(&self, group: &Group, reclaimed_bytes: u64) -> Result<bool> {
+        // The last snapshot may link to segments that the store has compacted or deleted since.
+        let has_compacted = reclaimed_bytes != self.reclaimed_bytes;
+        if has_compacted || group.obsolete_snapshot_bytes()? > 0 {
+            return Ok(true);
+        }
+        // The log after the last snapshot can be purged only after a new one.
+        let bytes_since_snapshot = group.view().unsaved_bytes();
+        Ok(bytes_since_snapshot >= group.space().segment_bytes() / 2)
+    }
+
+    /// Takes a snapshot, even on a disk without a free block. Compaction may have used the last blocks, and
+    /// the segments that it has replaced stay until a new snapshot replaces the old one.
     async fn snapshot(&mut self, group: &Group) -> Result<()> {
         match group.force_snapshot().await {
             Err(error) if error.kind() == ErrorKind::DiskFull => {}
             taken => return taken,
         }
-        // The snapshot can link all sealed segments, so little space is enough for the rest of it. A node that has
-        // started on a full disk has no ballast, so the store lends some of its reserve too.
+        // A snapshot links sealed segments and copies only the active one. So the store seals that segment,
+        // and the rest of the snapshot needs little space. The ballast supplies that space. A node that has
+        // started on a full disk has no ballast, so the store also lends a part of its own reserve.
         let store = group.view().store();
         let membership = Arc::clone(&self.membership);
         let make_space = move || -> pentad_engine::Result<_> {
@@ -194,8 +248,8 @@ impl SpaceManager {
             membership.node.directory.release_ballast();
             Ok(loan)
         };
-        let sealed = env::spawn_blocking(make_space).await;
-        let loan = sealed.map_err(|_| Error::new(ErrorKind::Stopped, "the node is shutting down"))??;
+        let made_space = env::spawn_blocking(make_space).await;
+        let loan = made_space.map_err(|_| Error::new(ErrorKind::Stopped, "the node is shutting down"))??;
         let taken = group.force_snapshot().await;
         drop(loan);
         group.space().measure()?;
@@ -203,7 +257,7 @@ impl SpaceManager {
         taken
     }
 
-    /// Reserves space for the next start, unless the disk is too full.
+    /// Updates the ballast if that is due, unless the disk is low.
     async fn refresh_ballast(&mut self, group: &Group) {
         if group.space().is_low() || !is_due(self.ballast_at, BALLAST_EVERY) {
             return;
@@ -211,33 +265,37 @@ impl SpaceManager {
         self.reserve_ballast(group).await;
     }
 
+    /// Sizes the ballast for the present size of the store.
     async fn reserve_ballast(&mut self, group: &Group) {
         self.ballast_at = Some(env::now());
         let node_bytes = group.view().store().stats().disk_bytes;
         let membership = Arc::clone(&self.membership);
         let reserve = move || membership.node.directory.reserve_ballast_blocks(node_bytes);
-        // The task itself fails only while the node shuts down.
+        // The outer error, that of the blocking task, occurs only while the node shuts down.
         if let Ok(Err(error)) = env::spawn_blocking(reserve).await {
             tracing::debug!(%error, "cannot reserve disk space for the next start");
         }
     }
 
-    /// Transfers the leadership if this node has no space and a majority has.
+    /// Transfers the leadership if this leader has failed to free space, and the responsive voters with space
+    /// are a majority.
     async fn transfer_if_full(&mut self, group: &Group, state: &State) {
         let me = self.membership.node.me.now().node_id;
         let others = state.members.iter().filter(|member| member.is_voter && member.info.id != me);
         let silent_max = self.membership.node.timing.silent_max();
-        let have_space: Vec<u32> = others
+        let candidates: Vec<u32> = others
             .filter(|other| other.is_responsive(silent_max) && !group.is_disk_full(other.info.id))
             .map(|other| other.info.id)
             .collect();
         let voters = state.members.iter().filter(|member| member.is_voter).count();
-        let is_full = state.is_leader() && group.space().is_full();
-        if !is_full || have_space.len() <= voters / 2 || !is_due(self.transferred_at, TRANSFER_EVERY) {
+        let is_full_leader = state.is_leader() && group.space().is_full();
+        let majority_has_space = candidates.len() > voters / 2;
+        let should_transfer = is_full_leader && majority_has_space;
+        if !should_transfer || !is_due(self.transferred_at, TRANSFER_EVERY) {
             return;
         }
         self.transferred_at = Some(env::now());
-        match self.membership.hand_over_leadership(group, have_space.first().copied()).await {
+        match self.membership.hand_over_leadership(group, candidates.first().copied()).await {
             Ok(leader) => {
                 tracing::info!(node = leader.id, "the leadership has moved to a node with free disk space")
             }
