@@ -1,13 +1,17 @@
 //! The error type of a node: the cause, and the way for the caller to react.
 //!
+//! An [`Error`] wraps a [`wire::Failure`], the form that an error has in the protocol, and gives it a
+//! documented [`ErrorKind`]. The conversions in both directions lose nothing. This file also converts the
+//! errors of the engine, and converts to and from the `Status` of a gRPC call.
+//!
 //! Invariant: an error means that a write was not applied, unless [`Error::is_outcome_unknown`] says
-//! otherwise. On the wire an error is a [`wire::Failure`]; this type adds the names of the kinds.
+//! otherwise.
 
 use std::fmt;
 
 use pentad_protocol::wire;
 use pentad_protocol::wire::{Failure, FailureKind};
-use pentad_server::error::{failure, io_failure};
+use pentad_server::error::{failure as failure_with_retry_hint, io_failure};
 use pentad_traits::ErrorCode;
 use tonic::Status;
 
@@ -39,7 +43,8 @@ pub enum ErrorKind {
     Stopped,
     /// The node does not know this call, because it is older than the caller.
     Unsupported,
-    /// The client has settled the request, or the node has forgotten it because the table was full.
+    /// A write was repeated, and the node no longer has its first result. Either the client had declared that
+    /// it would not repeat the write, or the table of results was full.
     RequestForgotten,
     /// The requested commit is no longer retained, or does not exist yet.
     Pruned,
@@ -72,7 +77,8 @@ pub struct Error {
 impl Error {
     /// An error of `kind` with the message `text`.
     pub(crate) fn new(kind: ErrorKind, text: impl Into<String>) -> Self {
-        let failure = failure(kind.on_the_wire(), text);
+        let failure = failure_with_retry_hint(kind.to_wire(), text);
+        // The protocol has no kind for `Refused`, so the code of `ClientApi` has to describe the refusal.
         if kind == ErrorKind::Refused {
             failure.with_code(ErrorCode::StaleOperation).into()
         } else {
@@ -85,15 +91,15 @@ impl Error {
         io_failure(doing, error).into()
     }
 
-    /// Marks the outcome of the write as unknown. The message may describe only the last of several attempts, so it
-    /// loses its claim that nothing was written.
+    /// Marks the outcome of the write as unknown. The message may describe only the last of several attempts,
+    /// so it loses its claim that nothing was written.
     pub(crate) fn with_unknown_outcome(mut self) -> Self {
         self.failure.message = self.failure.message.replace("; nothing was written", "");
         self.failure.outcome_unknown = true;
         self
     }
 
-    /// Adds the leader.
+    /// Names the leader, so that the caller can turn to it.
     pub(crate) fn with_leader(mut self, leader: Option<wire::LeaderHint>) -> Self {
         self.failure.leader = leader;
         self
@@ -101,7 +107,7 @@ impl Error {
 
     /// The kind, which determines the reaction.
     pub fn kind(&self) -> ErrorKind {
-        ErrorKind::of(self.failure.kind())
+        ErrorKind::from_wire(self.failure.kind())
     }
 
     /// Whether the write may have been applied, or may still be.
@@ -116,7 +122,8 @@ impl Error {
 }
 
 impl ErrorKind {
-    fn on_the_wire(self) -> FailureKind {
+    /// The kind of the same name in the protocol. Only `Refused` has none, and travels as `Unspecified`.
+    fn to_wire(self) -> FailureKind {
         match self {
             Self::InvalidInput => FailureKind::InvalidInput,
             Self::LimitExceeded => FailureKind::LimitExceeded,
@@ -139,8 +146,9 @@ impl ErrorKind {
         }
     }
 
-    fn of(failure: FailureKind) -> Self {
-        match failure {
+    /// The inverse of `to_wire`.
+    fn from_wire(kind: FailureKind) -> Self {
+        match kind {
             FailureKind::InvalidInput => Self::InvalidInput,
             FailureKind::LimitExceeded => Self::LimitExceeded,
             FailureKind::KeyNotFound => Self::KeyNotFound,
@@ -202,10 +210,12 @@ pub(crate) fn failure_of(error: &pentad_engine::Error) -> Failure {
         Engine::Damaged | Engine::NotAStore | Engine::StoreNotFound => FailureKind::Damaged,
         Engine::Closed | Engine::Poisoned | Engine::ReadOnly | Engine::Cancelled => FailureKind::Stopped,
         Engine::Conflict => FailureKind::Unavailable,
+        // Another process has the store. A node reports this as `Refused`.
         Engine::Locked => FailureKind::Unspecified,
         _ => FailureKind::Io,
     };
     let failure = Failure::new(kind, error.to_string());
+    // In two cases, the code for `ClientApi` is more exact than the one that follows from the kind.
     match (error.kind(), error.io_kind()) {
         (Engine::Io, Some(std::io::ErrorKind::PermissionDenied)) => {
             failure.with_code(ErrorCode::StoragePermissionDenied)
@@ -215,12 +225,12 @@ pub(crate) fn failure_of(error: &pentad_engine::Error) -> Failure {
     }
 }
 
-/// The status of a failed call. The details hold the complete error.
+/// The gRPC status of a call that has failed with `error`. The details of the status hold the complete error.
 pub(crate) fn status_of(error: Error) -> Status {
     Failure::from(error).into()
 }
 
-/// The error that a status contains.
+/// The error that a gRPC status contains.
 pub(crate) fn error_of(status: &Status) -> Error {
     Failure::from(status.clone()).into()
 }
@@ -274,6 +284,8 @@ mod tests {
             .with_code(ErrorCode::StoragePermissionDenied)
             .with_action("give the node the right to");
         assert_eq!(wire::Failure::from(Error::from(failure.clone())), failure);
+
+        // A kind from a newer version, which this version does not know, passes through too.
         let newer = wire::Failure { kind: 99, ..failure };
         assert_eq!(wire::Failure::from(Error::from(newer.clone())), newer);
     }
