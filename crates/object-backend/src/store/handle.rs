@@ -546,10 +546,11 @@ impl Drop for Shared {
             return;
         }
         let timed = self.background.wait(async { tokio::time::timeout(CLOSING_MAX, answered).await });
-        // There is nothing to report if the time ran out, or if the committer ended without an answer.
-        let Ok(Ok(close_result)) = timed else { return };
-        if let Err(error) = close_result {
-            warning!("{error}");
+        match timed {
+            Ok(Ok(Err(error))) => warning!("{error}"),
+            Err(_elapsed) => warning!("{} did not close within {CLOSING_MAX:?}", self.location.name),
+            // The store is closed, or its committer had ended before.
+            Ok(Ok(Ok(())) | Err(_)) => {}
         }
     }
 }
