@@ -1,6 +1,5 @@
 """`Cache`: its types, its files, and its threads and processes."""
 
-import asyncio
 import json
 import math
 import multiprocessing
@@ -96,20 +95,6 @@ def test_a_counter_keeps_its_deadline(tmp_path: Path) -> None:
         assert cache.touch("n", math.inf)
         assert cache.touch("n", 0.01)
         until("the key expires", lambda: "n" not in cache)
-
-
-def test_memoize_takes_methods_and_coroutine_functions(tmp_path: Path) -> None:
-    cache = pentad.Cache(tmp_path)
-    calls = []
-
-    class Client:
-        @cache.memoize(ignore={0})
-        async def fetch(self, page: int) -> None:
-            calls.append(page)
-
-    for page in 1, 2, 1:
-        asyncio.run(Client().fetch(page))
-    assert calls == [1, 2]
 
 
 def test_a_missing_directory_is_created_again(tmp_path: Path) -> None:

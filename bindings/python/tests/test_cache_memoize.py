@@ -227,3 +227,17 @@ def test_closures_of_one_code_keep_their_changes_apart(tmp_path: Path) -> None:
 
     first = make({"n": 0}, 1)
     assert [first("a"), first("a"), first("b"), make({"n": 0}, 1)("b")] == [1, 1, 2, 1]
+
+
+def test_memoize_takes_methods_and_coroutine_functions(tmp_path: Path) -> None:
+    cache = pentad.Cache(tmp_path)
+    calls = []
+
+    class Client:
+        @cache.memoize(ignore={0})
+        async def fetch(self, page: int) -> None:
+            calls.append(page)
+
+    for page in 1, 2, 1:
+        asyncio.run(Client().fetch(page))
+    assert calls == [1, 2]

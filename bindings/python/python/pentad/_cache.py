@@ -327,6 +327,9 @@ class Cache:
     def __repr__(self) -> str:
         return f"<Cache {self.directory!r}>"
 
+    def __getstate__(self) -> dict[str, object]:
+        return dict(vars(self))
+
     def _encode_key(self, key: object) -> bytes:
         return _encode_key(key, self._key_dumps, self._reduce)
 

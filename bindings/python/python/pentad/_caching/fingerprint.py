@@ -28,7 +28,7 @@ _SCRIPTS = "__main__", "__mp_main__"
 _STANDARD_TYPES = Types(())
 # An outline has the attributes of this many objects. Further ones count by their identity, like these kinds.
 _OUTLINED_OBJECTS_MAX = 64
-_WITHOUT_OUTLINE = type, ModuleType, FunctionType, Logger
+_WITHOUT_OUTLINE: tuple[type, ...] = type, ModuleType, FunctionType, Logger
 
 
 class Fingerprint:

@@ -2,6 +2,7 @@
 
 import os
 import sys
+from collections.abc import Callable
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
@@ -20,12 +21,13 @@ _KEPT_CACHES = 8
 _FREE_DIVISOR = 8
 
 _CONNECTIONS: "WeakValueDictionary[int, Connection]" = WeakValueDictionary()
+_add_audit_hook_once: Callable[[Callable[[str, tuple[Any, ...]], None]], None] = cache(sys.addaudithook)
 
 
 def register(connection: "Connection") -> None:
     """Makes a connection known to the other functions."""
     _CONNECTIONS[id(connection)] = connection
-    _watch_removals()
+    _add_audit_hook_once(_before_removal)
 
 
 def _open_connections() -> "list[Connection]":
@@ -64,15 +66,10 @@ def _are_descriptors_scarce() -> bool:
     return limit != resource.RLIM_INFINITY and limit - used < limit // _FREE_DIVISOR
 
 
-@cache
-def _watch_removals() -> None:
+def _before_removal(event: str, arguments: tuple[Any, ...]) -> None:
     """``shutil.rmtree`` fails if a compaction creates or removes a file meanwhile. Its audit event comes first."""
-
-    def hook(event: str, arguments: tuple[Any, ...]) -> None:
-        if event == "shutil.rmtree":
-            _release_below(arguments[0])
-
-    sys.addaudithook(hook)
+    if event == "shutil.rmtree":
+        _release_below(arguments[0])
 
 
 def _release_below(folder: str | bytes | os.PathLike[str]) -> None:
