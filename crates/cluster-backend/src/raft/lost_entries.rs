@@ -1,21 +1,24 @@
-//! Protects elections from a node that has lost acknowledged entries, for example to an older image of its disk.
+//! Protects elections from a node that has lost acknowledged entries, for example because it was restored
+//! from an older image of its disk.
 //!
 //! Raft elects only candidates with all committed entries, because each voter compares the candidate's log
-//! with its own. A node that was restored from an older image would compare with too short a log. Its disk
-//! cannot reveal that, but its leader can.
+//! with its own. A restored node would compare with too short a log. Its disk cannot reveal the loss, but its
+//! leader can:
 //!
-//! Each stream of appends names the last entry that the follower has acknowledged to this leader. A conflict
-//! up to that entry shows the loss to both, and both report it. The leader stops counting the old
-//! acknowledgements, and sends the entries or a snapshot again.
+//! 1. Each stream of appends names the last entry that the follower has acknowledged to this leader.
+//! 2. If the follower answers with a conflict at or before that entry, both nodes see the loss
+//!    (`shows_loss`), and both report it.
+//! 3. The follower records how far the loss may reach, in the small record `lost` of its log (`note_loss`).
+//! 4. The leader stops counting the old acknowledgements, and sends the entries or a snapshot again.
+//! 5. In every election, the node refuses a candidate whose log ends before the recorded entry (`allow`).
 //!
-//! The node records the end of the loss in its log's small record `lost`. Every node also compares candidates
-//! with the highest commit that it has heard of since its start. That rule also covers leaders that do not
-//! know of the loss: a leader of an older version, or a leader elected after the acknowledgements. Such a new
-//! leader updates the node without a report.
+//! Some leaders do not know of the loss: a leader of an older version, and a leader that was elected after
+//! the acknowledgements. Such a leader updates the node without a report. To cover these cases, every node
+//! also compares candidates with the highest commit that it has heard of since its start (`note_commit`).
 //!
 //! Invariants:
-//! - The node supports no candidate, itself included, whose log ends before an entry that a leader has named as
-//!   committed, or as acknowledged by this node and now missing.
+//! - The node supports no candidate, itself included, whose log ends before an entry that a leader has named
+//!   as committed, or as acknowledged by this node and now missing.
 //! - The record of a loss enters the queue of the log before the lost entries return, and survives a restart.
 
 use std::io;
@@ -25,14 +28,18 @@ use super::log_store::LogStore;
 use super::types::{LeaderId, LogId};
 use crate::planted::{Bug, planted};
 
-/// Whether a conflict at the index `conflict` shows that a member has lost an entry.
+/// Whether a member has lost an entry: it reports a conflict at the index `conflict`, although it has
+/// acknowledged the log up to that index or beyond.
 pub(super) fn shows_loss(conflict: u64, acknowledged: Option<LogId>) -> bool {
     acknowledged.is_some_and(|acknowledged| conflict <= acknowledged.index)
 }
 
-/// Whether no single log can hold both entries. Within a log, ids grow with the index.
+/// Whether no single log can hold both entries.
 pub(super) fn contradict(one: LogId, other: LogId) -> bool {
-    one.index.cmp(&other.index) != one.cmp(&other)
+    // Ids compare by their leader first. Within one log, that order agrees with the order of the indexes.
+    let order_of_indexes = one.index.cmp(&other.index);
+    let order_of_ids = one.cmp(&other);
+    order_of_indexes != order_of_ids
 }
 
 /// The entries that this node should have, according to its leaders.
@@ -50,11 +57,12 @@ pub(super) struct Losses {
     pub(super) is_set_back: bool,
 }
 
+/// What the leaders have told this node about the entries that it should have.
 #[derive(Debug)]
 struct LeaderReports {
     /// The highest entry that a leader has named as committed.
     committed: Option<LogId>,
-    /// The end of the last loss.
+    /// The highest entry that the last loss may include. The log stores it too.
     lost: Option<LogId>,
     /// The number of losses since the start.
     losses: u64,
@@ -66,19 +74,24 @@ impl LostEntries {
         Ok(Self { log, reports: Mutex::new(reports) })
     }
 
+    /// Records the commit that a leader has named in an append.
     pub(super) fn note_commit(&self, committed: Option<LogId>) {
         let mut reports = self.reports();
         reports.committed = reports.committed.max(committed);
     }
 
-    /// Records that the log lacks the entry `acknowledged`, although this node has acknowledged it to `leader`.
+    /// Records that the log lacks the entry `acknowledged`, although this node has acknowledged it to
+    /// `leader`.
     pub(super) fn note_loss(&self, leader: LeaderId, acknowledged: LogId) -> io::Result<()> {
         let mut reports = self.reports();
-        // The node may have acknowledged more to earlier leaders. A log with any entry of this leader has all
-        // of those that were committed.
-        let lost = Some(acknowledged.max(LogId { leader_id: leader, index: 0 }));
-        if lost > reports.lost {
-            reports.lost = lost.max(reports.committed);
+        // The node may have acknowledged more entries to earlier leaders. A log with any entry of `leader`
+        // holds all of those entries that were committed, so a candidate must reach at least that far. The id
+        // below sorts after every entry of an earlier leader, and after no entry of `leader`.
+        let start_of_leadership = LogId { leader_id: leader, index: 0 };
+        let end_of_loss = Some(acknowledged.max(start_of_leadership));
+        // Further conflicts that show the same loss do not count again.
+        if end_of_loss > reports.lost {
+            reports.lost = end_of_loss.max(reports.committed);
             reports.losses += 1;
             self.log.save_lost(reports.lost)?;
         }
@@ -88,7 +101,8 @@ impl LostEntries {
     /// Whether this node may support a candidate whose log ends with `last`.
     pub(super) fn allow(&self, last: Option<LogId>) -> bool {
         let reports = self.reports();
-        last >= reports.committed.max(reports.lost) || planted(Bug::VoteIgnoresLostEntries)
+        let required = reports.committed.max(reports.lost);
+        last >= required || planted(Bug::VoteIgnoresLostEntries)
     }
 
     /// The losses of this node, whose replica has reached the entry `applied`.

@@ -1,16 +1,20 @@
-//! A stopped Raft group, and its recovery with a single member: after the loss of a majority, or around a
-//! store that has no group yet.
+//! `StoppedGroup`: turns the files of a stopped node into a Raft group with a single member.
 //!
-//! The new cluster id is written first, so an interrupted recovery never leaves a node that leads the old
-//! cluster alone. After a restore the log is empty, so members that join get a snapshot. A survivor keeps its
-//! former cluster ids in the small record `former-clusters`, and leaders pass them on. `pentad backup`
-//! accepts a directory of any of them.
+//! There are two cases. A *survivor* is a member whose cluster has lost its majority; it already has a log
+//! and a store (`open`). A restored node has only a store, and gets an empty log (`create`), so members that
+//! join later receive a snapshot. The steps are:
+//!
+//! 1. `open` or `create` finds the last entry of the node and its last membership.
+//! 2. A survivor records the id that its cluster gives up (`add_former_cluster`). Leaders pass these ids on,
+//!    and `pentad backup` accepts a directory of backups that belongs to any of them.
+//! 3. A survivor saves its new cluster id. This comes before the next step, so that an interrupted recovery
+//!    never leaves a node that leads the old cluster alone.
+//! 4. `make_sole_member` appends a membership entry that names only this node.
 //!
 //! Invariants: the recovery drops none of the node's data. The log keeps every entry, whether a majority had
-//! it or not, and gets a new last entry that names the only member. The term of that entry is higher than any
-//! that the node knows.
+//! it or not. The term of the new entry is higher than any term that the node knows.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use openraft::EntryPayload;
@@ -19,7 +23,7 @@ use pentad_protocol::wire;
 use super::convert::{Wire, member_from_wire};
 use super::log_store::LogStore;
 use super::replica::{GroupDirectory, StoppedStore};
-use super::types::{Entry, LeaderId, LogId, Membership, Vote};
+use super::types::{Entry, LeaderId, LogId, Member, Membership, NodeId, Vote};
 use crate::error::{Error, ErrorKind, Result};
 
 /// The number of entries read at a time.
@@ -33,7 +37,9 @@ pub(crate) struct StoppedGroup {
     applied: Option<LogId>,
     /// The last entry of the node, in its log or its store.
     last: Option<LogId>,
+    /// The membership as of the entry `last`.
     membership: Membership,
+    /// The highest id that a member ever had.
     highest_id: u64,
 }
 
@@ -45,16 +51,17 @@ impl StoppedGroup {
     /// [`ErrorKind::Damaged`] if entries between the store and the log are missing.
     pub(crate) fn open(directory: &GroupDirectory) -> Result<Self> {
         let log = LogStore::open_existing(&directory.log(), directory.space().segment_bytes())?;
-        Self::of(log, StoppedStore::read(directory)?)
+        Self::from_parts(log, StoppedStore::read(directory)?)
     }
 
     /// Creates the group around an existing store. The log begins after the last entry that the store has
     /// applied.
     pub(crate) fn create(directory: &GroupDirectory, store: StoppedStore) -> Result<Self> {
-        Self::of(LogStore::open(&directory.log(), directory.space().segment_bytes())?, store)
+        Self::from_parts(LogStore::open(&directory.log(), directory.space().segment_bytes())?, store)
     }
 
-    fn of(log: LogStore, store: StoppedStore) -> Result<Self> {
+    /// Checks that the log continues the store, and finds the last entry and the last membership.
+    fn from_parts(log: LogStore, store: StoppedStore) -> Result<Self> {
         let StoppedStore { applied, membership, highest_id } = store;
         if log.purged() > applied.map(|applied| applied.index) {
             let text = "the log of the node starts after the last entry that its store has applied: the entries \
@@ -62,23 +69,24 @@ impl StoppedGroup {
             return Err(Error::new(ErrorKind::Damaged, text));
         }
         let last = match applied {
-            // Later entries of such a log were never committed.
-            Some(id) if log.lacks(id).map_err(unreadable)? => applied,
-            _ => log.last_id().map_err(unreadable)?.max(applied),
+            // The log ends earlier than the store, or has another entry at that index. Any later entries of
+            // such a log were never committed.
+            Some(id) if log.lacks(id).map_err(read_error)? => applied,
+            _ => log.last_id().map_err(read_error)?.max(applied),
         };
         let mut group = Self { log, applied, last, membership: membership.membership().clone(), highest_id };
-        group.follow_membership()?;
+        group.replay_membership_changes()?;
         Ok(group)
     }
 
     /// Reads the membership changes that are in the log but not yet in the store.
-    fn follow_membership(&mut self) -> Result<()> {
+    fn replay_membership_changes(&mut self) -> Result<()> {
         let mut next = self.applied.map_or(0, |applied| applied.index + 1);
         let end = self.last.map_or(0, |last| last.index + 1);
         while next < end {
-            let entries = self.log.entries(next..end.min(next + ENTRIES_PER_READ)).map_err(unreadable)?;
-            let Some(last) = entries.last() else { break };
-            next = last.log_id.index + 1;
+            let entries = self.log.entries(next..end.min(next + ENTRIES_PER_READ)).map_err(read_error)?;
+            let Some(last_read) = entries.last() else { break };
+            next = last_read.log_id.index + 1;
             for entry in entries {
                 if let EntryPayload::Membership(membership) = entry.payload {
                     let ids = membership.nodes().map(|(id, _)| u64::from(id.0));
@@ -107,40 +115,51 @@ impl StoppedGroup {
 
     /// Records the id that the cluster is about to give up. The record is durable when this returns.
     pub(crate) fn add_former_cluster(&self, id: Bytes) -> Result<()> {
-        self.log.add_former_clusters(&[id]).and_then(|()| self.log.sync_now()).map_err(unwritten)
+        self.log.add_former_clusters(&[id]).and_then(|()| self.log.sync_now()).map_err(write_error)
     }
 
     /// Makes `member` the only member of the group. The change is durable when this returns, and can be
     /// repeated.
     pub(crate) fn make_sole_member(self, member: wire::MemberInfo) -> Result<()> {
         let (id, member) = member_from_wire(member);
-        let voters = vec![std::iter::once(id).collect()];
-        let membership = Membership::new(voters, std::iter::once((id, member)).collect::<BTreeMap<_, _>>());
-        let membership =
-            membership.map_err(|error| Error::new(ErrorKind::InvalidInput, error.to_string()))?;
+        let membership = sole_membership(id, member)?;
+
         // The store can be ahead of the log: after a snapshot was installed, or after the log lost entries
         // that were never acknowledged.
         if let Some(applied) = self.applied
-            && self.log.lacks(applied).map_err(unreadable)?
+            && self.log.lacks(applied).map_err(read_error)?
         {
-            self.log.restart_after(applied).map_err(unwritten)?;
+            self.log.restart_after(applied).map_err(write_error)?;
         }
-        let vote = self.log.last_vote().map_err(unreadable)?;
-        let terms = [vote.map(|vote| vote.leader_id.term), self.last.map(|last| last.leader_id.term)];
-        let term = terms.into_iter().flatten().max().unwrap_or(0) + 1;
-        let leader_id = LeaderId { term, node_id: id };
+
+        let leader_id = LeaderId { term: self.highest_term()? + 1, node_id: id };
         let log_id = LogId { leader_id, index: self.last.map_or(0, |last| last.index + 1) };
         let entry = Entry { log_id, payload: EntryPayload::Membership(membership) };
-        self.log.write_now(&Vote { leader_id, committed: false }, &entry).map_err(unwritten)?;
+        self.log.write_now(&Vote { leader_id, committed: false }, &entry).map_err(write_error)?;
         Ok(self.log.close()?)
+    }
+
+    /// The highest term of the node's vote and its last entry; 0 if it has neither.
+    fn highest_term(&self) -> Result<u64> {
+        let vote = self.log.last_vote().map_err(read_error)?;
+        let term_of_vote = vote.map_or(0, |vote| vote.leader_id.term);
+        let term_of_last_entry = self.last.map_or(0, |last| last.leader_id.term);
+        Ok(term_of_vote.max(term_of_last_entry))
     }
 }
 
-fn unreadable(error: std::io::Error) -> Error {
+/// The membership in which `member` is the only node, and a voter.
+fn sole_membership(id: NodeId, member: Member) -> Result<Membership> {
+    let voters = vec![BTreeSet::from([id])];
+    let nodes = BTreeMap::from([(id, member)]);
+    Membership::new(voters, nodes).map_err(|error| Error::new(ErrorKind::InvalidInput, error.to_string()))
+}
+
+fn read_error(error: std::io::Error) -> Error {
     let kind = super::cause::kind_of(&error);
     Error::new(kind, format!("cannot read the log of the node: {error}"))
 }
 
-fn unwritten(error: std::io::Error) -> Error {
+fn write_error(error: std::io::Error) -> Error {
     Error::io("write to the log of the node", &error)
 }

@@ -1,8 +1,18 @@
-//! The time of the cluster, which decides about deadlines.
+//! `ClusterTime`: the time that the leader puts into each entry, and by which all replicas judge deadlines.
 //!
-//! If the time of the first store was ahead of the wall clock, that store records a permanent offset, and
-//! snapshots carry it to the other nodes. Each node adds it to its wall clock. Writes add it to their
-//! deadlines, and reads subtract it.
+//! A node has a *wall clock*, which may be wrong or jump, and a *running clock*, which only measures
+//! durations. The node keeps a *reference*: a cluster time together with the reading of its running clock at
+//! that moment. The present cluster time is the reference plus the duration since then. The reference travels
+//! like this:
+//!
+//! 1. The leader computes the time (`lead`), and sends it with every append.
+//! 2. A follower takes that time as its new reference (`observe_leader`).
+//! 3. A voter sends its `estimate` to the candidate. A candidate without a reference takes it from a voter
+//!    that has one, and otherwise collects the voters' wall clocks (`observe_voter`).
+//!
+//! If the time of the cluster's first store was ahead of the wall clock, that store records a permanent
+//! *clock offset*, and snapshots carry it to the other nodes. Each node adds the offset to its wall clock.
+//! Writes add it to their deadlines, and reads subtract it.
 //!
 //! Invariants:
 //! - The time advances by measured durations. The leader counts with its running clock, and corrects the
@@ -28,13 +38,14 @@ use crate::planted::{Bug, planted};
 
 /// The maximum correction towards the leader's wall clock, as a fraction of the elapsed time: a thousandth.
 const STEERING_DIVISOR: u64 = 1_000;
-/// After this time the leader starts to count from a new reference.
-const COUNTED_MAX_NS: u64 = 1_000_000_000;
+/// The leader takes a new reference when its present reference is this old.
+const REFERENCE_AGE_MAX_NS: u64 = 1_000_000_000;
 /// The maximum correction backwards on a follower, as a fraction of the time between two messages of the
-/// leader. The later message may have been delayed, so it must not turn back the time.
+/// leader: a hundredth. The later message may merely have been delayed, so the follower does not simply adopt
+/// an earlier time.
 const SET_BACK_DIVISOR: u64 = 100;
 /// No message is delayed by more than this. A follower that is further ahead of the leader had a wrong time.
-const LATE_MAX_NS: u64 = 10_000_000_000;
+const MESSAGE_DELAY_MAX_NS: u64 = 10_000_000_000;
 
 /// The time of the cluster, as one node estimates it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,14 +72,14 @@ impl ClusterTime {
             return self.read_clocks().wall_ns;
         }
         let store_time = self.view.store().now().0;
-        self.with(|timeline| timeline.lead(self.read_clocks(), store_time))
+        self.with_timeline(|timeline| timeline.lead(self.read_clocks(), store_time))
     }
 
     /// Records the time that a leader sent with an append.
     pub(super) fn observe_leader(&self, time_ns: u64) {
         // Older nodes send no time.
         if time_ns != 0 {
-            self.with(|timeline| timeline.observe_leader(time_ns, self.read_clocks()));
+            self.with_timeline(|timeline| timeline.observe_leader(time_ns, self.read_clocks()));
         }
     }
 
@@ -76,21 +87,22 @@ impl ClusterTime {
     pub(super) fn observe_voter(&self, node: u32, answer: &wire::VoteResponse) {
         if answer.time_ns != 0 {
             let estimate = Estimate { time_ns: answer.time_ns, is_from_leader: answer.is_time_of_leader };
-            self.with(|timeline| timeline.observe_voter(node, estimate, self.read_clocks()));
+            self.with_timeline(|timeline| timeline.observe_voter(node, estimate, self.read_clocks()));
         }
     }
 
     /// This node's present time, and whether it comes from a leader.
     pub(super) fn estimate(&self) -> Estimate {
-        self.with(|timeline| timeline.estimate(self.read_clocks()))
+        self.with_timeline(|timeline| timeline.estimate(self.read_clocks()))
     }
 
+    /// Reads the clocks of the machine, and adds the clock offset of the store to the wall clock.
     fn read_clocks(&self) -> Reading {
         let now = Reading::now();
         Reading { wall_ns: self.view.store().to_store_time(Timestamp(now.wall_ns)).0, ..now }
     }
 
-    fn with<T>(&self, work: impl FnOnce(&mut Timeline) -> T) -> T {
+    fn with_timeline<T>(&self, work: impl FnOnce(&mut Timeline) -> T) -> T {
         work(&mut self.timeline.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
@@ -101,7 +113,7 @@ impl fmt::Debug for ClusterTime {
     }
 }
 
-/// A reference for counting the time.
+/// A reference: the cluster time and the reading of the running clock at one moment.
 #[derive(Clone, Copy, Debug)]
 struct Moment {
     time_ns: u64,
@@ -117,9 +129,9 @@ impl Moment {
 /// The facts from which a node computes the time of the cluster.
 #[derive(Debug, Default)]
 struct Timeline {
-    /// Set if this node is or was the leader, or has heard from one.
+    /// The last reference. It is set if this node is or was the leader, or knows the time of a leader.
     last: Option<Moment>,
-    /// The wall clocks of the voters, used only without a reference.
+    /// The wall clocks of the voters, by their ids. They are used only without a reference.
     wall_clocks: BTreeMap<u32, u64>,
 }
 
@@ -128,34 +140,43 @@ impl Timeline {
     ///
     /// For example, if the wall clock is an hour ahead, 1,000 elapsed seconds count as 1,001.
     fn lead(&mut self, now: Reading, store_time_ns: u64) -> u64 {
-        let last = *self.last.get_or_insert_with(|| {
-            let lowest = self.wall_clocks.values().copied().fold(now.wall_ns, u64::min);
-            Moment { time_ns: lowest.max(store_time_ns), running_ns: now.running_ns }
+        // A leader without a reference starts from the lowest wall clock that it knows.
+        let reference = *self.last.get_or_insert_with(|| {
+            let lowest_wall_ns = self.wall_clocks.values().copied().fold(now.wall_ns, u64::min);
+            Moment { time_ns: lowest_wall_ns.max(store_time_ns), running_ns: now.running_ns }
         });
-        let elapsed = last.elapsed_ns(now);
-        let counted = last.time_ns.saturating_add(elapsed);
-        let steered = elapsed / STEERING_DIVISOR;
-        let time_ns =
-            now.wall_ns.clamp(counted - steered, counted.saturating_add(steered)).max(store_time_ns);
-        if elapsed >= COUNTED_MAX_NS || time_ns == store_time_ns {
+
+        let elapsed_ns = reference.elapsed_ns(now);
+        let counted_ns = reference.time_ns.saturating_add(elapsed_ns);
+        let correction_max_ns = elapsed_ns / STEERING_DIVISOR;
+        let earliest_ns = counted_ns - correction_max_ns;
+        let latest_ns = counted_ns.saturating_add(correction_max_ns);
+        let time_ns = now.wall_ns.clamp(earliest_ns, latest_ns).max(store_time_ns);
+
+        // If the time of the store has decided, later calls must count on from that time.
+        if elapsed_ns >= REFERENCE_AGE_MAX_NS || time_ns == store_time_ns {
             self.last = Some(Moment { time_ns, running_ns: now.running_ns });
         }
         time_ns
     }
 
-    fn observe_leader(&mut self, time_ns: u64, now: Reading) {
-        let mut time_ns = time_ns;
-        if let Some(last) = self.last {
-            let elapsed = last.elapsed_ns(now);
-            let own = last.time_ns.saturating_add(elapsed);
-            if own.saturating_sub(time_ns) <= LATE_MAX_NS {
-                time_ns = time_ns.max(own - elapsed / SET_BACK_DIVISOR);
+    /// Takes the leader's time as the new reference, but lets a delayed message turn the time back only a
+    /// little.
+    fn observe_leader(&mut self, leader_ns: u64, now: Reading) {
+        let mut time_ns = leader_ns;
+        if let Some(reference) = self.last {
+            let elapsed_ns = reference.elapsed_ns(now);
+            let own_ns = reference.time_ns.saturating_add(elapsed_ns);
+            let may_be_delayed = own_ns.saturating_sub(leader_ns) <= MESSAGE_DELAY_MAX_NS;
+            if may_be_delayed {
+                time_ns = leader_ns.max(own_ns - elapsed_ns / SET_BACK_DIVISOR);
             }
         }
         self.last = Some(Moment { time_ns, running_ns: now.running_ns });
         self.wall_clocks.clear();
     }
 
+    /// Uses the estimate of the voter `node`, unless this node has a reference already.
     fn observe_voter(&mut self, node: u32, estimate: Estimate, now: Reading) {
         let Estimate { time_ns, is_from_leader } = estimate;
         if self.last.is_some() {

@@ -1,4 +1,9 @@
-//! The timeouts of the consensus, and the configuration of openraft.
+//! `Timing`: the timeouts of the consensus. A group derives its other time limits and the configuration of
+//! openraft from them when it starts.
+//!
+//! A follower that hears from its leader promises not to vote for another node for a while. These promises
+//! are the leader's *lease*: while it lasts, the leader can serve reads without asking a majority. A follower
+//! stands for election only after its promise has ended and a further, random wait has passed.
 //!
 //! The defaults suit three nodes that share two processor cores. The cluster replaces a leader only after it
 //! was silent for longer than such a machine stalls, and works again within three seconds after the leader's
@@ -35,17 +40,18 @@ impl Default for Timing {
 }
 
 impl Timing {
-    /// The maximum age of the last majority confirmation for a lease read.
+    /// How long the leader trusts its lease, counted from the moment at which it sent a request that a
+    /// majority then confirmed.
     ///
     /// A follower keeps its promise for `election_max` by its own clock, and for `election_min` after a
-    /// restart. The leader counts from the moment of its request. The lease is therefore safe while no clock
-    /// runs a quarter faster than another.
+    /// restart. The leader relies on only three quarters of the shorter time. The lease is therefore safe
+    /// while no clock runs a quarter faster than another.
     pub(crate) fn lease(&self) -> Duration {
         self.election_min * 3 / 4
     }
 
-    /// How long a member may be silent and still count as responding in a membership change: several
-    /// elections.
+    /// How long a member may be silent and still count as responding, for example in a membership change. The
+    /// time suffices for several elections.
     pub(crate) fn silent_max(&self) -> Duration {
         self.election_max * 3
     }
@@ -58,18 +64,21 @@ impl Timing {
             heartbeat_interval: ms(self.heartbeat),
             election_timeout_min: ms(self.election_min),
             election_timeout_max: ms(self.election_max),
-            // Bytes limit the payload first: the log returns at most a few MiB at a time.
+            // An append usually reaches its limit in bytes first, because the log limits the bytes of each
+            // read.
             max_payload_entries: 4096,
-            // The node itself triggers snapshots, by bytes.
+            // The node itself triggers snapshots, by the bytes that it has applied.
             snapshot_policy: SnapshotPolicy::Never,
-            // It also triggers all purges. A purge of openraft could take back a longer one for a full disk.
+            // The node also triggers all purges of the log. If openraft scheduled a purge too, it could
+            // replace a longer purge that the node has requested because its disk is full.
             max_in_snapshot_log_to_keep: u64::MAX,
             install_snapshot_timeout: ms(Duration::from_secs(3600)),
             // A restarted leader needs a new election, because it does not know what has happened since.
             enable_leader_restore: Some(false),
             enable_pre_vote: Some(!planted(Bug::LeaseWithoutVoteRefusal)),
-            // The leader no longer counts the acknowledgements of a follower that has lost entries, and sends them
-            // again. The danger of such a follower lies in its vote, which `lost_entries` restricts.
+            // If a follower has lost entries, the leader stops counting its acknowledgements and sends the
+            // entries again. Such a follower is dangerous only as a voter, and the module `lost_entries`
+            // restricts its vote.
             allow_log_reversion: Some(!planted(Bug::LostEntriesNotResent)),
             ..Config::default()
         };
@@ -88,6 +97,7 @@ mod tests {
         let timing = Timing::default();
         timing.config().expect("accepted");
         assert!(timing.lease() < timing.election_min);
+        // One lost heartbeat does not end the lease.
         assert!(timing.heartbeat * 2 < timing.lease());
     }
 }

@@ -1,4 +1,8 @@
-//! The type parameters of openraft, and short names for its generic types.
+//! The types that this crate plugs into openraft, and short names for openraft's generic types.
+//!
+//! openraft is generic over one *type configuration*, which is `Types` below. It names the id of a node
+//! (`NodeId`), the data of a member (`Member`), the payload of an entry (`Command`) and the result of an
+//! entry (`CommandResults`).
 //!
 //! None of these types has a stored form; [`convert`](super::convert) translates them to messages.
 
@@ -38,11 +42,11 @@ impl From<u64> for NodeId {
 pub(crate) struct Member {
     /// Host and port.
     pub(crate) address: String,
-    /// 16 bytes.
+    /// The id of the member's store, 16 bytes.
     pub(crate) store_id: Bytes,
-    /// 16 bytes.
+    /// The incarnation from the member's identity, 16 bytes.
     pub(crate) incarnation: Bytes,
-    /// Whether the leader promotes it once it has caught up.
+    /// Whether the leader promotes this learner to a voter once it has caught up.
     pub(crate) becomes_voter: bool,
 }
 
@@ -51,19 +55,26 @@ pub(crate) struct Member {
 #[derive(Debug, Clone)]
 pub(crate) struct Command {
     pub(crate) message: Arc<wire::Command>,
-    /// The record of the log that holds the command's values, if the store may refer to them there.
+    /// The record of the Raft log that holds the command. It is set only if the store may refer to long
+    /// values in that record, instead of writing them a second time.
     pub(crate) record: Option<SharedRecord>,
 }
 
+/// The message of all placeholders. `is_placeholder` recognizes it by its address.
 static PLACEHOLDER: LazyLock<Arc<wire::Command>> = LazyLock::new(Arc::default);
 
 impl Command {
-    /// Stands for a command that stays in the log until it is applied. It has no kind, so no node would accept it.
+    /// Stands in for a command that stays in the log until it is applied.
+    ///
+    /// openraft collects all entries that wait for the state machine, and their decoded commands could take
+    /// too much memory. The state machine therefore loads each command just before it applies the entry. A
+    /// placeholder has no kind, so no node would accept it as a command.
     pub(super) fn placeholder() -> Self {
         Self { message: Arc::clone(&PLACEHOLDER), record: None }
     }
 }
 
+/// Compares only the messages, because a command means the same with and without its record.
 impl PartialEq for Command {
     fn eq(&self, other: &Self) -> bool {
         self.message == other.message
@@ -97,7 +108,8 @@ impl fmt::Display for Command {
     }
 }
 
-/// The result of each command of an entry; none for entries that openraft creates.
+/// The results of an entry: one for a single command, one for each write of a bundle, and none for the
+/// entries that openraft creates.
 pub(crate) type CommandResults = Vec<wire::command_result::Result>;
 
 openraft::declare_raft_types!(
@@ -125,7 +137,7 @@ pub(crate) type Entry = openraft::Entry<LeaderId, Payload>;
 pub(crate) type SnapshotMeta = openraft::SnapshotMeta<LeaderId, Membership>;
 pub(crate) type Snapshot = openraft::Snapshot<LeaderId, Membership, SnapshotData>;
 
-/// Whether several writes share this entry.
+/// Whether this entry is a *bundle*, which several short writes share.
 pub(super) fn is_bundle(entry: &Entry) -> bool {
     let Payload::Normal(command) = &entry.payload else { return false };
     matches!(command.message.kind, Some(wire::command::Kind::Commands(_)))
