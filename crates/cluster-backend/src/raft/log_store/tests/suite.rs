@@ -1,5 +1,8 @@
-//! Runs openraft's suite for log storages on the real disk and on the simulated one, with a minimal state
-//! machine.
+//! Runs openraft's conformance suite against `LogStore`, once on the real disk and once on the simulated
+//! disk.
+//!
+//! The suite asks a `StoreBuilder` for a fresh log and a fresh state machine for each of its cases. Only the
+//! log is under test here, so the state machine is a stub that holds no data.
 
 use std::io;
 use std::path::Path;
@@ -15,14 +18,16 @@ use super::{LOG, options};
 use crate::raft::log_store::LogStore;
 use crate::raft::types::{LeaderId, LogId, Membership, SnapshotMeta, StoredMembership, Types};
 
-/// The last applied entry and the membership.
+/// A stub of a state machine. It ignores commands, and keeps only the positions that the suite checks.
 #[derive(Clone, Debug, Default)]
 struct Machine {
     applied: Option<LogId>,
     membership: StoredMembership,
+    /// The snapshot that was last requested or installed.
     snapshot: Option<SnapshotMeta>,
 }
 
+/// A snapshot of the stub: metadata without any data.
 type MachineSnapshot = Snapshot<LeaderId, Membership, ()>;
 
 impl Machine {
@@ -31,20 +36,22 @@ impl Machine {
     }
 }
 
-/// Independent of the machine. The current snapshot of a machine is the last one that was requested.
-struct Builder(SnapshotMeta);
+/// Builds a snapshot from the metadata that the machine had when the builder was requested.
+struct StubSnapshotBuilder {
+    meta: SnapshotMeta,
+}
 
-impl RaftSnapshotBuilder<Types> for Builder {
+impl RaftSnapshotBuilder<Types> for StubSnapshotBuilder {
     type SnapshotData = ();
 
     async fn build_snapshot(&mut self) -> io::Result<MachineSnapshot> {
-        Ok(Snapshot { meta: self.0.clone(), snapshot: () })
+        Ok(Snapshot { meta: self.meta.clone(), snapshot: () })
     }
 }
 
 impl RaftStateMachine<Types> for Machine {
     type SnapshotData = ();
-    type SnapshotBuilder = Builder;
+    type SnapshotBuilder = StubSnapshotBuilder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         Ok((self.applied, self.membership.clone()))
@@ -55,7 +62,7 @@ impl RaftStateMachine<Types> for Machine {
         S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + OptionalSend,
     {
         while let Some(item) = entries.next().await {
-            let (entry, _) = item?;
+            let (entry, _responder) = item?;
             self.applied = Some(entry.log_id);
             if let EntryPayload::Membership(membership) = entry.payload {
                 self.membership = StoredMembership::new(Some(entry.log_id), membership);
@@ -64,9 +71,10 @@ impl RaftStateMachine<Types> for Machine {
         Ok(())
     }
 
-    async fn get_snapshot_builder(&mut self) -> Builder {
+    async fn get_snapshot_builder(&mut self) -> StubSnapshotBuilder {
+        // The builder cannot reach the machine later, so the snapshot counts as current from here on.
         self.snapshot = Some(self.meta());
-        Builder(self.meta())
+        StubSnapshotBuilder { meta: self.meta() }
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, (): ()) -> io::Result<()> {
@@ -81,22 +89,26 @@ impl RaftStateMachine<Types> for Machine {
     }
 }
 
+/// Gives each case a log in a temporary directory. The suite holds the directory while the case runs.
 struct OnDisk;
 
 impl StoreBuilder<Types, LogStore, Machine, TempDir> for OnDisk {
     async fn build(&self) -> Result<(TempDir, LogStore, Machine), StorageError<Types>> {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let store = LogStore::open(&crate::env::DiskPath::new(dir.path()), 64 << 20)
+        let segment_bytes = 64 << 20;
+        let store = LogStore::open(&crate::env::DiskPath::new(dir.path()), segment_bytes)
             .expect("an empty directory becomes a log");
         Ok((dir, store, Machine::default()))
     }
 }
 
+/// Gives each case a log on a simulated disk, without background threads.
 struct Simulated;
 
 impl StoreBuilder<Types, LogStore, Machine> for Simulated {
     async fn build(&self) -> Result<((), LogStore, Machine), StorageError<Types>> {
-        let store = LogStore::open_with(Path::new(LOG), &options(&SimDisk::new(1), false));
+        let has_background_threads = false;
+        let store = LogStore::open_with(Path::new(LOG), &options(&SimDisk::new(1), has_background_threads));
         Ok(((), store.expect("a new log on a sound disk"), Machine::default()))
     }
 }
