@@ -1,4 +1,10 @@
-//! The new addresses of members that have moved, until the membership has them.
+//! `Addresses`: the new addresses of members that have moved, until the membership has them.
+//!
+//! 1. A member sends a message from an address that the membership does not list. The receiver records a
+//!    *claim* (`claim`).
+//! 2. A background task takes the claims (`take_claims`), and checks each of them.
+//! 3. If the member has really moved, the task records the *move* (`note`).
+//! 4. From then on, `now` translates the old address to the new address.
 //!
 //! Invariant: a new address is accepted only after a check that the member no longer responds at the old one.
 //! Any other node that uses a member's identity from a different address is treated as a copy of its
@@ -13,9 +19,9 @@ pub(crate) struct Addresses(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// Maps the id and an address of a member to its next address.
+    /// Maps the id of a member and an address that it has left to the address that it moved to.
     moves: HashMap<(u32, String), String>,
-    /// Members that claim a new address, not yet checked.
+    /// The unchecked claims: the id of a member, and the address that it claims to have.
     claims: HashSet<(u32, String)>,
 }
 
@@ -30,19 +36,21 @@ impl Addresses {
     /// The present address of the member `id`, which was at `address`.
     pub(crate) fn now(&self, id: u32, address: &str) -> String {
         let state = self.state();
-        let mut key = (id, address.to_owned());
-        while let Some(next) = state.moves.get(&key) {
-            let (_, address) = &mut key;
-            address.clone_from(next);
+        let mut id_and_address = (id, address.to_owned());
+        // The member may have moved several times, so follow the chain of its moves.
+        while let Some(next_address) = state.moves.get(&id_and_address) {
+            let (_, address) = &mut id_and_address;
+            address.clone_from(next_address);
         }
-        let (_, address) = key;
+        let (_, address) = id_and_address;
         address
     }
 
     /// Records that the member `id` has moved from one address to another.
     pub(crate) fn note(&self, id: u32, from: &str, to: &str) {
         let mut state = self.state();
-        // A member may return to an old address. Without this, `now` would loop for ever.
+        // A member may return to an old address. Forget the move away from that address, because `now` would
+        // otherwise follow a cycle for ever.
         state.moves.remove(&(id, to.to_owned()));
         if from != to {
             state.moves.insert((id, from.to_owned()), to.to_owned());
@@ -57,7 +65,7 @@ impl Addresses {
         }
     }
 
-    /// The claims since the last call.
+    /// Removes and returns all unchecked claims.
     pub(crate) fn take_claims(&self) -> HashSet<(u32, String)> {
         std::mem::take(&mut self.state().claims)
     }
@@ -71,9 +79,13 @@ mod tests {
     fn a_member_is_followed_through_all_its_moves_and_back() {
         let addresses = Addresses::default();
         assert_eq!(addresses.now(1, "a:1"), "a:1");
+
+        // Member 1 moves twice. Member 2 is not affected.
         addresses.note(1, "a:1", "b:1");
         addresses.note(1, "b:1", "c:1");
         assert_eq!((addresses.now(1, "a:1"), addresses.now(2, "a:1")), ("c:1".into(), "a:1".into()));
+
+        // Member 1 returns to its first address.
         addresses.note(1, "c:1", "a:1");
         for was in ["a:1", "b:1", "c:1"] {
             assert_eq!(addresses.now(1, was), "a:1", "from {was}");

@@ -1,4 +1,17 @@
-//! Handles Raft messages from other nodes.
+//! The receiving side of Raft's network: the methods of `Group` that the gRPC service `Peer` calls.
+//!
+//! Each handler checks the header of the message (`check`), converts the message to openraft's type, passes
+//! it to openraft, and converts the answer back.
+//!
+//! | handler | request of the other node |
+//! | --- | --- |
+//! | `append` | a stream of entries and heartbeats from the leader |
+//! | `vote`, `pre_vote` | a candidate asks for support |
+//! | `take_over` | the leader hands over its leadership |
+//! | `snapshot_state`, `snapshot_in` | the leader asks how much of a snapshot is here, and sends the rest |
+//!
+//! The handlers add rules that openraft lacks. A node refuses a vote that could break a lease or lose entries
+//! (`vote_request`), and it stops if the leader's log contradicts its store (`check_history`).
 //!
 //! Invariant: a message is processed only if its header matches: the cluster, the group, the receiver, and
 //! the identity of the sender as a member. All others are refused and logged.
@@ -59,14 +72,15 @@ impl Group {
         })
     }
 
-    /// Records the address of a node, which may be a member that has moved.
+    /// Records a claim if `node` is a member and uses another address than expected. A background task checks
+    /// later whether the member has moved.
     pub(crate) fn note_address(&self, node: &wire::NodeIdentity) {
         let Some(membership) = self.membership() else { return };
         if node.cluster_id != self.me.now().cluster_id {
             return;
         }
-        let member = membership.get_node(&NodeId(node.node_id));
-        if member.is_some_and(|member| self.addresses.now(node.node_id, &member.address) != node.address) {
+        let Some(member) = membership.get_node(&NodeId(node.node_id)) else { return };
+        if self.addresses.now(node.node_id, &member.address) != node.address {
             self.addresses.claim(node.node_id, &node.address);
         }
     }
@@ -94,13 +108,20 @@ impl Group {
                 from.address
             ));
         }
+        self.check_sender_is_member(from)
+    }
+
+    /// Fails with the reason if the sender was removed, or if its store or address differs from that of the
+    /// member whose id it uses. A sender that this node has never heard of passes.
+    fn check_sender_is_member(&self, from: &wire::NodeIdentity) -> Result<(), String> {
         let Some(membership) = self.membership() else {
             return Ok(());
         };
         let id = NodeId(from.node_id);
-        // The next leader may drop an uncommitted removal, and the sender itself may be that leader.
-        let applied = || self.view.membership().membership().get_node(&id).cloned();
-        let Some(member) = membership.get_node(&id).cloned().or_else(applied) else {
+        // A sender that the newest membership lacks still counts until its removal is applied. The next
+        // leader may drop an uncommitted removal, and the sender itself may be that leader.
+        let applied_member = || self.view.membership().membership().get_node(&id).cloned();
+        let Some(member) = membership.get_node(&id).cloned().or_else(applied_member) else {
             // An unknown sender may have been added while this node was away.
             return if self.view.has_removed(from.node_id) { Err(removed(from)) } else { Ok(()) };
         };
@@ -128,37 +149,43 @@ impl Group {
 
     /// Handles a stream of appends. The responses have the same order.
     pub(crate) fn append(&self, messages: Inbound<wire::AppendRequest>) -> Inbound<wire::AppendResponse> {
-        // An error that ends the stream of requests is reported after the responses to the earlier requests.
-        let (failed, failure) = tokio::sync::watch::channel(None::<Error>);
+        // The side that reads requests passes two things to the side that writes responses: the error that
+        // has ended the requests, and the facts from the first message.
+        let (failure_sender, failure) = tokio::sync::watch::channel(None::<Error>);
         let opening = Arc::new(OnceLock::new());
-        let opened = Arc::clone(&opening);
+        let opening_for_answers = Arc::clone(&opening);
 
+        // Check and convert each message. The first error ends the stream of requests.
         let group = self.clone();
-        let requests = messages.map(move |message| group.accept_append(message?, &opening));
-        let requests = requests.scan((), move |(), request| {
+        let checked = messages.map(move |message| group.accept_append(message?, &opening));
+        let requests = checked.scan((), move |(), request| {
             futures_util::future::ready(match request {
                 Ok(request) => Some(request),
                 Err(error) => {
-                    failed.send_replace(Some(error));
+                    failure_sender.send_replace(Some(error));
                     None
                 }
             })
         });
         let requests = self.hold_until_responsive(requests);
 
+        // Pass the requests to openraft, and convert its results.
         let group = self.clone();
         let mut version = VERSION.to_owned();
-        let answers = in_task_set(self.tasks.as_ref(), || self.raft.stream_append(Box::pin(requests)));
-        let answers = answers.map(move |answer| match answer {
-            Ok(result) => group.answer_append(result, opened.get(), &mut version),
+        let results = in_task_set(self.tasks.as_ref(), || self.raft.stream_append(Box::pin(requests)));
+        let answers = results.map(move |result| match result {
+            Ok(result) => group.answer_append(result, opening_for_answers.get(), &mut version),
             Err(error) => Ok(append_failure(Error::new(ErrorKind::Stopped, error.to_string()))),
         });
-        let last = futures_util::stream::once(async move { failure.borrow().clone() })
+
+        // If an error has ended the requests, report it after the responses to the earlier requests.
+        let final_failure = futures_util::stream::once(async move { failure.borrow().clone() })
             .filter_map(|error| futures_util::future::ready(error.map(|error| Ok(append_failure(error)))));
-        Box::pin(answers.chain(last))
+        Box::pin(answers.chain(final_failure))
     }
 
-    /// Checks one message of a stream of appends, and converts it for openraft. The first message sets `opening`.
+    /// Checks one message of a stream of appends, and converts it for openraft. The first message sets
+    /// `opening`.
     fn accept_append(
         &self,
         message: wire::AppendRequest,
@@ -170,7 +197,7 @@ impl Group {
             let acknowledged = LogId::optional(message.acknowledged)?;
             opening.get_or_init(|| StreamOpening { leader, acknowledged });
             self.note_leader(leader);
-            self.log.add_former_clusters(&message.former_cluster_ids).map_err(unwritten)?;
+            self.log.add_former_clusters(&message.former_cluster_ids).map_err(log_write_error)?;
         }
         self.time.observe_leader(message.time_ns);
         let request = append_request(message)?;
@@ -179,20 +206,21 @@ impl Group {
         Ok(request)
     }
 
-    /// Holds the first request with entries back until openraft responds to a question.
+    /// Holds the first request with entries back until openraft has answered a probe.
     ///
-    /// openraft queues requests without a limit while it waits for the disk, and the leader opens stream after
-    /// stream. Entries that wait here instead end with their stream.
+    /// openraft queues requests without a limit while it waits for the disk, and the leader meanwhile opens
+    /// stream after stream. Entries that wait here instead are freed when their stream ends.
     fn hold_until_responsive<S: Stream<Item = AppendEntriesRequest<Types>>>(
         &self,
         requests: S,
     ) -> impl Stream<Item = AppendEntriesRequest<Types>> + use<S> {
-        let mut unasked = Some(self.clone());
+        let mut group_to_probe = Some(self.clone());
         requests.then(move |request| {
-            let group = if request.entries.is_empty() { None } else { unasked.take() };
+            let group = if request.entries.is_empty() { None } else { group_to_probe.take() };
             async move {
                 if let Some(group) = group {
-                    // If the group has stopped, the answer to the request says so.
+                    // This call serves only as a round trip to openraft. If the group has stopped, the answer
+                    // to the request reports that.
                     drop(group.is_used().await);
                 }
                 request
@@ -200,8 +228,8 @@ impl Group {
         })
     }
 
-    /// The response to one append. Records a loss of acknowledged entries if `result` shows one. Empties `version`,
-    /// which only the first response of a stream carries.
+    /// The response to one append. Records a loss of acknowledged entries if `result` shows one. Empties
+    /// `version`, which only the first response of a stream carries.
     fn answer_append(
         &self,
         result: AppendResult<Types>,
@@ -212,7 +240,7 @@ impl Group {
             && let Some(&StreamOpening { leader, acknowledged: Some(acknowledged) }) = opening
             && shows_loss(at.index, Some(acknowledged))
         {
-            self.lost_entries.note_loss(leader, acknowledged).map_err(unwritten)?;
+            self.lost_entries.note_loss(leader, acknowledged).map_err(log_write_error)?;
         }
         Ok(wire::AppendResponse {
             is_full: self.space().is_full(),
@@ -224,17 +252,20 @@ impl Group {
         })
     }
 
-    /// Ends the group if the leader's log contradicts the applied entries. This happens when a node was
-    /// restored from an older image and voted before anybody could notice. openraft would take the two logs
-    /// for equal.
+    /// Ends the group if the leader's log contradicts the entries that this node has applied.
+    ///
+    /// This happens when a member was restored from an older image of its disk, and voted before anybody
+    /// could notice. openraft would take the two logs for equal.
     fn check_history(&self, request: &AppendEntriesRequest<Types>) -> Result<()> {
         let Some(applied) = self.view.progress().applied else { return Ok(()) };
-        let entries = request.entries.iter().map(|entry| entry.log_id);
-        let mut named = entries.chain(request.prev_log_id).chain(request.leader_commit);
-        if named.any(|id| contradict(id, applied)) {
-            let vote = self.log.last_vote().map_err(|error| Error::io("read the Raft log", &error))?;
-            // A deposed leader may have other entries, and openraft refuses it.
-            if vote.is_none_or(|vote| vote.leader_id <= request.vote.leader_id) {
+        let entry_ids = request.entries.iter().map(|entry| entry.log_id);
+        let mut ids_of_leader = entry_ids.chain(request.prev_log_id).chain(request.leader_commit);
+        if ids_of_leader.any(|id| contradict(id, applied)) {
+            let own_vote = self.log.last_vote().map_err(|error| Error::io("read the Raft log", &error))?;
+            // A deposed leader may have other entries. That is harmless, because openraft refuses its
+            // appends.
+            let is_deposed = own_vote.is_some_and(|own| own.leader_id > request.vote.leader_id);
+            if !is_deposed {
                 self.contradiction.get_or_init(|| {
                     format!(
                         "it has applied entries that its leader, node {}, does not have. Was a member started from an older \
@@ -245,7 +276,10 @@ impl Group {
                 });
             }
         }
-        self.contradiction.get().map_or(Ok(()), |why| Err(stopped(why)))
+        match self.contradiction.get() {
+            Some(why) => Err(stopped(why)),
+            None => Ok(()),
+        }
     }
 
     /// Handles a vote request. The vote is durable when this returns.
@@ -267,11 +301,14 @@ impl Group {
             let request = self.vote_request(message)?;
             let answer = self.raft.pre_vote(request).await;
             let mut answer = answer.map_err(|error| Error::new(ErrorKind::Stopped, error.to_string()))?;
+            // A pre-vote must not disturb an election or a handover that may be under way.
             answer.vote_granted &= !self.log.writes().are_pre_votes_paused();
             Ok(self.vote_answer(&answer))
         })
     }
 
+    /// Converts openraft's answer. It adds this node's estimate of the cluster time, which the candidate
+    /// continues from if it knows no time of a leader itself.
     fn vote_answer(&self, answer: &VoteResponse<Types>) -> wire::VoteResponse {
         let estimate = self.time.estimate();
         wire::VoteResponse {
@@ -283,6 +320,8 @@ impl Group {
         }
     }
 
+    /// Checks a request for a vote or a pre-vote, and converts it for openraft. Fails if this node must not
+    /// support the candidate: during the silence after its start, or because the candidate lacks entries.
     fn vote_request(&self, mut message: wire::VoteRequest) -> Result<VoteRequest<Types>> {
         if planted(Bug::VoteIgnoresLog)
             && let Some(last) = &mut message.last_log_id
@@ -292,19 +331,26 @@ impl Group {
         self.check(message.header.as_ref())?;
         let vote = Vote::required(message.vote, "a vote request has no vote")?;
         let own_vote = self.log.last_vote().map_err(|error| Error::io("read the Raft log", &error))?;
+
+        // In a handover, this is the vote of the leader that has asked the candidate to take over.
         let transfer_from = match Vote::optional(message.transfer_from)? {
-            // An older node does not name the leader that asked it. That leader had the term before.
+            // A node of an older version does not name that leader. The leader had an earlier term than the
+            // candidate, so this node's own vote stands in for it if that vote is from an earlier term.
             None if message.leadership_transfer => {
                 own_vote.filter(|own| own.leader_id.term < vote.leader_id.term)
             }
             named => named,
         };
-        // A leader that transfers its leadership holds no lease any more, and neither do its predecessors.
+
+        // Before its restart, this node may have promised a leader to vote for no other node. The promise
+        // protects the leader's lease. A leader that hands over holds no lease any more, and neither do its
+        // predecessors, so the promise is void then.
         let is_lease_over = transfer_from.is_some() && transfer_from >= own_vote;
         if env::now() < self.silent_until && !is_lease_over {
             let text = "the node has just started, and may have promised a leader not to vote yet";
             return Err(Error::new(ErrorKind::Unavailable, text));
         }
+
         let last_log_id = LogId::optional(message.last_log_id)?;
         if !self.lost_entries.allow(last_log_id) {
             let text = "the candidate lacks entries that are committed, or that this node has acknowledged";
@@ -315,11 +361,14 @@ impl Group {
         Ok(VoteRequest { vote, last_log_id, leadership_transfer_from })
     }
 
-    /// Makes this node stand for election at the request of the leader.
+    /// Handles the leader's request to hand over its leadership. The target, `message.to`, stands for
+    /// election. Every receiver stays out of other elections for a moment.
     pub(crate) fn take_over(&self, message: wire::TransferLeaderRequest) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             self.check(message.header.as_ref())?;
-            if message.to == self.me.now().node_id && !self.raft.runtime_config().is_elect_enabled() {
+            let is_target = message.to == self.me.now().node_id;
+            // The stall watcher turns elections off while the disk of this node hangs.
+            if is_target && !self.raft.runtime_config().is_elect_enabled() {
                 return Err(Error::new(ErrorKind::Refused, "this node is stalled, and cannot lead"));
             }
             let from = Vote::required(message.from, "a transfer of leadership has no vote")?;
@@ -332,7 +381,8 @@ impl Group {
         })
     }
 
-    /// The number of bytes present of each file of a snapshot.
+    /// Prepares the transfer of a snapshot. Returns for each of its files how many bytes this node already
+    /// has.
     pub(crate) async fn snapshot_state(&self, message: wire::SnapshotStateRequest) -> Result<Vec<u64>> {
         self.check(message.header.as_ref())?;
         let meta = message.meta.ok_or(Malformed("a snapshot has no metadata"))?;
@@ -341,6 +391,8 @@ impl Group {
     }
 
     /// Receives a snapshot and installs it. Returns the vote of this node.
+    ///
+    /// The stream has one `Start`, any number of `Data` chunks, and one `Checksum`, in this order.
     pub(crate) fn snapshot_in(
         &self,
         mut chunks: Inbound<wire::SnapshotChunk>,
@@ -357,6 +409,7 @@ impl Group {
             loop {
                 match next_part(&mut chunks).await? {
                     Some(Part::Data(data)) => {
+                        // The blocking thread takes `incoming`, and hands it back after the write.
                         incoming = blocking(move || incoming.write(&data).map(|()| incoming)).await?;
                     }
                     Some(Part::Checksum(checksum)) => {
@@ -385,6 +438,7 @@ impl Group {
     }
 }
 
+/// The content of the next chunk; `None` at the end of the stream, or if the chunk is empty.
 async fn next_part(chunks: &mut Inbound<wire::SnapshotChunk>) -> Result<Option<Part>> {
     Ok(chunks.next().await.transpose()?.and_then(|chunk| chunk.part))
 }
@@ -395,10 +449,11 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + '
     done.unwrap_or_else(|_| Err(Error::new(ErrorKind::Stopped, "the node is shutting down")))
 }
 
-fn unwritten(error: std::io::Error) -> Error {
+fn log_write_error(error: std::io::Error) -> Error {
     Error::io("write to the Raft log", &error)
 }
 
+/// Converts an append for openraft. Refuses it if an entry holds a command that this version does not know.
 fn append_request(message: wire::AppendRequest) -> Result<AppendEntriesRequest<Types>> {
     let entries = message.entries.into_iter().map(Entry::from_wire).collect::<Result<Vec<_>, _>>()?;
     // Decoding drops a command of an unknown kind, so the log would keep an entry that no version can apply.
@@ -420,6 +475,7 @@ fn append_request(message: wire::AppendRequest) -> Result<AppendEntriesRequest<T
     })
 }
 
+/// A response that holds only `result`. The caller fills in the state of the node.
 fn append_answer(result: AppendResult<Types>) -> wire::AppendResponse {
     let outcome = match result {
         Ok(matched) => {

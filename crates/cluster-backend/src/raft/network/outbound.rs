@@ -1,4 +1,12 @@
-//! Implements openraft's network with the service `Peer`.
+//! The sending side of Raft's network: implements openraft's network traits with the gRPC service `Peer`.
+//!
+//! openraft asks `Network` for a `PeerLink` to each node that it wants to reach, and sends through that link:
+//!
+//! - Appends and heartbeats travel on streams (`stream_append`). Each answer also updates the leader's record
+//!   of that follower.
+//! - Votes, pre-votes and handovers of the leadership are single calls (`call_in_election`).
+//! - A snapshot travels in chunks (`full_snapshot`). After a refusal, the link pauses before it reports the
+//!   failure, so that openraft does not send the snapshot again at once.
 //!
 //! Invariants: every stream and message names its sender and receiver, and the receiver refuses it if they do
 //! not match. Responses to appends have the order of the appends. Heartbeats, appends and snapshots use
@@ -54,6 +62,8 @@ const DISK_WAIT_MAX: Duration = Duration::from_secs(60);
 const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
 const REFUSAL_PAUSE_MAX: Duration = Duration::from_secs(60);
 
+/// The answer to an append. The outer error is a failed call. The inner error is the follower's rejection: a
+/// conflict or a higher vote.
 type Answer = Result<AppendResult<Types>, RPCError<Types>>;
 
 /// The receiving side of a stream of appends.
@@ -61,6 +71,7 @@ struct AnswerStream {
     messages: tonic::Streaming<wire::AppendResponse>,
     /// The number of requests that were sent and have no answer yet.
     unanswered: Arc<AtomicUsize>,
+    /// The stream as the leader's record of its followers knows it.
     record: AppendStream,
 }
 
@@ -92,16 +103,17 @@ pub(crate) struct PeerLink {
     network: Network,
     target: NodeId,
     address: String,
+    /// The connection to `address`, or the reason why none can be made.
     channel: Result<Channel, String>,
 }
 
 impl PeerLink {
     /// A client for the present address of the node.
     fn client(&mut self) -> Result<PeerClient<Channel>, RPCError<Types>> {
-        let now = self.network.addresses.now(self.target.0, &self.address);
-        if now != self.address {
-            self.channel = self.network.me.channel(&now);
-            self.address = now;
+        let present_address = self.network.addresses.now(self.target.0, &self.address);
+        if present_address != self.address {
+            self.channel = self.network.me.channel(&present_address);
+            self.address = present_address;
         }
         match &self.channel {
             Ok(channel) => Ok(peers::client(channel.clone())),
@@ -109,7 +121,8 @@ impl PeerLink {
         }
     }
 
-    /// A client for a request of an election.
+    /// A client for a request of an election. It reuses a connection that has just answered, if there is one,
+    /// because a new TLS handshake can outlast a round of the election.
     fn vote_client(&mut self) -> Result<PeerClient<Channel>, RPCError<Types>> {
         if let Some(channel) = self.network.vote_channels.get(&self.address) {
             self.channel = Ok(channel);
@@ -121,26 +134,21 @@ impl PeerLink {
         self.network.me.header(self.target.0)
     }
 
-    /// Converts the status of a failed call. Also records what it says about the node, and logs a cause that needs
-    /// an operator.
+    /// Converts the status of a failed call for openraft. Also records what the status says about either
+    /// node, and logs a cause that needs an operator.
     fn note_failure(&self, status: &tonic::Status) -> RPCError<Types> {
         let text = format!("node {} at {}: {}", self.target, self.address, status.message());
         if status.code() == Code::FailedPrecondition {
+            // The refusal may say that this node was removed from the cluster.
             self.network.me.note_refused(status.message());
-            // Logged separately because an operator has to act.
-            if self.network.warnings.should_log(&format!("refusal of node {}", self.target), status.message())
-            {
-                tracing::warn!(node = self.target.0, address = %self.address, why = status.message(), "refused by another node");
-            }
+            self.warn_of_refusal(status);
         }
         if let Some(fault) = Fault::of(status) {
-            let why = fault.to_string();
-            if self.network.warnings.should_log(&format!("certificates of node {}", self.target), &why) {
-                tracing::warn!(node = self.target.0, address = %self.address, %why, "cannot connect to another node");
-            }
+            self.warn_of_certificates(&fault.to_string());
         }
         if status.code() == Code::Unavailable {
-            // The node may return as a newer version, or with free disk space.
+            // The node is down. It may return as a newer version or with free disk space, so it may then
+            // accept a snapshot that it has refused before.
             self.network.followers.forget_refusal(self.target.0);
         }
         match status.code() {
@@ -148,6 +156,20 @@ impl PeerLink {
                 RPCError::Unreachable(Unreachable::from_string(text))
             }
             _ => RPCError::Network(NetworkError::from_string(text)),
+        }
+    }
+
+    /// Logs that the other node refuses this node, unless the same refusal was the last to be logged.
+    fn warn_of_refusal(&self, status: &tonic::Status) {
+        if self.network.warnings.should_log(&format!("refusal of node {}", self.target), status.message()) {
+            tracing::warn!(node = self.target.0, address = %self.address, why = status.message(), "refused by another node");
+        }
+    }
+
+    /// Logs a fault of the certificates, unless the same fault was the last to be logged.
+    fn warn_of_certificates(&self, why: &str) {
+        if self.network.warnings.should_log(&format!("certificates of node {}", self.target), why) {
+            tracing::warn!(node = self.target.0, address = %self.address, %why, "cannot connect to another node");
         }
     }
 
@@ -167,26 +189,29 @@ impl PeerLink {
 
     /// Awaits a call of an election or a handover, and keeps its connection for the next request for a vote.
     /// `disk_wait` extends the timeout for a call that the other node answers only after a sync.
-    async fn ask<T>(
+    async fn call_in_election<T>(
         &self,
         action: RPCTypes,
         option: &RPCOption,
         disk_wait: Duration,
         call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
     ) -> Result<T, RPCError<Types>> {
-        let timeout = option.hard_ttl() * VOTE_TIMEOUT_FACTOR;
-        let limit = timeout + disk_wait;
-        let answer = env::timeout(limit, call).await.map_err(|_| self.timeout_error(action, limit))?;
+        let network_timeout = option.hard_ttl() * VOTE_TIMEOUT_FACTOR;
+        let total_timeout = network_timeout + disk_wait;
+        let answer =
+            env::timeout(total_timeout, call).await.map_err(|_| self.timeout_error(action, total_timeout))?;
         let answer = answer.map_err(|status| self.note_failure(&status))?;
         if let Ok(channel) = &self.channel {
-            self.network.vote_channels.keep(&self.address, channel.clone(), env::now() + timeout);
+            let kept_until = env::now() + network_timeout;
+            self.network.vote_channels.keep(&self.address, channel.clone(), kept_until);
         }
         Ok(answer.into_inner())
     }
 
     /// Waits for the next answer of a stream of appends; `None` at the end of the stream.
     ///
-    /// An answer is due within `answer_max`. A node that still answers heartbeats gets about [`DISK_WAIT_MAX`] more.
+    /// An answer is due within `answer_max`. A node that still answers heartbeats gets about
+    /// [`DISK_WAIT_MAX`] more.
     async fn next_answer(&self, stream: &mut AnswerStream, answer_max: Duration) -> Option<Answer> {
         let mut waited = Duration::ZERO;
         let message = loop {
@@ -195,6 +220,7 @@ impl PeerLink {
                 Ok(Err(status)) => return Some(Err(self.note_failure(&status))),
                 // No request is pending, so no response is due.
                 Err(_) if stream.unanswered.load(Relaxed) == 0 => {}
+                // The node is alive, so the answer probably waits for its disk.
                 Err(_) if waited < DISK_WAIT_MAX && self.has_answered_within(answer_max / 2) => {
                     waited += answer_max;
                 }
@@ -203,17 +229,39 @@ impl PeerLink {
         };
         self.network.followers.note_answer(&mut stream.record, &message);
         if let Some(wire::append_response::Result::Failure(failure)) = &message.result {
+            // The failure may say that this node was removed from the cluster.
             self.network.me.note_refused(&failure.message);
         }
         Some(append_answer(message))
+    }
+
+    /// The answers to a stream of appends. Every answer but a match ends the stream.
+    fn answers_until_failure(
+        &self,
+        answers: AnswerStream,
+        answer_max: Duration,
+    ) -> impl Stream<Item = Answer> + Send {
+        // The state is `None` once the stream has to end.
+        futures_util::stream::unfold(Some(answers), move |answers| async move {
+            let mut answers = answers?;
+            let answer = self.next_answer(&mut answers, answer_max).await?;
+            let is_match = matches!(answer, Ok(Ok(_)));
+            if !is_match {
+                return Some((answer, None));
+            }
+            answers.unanswered.fetch_sub(1, Relaxed);
+            Some((answer, Some(answers)))
+        })
     }
 
     /// Waits before a refused snapshot is sent again. A restart of the node ends the pause.
     async fn pause_after_refusal(&self, why: &str) {
         let followers = &self.network.followers;
         let node = self.target.0;
-        let doubled = 2_u32.saturating_pow(followers.note_refusal(node, why) - 1);
-        let deadline = env::now() + REFUSAL_PAUSE.saturating_mul(doubled).min(REFUSAL_PAUSE_MAX);
+        let refusals_in_a_row = followers.note_refusal(node, why);
+        let factor = 2_u32.saturating_pow(refusals_in_a_row - 1);
+        let deadline = env::now() + REFUSAL_PAUSE.saturating_mul(factor).min(REFUSAL_PAUSE_MAX);
+        // `note_failure` clears the refusal when another link finds the node down.
         while env::now() < deadline
             && followers.replication(node).snapshot_refusal.is_some()
             && !planted(Bug::SnapshotResentAtOnce)
@@ -222,14 +270,15 @@ impl PeerLink {
         }
     }
 
-    /// Converts the answer to a request for a vote. A candidate votes for itself, so it declines other votes
-    /// while it would not vote for its own log.
-    fn vote_answer(
+    /// Converts the answer to a request for a vote or a pre-vote, and records the voter's time.
+    fn accept_vote_answer(
         &self,
         rpc: &VoteRequest<Types>,
         mut answer: wire::VoteResponse,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         self.network.time.observe_voter(self.target.0, &answer);
+        // A candidate votes for itself. If its own log lacks entries that it should have, it must not win, so
+        // it declines the votes of the others.
         answer.granted &= self.network.lost_entries.allow(rpc.last_log_id);
         vote_answer(answer).map_err(|error| malformed(&error))
     }
@@ -265,12 +314,16 @@ impl RaftNetworkV2<Types> for PeerLink {
     {
         Box::pin(async move {
             let answer_max = option.soft_ttl() * ANSWER_TIMEOUT_FACTOR;
+
+            // The first request names the leader. Take it out to register the stream, and put it back in
+            // front.
             let mut input = input;
-            // The first request names the leader.
             let Some(first) = input.next().await else { return Ok(futures_util::stream::empty().boxed()) };
             let record = self.network.followers.begin_stream(self.target.0, first.vote.leader_id);
-            let input = futures_util::stream::once(std::future::ready(first)).chain(input);
-            let (input, mut acknowledge) = self.network.log.pacing.throttle(input, coverage_of);
+            let requests = futures_util::stream::once(std::future::ready(first)).chain(input);
+
+            // Pace the requests, and turn each into a message.
+            let (requests, mut acknowledge) = self.network.log.pacing.throttle(requests, coverage_of);
             let mut client = self.client()?;
             let mut opening = wire::AppendRequest {
                 header: Some(self.header()),
@@ -280,28 +333,23 @@ impl RaftNetworkV2<Types> for PeerLink {
             };
             let time = Arc::clone(&self.network.time);
             let unanswered = Arc::new(AtomicUsize::new(0));
-            let sent = Arc::clone(&unanswered);
-            let messages = input.fuse().map(move |request| {
-                sent.fetch_add(1, Relaxed);
+            let unanswered_for_sender = Arc::clone(&unanswered);
+            let messages = requests.fuse().map(move |request| {
+                unanswered_for_sender.fetch_add(1, Relaxed);
+                // Only the first message gets the fields of `opening`, because `take` leaves them empty.
                 append_message(std::mem::take(&mut opening), &request, time.lead())
             });
-            let answers = match env::timeout(answer_max, client.append(messages)).await {
-                Ok(answers) => answers.map_err(|status| self.note_failure(&status))?.into_inner(),
+
+            // Open the stream.
+            let responses = match env::timeout(answer_max, client.append(messages)).await {
+                Ok(responses) => responses.map_err(|status| self.note_failure(&status))?.into_inner(),
                 Err(_) => return Err(self.timeout_error(RPCTypes::AppendEntries, answer_max)),
             };
+
+            // Pass the answers on to openraft, and report each match to the pacing.
             let link: &'s Self = self;
-            let answers = AnswerStream { messages: answers, unanswered, record };
-            let stream = futures_util::stream::unfold(Some(answers), move |answers| async move {
-                let mut answers = answers?;
-                let answer = link.next_answer(&mut answers, answer_max).await?;
-                // Every answer but a match ends the stream.
-                if !matches!(answer, Ok(Ok(_))) {
-                    return Some((answer, None));
-                }
-                answers.unanswered.fetch_sub(1, Relaxed);
-                Some((answer, Some(answers)))
-            });
-            let stream = stream.inspect(move |answer| {
+            let answers = AnswerStream { messages: responses, unanswered, record };
+            let stream = link.answers_until_failure(answers, answer_max).inspect(move |answer| {
                 if let Ok(Ok(Some(matched))) = answer {
                     acknowledge(matched.index);
                 }
@@ -317,8 +365,9 @@ impl RaftNetworkV2<Types> for PeerLink {
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let mut client = self.vote_client()?;
         let message = self.vote_message(&rpc);
-        let answer = self.ask(RPCTypes::Vote, &option, DISK_WAIT_MAX, client.vote(message)).await?;
-        self.vote_answer(&rpc, answer)
+        let answer =
+            self.call_in_election(RPCTypes::Vote, &option, DISK_WAIT_MAX, client.vote(message)).await?;
+        self.accept_vote_answer(&rpc, answer)
     }
 
     async fn pre_vote(
@@ -331,8 +380,9 @@ impl RaftNetworkV2<Types> for PeerLink {
         }
         let mut client = self.vote_client()?;
         let message = self.vote_message(&rpc);
-        let answer = self.ask(RPCTypes::Vote, &option, Duration::ZERO, client.pre_vote(message)).await?;
-        self.vote_answer(&rpc, answer)
+        let answer =
+            self.call_in_election(RPCTypes::Vote, &option, Duration::ZERO, client.pre_vote(message)).await?;
+        self.accept_vote_answer(&rpc, answer)
     }
 
     async fn full_snapshot(
@@ -344,18 +394,18 @@ impl RaftNetworkV2<Types> for PeerLink {
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let client = self.client()?;
         let files = &snapshot.snapshot.files;
-        let sent = snapshot_sender::send(client, &self.network.followers, self.header(), &vote, files);
+        let transfer = snapshot_sender::send(client, &self.network.followers, self.header(), &vote, files);
         let mut cancel = std::pin::pin!(cancel);
         let answer = tokio::select! {
             biased;
-            answer = sent => answer,
+            answer = transfer => answer,
             closed = &mut cancel => return Err(StreamingError::Closed(closed)),
         };
-        let about = format!("snapshot for node {}", self.target);
-        let vote = match answer {
+        let warning_subject = format!("snapshot for node {}", self.target);
+        let vote_of_receiver = match answer {
             Ok(vote) => vote,
             Err(Unsent::Refused(why)) => {
-                // The files may be removed during the pause.
+                // Release the snapshot, so that a newer snapshot can remove its files during the pause.
                 drop(snapshot);
                 tokio::select! {
                     biased;
@@ -365,7 +415,7 @@ impl RaftNetworkV2<Types> for PeerLink {
                 return Err(Unreachable::from_string(why).into());
             }
             Err(Unsent::Failed(status)) => {
-                if self.network.warnings.should_log(&about, "it did not arrive") {
+                if self.network.warnings.should_log(&warning_subject, "it did not arrive") {
                     let node = self.target.0;
                     let error = status.message();
                     tracing::warn!(node, error, "a snapshot did not arrive; retrying");
@@ -374,10 +424,10 @@ impl RaftNetworkV2<Types> for PeerLink {
             }
         };
         self.network.followers.forget_refusal(self.target.0);
-        if self.network.warnings.resolve(&about) {
+        if self.network.warnings.resolve(&warning_subject) {
             tracing::info!(node = self.target.0, "the snapshot has arrived");
         }
-        Ok(SnapshotResponse::new(vote))
+        Ok(SnapshotResponse::new(vote_of_receiver))
     }
 
     async fn transfer_leader(
@@ -393,18 +443,20 @@ impl RaftNetworkV2<Types> for PeerLink {
         };
         let mut client = self.client()?;
         let call = client.transfer_leader(message);
-        let answer = self.ask(RPCTypes::TransferLeader, &option, Duration::ZERO, call).await;
+        let answer = self.call_in_election(RPCTypes::TransferLeader, &option, Duration::ZERO, call).await;
         if let Err(RPCError::Unreachable(_)) = &answer {
             self.network.followers.note_missed_handover(self.target.0);
         }
         let Some(failure) = answer?.failure else { return Ok(Ok(())) };
-        // The node may still sync its log or its vote, so the leader asks again.
+        // The node has refused, perhaps because it still syncs its log or its vote. The leader will ask
+        // again.
         Err(RPCError::Network(NetworkError::from_string(failure.message)))
     }
 
+    /// The pauses before the next attempts to reach an unreachable node.
     fn backoff(&self) -> Option<Backoff> {
-        let waits = [50, 100, 200, 400].into_iter().chain(std::iter::repeat(500));
-        Some(Backoff::new(waits.map(Duration::from_millis)))
+        let pauses_ms = [50, 100, 200, 400].into_iter().chain(std::iter::repeat(500));
+        Some(Backoff::new(pauses_ms.map(Duration::from_millis)))
     }
 }
 
@@ -424,10 +476,11 @@ fn append_message(
     }
 }
 
+/// Converts the response to an append for openraft.
 fn append_answer(message: wire::AppendResponse) -> Answer {
     use wire::append_response::Result as Outcome;
-    let nothing = Malformed("an answer to an append has no result");
-    Ok(match message.result.ok_or_else(|| malformed(&nothing))? {
+    let no_result = Malformed("an answer to an append has no result");
+    Ok(match message.result.ok_or_else(|| malformed(&no_result))? {
         Outcome::Matched(matched) => Ok(LogId::optional(matched.through).map_err(|error| malformed(&error))?),
         Outcome::Conflict(at) if planted(Bug::ConflictCountsAsMatch) => Ok(LogId::from_wire(at).ok()),
         Outcome::Conflict(at) => {
@@ -443,6 +496,7 @@ fn append_answer(message: wire::AppendResponse) -> Answer {
     })
 }
 
+/// The part of the log that a request covers, for the pacing; `None` if the request has no entries.
 fn coverage_of(request: &AppendEntriesRequest<Types>) -> Option<Coverage> {
     let last = request.entries.last()?.log_id.index;
     Some(Coverage { last, committed: request.leader_commit.map(|id| id.index) })

@@ -1,19 +1,18 @@
-//! Paces the appends to a follower, so that fewer requests carry the same entries and commits.
+//! Paces the leader's appends to a follower, so that fewer requests carry the same entries and commits.
 //!
-//! openraft reports each commit in a request of its own, which costs the nodes almost as much as a request
-//! with entries. Under load the next entries follow at once and carry the same index. So a stream that has
-//! sent all entries asks openraft for no request, until a moment has passed or a reader waits.
+//! The Raft log reports new entries and commits to `Pacing`. Each stream of appends goes through `throttle`,
+//! which delays the moment at which the stream takes its next request from openraft. There are two delays:
 //!
-//! A follower is *spare* if the others have committed its last entries without it. It gets entries in larger steps.
-//!
-//! - If a commit has not needed a follower, that follower gets new entries at most every 5 ms. If another
-//!   node then stalls, one commit waits that long.
-//! - The commit index travels with the next entries. If there are none, followers get it 1 to 6 ms later.
+//! 1. A commit waits for the next entries. openraft reports each commit in a request of its own, which costs
+//!    the nodes almost as much as a request with entries. Under load the next entries follow at once and
+//!    carry the commit index too. If no entries follow, the follower gets the index 1 to 6 ms later.
+//! 2. A spare follower gets new entries at most every 5 ms. A follower is *spare* if the others have
+//!    committed its last entries without it. If another node then stalls, one commit waits that long.
 //!
 //! A follower that asks for a read index gets entries and commit index at once.
 //!
-//! Invariant: entries wait only for a spare follower, and only a request with entries delays the next request. So
-//! heartbeats and confirmations for reads never wait.
+//! Invariant: entries wait only for a spare follower, and only a request with entries delays the next
+//! request. So heartbeats and confirmations for reads never wait.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -24,11 +23,12 @@ use tokio::sync::watch;
 
 use crate::env;
 
-/// How long after a commit the next entries may come.
+/// How long the notice of a commit waits for new entries that can carry it.
 const COMMIT_WAIT: Duration = Duration::from_millis(1);
 /// The pause between two requests to a spare follower.
 const SPARE_PAUSE: Duration = Duration::from_millis(5);
-/// Bounds the wait without a commit, because openraft ends a stream only when it is asked for a request.
+/// The longest wait while nothing happens. openraft can end a stream only when the stream asks it for a
+/// request, so the stream has to ask from time to time.
 const WAIT_MAX: Duration = Duration::from_millis(50);
 
 /// The events that a stream waits for. Clones share them.
@@ -47,8 +47,22 @@ struct Events {
 /// The part of the log that a request covers.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Coverage {
+    /// The index of the last entry in the request.
     pub(in crate::raft) last: u64,
+    /// The commit index in the request.
     pub(in crate::raft) committed: Option<u64>,
+}
+
+impl Events {
+    /// Whether the log has entries beyond those of the `request`.
+    fn has_entries_after(&self, request: Coverage) -> bool {
+        self.appended > Some(request.last)
+    }
+
+    /// Whether a reader waits for a commit that the `request` has not announced.
+    fn has_reader_after(&self, request: Coverage) -> bool {
+        self.awaited > request.committed
+    }
 }
 
 /// A stream of requests to one follower, between two requests.
@@ -76,8 +90,11 @@ impl Pacing {
         self.0.send_if_modified(|events| events.awaited.replace(index) != Some(index));
     }
 
-    /// Passes the requests on, but takes the next one only when it is due. `coverage` is `None` for a request
-    /// without entries. Also returns the function that takes the index of each acknowledgement.
+    /// Passes `requests` on, but takes each request only when it is due. `coverage` tells what a request
+    /// covers, and returns `None` for a request without entries.
+    ///
+    /// Returns the paced stream and a callback. The caller passes the index of each acknowledgement to the
+    /// callback, which decides whether the follower is spare.
     pub(super) fn throttle<T, S: Stream<Item = T> + Unpin>(
         &self,
         requests: S,
@@ -99,6 +116,8 @@ impl Pacing {
             paced.previous = coverage(&request);
             Some((request, paced))
         });
+
+        // A follower is spare if an entry is already committed when the follower acknowledges it.
         let mut matched = 0;
         let acknowledge = move |index| {
             let has_advanced = index > matched;
@@ -111,20 +130,22 @@ impl Pacing {
     }
 }
 
-/// Waits until the request after the one with this `coverage` is worth sending.
-async fn until_due(events: &mut watch::Receiver<Events>, coverage: Coverage, is_spare: &AtomicBool) {
-    // A follower that catches up gets its next entries at once.
-    let is_behind = events.borrow().appended > Some(coverage.last);
+/// Waits until the next request is worth sending. `previous` is the coverage of the request before it.
+async fn until_due(events: &mut watch::Receiver<Events>, previous: Coverage, is_spare: &AtomicBool) {
+    let is_behind = events.borrow().has_entries_after(previous);
     let pause_ends = env::now() + SPARE_PAUSE;
-    let is_urgent =
-        |events: &Events| events.appended > Some(coverage.last) || events.awaited > coverage.committed;
-    let event = events.wait_for(|events| is_urgent(events) || events.committed > coverage.committed);
-    if env::timeout(WAIT_MAX, event).await.is_ok() {
-        // The request is due in both cases.
+
+    // Wait until there is something to send. A commit alone then waits a moment longer, for entries.
+    let is_urgent = |events: &Events| events.has_entries_after(previous) || events.has_reader_after(previous);
+    let news = events.wait_for(|events| is_urgent(events) || events.committed > previous.committed);
+    if env::timeout(WAIT_MAX, news).await.is_ok() {
+        // The wait is over whether entries come or the time runs out.
         drop(env::timeout(COMMIT_WAIT, events.wait_for(is_urgent)).await);
     }
+
+    // A spare follower also waits for the end of its pause, unless it is catching up.
     if !is_behind && env::now() < pause_ends {
-        let is_needed = |events: &Events| !is_spare.load(Relaxed) || events.awaited > coverage.committed;
+        let is_needed = |events: &Events| !is_spare.load(Relaxed) || events.has_reader_after(previous);
         drop(env::timeout_at(pause_ends, events.wait_for(is_needed)).await);
     }
 }
@@ -136,7 +157,8 @@ mod tests {
 
     use super::{Coverage, Pacing};
 
-    /// The milliseconds until a stream takes its second request, if `event` happens after 10.
+    /// The milliseconds until a stream takes its second request, if `event` happens after 10 ms. The log ends
+    /// at entry 7 and is committed up to entry 6. A first request with entries covers exactly that.
     async fn pause(first_has_entries: bool, event: fn(&Pacing)) -> u128 {
         let pacing = Pacing::default();
         pacing.appended(7);
@@ -147,6 +169,7 @@ mod tests {
         tokio::spawn(async move {
             sleep(Duration::from_millis(10)).await;
             event(&pacing);
+            // Keep `pacing` alive, because its end would wake the stream.
             std::future::pending::<()>().await;
         });
         assert_eq!(requests.count().await, 2);
@@ -155,7 +178,16 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_a_spare_follower_that_is_up_to_date_waits_for_entries() {
-        for (committed, appended, millis) in [(6, 7, 1), (7, 7, 5), (7, 8, 0)] {
+        // The follower acknowledges entry 7, and the leader appends entry 8 after 1 ms.
+        let cases = [
+            // Entry 7 is not committed, so the follower is needed and gets entry 8 as soon as it exists.
+            (6, 7, 1),
+            // Entry 7 was committed without the follower, which waits for the whole pause.
+            (7, 7, 5),
+            // The follower is spare, but entry 8 exists from the start, so the follower is behind.
+            (7, 8, 0),
+        ];
+        for (committed, appended, millis) in cases {
             let pacing = Pacing::default();
             let begun = Instant::now();
             pacing.appended(appended);
@@ -174,10 +206,14 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_a_commit_notice_waits_and_only_for_a_moment() {
+        // A commit waits 1 ms for entries.
         assert_eq!(pause(true, |events| events.committed(Some(7))).await, 11);
+        // New entries, and a reader that waits for a new commit, end the wait at once.
         assert_eq!(pause(true, |events| events.appended(8)).await, 10);
         assert_eq!(pause(true, |events| events.expedite(7)).await, 10);
+        // The first request has announced commit 6 already, so only `WAIT_MAX` ends the wait.
         assert_eq!(pause(true, |events| events.expedite(6)).await, 50);
+        // A request without entries delays nothing.
         assert_eq!(pause(false, |_| ()).await, 0);
     }
 }

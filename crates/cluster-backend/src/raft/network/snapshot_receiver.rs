@@ -1,4 +1,11 @@
-//! Receives a snapshot from another node.
+//! `Incoming`: receives a snapshot from another node, into the directory `incoming/NAME/files` of the group.
+//!
+//! The handlers of the leader's calls take these steps, on threads that may block:
+//!
+//! 1. `open` checks the list of files, and starts the directory with the segments that this node already has.
+//! 2. `state` tells the leader how many bytes of each file are present, so that it sends only the rest.
+//! 3. `write` appends each chunk to its file.
+//! 4. `finish` verifies the checksum of all files, syncs them, and restores a store from them.
 //!
 //! Invariants: the data of the sender is not trusted. File names must have an allowed form, lengths must stay
 //! within the announced ones, and each chunk must follow the previous one. If the transfer is interrupted,
@@ -17,12 +24,17 @@ use crate::raft::convert::Wire as _;
 use crate::raft::replica::{GroupDirectory, SnapshotData};
 use crate::raft::types::SnapshotMeta;
 
+/// The most files that a snapshot may announce.
 const FILES_MAX: usize = 100_000;
+/// The longest name of a snapshot, a file or a directory.
 const NAME_BYTES_MAX: usize = 200;
+/// The bytes that are read at a time for the checksum.
+const BUFFER_BYTES: usize = 1 << 20;
 
 /// A snapshot in transfer.
 pub(super) struct Incoming {
     group: Arc<GroupDirectory>,
+    /// The directory `incoming/NAME`.
     dir: DiskPath,
     name: String,
     meta: SnapshotMeta,
@@ -35,32 +47,41 @@ struct OpenFile {
     /// The position of the file in the list of the snapshot.
     number: usize,
     file: Box<dyn File>,
+    /// The bytes that the file has so far, and so the offset of the next chunk.
     length: u64,
 }
 
+impl OpenFile {
+    /// Opens or creates the file at `path`, so that chunks can be appended. A file that is longer than
+    /// announced does not belong to this snapshot, and is emptied.
+    fn open(path: &DiskPath, number: usize, announced_bytes: u64) -> Result<Self> {
+        let failed = |error: std::io::Error| Error::io(format!("write {}", path.display()), &error);
+        path.parent().create_dir_all()?;
+        let file = path.open_or_create().map_err(failed)?;
+        let found_bytes = file.length().map_err(failed)?;
+        let length = if found_bytes > announced_bytes { 0 } else { found_bytes };
+        file.set_length(length).map_err(failed)?;
+        Ok(Self { number, file, length })
+    }
+}
+
 impl Incoming {
-    /// Starts or continues to receive the announced snapshot. Reuses and then removes the remains of other transfers.
+    /// Starts or continues to receive the announced snapshot. Reuses and then removes the remains of other
+    /// transfers.
     pub(in crate::raft) fn open(
         group: Arc<GroupDirectory>,
         meta: wire::SnapshotMeta,
         files: Vec<wire::SnapshotFile>,
     ) -> Result<Self> {
         let name = meta.snapshot_id.clone();
-        if !is_name(&name) {
-            return Err(refused("the name of the snapshot is invalid"));
-        }
-        if files.is_empty() || files.len() > FILES_MAX {
-            return Err(refused("the snapshot has no files, or too many"));
-        }
-        for file in &files {
-            let parts: Vec<&str> = file.name.split('/').collect();
-            if parts.len() > 2 || !parts.iter().all(|part| is_name(part)) {
-                return Err(refused("a file of the snapshot has a name that is not allowed"));
-            }
-        }
+        check_names(&name, &files)?;
         let meta = SnapshotMeta::from_wire(meta).map_err(|error| refused(error.0))?;
+
+        // The sender may repeat its request while an earlier request still prepares the directory.
         let preparing = group.lock_incoming();
         let dir = group.incoming().join(&name);
+        // An existing directory belongs to an interrupted transfer of this very snapshot, which simply
+        // continues.
         if !dir.is_dir()
             && !planted(Bug::SnapshotFilesNotReused)
             && let Err(error) = reuse(&group, &files, &dir.join("files"))
@@ -103,15 +124,10 @@ impl Incoming {
         if end.is_none_or(|end| end > file.bytes) {
             return Err(refused("a chunk extends beyond the end of its file"));
         }
+
         let path = self.path(file);
-        let failed = |error: std::io::Error| Error::io(format!("write {}", path.display()), &error);
         if self.open.as_ref().is_none_or(|open| open.number != number) {
-            path.parent().create_dir_all()?;
-            let opened = path.open_or_create().map_err(failed)?;
-            let length = opened.length().map_err(failed)?;
-            let length = if length > file.bytes { 0 } else { length };
-            opened.set_length(length).map_err(failed)?;
-            self.open = Some(OpenFile { number, file: opened, length });
+            self.open = Some(OpenFile::open(&path, number, file.bytes)?);
         }
         let Some(open) = &mut self.open else {
             return Err(refused("no file is open"));
@@ -119,6 +135,7 @@ impl Incoming {
         if chunk.offset != open.length {
             return Err(refused("a chunk does not follow the one before it"));
         }
+        let failed = |error: std::io::Error| Error::io(format!("write {}", path.display()), &error);
         open.file.write_all_at(&chunk.bytes, open.length).map_err(failed)?;
         open.length += chunk.bytes.len() as u64;
         Ok(())
@@ -129,9 +146,11 @@ impl Incoming {
     pub(in crate::raft) fn finish(mut self, checksum: u32) -> Result<SnapshotData> {
         self.open = None;
         let checked = self.check(checksum);
+        // A segment that this node has reused may be the cause of a failed check. The next attempt then
+        // reuses no segment of the node's own snapshot.
         self.group.set_trusts_own_segments(checked.is_ok());
         let prepared = checked
-            // The snapshot becomes one of this node's own, and these must be complete even after a power cut.
+            // The node keeps this snapshot as its own, so it must be complete even after a power cut.
             .and_then(|()| self.dir.join("files").sync_tree())
             .and_then(|()| SnapshotData::prepare(&self.group, &self.dir, &self.name, self.meta.clone()));
         if prepared.is_err() {
@@ -140,9 +159,11 @@ impl Incoming {
         prepared
     }
 
+    /// Checks that every file has its announced length, and that `checksum` is the CRC-32 of all files in the
+    /// order of the list.
     fn check(&self, checksum: u32) -> Result<()> {
         let mut hasher = crc32fast::Hasher::new();
-        let mut buffer = vec![0; 1 << 20];
+        let mut buffer = vec![0; BUFFER_BYTES];
         for file in &self.files {
             let path = self.path(file);
             let failed = |error: std::io::Error| Error::io(format!("read {}", path.display()), &error);
@@ -152,16 +173,16 @@ impl Incoming {
                 path.create().map_err(failed)?;
             }
             let reader = path.open().map_err(failed)?;
-            let mut total = 0;
+            let mut offset = 0;
             loop {
-                let read = reader.read_full_at(&mut buffer, total).map_err(failed)?;
+                let read = reader.read_full_at(&mut buffer, offset).map_err(failed)?;
                 if read == 0 {
                     break;
                 }
                 hasher.update(&buffer[..read]);
-                total += read as u64;
+                offset += read as u64;
             }
-            if total != file.bytes {
+            if offset != file.bytes {
                 return Err(refused("a file of the snapshot is incomplete"));
             }
         }
@@ -170,6 +191,24 @@ impl Incoming {
         }
         Ok(())
     }
+}
+
+/// Refuses a snapshot whose names could lead out of its directory, or that has no files or too many.
+fn check_names(snapshot_name: &str, files: &[wire::SnapshotFile]) -> Result<()> {
+    if !is_name(snapshot_name) {
+        return Err(refused("the name of the snapshot is invalid"));
+    }
+    if files.is_empty() || files.len() > FILES_MAX {
+        return Err(refused("the snapshot has no files, or too many"));
+    }
+    for file in files {
+        // A name is `FILE` or `DIRECTORY/FILE`.
+        let parts: Vec<&str> = file.name.split('/').collect();
+        if parts.len() > 2 || !parts.iter().all(|part| is_name(part)) {
+            return Err(refused("a file of the snapshot has a name that is not allowed"));
+        }
+    }
+    Ok(())
 }
 
 /// Whether a path component is a plain name on every file system.

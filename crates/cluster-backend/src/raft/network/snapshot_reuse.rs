@@ -1,11 +1,18 @@
-//! Starts the transfer of a snapshot with the segments that the receiver already has.
+//! Starts the transfer of a snapshot with the segments that the receiver already has, so that the leader
+//! sends fewer bytes. The receiver calls `reuse` before the first chunk arrives.
 //!
-//! They come from an interrupted transfer, or from the receiver's own snapshot. The name of a segment has its id, its
-//! random nonce and its length (`docs/format.md` §12), so it identifies the bytes.
+//! A snapshot names each segment `ID-NONCE-LENGTH.KIND` (`docs/format.md` §12). The id and the random nonce
+//! identify the segment. A segment only grows, so two files of one segment agree up to the shorter length.
+//!
+//! 1. `reuse` lists the *sources*: the segments from an interrupted transfer, and those of the receiver's own
+//!    snapshot.
+//! 2. For each announced segment that has a source, it makes a hard link to the source if that is safe.
+//! 3. Otherwise it copies the bytes that the two files share, up to a total limit.
 //!
 //! Invariants:
-//! - A file of the node's own snapshot may belong to its store too, so it is linked only if nothing will be appended.
-//! - Nothing here has to be right: the sender's checksum covers the reused bytes too.
+//! - A file of the node's own snapshot may belong to its store too, so it is linked only if nothing will be
+//!   appended.
+//! - A wrong reuse cannot corrupt the replica, because the sender's checksum covers the reused bytes too.
 
 use std::collections::HashMap;
 use std::io;
@@ -17,7 +24,8 @@ use crate::error::Result;
 use crate::raft::replica::GroupDirectory;
 
 const SEGMENTS: &str = "segments";
-/// The sender waits for the copies. Usually only a segment that has grown needs one.
+/// The most bytes that are copied for one snapshot, because the sender waits meanwhile. Usually only a
+/// segment that has grown needs a copy.
 const COPIED_BYTES_MAX: u64 = 256 << 20;
 const BUFFER_BYTES: u64 = 1 << 20;
 
@@ -44,6 +52,8 @@ struct Source {
     path: DiskPath,
     /// The length in the name of the file.
     length: u64,
+    /// The length of the file on the disk. It is less than `length` if a transfer was interrupted, and it may
+    /// be more if the segment has grown since.
     file_bytes: u64,
     origin: Origin,
 }
@@ -55,12 +65,23 @@ enum Origin {
 }
 
 impl Source {
+    /// The bytes at the beginning of the file that its name vouches for.
     fn usable_bytes(&self) -> u64 {
         self.file_bytes.min(self.length)
     }
+
+    /// Whether a hard link to this source can serve as the announced file. `announced_length` is the length
+    /// in the name of that file, and `announced_bytes` is the size that the sender has listed.
+    fn can_be_linked(&self, announced_length: u64, announced_bytes: u64) -> bool {
+        // The transfer appends nothing to a whole file.
+        let is_whole = self.file_bytes == announced_bytes;
+        // The transfer will append to an unfinished file, which is safe because no store uses it.
+        let is_unfinished = self.origin == Origin::InterruptedTransfer && self.file_bytes < self.length;
+        self.length == announced_length && (is_whole || is_unfinished)
+    }
 }
 
-/// Puts the known parts of `files` into the new directory `target`.
+/// Puts the parts of the announced `files` that this node already has into the new directory `target`.
 pub(super) fn reuse(group: &GroupDirectory, files: &[wire::SnapshotFile], target: &DiskPath) -> Result<()> {
     let mut sources = HashMap::new();
     add_sources(&group.incoming(), Origin::InterruptedTransfer, &mut sources)?;
@@ -74,9 +95,8 @@ pub(super) fn reuse(group: &GroupDirectory, files: &[wire::SnapshotFile], target
         let Some(source) = sources.get(&name.identity) else { continue };
         let path = target.join(&file.name);
         path.parent().create_dir_all()?;
-        let is_whole = source.file_bytes == file.bytes;
-        let is_unfinished = source.origin == Origin::InterruptedTransfer && source.file_bytes < source.length;
-        if source.length == name.length && (is_whole || is_unfinished) {
+        if source.can_be_linked(name.length, file.bytes) {
+            // If the link fails, for example on a file system without hard links, the file is copied below.
             let linked = source.path.link(&path);
             if linked.is_ok() {
                 continue;
@@ -91,7 +111,8 @@ pub(super) fn reuse(group: &GroupDirectory, files: &[wire::SnapshotFile], target
     Ok(())
 }
 
-/// Adds the segments of all snapshots in `parent`. Of two copies of a segment, the longer one stays.
+/// Adds the segments of all snapshots in `parent` to `sources`, by their identity. Of two copies of a
+/// segment, the copy with more usable bytes stays.
 fn add_sources(parent: &DiskPath, origin: Origin, sources: &mut HashMap<String, Source>) -> Result<()> {
     for snapshot in parent.names()? {
         let segments = parent.join(snapshot).join("files").join(SEGMENTS);
@@ -101,7 +122,8 @@ fn add_sources(parent: &DiskPath, origin: Origin, sources: &mut HashMap<String, 
             let path = segments.join(file_name);
             let Ok(file_bytes) = path.length() else { continue };
             let source = Source { path, length: name.length, file_bytes, origin };
-            if sources.get(&name.identity).is_none_or(|known| known.usable_bytes() < source.usable_bytes()) {
+            let best_so_far = sources.get(&name.identity);
+            if best_so_far.is_none_or(|best| best.usable_bytes() < source.usable_bytes()) {
                 sources.insert(name.identity, source);
             }
         }
@@ -109,14 +131,16 @@ fn add_sources(parent: &DiskPath, origin: Origin, sources: &mut HashMap<String, 
     Ok(())
 }
 
+/// Copies the first `bytes` of `from` into the new file `to`, or fewer if `from` ends earlier.
 fn copy_beginning(from: &DiskPath, to: &DiskPath, bytes: u64) -> io::Result<()> {
     let source = from.open()?;
-    // An existing file may be a link to a segment of the store.
+    // An existing file must not be overwritten, because it may be a link to a segment of the store.
     let target = to.create_new()?;
     let mut buffer = Vec::new();
     let mut offset = 0;
     while offset < bytes {
-        buffer.resize(usize::try_from(BUFFER_BYTES.min(bytes - offset)).map_err(io::Error::other)?, 0);
+        let step_bytes = usize::try_from(BUFFER_BYTES.min(bytes - offset)).map_err(io::Error::other)?;
+        buffer.resize(step_bytes, 0);
         let read = source.read_full_at(&mut buffer, offset)?;
         if read == 0 {
             break;

@@ -1,5 +1,12 @@
-//! Sends a snapshot in chunks, each with a checksum, and then a checksum of the whole. Continues where an
-//! interrupted attempt ended.
+//! Sends a snapshot from the leader to a member that needs it.
+//!
+//! 1. `send` asks the receiver how many bytes of each file it already has, for example from an interrupted
+//!    attempt.
+//! 2. A task (`ChunkSender`) reads the files and queues the messages: the list of files, the missing bytes in
+//!    chunks with a checksum each, and then one checksum of all files. That last checksum also covers the
+//!    bytes that were not sent, so the task reads every file in full.
+//! 3. `send` streams the queued messages, and waits for the receipt. The receipt comes after the receiver has
+//!    installed or refused the snapshot.
 
 use std::io;
 use std::sync::Arc;
@@ -36,8 +43,10 @@ pub(super) enum Unsent {
 
 impl From<Status> for Unsent {
     fn from(status: Status) -> Self {
-        // Only the statuses of a node have details. The two codes are about the node, not about the snapshot.
+        // A status with details comes from the other node, and a status without them from the transport.
         let is_from_node = !status.details().is_empty();
+        // These two codes say that the node is unavailable or refuses the sender, whatever the snapshot
+        // holds.
         let is_about_node = matches!(status.code(), Code::Unavailable | Code::FailedPrecondition);
         if is_from_node && !is_about_node {
             Self::Refused(status.message().to_owned())
@@ -47,8 +56,8 @@ impl From<Status> for Unsent {
     }
 }
 
-/// Sends `snapshot`, and records the progress in `followers`. Returns the vote of the receiver after it has installed
-/// the snapshot.
+/// Sends `snapshot`, and records the progress in `followers`. Returns the vote of the receiver after it has
+/// installed the snapshot.
 pub(super) async fn send(
     mut client: PeerClient<Channel>,
     followers: &Arc<Followers>,
@@ -58,25 +67,35 @@ pub(super) async fn send(
 ) -> Result<Vote, Unsent> {
     let files = snapshot.files().map_err(|error| Status::internal(error.to_string()))?;
     let meta = wire::SnapshotMeta { snapshot_id: snapshot.name.clone(), ..snapshot.meta.to_wire() };
+
+    // Ask which bytes the receiver already has.
     let question = wire::SnapshotStateRequest {
         header: Some(header.clone()),
         meta: Some(meta.clone()),
         files: files.clone(),
     };
     let node = header.to_node_id;
-    let bytes: u64 = files.iter().map(|file| file.bytes).sum();
-    let state = env::timeout(ANSWER_MAX, client.snapshot_state(question));
-    let present = state.await.map_err(|_| Status::unavailable("no answer"))??.into_inner().bytes;
-    let there = present.iter().sum();
-    followers.begin_catch_up(node, snapshot.meta.last_log_id.map_or(0, |id| id.index), bytes, there);
-    tracing::info!(bytes, there, "sending the parts of a snapshot that the receiver lacks");
+    let snapshot_bytes: u64 = files.iter().map(|file| file.bytes).sum();
+    let answer = env::timeout(ANSWER_MAX, client.snapshot_state(question)).await;
+    let answer = answer.map_err(|_| Status::unavailable("no answer"))?;
+    let present = answer?.into_inner().bytes;
+    let reused_bytes: u64 = present.iter().sum();
+    let index = snapshot.meta.last_log_id.map_or(0, |id| id.index);
+    followers.begin_catch_up(node, index, snapshot_bytes, reused_bytes);
+    tracing::info!(
+        bytes = snapshot_bytes,
+        there = reused_bytes,
+        "sending the parts of a snapshot that the receiver lacks"
+    );
+
+    // Start the task that reads the files.
     let start = wire::SnapshotStart {
         header: Some(header),
         vote: Some(vote.to_wire()),
         meta: Some(meta),
         files: files.clone(),
     };
-    let (chunks, receiver) = mpsc::channel(CHUNKS_AHEAD);
+    let (chunks, queued_chunks) = mpsc::channel(CHUNKS_AHEAD);
     let hasher = crc32fast::Hasher::new();
     let sender = ChunkSender {
         snapshot: Arc::clone(snapshot),
@@ -92,7 +111,9 @@ pub(super) async fn send(
             tracing::warn!(%error, "cannot read a snapshot for sending");
         }
     });
-    let receipt = client.snapshot(ReceiverStream::new(receiver)).await?.into_inner();
+
+    // Stream the chunks, and wait for the receipt.
+    let receipt = client.snapshot(ReceiverStream::new(queued_chunks)).await?.into_inner();
     if let Some(failure) = receipt.failure {
         return Err(Unsent::Refused(failure.message));
     }
@@ -102,12 +123,13 @@ pub(super) async fn send(
 
 /// Reads the files of a snapshot, and feeds their chunks into the call.
 struct ChunkSender {
-    /// Keeps the files until they are read.
+    /// Keeps the files on the disk until they are read.
     snapshot: Arc<SnapshotFiles>,
     files: Vec<wire::SnapshotFile>,
     /// The bytes of each file that the receiver already has.
     present: Vec<u64>,
     chunks: mpsc::Sender<wire::SnapshotChunk>,
+    /// The checksum of all bytes that were read so far.
     hasher: crc32fast::Hasher,
     followers: Arc<Followers>,
     /// The id of the receiver.
@@ -134,21 +156,12 @@ impl ChunkSender {
         Ok(())
     }
 
-    /// Adds a file to the checksum, and sends its bytes after the first `present`. Returns whether the receiver still
-    /// listens.
+    /// Adds a file to the checksum, and sends its bytes after the first `present`. Returns whether the
+    /// receiver still listens.
     async fn send_file(&mut self, number: u32, file: &wire::SnapshotFile, present: u64) -> io::Result<bool> {
         let mut offset = 0;
         while offset < file.bytes {
-            let path = self.snapshot.path().join(&file.name);
-            let wanted =
-                usize::try_from(file.bytes - offset).map_or(CHUNK_BYTES, |left| left.min(CHUNK_BYTES));
-            let reading = env::spawn_blocking(move || {
-                let mut bytes = vec![0; wanted];
-                let read = path.open()?.read_full_at(&mut bytes, offset)?;
-                bytes.truncate(read);
-                io::Result::Ok(bytes)
-            });
-            let bytes = reading.await.map_err(io::Error::other)??;
+            let bytes = self.read_chunk(file, offset).await?;
             let read = bytes.len();
             if read == 0 {
                 break;
@@ -156,19 +169,36 @@ impl ChunkSender {
             self.hasher.update(&bytes);
             let end = offset + read as u64;
             if end > present {
-                let skipped = usize::try_from(present.saturating_sub(offset)).unwrap_or(0);
-                let bytes = bytes::Bytes::from(bytes).slice(skipped..);
-                let checksum = crc32fast::hash(&bytes);
-                let data = wire::SnapshotData { file: number, offset: offset.max(present), bytes, checksum };
+                // The receiver lacks the chunk, or at least its end.
+                let first_missing = offset.max(present);
+                let skipped = usize::try_from(first_missing - offset).unwrap_or(0);
+                let missing = bytes::Bytes::from(bytes).slice(skipped..);
+                let checksum = crc32fast::hash(&missing);
+                let data =
+                    wire::SnapshotData { file: number, offset: first_missing, bytes: missing, checksum };
                 if !self.send_part(Part::Data(data)).await {
                     return Ok(false);
                 }
-                let sent_bytes = end - offset.max(present);
+                let sent_bytes = end - first_missing;
                 self.followers.update_catch_up(self.node, |catch_up| catch_up.sent_bytes += sent_bytes);
             }
             offset = end;
         }
         Ok(true)
+    }
+
+    /// Reads the chunk of `file` at `offset`, on a thread that may block. The result is shorter if the file
+    /// on the disk ends early.
+    async fn read_chunk(&self, file: &wire::SnapshotFile, offset: u64) -> io::Result<Vec<u8>> {
+        let path = self.snapshot.path().join(&file.name);
+        let wanted = usize::try_from(file.bytes - offset).map_or(CHUNK_BYTES, |left| left.min(CHUNK_BYTES));
+        let reading = env::spawn_blocking(move || {
+            let mut bytes = vec![0; wanted];
+            let read = path.open()?.read_full_at(&mut bytes, offset)?;
+            bytes.truncate(read);
+            io::Result::Ok(bytes)
+        });
+        reading.await.map_err(io::Error::other)?
     }
 
     /// Queues one message of the transfer. Returns whether the receiver still listens.
