@@ -1,5 +1,15 @@
-//! The thread that applies entries and installs snapshots from other nodes. A worker of an idle leader applies a
-//! lone entry itself.
+//! `Applier`: openraft's state machine. It applies committed entries, and installs snapshots from other
+//! nodes.
+//!
+//! Both kinds of work block on the disk, so they run on a thread of their own:
+//!
+//! 1. openraft calls `Applier`, which turns the call into *jobs* and sends them to the thread.
+//! 2. The thread runs each job with the `JobRunner`, which owns the `Machine` and so the store.
+//! 3. The runner publishes the progress in the `View` for readers, and reports the end of the job.
+//!
+//! There is one shortcut. On an idle leader, the handover to the thread would be a large part of the time of
+//! a short write. So a *worker*, a thread of the async runtime, may lock the runner and apply a lone short
+//! entry itself. It needs a permit from `DiskPermits`, which lets at most one worker wait for the disk.
 //!
 //! Invariants: jobs run one at a time, in the order in which openraft submits them. On a full disk a job
 //! waits for space, and all later ones wait behind it. After a failed job no other one runs: the node stops,
@@ -32,22 +42,30 @@ use crate::raft::types::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership,
 
 /// Maximum number of entries in a job.
 const ENTRIES_MAX: usize = 256;
-/// Maximum number of waiting jobs; beyond it openraft has to wait. Each holds up to a mebibyte of the log, decoded.
+/// Maximum number of waiting jobs; beyond it openraft has to wait. Each holds up to a mebibyte of the log,
+/// decoded.
 const JOBS_MAX: usize = 2;
 
 /// The most operations and conditions, and the most bytes, of a write that a worker applies itself.
 const QUICK_ITEMS_MAX: usize = 256;
 const QUICK_BYTES_MAX: usize = 256 << 10;
 
+/// The bytes that a blank entry or a membership entry counts towards the next snapshot.
+const OTHER_ENTRY_BYTES: usize = 64;
+
 /// The pause before a retry on a full disk.
 const FULL_PAUSE: Duration = Duration::from_millis(200);
 
+/// Reports the end of a job to the caller.
 type Done<T> = oneshot::Sender<io::Result<T>>;
 
 enum Job {
+    /// Applies entries. An entry that this node has proposed comes with a responder, which takes its results.
     Apply(Vec<EntryResponder<Types>>, Done<()>),
+    /// The first step of an installation: obtains the store that was restored from the snapshot.
     Install(Box<SnapshotData>, Done<()>),
-    /// The second step of an installation.
+    /// The second step of an installation: makes that store the current store. It is a job of its own so that
+    /// it can be repeated on a full disk.
     Switch(Box<Replacement>, Done<()>),
 }
 
@@ -55,17 +73,20 @@ enum Job {
 struct Replacement {
     files: Arc<SnapshotFiles>,
     machine: Machine,
+    /// The directory of the store.
     path: PathBuf,
 }
 
 /// The state machine for openraft. Dropping it ends the thread.
 pub(crate) struct Applier {
     jobs: mpsc::Sender<Job>,
-    worker: Weak<Mutex<Worker>>,
+    /// The runner, for a worker that applies an entry itself. The thread owns it.
+    runner: Weak<Mutex<JobRunner>>,
     permits: Option<DiskPermits>,
     view: Arc<View>,
     snapshotter: Arc<Snapshotter>,
-    /// The log that has the commands of placeholders.
+    /// The Raft log. To save memory, most entries arrive with a placeholder instead of their command, and the
+    /// command is loaded from this log.
     log: Option<LogStore>,
     /// Whether the store may refer to long values in that log.
     shares_values: bool,
@@ -85,7 +106,7 @@ impl Applier {
             View::new(machine.store().clone(), progress, machine.membership().clone(), machine.highest_id());
         let snapshotter = Snapshotter::new(Arc::clone(&group), Arc::clone(&view), newest);
         let (jobs, receiver) = mpsc::channel(JOBS_MAX);
-        let worker = Worker {
+        let runner = JobRunner {
             machine,
             snapshotter: Arc::clone(&snapshotter),
             group,
@@ -93,10 +114,10 @@ impl Applier {
             has_failed: false,
             was_full: false,
         };
-        let worker = worker
+        let runner = runner
             .start(receiver)
             .map_err(|error| Error::io("start the thread that applies entries", &error))?;
-        Ok(Self { jobs, worker, permits: None, view, snapshotter, log: None, shares_values: false })
+        Ok(Self { jobs, runner, permits: None, view, snapshotter, log: None, shares_values: false })
     }
 
     /// Loads commands from `log`. With `shares_values`, the store need not write their long values again.
@@ -111,9 +132,10 @@ impl Applier {
     ) -> io::Result<Vec<EntryResponder<Types>>> {
         let mut job = std::mem::take(waiting);
         let Some(log) = &self.log else { return Ok(job) };
-        let whole = log.load(&mut job).await?;
-        *waiting = job.split_off(whole);
-        // A store that compresses writes other bytes than the log has.
+        // One load reads a limited number of bytes. The entries beyond them wait for the next job.
+        let loaded_count = log.load(&mut job).await?;
+        *waiting = job.split_off(loaded_count);
+        // A store that compresses its values cannot refer to the log, which holds them uncompressed.
         if self.shares_values && self.view.store().compression() == pentad_engine::Compression::None {
             log.share(job.iter_mut().map(|(entry, _)| entry)).await?;
         }
@@ -140,24 +162,26 @@ impl Applier {
         self.jobs.send(job).await.map_err(|_| stopped())
     }
 
-    /// Runs a job on this worker if it gets a permit, and otherwise submits it. The thread must be idle, and no
-    /// job may follow before this one is done.
+    /// Runs a job on this worker if it gets a permit, and otherwise submits it to the thread. The thread must
+    /// be idle, and no job may follow before this job is done.
     async fn run_or_send(&self, job: Job) -> io::Result<()> {
         let Some(permit) = self.permits.as_ref().and_then(DiskPermits::try_take) else {
             return self.send(job).await;
         };
-        let worker = self.worker.upgrade().ok_or_else(stopped)?;
+        let runner = self.runner.upgrade().ok_or_else(stopped)?;
         let jobs = self.jobs.clone();
         permit.run_when_idle(move || {
-            if let Some(rest) = Worker::perform_shared(&worker, job) {
-                // The thread waits for disk space. If it has ended, the dropped job reports that.
-                drop(jobs.try_send(rest));
+            if let Some(unfinished) = JobRunner::perform_shared(&runner, job) {
+                // The disk is full, so the thread takes the job over and waits for space. If the thread has
+                // ended, the job is dropped, and its caller sees that.
+                drop(jobs.try_send(unfinished));
             }
         });
         Ok(())
     }
 
-    async fn ask<T>(&self, job: impl FnOnce(Done<T>) -> Job) -> io::Result<T> {
+    /// Submits a job to the thread, and waits for its result.
+    async fn send_and_wait<T>(&self, job: impl FnOnce(Done<T>) -> Job) -> io::Result<T> {
         let (done, answer) = oneshot::channel();
         self.send(job(done)).await?;
         answer.await.map_err(|_| stopped())?
@@ -176,28 +200,28 @@ impl RaftStateMachine<Types> for Applier {
     where
         Strm: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + OptionalSend,
     {
-        let mut answers = Vec::new();
+        // The results of the jobs that the thread has yet to confirm.
+        let mut pending_answers = Vec::new();
         let mut chunks = entries.ready_chunks(ENTRIES_MAX);
+        // The entries of the present chunk that are in no job yet.
         let mut waiting = Vec::new();
         loop {
             if waiting.is_empty() {
                 let Some(chunk) = chunks.next().await else { break };
                 waiting = chunk.into_iter().collect::<io::Result<_>>()?;
             }
-            let chunk = self.next_job(&mut waiting).await?;
+            let job_entries = self.next_job(&mut waiting).await?;
             let (done, answer) = oneshot::channel();
-            // Only the entries of a leader have a responder.
-            let is_lone_quick_entry =
-                answers.is_empty() && matches!(&chunk[..], [(entry, Some(_))] if is_quick(entry));
-            if is_lone_quick_entry {
-                self.run_or_send(Job::Apply(chunk, done)).await?;
+            let is_thread_idle = pending_answers.is_empty();
+            if is_thread_idle && is_lone_quick_entry_of_leader(&job_entries) {
+                self.run_or_send(Job::Apply(job_entries, done)).await?;
                 answer.await.map_err(|_| stopped())??;
             } else {
-                self.send(Job::Apply(chunk, done)).await?;
-                answers.push(answer);
+                self.send(Job::Apply(job_entries, done)).await?;
+                pending_answers.push(answer);
             }
         }
-        for answer in answers {
+        for answer in pending_answers {
             answer.await.map_err(|_| stopped())??;
         }
         Ok(())
@@ -219,7 +243,7 @@ impl RaftStateMachine<Types> for Applier {
     }
 
     async fn install_snapshot(&mut self, _meta: &SnapshotMeta, snapshot: SnapshotData) -> io::Result<()> {
-        self.ask(|done| Job::Install(Box::new(snapshot), done)).await
+        self.send_and_wait(|done| Job::Install(Box::new(snapshot), done)).await
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
@@ -227,7 +251,12 @@ impl RaftStateMachine<Types> for Applier {
     }
 }
 
-/// Whether a worker may apply `entry` itself. Another task may have to wait for that worker.
+/// Whether a worker may apply these entries itself. Only the entries of a leader have a responder.
+fn is_lone_quick_entry_of_leader(entries: &[EntryResponder<Types>]) -> bool {
+    matches!(entries, [(entry, Some(_))] if is_quick(entry))
+}
+
+/// Whether `entry` takes so little time that other tasks can wait for the worker that applies it.
 fn is_quick(entry: &Entry) -> bool {
     use operation::Kind::{DeleteRange, DropNamespace, PutStaged, Stage, StagedWrite};
     let EntryPayload::Normal(command) = &entry.payload else { return true };
@@ -248,7 +277,8 @@ fn is_quick(entry: &Entry) -> bool {
     }
 }
 
-/// The builder for openraft. It only hands out a snapshot that was taken before.
+/// The snapshot builder for openraft. It builds nothing: it hands out a snapshot that was taken before, or
+/// the error of that attempt. It holds `None` afterwards.
 pub(crate) struct FinishedSnapshot(Option<io::Result<Arc<SnapshotFiles>>>);
 
 impl RaftSnapshotBuilder<Types> for FinishedSnapshot {
@@ -268,40 +298,44 @@ fn stopped() -> io::Error {
 }
 
 /// The state machine and everything that a job needs. One thread at a time uses it.
-struct Worker {
+struct JobRunner {
     machine: Machine,
     snapshotter: Arc<Snapshotter>,
     group: Arc<GroupDirectory>,
     view: Arc<View>,
+    /// Whether an entry could not be applied. The runner then refuses all further entries.
     has_failed: bool,
     /// Whether the last attempt met a full disk.
     was_full: bool,
 }
 
-impl Worker {
+impl JobRunner {
+    /// Starts the thread, which runs `jobs` until their sender is dropped, and then closes the store. Returns
+    /// a handle for the workers.
     fn start(self, mut jobs: mpsc::Receiver<Job>) -> io::Result<Weak<Mutex<Self>>> {
         #[cfg(test)]
         if crate::simulation::is_running() {
             crate::env::spawn(self.run_simulated(jobs));
             return Ok(Weak::new());
         }
-        let worker = Arc::new(Mutex::new(self));
-        let shared = Arc::downgrade(&worker);
+        let runner = Arc::new(Mutex::new(self));
+        let shared = Arc::downgrade(&runner);
         let run = move || {
             while let Some(mut job) = jobs.blocking_recv() {
-                while let Some(rest) = Self::perform_shared(&worker, job) {
+                while let Some(unfinished) = Self::perform_shared(&runner, job) {
                     thread::sleep(FULL_PAUSE);
-                    job = rest;
+                    job = unfinished;
                 }
             }
-            worker.lock().unwrap_or_else(PoisonError::into_inner).close();
+            runner.lock().unwrap_or_else(PoisonError::into_inner).close();
         };
         thread::Builder::new().name("pentad-apply".into()).spawn(run).map(|_| shared)
     }
 
-    /// Locks the worker and [performs](Worker::perform) a job. After a panic it drops every job, which stops the node.
-    fn perform_shared(worker: &Mutex<Self>, job: Job) -> Option<Job> {
-        worker.lock().ok()?.perform(job)
+    /// Locks the worker and [performs](Worker::perform) a job. After a panic it drops every job, which stops
+    /// the node.
+    fn perform_shared(runner: &Mutex<Self>, job: Job) -> Option<Job> {
+        runner.lock().ok()?.perform(job)
     }
 
     /// The loop of the thread as a task of the simulation.
@@ -309,55 +343,71 @@ impl Worker {
     async fn run_simulated(mut self, mut jobs: mpsc::Receiver<Job>) {
         while let Some(mut job) = jobs.recv().await {
             crate::simulation::store_latency().await;
-            while let Some(rest) = self.perform(job) {
+            while let Some(unfinished) = self.perform(job) {
                 crate::env::sleep(FULL_PAUSE).await;
-                job = rest;
+                job = unfinished;
             }
         }
         self.close();
     }
 
-    /// Performs a job. Returns the rest of it if that has to wait for disk space.
+    /// Performs a job, and reports its result. If the disk is full, it returns the unfinished part of the job
+    /// instead, for another attempt.
     fn perform(&mut self, job: Job) -> Option<Job> {
-        let (result, done) = match job {
-            Job::Apply(mut entries, done) => {
-                let applied = self.apply(&mut entries);
-                if self.waits_for_space(&applied, &done) {
-                    return Some(Job::Apply(entries, done));
-                }
-                if let Err(error) = &applied {
-                    self.fail(&entries, error);
-                }
-                (applied, done)
-            }
-            Job::Install(data, done) => match data.into_prepared(&self.group) {
-                Ok((files, prepared)) => match prepared.take() {
-                    Some((machine, path)) => {
-                        let replacement = Box::new(Replacement { files, machine, path });
-                        return self.perform(Job::Switch(replacement, done));
-                    }
-                    None => (Ok(()), done),
-                },
-                Err(error) => (Err(io::Error::other(error)), done),
-            },
-            Job::Switch(replacement, done) => {
-                let path = if planted(Bug::InstalledStoreNotNamed) {
-                    self.machine.store().path()
-                } else {
-                    &replacement.path
-                };
-                let named = self.group.set_current(path).map_err(io::Error::other);
-                if self.waits_for_space(&named, &done) {
-                    return Some(Job::Switch(replacement, done));
-                }
-                if named.is_ok() {
-                    self.switch(*replacement);
-                }
-                (named, done)
+        match job {
+            Job::Apply(entries, done) => self.perform_apply(entries, done),
+            Job::Install(snapshot, done) => self.perform_install(*snapshot, done),
+            Job::Switch(replacement, done) => self.perform_switch(replacement, done),
+        }
+    }
+
+    fn perform_apply(&mut self, mut entries: Vec<EntryResponder<Types>>, done: Done<()>) -> Option<Job> {
+        let applied = self.apply(&mut entries);
+        if self.waits_for_space(&applied, &done) {
+            return Some(Job::Apply(entries, done));
+        }
+        if let Err(error) = &applied {
+            self.fail(&entries, error);
+        }
+        drop(entries);
+        report(done, applied);
+        None
+    }
+
+    fn perform_install(&mut self, snapshot: SnapshotData, done: Done<()>) -> Option<Job> {
+        let (files, prepared) = match snapshot.into_prepared(&self.group) {
+            Ok(files_and_store) => files_and_store,
+            Err(error) => {
+                report(done, Err(io::Error::other(error)));
+                return None;
             }
         };
-        // The caller may be gone.
-        drop(done.send(result));
+        let Some((machine, path)) = prepared.take() else {
+            drop(files);
+            report(done, Ok(()));
+            return None;
+        };
+        self.perform_switch(Box::new(Replacement { files, machine, path }), done)
+    }
+
+    fn perform_switch(&mut self, replacement: Box<Replacement>, done: Done<()>) -> Option<Job> {
+        let path = if planted(Bug::InstalledStoreNotNamed) {
+            self.machine.store().path()
+        } else {
+            &replacement.path
+        };
+        // The new store becomes current on the disk first, so that a restart finds the store that readers
+        // saw.
+        let made_current = self.group.set_current(path).map_err(io::Error::other);
+        if self.waits_for_space(&made_current, &done) {
+            return Some(Job::Switch(replacement, done));
+        }
+        if made_current.is_ok() {
+            self.switch(*replacement);
+        } else {
+            drop(replacement);
+        }
+        report(done, made_current);
         None
     }
 
@@ -372,6 +422,7 @@ impl Worker {
         self.view.fail();
     }
 
+    /// Closes the store after the last job.
     fn close(&mut self) {
         self.machine.uploads.drop_drafts();
         // This cancels a snapshot in progress, so that the store can be closed.
@@ -383,39 +434,48 @@ impl Worker {
         self.view.close();
     }
 
-    /// Whether to repeat an attempt, because the disk was full and the caller still waits.
+    /// Whether to repeat an attempt, because the disk was full and the caller still waits. Logs the beginning
+    /// and the end of such a wait.
     fn waits_for_space(&mut self, attempt: &io::Result<()>, done: &Done<()>) -> bool {
-        let full = attempt.as_ref().err().filter(|error| {
-            kind_of(*error) == ErrorKind::DiskFull && !self.view.is_ending() && !done.is_closed()
-        });
-        match full {
-            Some(error) if !self.was_full => {
-                tracing::error!(%error, "the disk is full: this node lags behind until space is free");
+        match attempt {
+            Err(error) if self.is_worth_repeating(error, done) => {
+                if !self.was_full {
+                    tracing::error!(%error, "the disk is full: this node lags behind until space is free");
+                }
+                self.was_full = true;
             }
-            None if self.was_full && attempt.is_ok() => {
-                tracing::info!("the disk has free space again; this node continues");
+            Err(_) => self.was_full = false,
+            Ok(()) => {
+                if self.was_full {
+                    tracing::info!("the disk has free space again; this node continues");
+                }
+                self.was_full = false;
             }
-            _ => {}
         }
-        self.was_full = full.is_some();
         self.was_full
+    }
+
+    fn is_worth_repeating(&self, error: &io::Error, done: &Done<()>) -> bool {
+        let is_disk_full = kind_of(error) == ErrorKind::DiskFull;
+        is_disk_full && !self.view.is_ending() && !done.is_closed()
     }
 
     /// Applies entries. After an error, `entries` holds those that were not applied.
     fn apply(&mut self, entries: &mut Vec<EntryResponder<Types>>) -> io::Result<()> {
-        let mut rest = std::mem::take(entries).into_iter();
-        while let Some((entry, _)) = rest.as_slice().first() {
+        let mut unapplied = std::mem::take(entries).into_iter();
+        // An entry leaves `unapplied` only after it has been applied.
+        while let Some((entry, _)) = unapplied.as_slice().first() {
             if self.has_failed {
                 return Err(stopped());
             }
             let results = match self.machine.apply(entry) {
                 Ok(results) => results,
                 Err(error) => {
-                    entries.extend(rest);
+                    entries.extend(unapplied);
                     return Err(error);
                 }
             };
-            let (entry, responder) = rest.next().expect("it was the first");
+            let (entry, responder) = unapplied.next().expect("it was the first");
             #[cfg(test)]
             crate::simulation::observe_apply(&entry, &results, self.machine.store());
             if matches!(entry.payload, EntryPayload::Membership(_)) {
@@ -436,15 +496,22 @@ impl Worker {
         let old = std::mem::replace(&mut self.machine, machine);
         self.view.swap(self.machine.store().clone(), self.machine.applied());
         self.view.set_membership(self.machine.membership().clone(), self.machine.highest_id());
+        // The installed snapshot covers everything that was applied.
         self.view.saved(u64::MAX);
         self.has_failed = false;
         discard(&self.group, &old);
         tracing::info!(index = files.meta.last_log_id.map(|id| id.index), store = %path.display(), "a snapshot was installed");
+        // The node keeps the snapshot as its own, so that it can send it to other nodes.
         match SnapshotFiles::adopt(&self.group, files) {
             Ok(files) => self.snapshotter.keep(files),
             Err(error) => tracing::warn!(%error, "cannot keep the snapshot for other nodes"),
         }
     }
+}
+
+/// Sends the result of a job to its caller, who may be gone.
+fn report(done: Done<()>, result: io::Result<()>) {
+    drop(done.send(result));
 }
 
 /// Removes a store after a snapshot has replaced it. Readers of the old store can finish.
@@ -455,10 +522,11 @@ fn discard(group: &GroupDirectory, old: &Machine) {
     group.discard_store(old.store());
 }
 
+/// The bytes that an entry counts towards the next snapshot.
 fn bytes_of(entry: &Entry) -> u64 {
     let bytes = match &entry.payload {
         EntryPayload::Normal(command) => command.message.encoded_len(),
-        _ => 64,
+        _ => OTHER_ENTRY_BYTES,
     };
     u64::try_from(bytes).unwrap_or(u64::MAX)
 }

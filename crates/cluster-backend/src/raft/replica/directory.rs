@@ -7,7 +7,11 @@
 //! | `current` | the name of the current store |
 //! | `snapshots/` | the newest snapshot, for other nodes |
 //! | `incoming/` | the received part of a snapshot from another node |
-//! | `ballast` | reserves disk blocks for the next start |
+//! | `ballast` | a file that reserves disk blocks, so that the next start succeeds on a full disk |
+//!
+//! The first store is created at the first start. A snapshot from another node is restored into a new store
+//! beside the current store (`new_store`). `set_current` then switches to the new store, and the old store is
+//! removed (`discard_store`).
 //!
 //! Invariants: `current` names a complete and durable store, and is replaced by a rename. All other stores
 //! are irrelevant, and are removed when the node starts.
@@ -24,7 +28,8 @@ use crate::disk::{Ballast, DiskSpace};
 use crate::env::DiskPath;
 use crate::error::{Error, ErrorKind, Result};
 
-const STORE: &str = "store-";
+const STORE_PREFIX: &str = "store-";
+/// The file that holds the name of the current store.
 const CURRENT: &str = "current";
 
 /// The directory of a group.
@@ -33,29 +38,34 @@ pub(crate) struct GroupDirectory {
     path: DiskPath,
     /// The options of its stores.
     options: Options,
+    /// The number in the name of the next new store.
     next_store: AtomicU64,
     space: DiskSpace,
     ballast: Ballast,
     /// False after a received snapshot has failed its checksum, because a reused segment may be the cause.
     trusts_own_segments: AtomicBool,
+    /// Held while the directory `incoming` is prepared for a transfer.
     incoming_lock: Mutex<()>,
 }
 
 impl GroupDirectory {
     /// Opens the directory at `path`, or creates it durably, together with its two parent directories.
-    /// Without `retention`, a store keeps its recorded one, or as much as the size of the disk permits.
+    ///
+    /// `retention` says how many old commits the stores keep. With `None`, a store keeps the retention that
+    /// it has recorded, or else gets one that suits the size of the disk.
     pub(crate) fn open(path: DiskPath, retention: impl Into<Option<Retention>>) -> Result<Arc<Self>> {
         Self::open_with(path, retention.into(), None, Options::new())
     }
 
-    /// Opens or creates the directory at `path`, as [`GroupDirectory::open`] does. `segment_bytes` overrides the length
-    /// of segments, and `options` are further options for the stores.
+    /// Opens or creates the directory at `path`, as [`GroupDirectory::open`] does. `segment_bytes` overrides
+    /// the length of segments, and `options` are further options for the stores.
     pub(crate) fn open_with(
         path: DiskPath,
         retention: Option<Retention>,
         segment_bytes: Option<u64>,
         mut options: Options,
     ) -> Result<Arc<Self>> {
+        // Free the reserved blocks first, because everything below may need them.
         let ballast = Ballast::at(path.join("ballast"));
         ballast.release();
         for dir in [path.clone(), path.join("snapshots"), path.join("incoming")] {
@@ -64,10 +74,8 @@ impl GroupDirectory {
         for dir in [path.clone(), path.parent(), path.parent().parent()] {
             dir.sync_dir()?;
         }
-        let mut last = 0;
-        for name in path.names()? {
-            last = last.max(store_number(&name).unwrap_or(0));
-        }
+        let highest_store = path.names()?.iter().filter_map(|name| store_number(name)).max().unwrap_or(0);
+
         let space = DiskSpace::of(&path)?.with_segment_bytes(segment_bytes);
         if let Some(bytes) = segment_bytes {
             options = options.checkpoint_bytes(bytes).history_bytes(bytes);
@@ -78,7 +86,8 @@ impl GroupDirectory {
         let options = options
             .default_retention(Retention::Bytes(space.retained_bytes()))
             .segment_bytes(space.segment_bytes());
-        let next_store = AtomicU64::new(last + 1);
+
+        let next_store = AtomicU64::new(highest_store + 1);
         let trusts_own_segments = AtomicBool::new(true);
         Ok(Arc::new(Self {
             path,
@@ -138,33 +147,37 @@ impl GroupDirectory {
     /// An unused path for a new store.
     pub(super) fn new_store(&self) -> DiskPath {
         let number = self.next_store.fetch_add(1, Ordering::Relaxed);
-        self.path.join(format!("{STORE}{number:04}"))
+        self.path.join(format!("{STORE_PREFIX}{number:04}"))
     }
 
     /// Opens the current store, or creates the first one, and removes all others.
     pub(crate) fn open_current(&self) -> Result<Store> {
-        let pointer = self.path.join(CURRENT);
-        let named = pointer.read();
-        let is_new = named.is_err();
-        let path = match named {
-            Ok(name) => {
-                let name = String::from_utf8_lossy(&name);
-                let name = name.trim_end();
-                if store_number(name).is_none() {
-                    let text = format!("{} does not name a store", pointer.display());
-                    return Err(Error::new(ErrorKind::Damaged, text));
-                }
-                self.path.join(name)
-            }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => self.new_store(),
-            Err(error) => return Err(Error::io(format!("read {}", pointer.display()), &error)),
-        };
+        let current = self.read_current()?;
+        let is_new = current.is_none();
+        let path = current.unwrap_or_else(|| self.new_store());
         let store = open_store(&path, self.options.clone().create(is_new))?;
         if is_new {
             self.set_current(&path)?;
         }
-        self.remove_others(&path)?;
+        self.remove_other_stores(&path)?;
         Ok(store)
+    }
+
+    /// The path of the store that the file `current` names; `None` if that file does not exist yet.
+    fn read_current(&self) -> Result<Option<DiskPath>> {
+        let file = self.path.join(CURRENT);
+        let bytes = match file.read() {
+            Ok(bytes) => bytes,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(Error::io(format!("read {}", file.display()), &error)),
+        };
+        let line = String::from_utf8_lossy(&bytes);
+        let name = line.trim_end();
+        if store_number(name).is_none() {
+            let text = format!("{} does not name a store", file.display());
+            return Err(Error::new(ErrorKind::Damaged, text));
+        }
+        Ok(Some(self.path.join(name)))
     }
 
     /// Opens a store of this group, which must exist.
@@ -198,11 +211,13 @@ impl GroupDirectory {
         Ok(())
     }
 
-    fn remove_others(&self, current: &Path) -> Result<()> {
+    /// Removes all stores but `current`, including the remains of unfinished restores.
+    fn remove_other_stores(&self, current: &Path) -> Result<()> {
         for name in self.path.names()? {
             let path = self.path.join(&name);
-            // Unfinished restores have names that end with the name of a store.
-            let is_store = name.contains(STORE) || name.starts_with('.');
+            // The directory of an unfinished restore has a name that only ends with the name of a store.
+            // Hidden directories are removed too.
+            let is_store = name.contains(STORE_PREFIX) || name.starts_with('.');
             if is_store && *path != *current && path.is_dir() {
                 path.discard();
             }
@@ -211,15 +226,19 @@ impl GroupDirectory {
     }
 }
 
-/// Opens a store for a state machine. Only entries advance its time. It need not sync its commits, because
-/// the Raft log can replay everything that a power cut removes.
+/// Opens a store for a state machine. Such a store differs from an ordinary store in three ways:
+///
+/// - Its clock stands still, so that only the entries of the log advance its time.
+/// - It does not enforce its size bound, because the leader does that for all replicas.
+/// - It does not sync its commits, because the Raft log can replay everything that a power cut removes.
 pub(super) fn open_store(path: &DiskPath, options: Options) -> Result<Store> {
-    let machine = path.environment();
-    let environment = Environment { clock: Arc::new(StoppedClock::over(machine.clock)), ..machine };
+    let base = path.environment();
+    let environment = Environment { clock: Arc::new(StoppedClock::over(base.clock)), ..base };
     let options = options.without_size_checks();
     Ok(options.durability(Durability::Os).environment(environment).open(path)?)
 }
 
+/// The number in the name `store-NNNN`; `None` for any other name.
 fn store_number(name: &str) -> Option<u64> {
-    name.strip_prefix(STORE)?.parse().ok()
+    name.strip_prefix(STORE_PREFIX)?.parse().ok()
 }

@@ -1,7 +1,16 @@
 //! The system entries in the state machine's store: their names and values.
 //!
-//! They are part of the commit that they describe, and of every snapshot. Names and encodings are part of the
-//! storage format.
+//! A *system entry* is a key that users cannot see. The state machine keeps its own state in such entries,
+//! and writes them in the commit that they describe. So they are also part of every snapshot. Names and
+//! encodings are part of the storage format.
+//!
+//! The constants give the names, or the prefix for a family of names. Below them, each family has a function
+//! `…_entry` that builds a name, and most have a struct `…Record` for the value. Three terms recur:
+//!
+//! - An *index* is the position of an entry in the Raft log, and a *sequence* is the number of a commit of
+//!   the store.
+//! - A client *settles* its requests below a number by promising not to repeat them.
+//! - The *level* of a command says how new a node must be to understand it.
 
 use bytes::Bytes;
 use pentad_protocol::wire::complete as wire;
@@ -9,7 +18,7 @@ use prost::Message;
 
 use crate::raft::types::LogId;
 
-/// The last applied entry, as a `wire::LogId`.
+/// The last applied Raft entry, as a `wire::LogId`.
 pub(super) const APPLIED: &[u8] = b"raft/applied";
 /// The present membership and its log entry, as a `wire::SnapshotMeta` without `last_log_id`.
 pub(super) const MEMBERSHIP: &[u8] = b"raft/membership";
@@ -17,30 +26,33 @@ pub(super) const MEMBERSHIP: &[u8] = b"raft/membership";
 pub(super) const HIGHEST_ID: &[u8] = b"raft/highest-id";
 /// The first sequence that the batch log has to retain, u64 big-endian.
 pub(super) const RETENTION_WATERMARK: &[u8] = b"raft/batch-floor";
-/// The prefix for requests, followed by the client (16 bytes) and the number (u64 big-endian). The value has
-/// the index of the entry, the number below which the client had settled its requests (both u64 big-endian),
-/// the `wire::CommandResult`, and the [`EarlierResults`].
+/// The prefix for the results of requests, followed by the client (16 bytes) and the number of the request
+/// (u64 big-endian). The value is a [`RequestRecord`].
 pub(super) const REQUESTS: &[u8] = b"raft/requests/";
-/// The prefix for clients with forgotten requests, followed by the client (16 bytes). The value has the index
-/// of the entry of the last forgotten request, and the number below which no request is applied any more
-/// (both u64 big-endian).
+/// The prefix for clients whose old results were evicted, followed by the client (16 bytes). The value is a
+/// [`WatermarkRecord`].
 pub(super) const WATERMARKS: &[u8] = b"raft/forgotten/";
 /// The level that the members know, as a `wire::KnownLevel`.
 pub(super) const KNOWN_LEVEL: &[u8] = b"raft/known-level";
-/// The prefix for results within a bundle, followed by the position (u64 big-endian). The value is that of a request,
-/// with the last sequence in place of the settled number.
+/// The prefix for the results within a *bundle*, which is a Raft entry with several writes. They let a replay
+/// continue a bundle after a crash. The prefix is followed by the position among the bundle's new requests
+/// (u64 big-endian). The value is a [`RequestRecord`] whose `settled_below` holds the last sequence instead.
 const PROGRESS: &[u8] = b"raft/progress/";
 /// Present and empty after the first bundle.
 pub(super) const BUNDLES: &[u8] = b"raft/bundles";
 /// The highest level of any applied write, u64 big-endian; absent for 0.
 pub(super) const USED_LEVEL: &[u8] = b"raft/used-level";
-/// The prefix for the offsets of recent commits, followed by the sequence modulo 1,024 (u64 big-endian). The value
-/// is an [`OffsetRecord`].
+/// The prefix for the counts of written bytes at recent commits, followed by the sequence modulo
+/// [`OFFSET_SLOTS`] (u64 big-endian). The value is an [`OffsetRecord`].
 pub(super) const OFFSETS: &[u8] = b"raft/offsets/";
-/// The prefix for unfinished uploads, followed by the id (16 bytes). The value is an [`UploadRecord`].
+/// The prefix for unfinished *uploads*, which are long values or writes that arrive in pieces. It is followed
+/// by the id (16 bytes). The value is an [`UploadRecord`].
 pub(super) const UPLOADS: &[u8] = b"raft/uploads/";
 /// The prefix for the pieces of uploads, followed by the id and the number of the piece (u64 big-endian).
 const PIECES: &[u8] = b"raft/pieces/";
+
+/// The number of system entries for offsets. Commits use them in turn.
+const OFFSET_SLOTS: u64 = 1_024;
 
 /// The length of a client id in bytes.
 pub(super) const CLIENT_BYTES: usize = 16;
@@ -60,8 +72,8 @@ pub(super) fn request_entry(key: &RequestKey) -> Vec<u8> {
     [REQUESTS, &key.client, &key.number.to_be_bytes()].concat()
 }
 
-/// The request of an entry; `None` if the name has another form.
-pub(super) fn request_of(name: &[u8]) -> Option<RequestKey> {
+/// The request that the system entry `name` belongs to; `None` if the name has another form.
+pub(super) fn parse_request_entry(name: &[u8]) -> Option<RequestKey> {
     let (client, number) = name.strip_prefix(REQUESTS)?.split_first_chunk::<CLIENT_BYTES>()?;
     Some(RequestKey { client: *client, number: u64::from_be_bytes(number.try_into().ok()?) })
 }
@@ -72,7 +84,7 @@ pub(super) fn watermark_entry(client: &[u8; CLIENT_BYTES]) -> Vec<u8> {
 }
 
 /// The client of a watermark entry; `None` if the name has another form.
-pub(super) fn watermark_of(name: &[u8]) -> Option<[u8; CLIENT_BYTES]> {
+pub(super) fn parse_watermark_entry(name: &[u8]) -> Option<[u8; CLIENT_BYTES]> {
     name.strip_prefix(WATERMARKS)?.try_into().ok()
 }
 
@@ -82,17 +94,22 @@ pub(super) fn applied_bytes(log_id: &LogId) -> Vec<u8> {
     log_id.to_wire().encode_to_vec()
 }
 
-/// The value of a request entry.
+/// The value of a request entry: two numbers (u64 big-endian), and then `result`.
 pub(super) struct RequestRecord {
+    /// The index of the Raft entry that has applied the request.
     pub(super) index: u64,
+    /// The number below which the client had settled its requests.
     pub(super) settled_below: u64,
-    /// An encoded `wire::CommandResult`.
+    /// An encoded `wire::CommandResult`. For a request in a bundle, the encoded [`EarlierResults`] follow.
     pub(super) result: Bytes,
 }
 
 impl RequestRecord {
+    /// The length of the two numbers before the result.
+    const HEADER_BYTES: usize = 16;
+
     pub(super) fn encode(index: u64, settled_below: u64, result: &wire::command_result::Result) -> Vec<u8> {
-        let mut bytes = Vec::with_capacity(16 + result.encoded_len());
+        let mut bytes = Vec::with_capacity(Self::HEADER_BYTES + result.encoded_len());
         bytes.extend_from_slice(&index.to_be_bytes());
         bytes.extend_from_slice(&settled_below.to_be_bytes());
         result.encode(&mut bytes);
@@ -105,12 +122,16 @@ impl RequestRecord {
         Some(Self {
             index: u64::from_be_bytes(*index),
             settled_below: u64::from_be_bytes(*settled_below),
-            result: bytes.slice(16..),
+            result: bytes.slice(Self::HEADER_BYTES..),
         })
     }
 }
 
-/// The other requests of a client in the same bundle, in ascending order.
+/// The numbers and results of a client's lower requests in the same bundle, in ascending order. They share
+/// the record of the client's highest request.
+///
+/// The tags differ from those of `wire::CommandResult`. So the two messages can be stored one after the
+/// other, and each decoder skips the fields of the other message.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct EarlierResults {
     #[prost(uint64, repeated, tag = "14")]
@@ -124,11 +145,12 @@ pub(super) fn progress_entry(position: usize) -> Vec<u8> {
     [PROGRESS, &(position as u64).to_be_bytes()].concat()
 }
 
-/// The value of a watermark entry.
+/// The value of a watermark entry. Each field is a u64 big-endian.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct WatermarkRecord {
+    /// The index of the Raft entry that had applied the last evicted request.
     pub(super) index: u64,
-    /// Requests with lower numbers may have been applied.
+    /// Requests with lower numbers may have been applied, so none of them is applied any more.
     pub(super) below: u64,
 }
 
@@ -145,7 +167,7 @@ impl WatermarkRecord {
 
 /// The name of the entry for the offset of a commit.
 pub(super) fn offset_entry(sequence: u64) -> Vec<u8> {
-    [OFFSETS, &(sequence % 1_024).to_be_bytes()].concat()
+    [OFFSETS, &(sequence % OFFSET_SLOTS).to_be_bytes()].concat()
 }
 
 /// The counted bytes of keys and values before and after a commit. Each field is a u64 big-endian.
@@ -178,7 +200,9 @@ pub(super) fn piece_entry(id: &[u8], number: u64) -> Vec<u8> {
 /// The value of an upload entry. Each field is a u64 big-endian.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct UploadRecord {
+    /// The bytes of all pieces so far.
     pub(super) length: u64,
+    /// The number of pieces so far.
     pub(super) pieces: u64,
     /// The time of the last step.
     pub(super) time_ns: u64,
@@ -205,9 +229,14 @@ impl UploadRecord {
     }
 }
 
+/// Decodes a value that is exactly `N` numbers, each a u64 big-endian.
 fn numbers_of<const N: usize>(bytes: &[u8]) -> Option<[u64; N]> {
-    let (numbers, []) = bytes.as_chunks() else { return None };
-    Some(<[[u8; 8]; N]>::try_from(numbers).ok()?.map(u64::from_be_bytes))
+    let (chunks, remainder) = bytes.as_chunks::<8>();
+    if !remainder.is_empty() {
+        return None;
+    }
+    let chunks = <[[u8; 8]; N]>::try_from(chunks).ok()?;
+    Some(chunks.map(u64::from_be_bytes))
 }
 
 /// Decodes a value that is a single number.
@@ -222,9 +251,9 @@ mod tests {
     #[test]
     fn the_name_of_a_request_comes_back() {
         let key = RequestKey { client: [7; CLIENT_BYTES], number: 258 };
-        assert_eq!(request_of(&request_entry(&key)), Some(key));
-        assert_eq!(request_of(b"raft/requests/short"), None);
-        assert_eq!(request_of(APPLIED), None);
+        assert_eq!(parse_request_entry(&request_entry(&key)), Some(key));
+        assert_eq!(parse_request_entry(b"raft/requests/short"), None);
+        assert_eq!(parse_request_entry(APPLIED), None);
     }
 
     #[test]
@@ -232,7 +261,7 @@ mod tests {
         let watermark = WatermarkRecord { index: 7, below: 258 };
         assert_eq!(WatermarkRecord::decode(&watermark.encode()), Some(watermark));
         assert_eq!(WatermarkRecord::decode(b"short"), None);
-        assert_eq!(watermark_of(&watermark_entry(&[7; CLIENT_BYTES])), Some([7; CLIENT_BYTES]));
-        assert_eq!((watermark_of(REQUESTS), request_of(WATERMARKS)), (None, None));
+        assert_eq!(parse_watermark_entry(&watermark_entry(&[7; CLIENT_BYTES])), Some([7; CLIENT_BYTES]));
+        assert_eq!((parse_watermark_entry(REQUESTS), parse_request_entry(WATERMARKS)), (None, None));
     }
 }

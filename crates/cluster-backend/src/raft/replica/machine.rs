@@ -1,4 +1,18 @@
-//! `Machine`: applies each entry of the Raft log as a commit of the store.
+//! `Machine`: applies each entry of the Raft log as a commit of the store. The applier calls `Machine::apply`
+//! for each committed entry, in order.
+//!
+//! Besides the keys of users, the store holds *system entries* with the state of the machine: the position of
+//! the last applied Raft entry, the membership, and the *table of requests*. That table keeps the result of
+//! each request under the id that the client gave it. A command is applied in these steps:
+//!
+//! 1. If the table shows that the request is a repetition, the command gets its first result, or a refusal.
+//!    Only the position and the time are committed.
+//! 2. Otherwise the machine builds a batch. The modules `write` and `bundle` do that for writes.
+//! 3. It adds the position and the result to the batch, and commits the batch.
+//! 4. It updates its copy of that state in memory.
+//!
+//! The *level* of a command says how new a node must be to understand it. The store records the highest level
+//! that was used, so that the cluster admits no node that is too old.
 //!
 //! Invariants:
 //! - The changes of an entry and the record that it was applied are one commit. After a crash, the replay
@@ -26,17 +40,28 @@ use crate::planted::{Bug, planted};
 use crate::raft::convert::Wire;
 use crate::raft::types::{CommandResults, Entry, LogId, Membership, SnapshotMeta, StoredMembership};
 
+/// The level of a `Kind::ExtendedWrite`.
+const EXTENDED_WRITE_LEVEL: u64 = 1;
+/// The level of a `Kind::MergingWrite`.
+const MERGING_WRITE_LEVEL: u64 = 3;
+
 /// The state machine without its thread.
 pub(super) struct Machine {
     pub(super) store: Store,
+    /// The last applied entry.
     pub(super) applied: Option<LogId>,
     membership: StoredMembership,
+    /// The highest id that a member ever had.
     highest_id: u64,
+    /// The first commit that the store's batch log has to keep. Commands of the kind `PruneBatches` raise it.
     retention_watermark: u64,
+    /// The table of requests, without the results.
     pub(super) requests: Requests,
     /// The highest level of any applied write.
     pub(super) used_level: u64,
+    /// The count of the bytes that were written, which is equal on all nodes.
     pub(super) offsets: Offsets,
+    /// The long values and writes that are arriving in pieces.
     pub(super) uploads: Uploads,
 }
 
@@ -44,8 +69,8 @@ impl Machine {
     /// Loads the state machine from `store`.
     pub(super) fn load(store: Store) -> Result<Self> {
         let SnapshotMeta { last_log_id: applied, last_membership: membership } = meta_of(&store)?;
-        let highest_id = number(&store, keys::HIGHEST_ID)?;
-        let retention_watermark = number(&store, keys::RETENTION_WATERMARK)?;
+        let highest_id = stored_number(&store, keys::HIGHEST_ID)?;
+        let retention_watermark = stored_number(&store, keys::RETENTION_WATERMARK)?;
         let used_level = used_level(&store)?;
         let offsets = Offsets::load(&store)?;
         let uploads = Uploads::load(&store)?;
@@ -98,7 +123,7 @@ impl Machine {
                 format!("received entry {}, but entry {next} must be applied next", entry.log_id.index);
             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
         }
-        let result = match &entry.payload {
+        let results = match &entry.payload {
             EntryPayload::Blank => {
                 self.commit_system(entry, Batch::new())?;
                 CommandResults::default()
@@ -109,19 +134,22 @@ impl Machine {
             }
             EntryPayload::Normal(command) => match &command.message.kind {
                 Some(Kind::Commands(bundle)) => {
-                    self.bundle(entry.log_id, command.message.time_ns, &crate::command::unbundle(bundle)?)?
+                    let commands = crate::command::unbundle(bundle)?;
+                    self.apply_bundle(entry.log_id, command.message.time_ns, &commands)?
                 }
-                _ => vec![self.command(entry, &command.message)?],
+                _ => vec![self.apply_command(entry, &command.message)?],
             },
         };
         self.applied = Some(entry.log_id);
         self.used_level = self.used_level.max(level_of_entry(entry));
-        Ok(result)
+        Ok(results)
     }
 
     fn change_membership(&mut self, entry: &Entry, membership: &Membership) -> io::Result<()> {
         let stored = StoredMembership::new(Some(entry.log_id), membership.clone());
-        let highest = stored.nodes().map(|(id, _)| u64::from(id.0)).max().unwrap_or(0).max(self.highest_id);
+        let highest_present = stored.nodes().map(|(id, _)| u64::from(id.0)).max().unwrap_or(0);
+        let highest = highest_present.max(self.highest_id);
+        // The membership is stored in the message of a snapshot's metadata, without a position.
         let meta = SnapshotMeta { last_log_id: None, last_membership: stored };
         let mut batch = Batch::new();
         batch.put_system(keys::MEMBERSHIP, meta.to_wire().encode_to_vec());
@@ -133,18 +161,22 @@ impl Machine {
     }
 
     /// Applies a command that has an entry of its own. A repeated request only gets its first result.
-    fn command(&mut self, entry: &Entry, command: &wire::Command) -> io::Result<command_result::Result> {
-        let request = match request_of(command) {
-            Ok(request) => request,
+    fn apply_command(
+        &mut self,
+        entry: &Entry,
+        command: &wire::Command,
+    ) -> io::Result<command_result::Result> {
+        let request_id = match request_of(command) {
+            Ok(request_id) => request_id,
             Err(error) => return self.refuse(entry, command, None, error),
         };
-        if let Some(RequestId { key, .. }) = &request
-            && let Some(result) = self.repeated(key, self.requests.lookup(key))?
+        if let Some(RequestId { key, .. }) = &request_id
+            && let Some(result) = self.result_of_repetition(key, self.requests.lookup(key))?
         {
             self.commit_system(entry, empty_batch_at(command))?;
             return Ok(result);
         }
-        let request = request.map(|RequestId { key, settled_below }| Request {
+        let request = request_id.map(|RequestId { key, settled_below }| Request {
             key,
             settled_below,
             eviction: self.requests.plan_eviction(&key, settled_below),
@@ -155,14 +187,16 @@ impl Machine {
                 | Kind::LargeWrite(write)
                 | Kind::ExtendedWrite(write)
                 | Kind::MergingWrite(write),
-            ) => self.write(entry, command, request, write),
+            ) => self.apply_write(entry, command, request, write),
             Some(Kind::Clock(_)) => {
+                // A clock command advances the time of the store, and may record the level that the members
+                // know.
                 let result = command_result::Result::Clock(wire::Nothing {});
                 let mut batch = empty_batch_at(command);
                 if let Some(known) = &command.known_level {
                     batch.put_system(keys::KNOWN_LEVEL, known.encode_to_vec());
                 }
-                self.answer(entry, batch, request, result)
+                self.commit_result(entry, batch, request, result)
             }
             Some(Kind::PruneBatches(prune)) => self.prune_batches(entry, command, request, prune.before),
             None | Some(Kind::Commands(_)) => {
@@ -182,15 +216,18 @@ impl Machine {
         request: Option<Request>,
         before: u64,
     ) -> io::Result<command_result::Result> {
-        let watermark = self.retention_watermark.max(1);
-        let end = self.store.sequence().0.saturating_add(1);
-        let before = before.clamp(watermark, end.max(watermark));
-        let result =
-            command_result::Result::PruneBatches(wire::PruneBatchesResult { dropped: before - watermark });
+        // Sequences begin at 1. The watermark never falls, and never passes the next commit.
+        let old_watermark = self.retention_watermark.max(1);
+        let next_sequence = self.store.sequence().0.saturating_add(1);
+        let new_watermark = before.clamp(old_watermark, next_sequence.max(old_watermark));
+
+        let dropped = new_watermark - old_watermark;
+        let result = command_result::Result::PruneBatches(wire::PruneBatchesResult { dropped });
         let mut batch = empty_batch_at(command);
-        batch.put_system(keys::RETENTION_WATERMARK, before.to_be_bytes());
-        let result = self.answer(entry, batch, request, result)?;
-        self.retention_watermark = before;
+        batch.put_system(keys::RETENTION_WATERMARK, new_watermark.to_be_bytes());
+        let result = self.commit_result(entry, batch, request, result)?;
+        self.retention_watermark = new_watermark;
+
         if let Err(error) = self.prune() {
             if error.kind() != ErrorKind::DiskFull {
                 return Err(fatal(error));
@@ -201,7 +238,7 @@ impl Machine {
         Ok(result)
     }
 
-    /// Refuses a command that changes nothing, with an error as its result.
+    /// Refuses a command: commits `error` as its result, and changes no key.
     pub(super) fn refuse(
         &mut self,
         entry: &Entry,
@@ -209,11 +246,13 @@ impl Machine {
         request: Option<Request>,
         error: Error,
     ) -> io::Result<command_result::Result> {
-        self.answer(entry, empty_batch_at(command), request, command_result::Result::Failure(error.into()))
+        let batch = empty_batch_at(command);
+        self.commit_result(entry, batch, request, command_result::Result::Failure(error.into()))
     }
 
-    /// The result of a request that must not be applied: its first one, or a refusal if that is no longer known.
-    pub(super) fn repeated(
+    /// The result of a repeated request: its first result, or a refusal if the table no longer has that
+    /// result. `None` if the request is new, and must be applied.
+    pub(super) fn result_of_repetition(
         &self,
         key: &RequestKey,
         status: RequestStatus,
@@ -232,8 +271,9 @@ impl Machine {
         Ok(Some(command_result::Result::Failure(Error::new(ErrorKind::RequestForgotten, text).into())))
     }
 
-    /// Commits a batch that has only system entries, with a result that is already known.
-    pub(super) fn answer(
+    /// Commits a batch that has only system entries, together with the position of `entry` and the `result`
+    /// of `request`. Returns `result`.
+    pub(super) fn commit_result(
         &mut self,
         entry: &Entry,
         mut batch: Batch,
@@ -247,12 +287,13 @@ impl Machine {
         }
         self.commit_system(entry, batch)?;
         if let Some(request) = request {
-            self.settle(request, entry.log_id.index, result.encoded_len());
+            self.remember_request(request, entry.log_id.index, result.encoded_len());
         }
         Ok(result)
     }
 
-    /// Records the first command of a level in its commit, whatever its result is.
+    /// Records the level of `entry` in `batch`, if no earlier entry had such a high level. A refused command
+    /// counts too.
     pub(super) fn add_level(&self, entry: &Entry, batch: &mut Batch) {
         let level = level_of_entry(entry);
         if level > self.used_level {
@@ -260,6 +301,8 @@ impl Machine {
         }
     }
 
+    /// Commits a batch that has only system entries, together with the position of `entry`. The commit needs
+    /// no sync, because the Raft log can replay it.
     fn commit_system(&mut self, entry: &Entry, mut batch: Batch) -> io::Result<()> {
         self.add_level(entry, &mut batch);
         batch.durability(Durability::Os);
@@ -268,7 +311,7 @@ impl Machine {
     }
 
     /// Adds a committed request to the table in memory.
-    pub(super) fn settle(&mut self, request: Request, index: u64, result_bytes: usize) {
+    pub(super) fn remember_request(&mut self, request: Request, index: u64, result_bytes: usize) {
         let bytes = u64::try_from(result_bytes).unwrap_or(u64::MAX);
         let row = Row { index, settled_below: request.settled_below, bytes };
         self.requests.apply(&request.eviction, request.key, row);
@@ -276,24 +319,22 @@ impl Machine {
 
     /// The result that a request got when it was applied.
     fn first_result(&self, key: &RequestKey) -> io::Result<command_result::Result> {
-        let row = self.requests.row_of(key).unwrap_or(*key);
-        let result = self.stored_record(&keys::request_entry(&row))?.and_then(|record| {
-            if row == *key {
-                return wire::CommandResult::decode(record.result).ok()?.result;
-            }
-            let EarlierResults { numbers, results } = Message::decode(record.result).ok()?;
-            let position = numbers.binary_search(&key.number).ok()?;
-            results.into_iter().nth(position)?.result
-        });
-        result.ok_or_else(|| self.lost_result())
+        let row_key = self.requests.row_of(key).unwrap_or(*key);
+        let record = self.stored_record(&keys::request_entry(&row_key))?;
+        let result = record.and_then(|record| decode_result(record, &row_key, key));
+        result.ok_or_else(|| self.damaged_result())
     }
 
+    /// Reads the system entry `name` as the record of a request; `None` if the entry is absent.
     pub(super) fn stored_record(&self, name: &[u8]) -> io::Result<Option<RequestRecord>> {
-        let value = self.store.get_system(name).map_err(|error| fatal(error.into()))?;
-        value.map(|value| RequestRecord::decode(&value.into()).ok_or_else(|| self.lost_result())).transpose()
+        let Some(value) = self.store.get_system(name).map_err(|error| fatal(error.into()))? else {
+            return Ok(None);
+        };
+        let record = RequestRecord::decode(&value.into()).ok_or_else(|| self.damaged_result())?;
+        Ok(Some(record))
     }
 
-    pub(super) fn lost_result(&self) -> io::Error {
+    pub(super) fn damaged_result(&self) -> io::Error {
         let text = format!("{}: the stored result of a request is damaged", self.store.path().display());
         io::Error::new(io::ErrorKind::InvalidData, text)
     }
@@ -314,9 +355,24 @@ impl Machine {
     }
 }
 
+/// Finds the result of the request `key` in the record of the row `row_key`; `None` if the record is damaged.
+fn decode_result(
+    record: RequestRecord,
+    row_key: &RequestKey,
+    key: &RequestKey,
+) -> Option<command_result::Result> {
+    if row_key == key {
+        return wire::CommandResult::decode(record.result).ok()?.result;
+    }
+    // The request was part of a bundle, and shares the row of a later request of its client.
+    let EarlierResults { numbers, results } = Message::decode(record.result).ok()?;
+    let position = numbers.binary_search(&key.number).ok()?;
+    results.into_iter().nth(position)?.result
+}
+
 /// Adds to the batch of a write the rest of its commit: the time, the position in the log, and the result of
 /// the request.
-pub(super) fn add_entry(
+pub(super) fn add_bookkeeping(
     batch: &mut Batch,
     entry: &Entry,
     command: &wire::Command,
@@ -331,8 +387,9 @@ pub(super) fn add_entry(
     if let Some(request) = request {
         let index = entry.log_id.index;
         let settled_below = request.settled_below;
+        // The result depends on the outcome of the batch, so the store computes the record during the commit.
         batch.put_system_with(keys::request_entry(&request.key), move |outcome| {
-            RequestRecord::encode(index, settled_below, &written(outcome, tail))
+            RequestRecord::encode(index, settled_below, &result_of_write(outcome, tail))
         });
         request.eviction.add_to(batch);
     }
@@ -366,7 +423,9 @@ fn damaged(store: &Store, what: &str) -> Error {
 /// A request that is applied for the first time.
 pub(super) struct Request {
     pub(super) key: RequestKey,
+    /// The client will repeat no request with a lower number.
     pub(super) settled_below: u64,
+    /// The rows that leave the table of requests in the commit of this request.
     pub(super) eviction: Eviction,
 }
 
@@ -398,7 +457,7 @@ pub(super) fn empty_batch_at(command: &wire::Command) -> Batch {
 }
 
 /// The result of a write. Only writes of level 1 or higher have a `tail`.
-pub(super) fn written(outcome: &Outcome, tail: Option<Tail>) -> command_result::Result {
+pub(super) fn result_of_write(outcome: &Outcome, tail: Option<Tail>) -> command_result::Result {
     let mut result = write_result(outcome);
     if let Some(tail) = tail {
         tail.fill(&mut result);
@@ -406,14 +465,17 @@ pub(super) fn written(outcome: &Outcome, tail: Option<Tail>) -> command_result::
     command_result::Result::Write(result)
 }
 
-/// The last commit before a write, and the count of bytes after the write.
+/// The end of the store's log, which the result of a write of level 1 or higher reports.
 #[derive(Clone, Copy)]
 pub(super) struct Tail {
+    /// The last commit of the store. It counts only if the write has made no commit of its own.
     pub(super) last: u64,
+    /// The count of bytes after the write.
     pub(super) offsets: Offsets,
 }
 
 impl Tail {
+    /// Sets the last sequence and the offset in `result`.
     pub(super) fn fill(self, result: &mut wire::WriteResult) {
         result.last_sequence = result.sequence.unwrap_or(self.last);
         result.tail = self.offsets.tail(result.last_sequence);
@@ -423,8 +485,8 @@ impl Tail {
 /// The level of a write; 0 for every other command.
 pub(super) fn level_of(command: &wire::Command) -> u64 {
     match command.kind {
-        Some(Kind::MergingWrite(_)) => 3,
-        Some(Kind::ExtendedWrite(_)) => 1,
+        Some(Kind::MergingWrite(_)) => MERGING_WRITE_LEVEL,
+        Some(Kind::ExtendedWrite(_)) => EXTENDED_WRITE_LEVEL,
         _ => 0,
     }
 }
@@ -433,7 +495,7 @@ fn level_of_entry(entry: &Entry) -> u64 {
     if let EntryPayload::Normal(command) = &entry.payload { level_of(&command.message) } else { 0 }
 }
 
-/// The level that the members knew at the last record.
+/// The level that all members know, as the leader has last recorded it in the log; 0 without a record.
 pub(in crate::raft) fn known_level(store: &Store) -> Result<wire::KnownLevel> {
     let record = store.get_system(keys::KNOWN_LEVEL)?;
     let known = wire::KnownLevel::decode(record.as_deref().unwrap_or_default());
@@ -447,14 +509,17 @@ pub(in crate::raft) fn has_bundles(store: &Store) -> Result<bool> {
 
 /// The highest level of any applied write.
 pub(in crate::raft) fn used_level(store: &Store) -> Result<u64> {
-    number(store, keys::USED_LEVEL)
+    stored_number(store, keys::USED_LEVEL)
 }
 
-fn number(store: &Store, key: &[u8]) -> Result<u64> {
+/// The number in the system entry `key`; 0 if the entry is absent.
+fn stored_number(store: &Store, key: &[u8]) -> Result<u64> {
     let Some(bytes) = store.get_system(key)? else { return Ok(0) };
     keys::number_of(&bytes).ok_or_else(|| damaged(store, "a stored number of the state machine is invalid"))
 }
 
+/// Converts an error that must not become the result of a command, because other nodes may not get it. The
+/// applier then stops the node, or repeats the entry if the disk was full.
 pub(super) fn fatal(error: Error) -> io::Error {
     io::Error::other(error)
 }

@@ -1,16 +1,28 @@
-//! The table of applied requests. It gives a repeated request its first result instead of applying it again.
+//! `Requests`: the table of applied requests. It lets the state machine give a repeated request its first
+//! result, instead of applying the request again.
+//!
+//! A request has the id of its client and a number. Each applied request gets a *row*. The store holds the
+//! rows with their results. This table is their index in memory, with only the clients, numbers, positions
+//! and lengths. A row leaves the table in one of two ways:
+//!
+//! - The client *settles* it: a later request promises that the client will repeat no request below some
+//!   number.
+//! - The table is full, and *evicts* the oldest row in the log. That leaves a *watermark*: no request of that
+//!   client up to the evicted number is applied any more, because it may have been applied before.
+//!
+//! For example, a client has applied its requests 1 to 5, and rows 1 and 2 were evicted. Its watermark is
+//! then 3. A repetition of request 2 is refused, a repetition of request 4 gets its first result, and request
+//! 6 is new.
+//!
+//! For each request, the state machine calls `lookup`. If the request is new, it calls `plan_eviction`, puts
+//! the planned changes and the new row into its commit, and calls `apply` to make the same changes in memory.
 //!
 //! Invariants:
 //! - The table depends only on the log, so it is equal on all nodes with the same entries. It also depends
 //!   only on the stored entries, so it is equal after a restart.
-//! - Its rows and bytes are limited. The oldest requests in the log are evicted first. An eviction leaves a
-//!   *watermark*: no request of that client up to the highest evicted number is applied any more, because it
-//!   may have been applied before. The number of watermarks is limited too.
-//! - The requests of a client in one bundle share the row of the highest number.
-//! - The store has the results. Memory has only the clients, numbers, positions and lengths.
-//!
-//! For example, a client has applied its requests 1 to 5, and rows 1 and 2 were evicted. Its watermark is then 3.
-//! A repetition of request 2 is refused, a repetition of request 4 gets its first result, and request 6 is new.
+//! - Its rows, bytes and watermarks are limited.
+//! - The requests of a client in one bundle, a Raft entry with several writes, share the row of the highest
+//!   number.
 
 pub(crate) mod eviction;
 
@@ -21,14 +33,17 @@ use prost::Message as _;
 
 pub(super) use self::eviction::Eviction;
 use super::keys::{
-    CLIENT_BYTES, EarlierResults, RequestKey, RequestRecord, WatermarkRecord, request_of, watermark_of,
+    CLIENT_BYTES, EarlierResults, RequestKey, RequestRecord, WatermarkRecord, parse_request_entry,
+    parse_watermark_entry,
 };
 
 /// The limits of the table. They are part of the storage format: with other limits a node would give other
 /// results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Limits {
+    /// Maximum number of rows.
     pub(super) rows: usize,
+    /// Maximum bytes of all results, not counting the newest row.
     pub(super) bytes: u64,
     /// Maximum number of clients with a watermark, with or without rows.
     pub(super) watermarks: usize,
@@ -40,6 +55,7 @@ impl Default for Limits {
     }
 }
 
+/// What the table knows about an applied request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Row {
     /// The index of the entry that applied the request.
@@ -53,10 +69,13 @@ pub(super) struct Row {
 /// The id of a client.
 type ClientId = [u8; CLIENT_BYTES];
 
+/// The rows and the watermark of one client.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Client {
+    /// The rows, by the number of their request.
     rows: BTreeMap<u64, Row>,
-    /// The lower numbers in each row that has several requests, in ascending order.
+    /// For each row that several requests of a bundle share: the numbers of the lower requests, in ascending
+    /// order.
     earlier: BTreeMap<u64, Vec<u64>>,
     /// The highest `settled_below` of the rows, including evicted ones that left a higher watermark.
     settled_below: u64,
@@ -80,10 +99,11 @@ pub(super) enum RequestStatus {
 pub(super) struct Requests {
     limits: Limits,
     clients: BTreeMap<ClientId, Client>,
-    /// The request of each row, by the index of its entry.
+    /// All rows, oldest first: the index of the entry that has applied the request, and the request.
     by_index: BTreeSet<(u64, RequestKey)>,
-    /// The client of each watermark, by the index of the entry whose eviction set the watermark.
+    /// All watermarks, oldest first: the index of the last evicted row, and the client.
     watermarks: BTreeSet<(u64, ClientId)>,
+    /// The sum of the `bytes` of all rows.
     bytes: u64,
 }
 
@@ -95,7 +115,7 @@ impl Requests {
     ) -> Self {
         let mut table = Self::default();
         for (name, value) in rows {
-            if let (Some(key), Some(record)) = (request_of(&name), RequestRecord::decode(&value)) {
+            if let (Some(key), Some(record)) = (parse_request_entry(&name), RequestRecord::decode(&value)) {
                 let RequestRecord { index, settled_below, result } = record;
                 table.insert(key, Row { index, settled_below, bytes: length(&result) });
                 if let Ok(earlier) = EarlierResults::decode(result) {
@@ -104,7 +124,9 @@ impl Requests {
             }
         }
         for (name, value) in watermarks {
-            if let (Some(client), Some(watermark)) = (watermark_of(&name), WatermarkRecord::decode(&value)) {
+            if let (Some(client), Some(watermark)) =
+                (parse_watermark_entry(&name), WatermarkRecord::decode(&value))
+            {
                 table.set_watermark(client, watermark);
             }
         }
@@ -126,6 +148,7 @@ impl Requests {
         Self { limits, ..self }
     }
 
+    /// Whether a request is new, and if it is not, whether its result is still known.
     pub(super) fn lookup(&self, key: &RequestKey) -> RequestStatus {
         let Some(client) = self.clients.get(&key.client) else { return RequestStatus::New };
         if self.row_of(key).is_some() {
@@ -139,12 +162,13 @@ impl Requests {
         }
     }
 
-    /// The key of the row that has the result of a request.
+    /// The key of the row that has the result of a request; `None` if no row has it.
     pub(super) fn row_of(&self, key: &RequestKey) -> Option<RequestKey> {
         let client = self.clients.get(&key.client)?;
         if client.rows.contains_key(&key.number) {
             return Some(*key);
         }
+        // A settled request no longer counts as answered, even if a shared row still holds its result.
         if key.number < client.settled_below {
             return None;
         }
@@ -154,7 +178,8 @@ impl Requests {
         Some(RequestKey { client: key.client, number: *highest })
     }
 
-    /// Adds lower numbers to the row of a request.
+    /// Lets the lower requests `numbers` of the same client share the row of `key`. They must be in ascending
+    /// order.
     pub(super) fn add_earlier(&mut self, key: &RequestKey, numbers: Vec<u64>) {
         if !numbers.is_empty() {
             self.clients.entry(key.client).or_default().earlier.insert(key.number, numbers);
@@ -169,28 +194,31 @@ impl Requests {
 
     /// Removes the rows and changes the watermarks as `eviction` has planned, and adds the request.
     pub(super) fn apply(&mut self, eviction: &Eviction, key: RequestKey, row: Row) {
-        for key in eviction.rows() {
-            self.remove(key);
+        for leaving in eviction.rows() {
+            self.remove(leaving);
         }
         for (client, watermark) in eviction.raised() {
             self.set_watermark(*client, *watermark);
         }
-        for client in eviction.dropped() {
-            self.drop_watermark(client);
-            // Recompute this from the rows, as a restart would.
-            if let Some(known) = self.clients.get_mut(client) {
-                known.settled_below = known.rows.values().map(|row| row.settled_below).max().unwrap_or(0);
+        for id in eviction.dropped() {
+            self.drop_watermark(id);
+            // Without the watermark, nothing remains of the evicted rows. So only the present rows may count
+            // towards `settled_below`, as they would after a restart.
+            if let Some(client) = self.clients.get_mut(id) {
+                client.settled_below = client.rows.values().map(|row| row.settled_below).max().unwrap_or(0);
             }
         }
         if eviction.is_watermark_settled() {
-            // The new row implies the watermark.
+            // The new request settles all numbers below the watermark, so the watermark is no longer needed.
             self.drop_watermark(&key.client);
         }
         self.insert(key, row);
-        for client in eviction.clients() {
+
+        // Forget the clients that have nothing left.
+        for id in eviction.clients() {
             let is_unused = |client: &Client| client.rows.is_empty() && client.watermark.is_none();
-            if self.clients.get(client).is_some_and(is_unused) {
-                self.clients.remove(client);
+            if self.clients.get(id).is_some_and(is_unused) {
+                self.clients.remove(id);
             }
         }
     }
@@ -212,6 +240,7 @@ impl Requests {
     }
 
     fn insert(&mut self, key: RequestKey, row: Row) {
+        // A request cannot settle itself.
         let row = Row { settled_below: row.settled_below.min(key.number), ..row };
         let client = self.clients.entry(key.client).or_default();
         client.settled_below = client.settled_below.max(row.settled_below);
@@ -223,8 +252,8 @@ impl Requests {
 
     fn set_watermark(&mut self, id: ClientId, watermark: WatermarkRecord) {
         let client = self.clients.entry(id).or_default();
-        if let Some(lower) = client.watermark.replace(watermark) {
-            self.watermarks.remove(&(lower.index, id));
+        if let Some(replaced) = client.watermark.replace(watermark) {
+            self.watermarks.remove(&(replaced.index, id));
         }
         self.watermarks.insert((watermark.index, id));
     }

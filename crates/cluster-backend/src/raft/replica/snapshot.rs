@@ -1,4 +1,15 @@
-//! A snapshot on disk: a backup of the store with its metadata.
+//! A snapshot on disk: a directory with a backup of the store (`files/`), and with the last entry and the
+//! membership that the backup covers (`meta`).
+//!
+//! A node takes its own snapshot with `SnapshotFiles::take`. That writes `snapshots/RANDOM.part`, and renames
+//! it to `snapshots/INDEX-RANDOM` when it is complete. A newer snapshot *retires* it, and its files are
+//! removed when its last holder drops it.
+//!
+//! A snapshot from another node takes three steps:
+//!
+//! 1. `SnapshotData::prepare` restores a new store from the received files, and checks it (`PreparedStore`).
+//! 2. The applier takes that store (`PreparedStore::take`), and makes it the current store.
+//! 3. `SnapshotFiles::adopt` moves the received files among the node's own snapshots.
 //!
 //! Invariants: a snapshot under its final name is complete and durable. A snapshot from another node is
 //! verified byte by byte and opened before it replaces anything.
@@ -36,47 +47,60 @@ pub(crate) struct SnapshotFiles {
 }
 
 impl SnapshotFiles {
-    /// Takes a snapshot of a state machine's store while entries are applied to it. The log can then be
-    /// purged up to the snapshot: the backup makes the store durable up to its moment, so the store cannot
-    /// fall back behind it. `note` is called at that moment. If `is_wanted` returns false, the operation is
-    /// cancelled.
+    /// Takes a snapshot of a state machine's store while entries are applied to it.
+    ///
+    /// The snapshot shows the store at one moment between two commits, and `at_moment` is called at that
+    /// moment. The backup makes the store durable up to there, so the Raft log can be purged up to the
+    /// snapshot afterwards. If `is_wanted` returns false meanwhile, the operation is cancelled.
     pub(super) fn take(
         store: &Store,
         group: &GroupDirectory,
-        note: impl FnOnce(),
+        at_moment: impl FnOnce(),
         is_wanted: impl Fn() -> bool,
     ) -> Result<Arc<Self>> {
-        let number = crate::random::number()?;
-        let unfinished = group.snapshots().join(format!("{number:016x}{UNFINISHED}"));
-        let made = Self::write(store, &unfinished, note, is_wanted).and_then(|meta| {
-            let index = meta.last_log_id.map_or(0, |id| id.index);
-            let name = format!("{index:016x}-{number:016x}");
-            let dir = group.snapshots().join(&name);
-            let renamed = unfinished.rename(&dir);
-            renamed.map_err(|error| Error::io(format!("name the snapshot {}", dir.display()), &error))?;
-            group.snapshots().sync_dir()?;
-            Ok(Arc::new(Self { meta, name, dir, is_retired: AtomicBool::new(false) }))
-        });
+        let random_id = crate::random::number()?;
+        let unfinished = group.snapshots().join(format!("{random_id:016x}{UNFINISHED}"));
+        let made = Self::write(store, &unfinished, at_moment, is_wanted)
+            .and_then(|meta| Self::publish(group, &unfinished, random_id, meta));
         if made.is_err() {
             unfinished.discard();
         }
         made
     }
 
+    /// Gives the complete snapshot in the directory `unfinished` its final name, durably.
+    fn publish(
+        group: &GroupDirectory,
+        unfinished: &DiskPath,
+        random_id: u64,
+        meta: SnapshotMeta,
+    ) -> Result<Arc<Self>> {
+        let index = meta.last_log_id.map_or(0, |id| id.index);
+        let name = format!("{index:016x}-{random_id:016x}");
+        let dir = group.snapshots().join(&name);
+        let renamed = unfinished.rename(&dir);
+        renamed.map_err(|error| Error::io(format!("name the snapshot {}", dir.display()), &error))?;
+        group.snapshots().sync_dir()?;
+        Ok(Arc::new(Self { meta, name, dir, is_retired: AtomicBool::new(false) }))
+    }
+
+    /// Writes the backup and the metadata into `dir`, and returns the metadata.
     fn write(
         store: &Store,
         dir: &DiskPath,
-        note: impl FnOnce(),
+        at_moment: impl FnOnce(),
         is_wanted: impl Fn() -> bool,
     ) -> Result<SnapshotMeta> {
         dir.create_dir_all()?;
+        // The metadata must be read at the moment of the backup, because later entries change it.
         let mut meta = None;
-        let in_the_moment = || {
+        let read_meta = || {
             meta = Some(meta_of(store));
-            note();
+            at_moment();
         };
-        let mut goes_on = |_| if is_wanted() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) };
-        store.backup_noting(dir.join(FILES), in_the_moment, &mut goes_on)?;
+        let mut on_progress =
+            |_| if is_wanted() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) };
+        store.backup_noting(dir.join(FILES), read_meta, &mut on_progress)?;
         let meta = meta.unwrap_or_else(|| meta_of(store))?;
         dir.join(META).replace(&meta.to_wire().encode_to_vec())?;
         Ok(meta)
@@ -100,6 +124,7 @@ impl SnapshotFiles {
                         older.retire();
                     }
                 }
+                // The snapshot is not newer, or cannot be read.
                 _ => dir.discard(),
             }
         }
@@ -118,6 +143,7 @@ impl SnapshotFiles {
         Ok(Arc::new(Self::load(&dir, &files.name)?))
     }
 
+    /// Reads the metadata of the snapshot in `dir`.
     fn load(dir: &DiskPath, name: &str) -> Result<Self> {
         let path = dir.join(META);
         let bytes = path.read().map_err(|error| Error::io(format!("read {}", path.display()), &error))?;
@@ -129,7 +155,7 @@ impl SnapshotFiles {
         Ok(Self { meta, name, dir, is_retired: AtomicBool::new(false) })
     }
 
-    /// Removes the files after the last holder.
+    /// Marks the snapshot as replaced, so that its files are removed when its last holder drops it.
     pub(super) fn retire(&self) {
         self.is_retired.store(true, Ordering::Relaxed);
     }
@@ -139,43 +165,56 @@ impl SnapshotFiles {
     pub(crate) fn files(&self) -> Result<Vec<wire::SnapshotFile>> {
         let root = self.path();
         let mut files = Vec::new();
-        for name in root.names()? {
-            if root.join(&name).is_dir() {
-                for inner in root.join(&name).names()? {
-                    files.push(format!("{name}/{inner}"));
-                }
-            } else {
-                files.push(name);
-            }
-        }
-        let sized = files.into_iter().map(|name| {
+        for name in file_names(&root)? {
             let path = root.join(&name);
-            let found = path.length();
-            let bytes = found.map_err(|error| Error::io(format!("inspect {}", path.display()), &error))?;
-            // The Raft log may still write to a linked segment, or cut its unwritten end.
-            let bytes = linked_length(&name).map_or(bytes, |length| length.min(bytes));
-            Ok(wire::SnapshotFile { name, bytes })
-        });
-        sized.collect()
+            let inspected = path.length();
+            let bytes_on_disk =
+                inspected.map_err(|error| Error::io(format!("inspect {}", path.display()), &error))?;
+            // A linked segment is a file that the store shares with the Raft log. The log may still append to
+            // it, or cut its unwritten end, so only the length in its name belongs to the snapshot.
+            let bytes = match linked_length(&name) {
+                Some(length) => length.min(bytes_on_disk),
+                None => bytes_on_disk,
+            };
+            files.push(wire::SnapshotFile { name, bytes });
+        }
+        Ok(files)
     }
 
-    /// The bytes of the segments that are not among `names`, the files of the store (`docs/format.md` §12).
-    pub(super) fn bytes_beyond(&self, names: &[String]) -> Result<u64> {
-        let segments = names.iter().filter_map(|name| name.split_once('.'));
-        let segments: HashSet<_> = segments.collect();
-        // A snapshot names a segment `ID-NONCE-LENGTH.KIND`, and the store names it `ID.KIND`.
-        let dropped = |file: &wire::SnapshotFile| {
-            let (id, rest) = file.name.strip_prefix("segments/")?.split_once('-')?;
-            let (_, kind) = rest.split_once('.')?;
-            (!segments.contains(&(id, kind))).then_some(file.bytes)
+    /// The bytes of those segments of the snapshot that the store no longer has. `store_files` are the names
+    /// of the store's files.
+    pub(super) fn bytes_beyond(&self, store_files: &[String]) -> Result<u64> {
+        // The store names a segment `ID.KIND`, and a snapshot names it `ID-NONCE-LENGTH.KIND`
+        // (`docs/format.md` §12).
+        let store_segments: HashSet<_> = store_files.iter().filter_map(|name| name.split_once('.')).collect();
+        let bytes_if_dropped = |file: &wire::SnapshotFile| {
+            let (id, after_id) = file.name.strip_prefix("segments/")?.split_once('-')?;
+            let (_, kind) = after_id.split_once('.')?;
+            let is_dropped = !store_segments.contains(&(id, kind));
+            is_dropped.then_some(file.bytes)
         };
-        Ok(self.files()?.iter().filter_map(dropped).sum())
+        Ok(self.files()?.iter().filter_map(bytes_if_dropped).sum())
     }
 
     /// The directory with the files.
     pub(crate) fn path(&self) -> DiskPath {
         self.dir.join(FILES)
     }
+}
+
+/// The names of the files in `root` and in its direct subdirectories, relative to `root`.
+fn file_names(root: &DiskPath) -> Result<Vec<String>> {
+    let mut names = Vec::new();
+    for name in root.names()? {
+        if root.join(&name).is_dir() {
+            for inner in root.join(&name).names()? {
+                names.push(format!("{name}/{inner}"));
+            }
+        } else {
+            names.push(name);
+        }
+    }
+    Ok(names)
 }
 
 /// The length in the name of a linked segment of a backup (`docs/format.md` §12).
@@ -195,6 +234,7 @@ impl Drop for SnapshotFiles {
 /// A snapshot for openraft: either one to send, or a received one that is ready to be installed.
 pub(crate) struct SnapshotData {
     pub(crate) files: Arc<SnapshotFiles>,
+    /// The store that was restored from the files; `None` in a snapshot to send.
     pub(super) prepared: Option<PreparedStore>,
 }
 
@@ -237,18 +277,22 @@ impl SnapshotData {
     }
 }
 
-/// A store that can replace the present one.
+/// A store that was restored from a snapshot, and can replace the current store. Dropping it removes its
+/// directory, unless it was taken.
 pub(super) struct PreparedStore {
+    /// `None` until the store has passed its check, and after it was taken.
     machine: Option<Machine>,
-    /// Whether the store became the current one, so that it must stay.
+    /// Whether a caller has taken the store, so that its directory must stay.
     is_taken: bool,
     path: DiskPath,
 }
 
 impl PreparedStore {
+    /// Restores the backup in `files` into a new store, and checks that the store agrees with `meta`.
     fn make(group: &Arc<GroupDirectory>, files: &DiskPath, meta: &SnapshotMeta) -> Result<Self> {
         let path = group.new_store();
         Options::new().environment(files.environment()).open_backups(files)?.restore_replica(&path)?;
+        // From here on, an early return drops `prepared`, which removes the new store.
         let mut prepared = Self { machine: None, path, is_taken: false };
         let machine = Machine::load(group.open_existing_store(&prepared.path)?)?;
         if machine.applied() != meta.last_log_id || *machine.membership() != meta.last_membership {

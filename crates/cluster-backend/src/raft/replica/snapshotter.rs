@@ -1,4 +1,9 @@
-//! Takes snapshots while entries are applied.
+//! `Snapshotter`: takes snapshots of the store while entries are applied, and holds the newest snapshot.
+//!
+//! The group calls `take` or `take_with`, for example before it purges its log. The work runs on a thread
+//! that may block. It writes a backup of the store, which shows one *moment* between two commits, and then
+//! replaces the newest snapshot (`keep`). The applier also calls `keep`, for a snapshot that it has installed
+//! from another node. openraft takes the newest snapshot from here when it has to send one.
 //!
 //! Invariants: only one snapshot is taken at a time. Applying stops only while the moment of the snapshot is
 //! fixed, not while the snapshot waits for a compaction or copies files. The newest snapshot is kept until a
@@ -16,6 +21,7 @@ use crate::error::{Error, ErrorKind, Result};
 /// What a request for a snapshot does if the newest snapshot already has the last applied entry.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum IfCurrent {
+    /// Returns that snapshot.
     Reuse,
     /// Takes a new snapshot. That releases the files which the store has compacted since the last snapshot.
     Replace,
@@ -49,7 +55,8 @@ impl Snapshotter {
         self.newest().and_then(|newest| newest.meta.last_log_id).map(|id| id.index)
     }
 
-    /// The bytes of the newest snapshot that the store has compacted or deleted since.
+    /// The bytes of the newest snapshot that the store has compacted or deleted since. A new snapshot would
+    /// free them.
     pub(crate) fn obsolete_bytes(&self) -> Result<u64> {
         let Some(newest) = self.newest() else { return Ok(0) };
         let store_files = self.group.files_of(&self.view.store())?;
@@ -61,8 +68,9 @@ impl Snapshotter {
     pub(super) fn keep(&self, snapshot: Arc<SnapshotFiles>) {
         let mut newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
         match &*newest {
-            Some(kept) if Arc::ptr_eq(kept, &snapshot) => {}
-            Some(kept) if kept.meta.last_log_id > snapshot.meta.last_log_id => snapshot.retire(),
+            // A snapshot must not retire itself.
+            Some(present) if Arc::ptr_eq(present, &snapshot) => {}
+            Some(present) if present.meta.last_log_id > snapshot.meta.last_log_id => snapshot.retire(),
             _ => {
                 if let Some(older) = newest.replace(snapshot) {
                     older.retire();
@@ -80,12 +88,14 @@ impl Snapshotter {
         self.take_with(IfCurrent::Reuse).await
     }
 
-    /// Takes a snapshot of the present state. `if_current` decides whether the newest snapshot may serve instead.
+    /// Takes a snapshot of the present state. `if_current` decides whether the newest snapshot may serve
+    /// instead.
     ///
     /// # Errors
     ///
     /// If the files cannot be written. Nothing has changed then, and the call can be repeated.
     pub(crate) async fn take_with(self: &Arc<Self>, if_current: IfCurrent) -> Result<Arc<SnapshotFiles>> {
+        // The guard moves to the blocking thread, so the lock stays held even if the caller gives up.
         let taking = Arc::clone(&self.taking).lock_owned().await;
         let snapshotter = Arc::clone(self);
         let taken = env::spawn_blocking(move || {
@@ -93,8 +103,10 @@ impl Snapshotter {
             drop(taking);
             taken
         });
-        let ended = |_| Err(Error::new(ErrorKind::Stopped, "the node is shutting down"));
-        taken.await.unwrap_or_else(ended)
+        match taken.await {
+            Ok(result) => result,
+            Err(_) => Err(Error::new(ErrorKind::Stopped, "the node is shutting down")),
+        }
     }
 
     fn take_blocking(&self, if_current: IfCurrent) -> Result<Arc<SnapshotFiles>> {
@@ -105,11 +117,14 @@ impl Snapshotter {
         {
             return Ok(newest);
         }
-        let mut saved_bytes = 0;
+
         // Stop if a snapshot from another node has replaced the store, or if the store has to be closed.
         let is_wanted = || Arc::ptr_eq(&self.view.store(), &store) && !self.view.progress().failed;
-        let note = || saved_bytes = self.view.unsaved_bytes();
-        let taken = SnapshotFiles::take(&store, &self.group, note, is_wanted)?;
+        // The view counts the bytes that were applied since the last snapshot. This snapshot covers only
+        // those up to its moment.
+        let mut saved_bytes = 0;
+        let at_moment = || saved_bytes = self.view.unsaved_bytes();
+        let taken = SnapshotFiles::take(&store, &self.group, at_moment, is_wanted)?;
         self.view.saved(saved_bytes);
         self.keep(Arc::clone(&taken));
         Ok(taken)

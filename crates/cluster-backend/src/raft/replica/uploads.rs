@@ -1,14 +1,21 @@
-//! Uploads: long values and long writes, which arrive in many entries and are committed by one.
+//! Uploads: long values and long writes, which arrive in many Raft entries and are committed by one.
 //!
-//! - The pieces are system entries of the store. An upload therefore survives a new leader, a restart and a
-//!   snapshot. Reads, watches and the batch log do not see it.
-//! - Each replica also appends the pieces to a stream of its store, the *draft*, for up to 16 uploads at a time. The
-//!   last entry then puts that stream. A replica that has restarted or installed a snapshot since the first piece
-//!   writes the stream at that entry, and applies nothing else meanwhile.
-//! - A value reaches the disk three times: in the Raft log, as pieces, and as a value. Compaction frees the pieces
-//!   after the commit.
-//! - A client discards a dropped upload, and renews an idle one every minute. The leader discards an upload
-//!   after five minutes without a step.
+//! 1. The client sends the upload in *steps*, one in each entry. `plan_step` stores the *piece* of a step as
+//!    a system entry of the store. An upload therefore survives a new leader, a restart and a snapshot, but
+//!    reads, watches and the batch log do not see it.
+//! 2. After the commit of a step, `note_step` also appends the piece of a value to a stream of the store, the
+//!    *draft*. A replica keeps drafts for up to 16 uploads at a time.
+//! 3. A last write refers to the upload, with a `wire::Staged`. `staged_values` turns the draft into the
+//!    value of a put. `join_write` decodes the pieces of a *staged write*, which are called *parts*, into one
+//!    write.
+//! 4. The commit of that write removes the pieces (`add_removal`), and compaction frees their space.
+//!
+//! So a value reaches the disk three times: in the Raft log, as pieces, and as a value. A replica that has
+//! restarted or installed a snapshot since the first piece has no draft. It writes the whole stream at the
+//! last entry, and applies nothing else meanwhile.
+//!
+//! A client discards a dropped upload, and renews an idle upload every minute. The leader discards an upload
+//! after five minutes without a step.
 //!
 //! Invariant: results depend only on the system entries. A replica without the draft copies the pieces at the
 //! commit.
@@ -26,13 +33,14 @@ use super::keys::{self, UploadKind, UploadRecord};
 use crate::command::StagedValues;
 use crate::error::{Error, ErrorKind, Result};
 
-/// The limits are part of the storage format: with other limits a node would give other results.
+// The next three limits are part of the storage format: with other limits a node would give other results.
+/// The most unfinished uploads.
 const UPLOADS_MAX: u64 = 10_000;
-/// One commit removes all pieces of an upload.
+/// The most pieces of an upload, because one commit has to remove them all.
 const PIECES_MAX: u64 = 1 << 19;
-/// The longest batch, plus its framing and its conditions.
+/// The longest staged write: the longest batch, plus space for its framing and its conditions.
 const WRITE_BYTES_MAX: u64 = BATCH_BYTES_MAX + (256 << 20);
-/// Each draft holds a file and 2 MiB of memory.
+/// The most drafts that grow with their uploads. Each holds a file and 2 MiB of memory.
 const DRAFTS_MAX: usize = 16;
 /// An estimate of the header and the key of a piece.
 const PIECE_HEADER_BYTES: u64 = 64;
@@ -40,39 +48,47 @@ const PIECE_HEADER_BYTES: u64 = 64;
 /// The unfinished uploads by id.
 pub(super) struct Uploads {
     store: Store,
+    /// A copy of the records in the store.
     records: BTreeMap<Bytes, UploadRecord>,
     drafts: BTreeMap<Bytes, Draft>,
 }
 
+/// The pieces of a value, written to a stream of the store.
 enum Draft {
+    /// More pieces can be appended.
     Open(Box<StreamWriter>),
+    /// A write has asked for the stream. It is kept in case that write fails or keeps the upload.
     Finished(StagedStream),
 }
 
 /// The ids and records of the uploads in `store`.
-fn records(store: &Store) -> Result<impl Iterator<Item = (Bytes, UploadRecord)> + use<>> {
+fn stored_records(store: &Store) -> Result<impl Iterator<Item = (Bytes, UploadRecord)> + use<>> {
     let entries = store.system_entries(keys::UPLOADS)?.into_iter();
-    Ok(entries
-        .filter_map(|(name, value)| Some((name.slice(keys::UPLOADS.len()..), UploadRecord::decode(&value)?))))
+    Ok(entries.filter_map(|(name, value)| {
+        let id = name.slice(keys::UPLOADS.len()..);
+        let record = UploadRecord::decode(&value)?;
+        Some((id, record))
+    }))
 }
 
 /// The uploads that have had no step since `time_ns`.
 pub(crate) fn idle_uploads(store: &Store, time_ns: u64) -> Result<Vec<Bytes>> {
-    Ok(records(store)?.filter(|(_, record)| record.time_ns < time_ns).map(|(id, _)| id).collect())
+    Ok(stored_records(store)?.filter(|(_, record)| record.time_ns < time_ns).map(|(id, _)| id).collect())
 }
 
 /// The space that the unfinished uploads take in `store`, without their drafts.
 pub(crate) fn upload_bytes(store: &Store) -> Result<u64> {
-    Ok(records(store)?.map(|(_, record)| record.length + record.pieces * PIECE_HEADER_BYTES).sum())
+    Ok(stored_records(store)?.map(|(_, record)| record.length + record.pieces * PIECE_HEADER_BYTES).sum())
 }
 
 impl Uploads {
     pub(super) fn load(store: &Store) -> Result<Self> {
-        Ok(Self { store: store.clone(), records: records(store)?.collect(), drafts: BTreeMap::new() })
+        Ok(Self { store: store.clone(), records: stored_records(store)?.collect(), drafts: BTreeMap::new() })
     }
 
-    /// Adds a step to `batch`. Returns the record after it, for [`Uploads::note`].
-    pub(super) fn plan(
+    /// Adds the system entries of a step to `batch`. Returns the record of the upload after the step, or
+    /// `None` if the step discards the upload. Pass that result to [`Uploads::note_step`] after the commit.
+    pub(super) fn plan_step(
         &self,
         stage: &wire::Stage,
         time_ns: u64,
@@ -83,18 +99,20 @@ impl Uploads {
             Some(Step::Piece(piece)) => (piece, UploadKind::Value),
             Some(Step::Part(part)) => (part, UploadKind::Write),
             Some(Step::Discard(_)) | None => {
-                self.remove(&stage.upload, batch);
+                self.add_removal(&stage.upload, batch);
                 return Ok(None);
             }
         };
         let mut record = match found {
             Some(record) => UploadRecord { time_ns, ..record },
-            None if stage.offset > 0 || bytes.is_empty() => return Err(missing()),
+            // Only a step with bytes at offset 0 begins an upload.
+            None if stage.offset > 0 || bytes.is_empty() => return Err(missing_upload()),
             None => {
                 check_limit("the number of unfinished uploads", self.records.len() as u64 + 1, UPLOADS_MAX)?;
                 UploadRecord { length: 0, pieces: 0, time_ns, kind }
             }
         };
+        // A step without bytes only renews the upload.
         if !bytes.is_empty() {
             check_fits(&record, stage.offset, kind)?;
             batch.put_system(keys::piece_entry(&stage.upload, record.pieces), bytes);
@@ -109,8 +127,9 @@ impl Uploads {
         Ok(Some(record))
     }
 
-    /// Notes a step after its commit.
-    pub(super) fn note(&mut self, stage: &wire::Stage, record: Option<UploadRecord>) {
+    /// Updates the record in memory and the draft, after the commit of a step. `record` is the result of
+    /// [`Uploads::plan_step`].
+    pub(super) fn note_step(&mut self, stage: &wire::Stage, record: Option<UploadRecord>) {
         let Some(record) = record else { return self.forget(&stage.upload) };
         self.records.insert(stage.upload.clone(), record);
         let Some(Step::Piece(piece)) = &stage.step else { return };
@@ -122,9 +141,11 @@ impl Uploads {
         }
     }
 
+    /// Appends a piece to the draft of its upload. After an error the upload has no draft.
     fn extend_draft(&mut self, stage: &wire::Stage, piece: &[u8]) -> Result<()> {
         let mut writer = match self.drafts.remove(&stage.upload) {
             Some(Draft::Open(writer)) => writer,
+            // A draft must begin with the first piece.
             None if stage.offset == 0 && self.drafts.len() < DRAFTS_MAX => Box::new(self.store.stream()?),
             Some(Draft::Finished(_)) | None => return Ok(()),
         };
@@ -134,7 +155,7 @@ impl Uploads {
     }
 
     /// Adds the removal of an upload to `batch`. Call [`Uploads::forget`] after its commit.
-    pub(super) fn remove(&self, id: &Bytes, batch: &mut Batch) {
+    pub(super) fn add_removal(&self, id: &Bytes, batch: &mut Batch) {
         let Some(record) = self.records.get(id) else { return };
         batch.delete_system(keys::upload_entry(id));
         for number in 0..record.pieces {
@@ -142,6 +163,7 @@ impl Uploads {
         }
     }
 
+    /// Removes an upload and its draft from memory.
     pub(super) fn forget(&mut self, id: &Bytes) {
         self.records.remove(id);
         self.drafts.remove(id);
@@ -153,28 +175,33 @@ impl Uploads {
     }
 
     /// Joins the parts of a staged write.
-    pub(super) fn write(&self, staged: &wire::Staged) -> Result<wire::Write> {
+    pub(super) fn join_write(&self, staged: &wire::Staged) -> Result<wire::Write> {
         let parts = self.pieces(staged, UploadKind::Write)?.map(|part| decode_part(&part?));
-        join_parts(parts)?.ok_or_else(missing)
+        join_parts(parts)?.ok_or_else(missing_upload)
     }
 
-    /// The staged values that `write` puts or expects.
-    pub(super) fn values(&mut self, write: &wire::Write) -> Result<StagedValues> {
+    /// The uploaded values of `write`: those that its conditions expect, read into memory, and those that it
+    /// puts, as streams.
+    pub(super) fn staged_values(&mut self, write: &wire::Write) -> Result<StagedValues> {
         let mut values = StagedValues::default();
         let mut expected_bytes = 0_u64;
-        for staged in expected(write) {
+        for staged in uploads_in_conditions(write) {
             expected_bytes = expected_bytes.saturating_add(staged.length);
             check_limit("the length in bytes of the expected values", expected_bytes, VALUE_BYTES_MAX)?;
             let pieces: Vec<Bytes> = self.pieces(staged, UploadKind::Value)?.collect::<Result<_>>()?;
             values.expected.insert(staged.upload.clone(), pieces.concat().into());
         }
-        for staged in stored(write) {
-            values.streams.insert(staged.upload.clone(), self.stream(staged)?);
+        for staged in uploads_in_puts(write) {
+            values.streams.insert(staged.upload.clone(), self.finish_draft(staged)?);
         }
         Ok(values)
     }
 
-    fn stream(&mut self, staged: &wire::Staged) -> Result<StagedStream> {
+    /// The stream with the value of a complete upload. Without a draft, this writes the stream from the
+    /// pieces.
+    fn finish_draft(&mut self, staged: &wire::Staged) -> Result<StagedStream> {
+        // This reads nothing yet. It checks the upload, so that a replica with a draft refuses the same
+        // writes as a replica without it.
         let pieces = self.pieces(staged, UploadKind::Value)?;
         let stream = match self.drafts.remove(&staged.upload) {
             Some(Draft::Finished(stream)) => stream,
@@ -197,25 +224,30 @@ impl Uploads {
         staged: &wire::Staged,
         kind: UploadKind,
     ) -> Result<impl Iterator<Item = Result<Bytes>> + use<>> {
-        pieces(&self.store, self.records.get(&staged.upload).ok_or_else(missing)?, staged, kind)
+        let record = self.records.get(&staged.upload).ok_or_else(missing_upload)?;
+        read_pieces(&self.store, record, staged, kind)
     }
 }
 
 /// Joins the parts of a staged write outside the state machine; `None` if `store` lacks a part.
 pub(crate) fn staged_write(store: &Store, staged: &wire::Staged) -> Result<Option<wire::Write>> {
-    let record = || Ok::<_, Error>(store.get_system(keys::upload_entry(&staged.upload))?);
-    let found = record()?.and_then(|value| UploadRecord::decode(&value));
+    let read_record = || Ok::<_, Error>(store.get_system(keys::upload_entry(&staged.upload))?);
+    let Some(record) = read_record()?.and_then(|value| UploadRecord::decode(&value)) else { return Ok(None) };
     // A new leader may not have applied the last parts yet, so only the state machine can refuse the length.
-    let Some(found) = found.filter(|found| found.length == staged.length) else { return Ok(None) };
-    let parts = pieces(store, &found, staged, UploadKind::Write)?;
+    if record.length != staged.length {
+        return Ok(None);
+    }
+    let parts = read_pieces(store, &record, staged, UploadKind::Write)?;
     match join_parts(parts.map(|part| decode_part(&part?).map_err(Error::from))) {
-        // An earlier attempt has committed it meanwhile.
-        Err(_) if record()?.is_none() => Ok(None),
+        // The upload has vanished during the read, for example because an earlier attempt has committed it.
+        Err(_) if read_record()?.is_none() => Ok(None),
         joined => joined,
     }
 }
 
-fn pieces(
+/// Checks that the upload with this `record` has the length of `staged` and this `kind`. Returns its pieces,
+/// which are read as they are taken.
+fn read_pieces(
     store: &Store,
     record: &UploadRecord,
     staged: &wire::Staged,
@@ -235,17 +267,17 @@ fn pieces(
 
 /// The uploads that `write` refers to as values.
 pub(super) fn used_by(write: &wire::Write) -> impl Iterator<Item = &wire::Staged> {
-    expected(write).chain(stored(write))
+    uploads_in_conditions(write).chain(uploads_in_puts(write))
 }
 
-fn expected(write: &wire::Write) -> impl Iterator<Item = &wire::Staged> {
+fn uploads_in_conditions(write: &wire::Write) -> impl Iterator<Item = &wire::Staged> {
     write.conditions.iter().filter_map(|condition| match &condition.expect {
         Some(Expect::StagedValue(staged)) => Some(staged),
         _ => None,
     })
 }
 
-fn stored(write: &wire::Write) -> impl Iterator<Item = &wire::Staged> {
+fn uploads_in_puts(write: &wire::Write) -> impl Iterator<Item = &wire::Staged> {
     write.kinds().filter_map(|kind| match kind {
         Kind::PutStaged(put) => put.value.as_ref(),
         Kind::PutHashed(put) => put.staged.as_ref(),
@@ -259,14 +291,14 @@ fn append(writer: &mut StreamWriter, piece: &[u8]) -> Result<()> {
 
 /// Refuses an upload that is not of this `kind`, or does not have exactly this `length` so far.
 fn check_fits(record: &UploadRecord, length: u64, kind: UploadKind) -> Result<()> {
-    let text = if record.kind != kind {
-        "an upload holds either a value or a write, and this one holds the other".to_owned()
-    } else if record.length != length {
-        format!("the upload has {} bytes, not {length}", record.length)
-    } else {
-        return Ok(());
-    };
-    Err(Error::new(ErrorKind::InvalidInput, format!("{text}; nothing was written")))
+    let refuse = |why: &str| Err(Error::new(ErrorKind::InvalidInput, format!("{why}; nothing was written")));
+    if record.kind != kind {
+        return refuse("an upload holds either a value or a write, and this one holds the other");
+    }
+    if record.length != length {
+        return refuse(&format!("the upload has {} bytes, not {length}", record.length));
+    }
+    Ok(())
 }
 
 fn check_limit(measure: &str, actual: u64, limit: u64) -> Result<()> {
@@ -277,7 +309,7 @@ fn check_limit(measure: &str, actual: u64, limit: u64) -> Result<()> {
     Err(Error::new(ErrorKind::LimitExceeded, text))
 }
 
-fn missing() -> Error {
+fn missing_upload() -> Error {
     let text = "the cluster does not have the upload: it was committed or discarded, or it was idle for five \
          minutes; nothing was written";
     Error::new(ErrorKind::InvalidInput, text)

@@ -1,4 +1,11 @@
-//! The state machine for the rest of the node: its store and its progress.
+//! `View`: the state machine as the rest of the node sees it: its store, its progress and its members.
+//!
+//! The thread that applies entries updates the view, with the `pub(super)` methods at the end of this file.
+//! Readers fetch the present store with `store`, and wait for an entry or a commit with `applied` or
+//! `sequence`. The store is not fixed, because a snapshot from another node replaces it with a new store.
+//!
+//! Progress has two counters. The *index* numbers the entries of the Raft log. The *sequence* numbers the
+//! commits of the store, and one entry may take no sequence, one, or several.
 //!
 //! Invariant: the returned store has at least the progress reported before. When a snapshot replaces the
 //! store, the store changes first and then the progress. Long-running readers should fetch the store again
@@ -86,7 +93,7 @@ impl View {
         self.progress.subscribe()
     }
 
-    /// Stops the applying thread from waiting for disk space.
+    /// Announces that the group is stopping, so that the applying thread no longer waits for disk space.
     pub(crate) fn begin_ending(&self) {
         self.is_ending.store(true, Ordering::Relaxed);
     }
@@ -105,11 +112,12 @@ impl View {
         self.members().highest_id
     }
 
-    /// Whether an applied entry has removed the member `id`. Ids are never reused, and a higher one may belong to
-    /// a member that a later entry adds.
+    /// Whether an applied entry has removed the member `id`.
     pub(crate) fn has_removed(&self, id: u32) -> bool {
         let members = self.members();
-        u64::from(id) <= members.highest_id && members.membership.membership().get_node(&NodeId(id)).is_none()
+        // Ids only grow and are never reused. A higher id may belong to a member that a later entry adds.
+        let was_assigned = u64::from(id) <= members.highest_id;
+        was_assigned && members.membership.membership().get_node(&NodeId(id)).is_none()
     }
 
     /// Bytes of the commands applied since the last snapshot.
@@ -141,11 +149,12 @@ impl View {
         drop(self.watch().wait_for(|progress| progress.closed).await);
     }
 
-    async fn wait(&self, done: impl Fn(&Progress) -> bool) -> Result<()> {
+    /// Waits until the progress satisfies `is_reached`. Fails if the state machine stops before that.
+    async fn wait(&self, is_reached: impl Fn(&Progress) -> bool) -> Result<()> {
         let mut receiver = self.watch();
-        let progress = receiver.wait_for(|progress| progress.failed || done(progress)).await;
+        let progress = receiver.wait_for(|progress| progress.failed || is_reached(progress)).await;
         match progress {
-            Ok(progress) if done(&progress) => Ok(()),
+            Ok(progress) if is_reached(&progress) => Ok(()),
             _ if self.is_ending() => Err(Error::new(ErrorKind::Stopped, "the node is shutting down")),
             _ => Err(Error::new(
                 ErrorKind::Stopped,
@@ -162,6 +171,8 @@ impl View {
         *self.members() = AppliedMembers { membership, highest_id };
     }
 
+    /// Publishes that the entry `applied` was applied, and that the store has reached the commit `sequence`.
+    /// The entry adds `bytes` to the unsaved bytes.
     pub(super) fn advance(&self, applied: Option<LogId>, sequence: u64, bytes: u64) {
         self.unsaved_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.progress.send_modify(|progress| {
@@ -172,15 +183,17 @@ impl View {
 
     /// Records that a new snapshot covers this many of the unsaved bytes.
     pub(super) fn saved(&self, bytes: u64) {
-        let less = |unsaved: u64| Some(unsaved.saturating_sub(bytes));
+        let subtract = |unsaved: u64| Some(unsaved.saturating_sub(bytes));
         // The closure never returns `None`, so this cannot fail.
-        self.unsaved_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less).unwrap_or_default();
+        self.unsaved_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, subtract).unwrap_or_default();
     }
 
+    /// Publishes that no more entries will be applied, which ends all waits for entries and commits.
     pub(super) fn fail(&self) {
         self.progress.send_modify(|progress| progress.failed = true);
     }
 
+    /// Publishes that the store is closed.
     pub(super) fn close(&self) {
         self.progress.send_modify(|progress| {
             progress.failed = true;
@@ -188,6 +201,7 @@ impl View {
         });
     }
 
+    /// Replaces the store by that of an installed snapshot, whose last entry is `applied`.
     pub(super) fn swap(&self, store: Store, applied: Option<LogId>) {
         let sequence = store.sequence().0;
         self.store.store(Arc::new(store));

@@ -1,4 +1,17 @@
-//! Applies a write alone: an ordinary one, a step of an upload, or a write that refers to uploads.
+//! Applies a write that has a Raft entry of its own, as opposed to a write in a bundle.
+//!
+//! A long value or write arrives as an *upload*: many entries carry its pieces, and a last entry refers to
+//! them. So a write is one of three things: a step of an upload (`apply_upload_step`), a *staged* write whose
+//! operations are in an upload, or an ordinary write, which may refer to uploaded values. The last two take
+//! these steps:
+//!
+//! 1. `prepare` converts the write to a batch of the engine.
+//! 2. `apply_write` refuses the write if its response would be too long, and sets the limits of the batch. It
+//!    adds the removal of the uploads that the write uses up, and the new *offsets*, the count of written
+//!    bytes.
+//! 3. `commit_write` adds the position in the Raft log and the result of the request, and commits the batch.
+//!
+//! An error that every replica gets becomes the result of the write. Any other error fails the entry.
 //!
 //! Invariant: the uploads and the count of bytes in memory change only after their commit, so an entry can be
 //! applied again after a full disk.
@@ -12,8 +25,9 @@ use pentad_engine::Batch;
 use pentad_protocol::wire::complete::{self as wire, command::Kind, command_result, operation};
 
 use super::machine::{
-    Machine, Request, Tail, add_entry, empty_batch_at, fatal, known_level, level_of, written,
+    Machine, Request, Tail, add_bookkeeping, empty_batch_at, fatal, known_level, level_of, result_of_write,
 };
+use super::offsets::Offsets;
 use super::{namespaces, previous, uploads};
 use crate::command::{batch_of, convert_deadlines};
 use crate::error::Result;
@@ -22,16 +36,27 @@ use crate::raft::types::Entry;
 /// From this level on, a node copies streams into its log, and counts each key of overlapping ranges once.
 const NEW_COUNTING_LEVEL: u32 = 4;
 
-/// A write that is ready for its commit.
+/// A write that was converted to a batch.
 struct PreparedWrite {
     /// The joined parts of a staged write, which stand in for the write of the command.
     joined: Option<wire::Write>,
     batch: Batch,
 }
 
+/// The batch of a write, and the changes to the machine that follow if the batch is applied.
+struct PlannedCommit {
+    batch: Batch,
+    /// The last commit of the store before the write.
+    last_sequence: u64,
+    /// The count of bytes after the write.
+    offsets: Offsets,
+    /// The ids of the uploads that the batch removes.
+    used_up_uploads: BTreeSet<Bytes>,
+}
+
 impl Machine {
     /// Applies a write as one commit, together with its position in the log and the result of its request.
-    pub(super) fn write(
+    pub(super) fn apply_write(
         &mut self,
         entry: &Entry,
         command: &wire::Command,
@@ -39,7 +64,9 @@ impl Machine {
         write: &wire::Write,
     ) -> io::Result<command_result::Result> {
         let staged = match write.kinds().next() {
-            Some(operation::Kind::Stage(stage)) => return self.stage(entry, command, request, stage),
+            Some(operation::Kind::Stage(stage)) => {
+                return self.apply_upload_step(entry, command, request, stage);
+            }
             Some(operation::Kind::StagedWrite(staged)) => Some(staged),
             _ => None,
         };
@@ -51,61 +78,85 @@ impl Machine {
             Err(error) => return Err(fatal(error)),
         };
         let write = joined.as_ref().unwrap_or(write);
+
         if let Some(error) = previous::refusal(&self.store, write).map_err(|error| fatal(error.into()))? {
             return self.refuse(entry, command, request, error);
         }
         if matches!(command.kind, Some(Kind::Write(_))) {
-            // Older nodes cannot delete more keys, so all nodes refuse it.
+            // Older nodes limit the keys that the ranges of such a command delete. All replicas must refuse
+            // the same writes, so this node applies that limit too.
             batch.limit_ranges();
         }
         self.set_counting_rules(write, &mut batch).map_err(fatal)?;
-        let used = uploads::used_by(write).chain(staged).filter(|staged| !staged.keep);
-        let used: BTreeSet<Bytes> = used.map(|staged| staged.upload.clone()).collect();
-        for id in &used {
-            self.uploads.remove(id, &mut batch);
+
+        let used_up_uploads = uploads_used_up_by(write, staged);
+        for id in &used_up_uploads {
+            self.uploads.add_removal(id, &mut batch);
         }
-        let last = self.store.sequence().0;
-        let is_extended = level_of(command) > 0;
-        let offsets = if self.used_level > 0 || is_extended {
-            self.offsets.record(last, write, |name, value| {
+        let last_sequence = self.store.sequence().0;
+        // Bytes count from the first write of level 1 or higher on, because older nodes do not count them.
+        let counts_bytes = self.used_level > 0 || level_of(command) > 0;
+        let offsets = if counts_bytes {
+            self.offsets.record(last_sequence, write, |name, value| {
                 batch.put_system(name, value);
             })
         } else {
             self.offsets
         };
+
         // The batch has its own operations, and the commit needs the memory.
         drop(joined);
-        let tail = |offsets| is_extended.then_some(Tail { last, offsets });
+        let commit = PlannedCommit { batch, last_sequence, offsets, used_up_uploads };
+        self.commit_write(entry, command, request, commit)
+    }
+
+    /// Commits a write, and then updates the state in memory. If the store does not apply the batch, this
+    /// commits only the position and the result.
+    fn commit_write(
+        &mut self,
+        entry: &Entry,
+        command: &wire::Command,
+        request: Option<Request>,
+        commit: PlannedCommit,
+    ) -> io::Result<command_result::Result> {
+        let PlannedCommit { mut batch, last_sequence, offsets, used_up_uploads } = commit;
+        // Only the result of a write of level 1 or higher reports the end of the log.
+        let reports_tail = level_of(command) > 0;
+        let tail = |offsets| reports_tail.then_some(Tail { last: last_sequence, offsets });
         self.add_level(entry, &mut batch);
-        add_entry(&mut batch, entry, command, request.as_ref(), tail(offsets));
+        add_bookkeeping(&mut batch, entry, command, request.as_ref(), tail(offsets));
         match self.store.commit(batch) {
             Ok(outcome) if outcome.applied => {
                 self.offsets = offsets;
-                for id in &used {
+                for id in &used_up_uploads {
                     self.uploads.forget(id);
                 }
-                let result = written(&outcome, tail(offsets));
+                let result = result_of_write(&outcome, tail(offsets));
                 if let Some(request) = request {
-                    self.settle(request, entry.log_id.index, result.encoded_len());
+                    self.remember_request(request, entry.log_id.index, result.encoded_len());
                 }
                 Ok(result)
             }
             // The conditions failed, so the batch was not written, including its system entries.
             Ok(outcome) => {
-                let result = written(&outcome, tail(self.offsets));
-                self.answer(entry, empty_batch_at(command), request, result)
+                let result = result_of_write(&outcome, tail(self.offsets));
+                self.commit_result(entry, empty_batch_at(command), request, result)
             }
             Err(error) if is_deterministic(&error) => self.refuse(entry, command, request, error.into()),
             Err(error) => Err(fatal(error.into())),
         }
     }
 
-    /// Makes this replica refuse the same long moves and range deletes as the other members. The recorded level comes
-    /// from the log, so all replicas change the rules at the same entry.
+    /// Chooses how the batch counts moved values and deleted ranges towards the limits of a commit.
+    ///
+    /// Versions count them differently, and all replicas must refuse the same writes. So a replica follows
+    /// the older rules while the cluster may have an older member. The recorded level comes from the log, so
+    /// all replicas change the rules at the same entry.
     fn set_counting_rules(&self, write: &wire::Write, batch: &mut Batch) -> Result<()> {
         use operation::Kind::{DeleteRange, Rename, SetExpiry};
         let reads_store = write.kinds().any(|kind| matches!(kind, Rename(_) | SetExpiry(_) | DeleteRange(_)));
-        if !reads_store && uploads::used_by(write).next().is_none() {
+        let do_rules_matter = reads_store || uploads::used_by(write).next().is_some();
+        if !do_rules_matter {
             return Ok(());
         }
         let known = known_level(&self.store)?;
@@ -126,23 +177,25 @@ impl Machine {
         write: &wire::Write,
         staged: Option<&wire::Staged>,
     ) -> Result<PreparedWrite> {
-        let mut joined = staged.map(|staged| self.uploads.write(staged)).transpose()?;
-        // The leader has not seen the operations of a staged write.
+        let mut joined = staged.map(|staged| self.uploads.join_write(staged)).transpose()?;
+        // The leader converts the deadlines of an ordinary write to store time. It has not seen the
+        // operations of a staged write, so each replica converts them here.
         if let Some(joined) = &mut joined {
             convert_deadlines(joined, &self.store);
             joined.merges_hashes = write.merges_hashes;
         }
         let write = joined.as_ref().unwrap_or(write);
         namespaces::make(&self.store, write)?;
+        // With the record of the Raft log, the store can refer to long values there instead of copying them.
         let record =
             if let EntryPayload::Normal(command) = &entry.payload { command.record.as_ref() } else { None };
-        let staged_values = self.uploads.values(write)?;
+        let staged_values = self.uploads.staged_values(write)?;
         let batch = batch_of(write, record, &staged_values, &|name| namespaces::find(&self.store, name))?;
         Ok(PreparedWrite { joined, batch })
     }
 
     /// Applies one step of an upload.
-    fn stage(
+    fn apply_upload_step(
         &mut self,
         entry: &Entry,
         command: &wire::Command,
@@ -150,16 +203,23 @@ impl Machine {
         stage: &wire::Stage,
     ) -> io::Result<command_result::Result> {
         let mut batch = empty_batch_at(command);
-        let record = match self.uploads.plan(stage, command.time_ns, &mut batch) {
+        let record = match self.uploads.plan_step(stage, command.time_ns, &mut batch) {
             Ok(record) => record,
             Err(error) => return self.refuse(entry, command, request, error),
         };
         let mut result = wire::WriteResult { applied: true, ..wire::WriteResult::default() };
         Tail { last: self.store.sequence().0, offsets: self.offsets }.fill(&mut result);
-        let result = self.answer(entry, batch, request, command_result::Result::Write(result))?;
-        self.uploads.note(stage, record);
+        let result = self.commit_result(entry, batch, request, command_result::Result::Write(result))?;
+        self.uploads.note_step(stage, record);
         Ok(result)
     }
+}
+
+/// The ids of the uploads that end with `write`: those of its values, and the upload `staged` that holds the
+/// write itself. An upload stays if the client has asked to keep it.
+fn uploads_used_up_by<'w>(write: &'w wire::Write, staged: Option<&'w wire::Staged>) -> BTreeSet<Bytes> {
+    let used = uploads::used_by(write).chain(staged);
+    used.filter(|upload| !upload.keep).map(|upload| upload.upload.clone()).collect()
 }
 
 /// Whether every node gets this error, because it follows from the command and the state and not from the
