@@ -1,4 +1,15 @@
-//! The rows that leave the table of requests, and the store, together with the next applied request.
+//! `Eviction`: the plan of what leaves the table of requests when the next request is applied.
+//!
+//! The table has a *row* with the result of each applied request. `Eviction::new` only reads the table, and
+//! plans:
+//!
+//! 1. The rows that the new request *settles* leave. Their client has promised not to repeat those requests.
+//! 2. If the table is still too full, its oldest rows are *evicted*. Each raises the *watermark* of its
+//!    client: the number below which no request of that client is applied any more.
+//! 3. The watermark of the new request's client is removed, if the request settles all numbers below it.
+//! 4. If there are too many watermarks, the oldest are *dropped*.
+//!
+//! The state machine then writes the plan to the store (`entries` or `add_to`), and applies it to the table.
 //!
 //! Invariant: an evicted row leaves a watermark above its number in the same commit. A settled row needs no
 //! watermark, because the new row of its client implies it.
@@ -12,6 +23,7 @@ use crate::raft::replica::keys::{RequestKey, SystemEntry, WatermarkRecord, reque
 
 #[derive(Debug, Default)]
 pub(in crate::raft::replica) struct Eviction {
+    /// The rows that leave, whether settled or evicted.
     rows: Vec<RequestKey>,
     /// The new watermark of each client that loses a row to the limits.
     raised: BTreeMap<ClientId, WatermarkRecord>,
@@ -22,27 +34,36 @@ pub(in crate::raft::replica) struct Eviction {
 }
 
 impl Eviction {
+    /// Plans the changes for the new request `key`, which settles its client's requests below
+    /// `settled_below`.
     pub(super) fn new(table: &Requests, key: &RequestKey, settled_below: u64) -> Self {
         let RequestKey { client, number } = key;
         debug_assert!(settled_below <= *number, "a request settles those before it");
-        let known = table.clients.get(client);
-        let settled_rows = known.into_iter().flat_map(|known| known.rows.range(..settled_below));
-        let rows: Vec<RequestKey> =
-            settled_rows.map(|(&number, _)| RequestKey { client: *client, number }).collect();
+        let mut rows = Vec::new();
+        if let Some(own) = table.clients.get(client) {
+            let settled_rows = own.rows.range(..settled_below);
+            rows = settled_rows.map(|(&number, _)| RequestKey { client: *client, number }).collect();
+        }
         let mut eviction = Self { rows, ..Self::default() };
-        eviction.evict(table, |key| key.client == *client && key.number < settled_below);
+
+        let is_settled = |row: &RequestKey| row.client == *client && row.number < settled_below;
+        eviction.evict_oldest_rows(table, is_settled);
+
+        // A watermark that has just been raised must stay.
         if let Some(watermark) = table.watermark(client)
             && watermark.below <= settled_below
             && !eviction.raised.contains_key(client)
         {
             eviction.settled = Some(*client);
         }
+
         eviction.drop_oldest_watermarks(table);
         eviction
     }
 
-    /// Evicts the oldest rows until the rest and a new one fit. Rows that leave anyway do not count.
-    fn evict(&mut self, table: &Requests, is_removed_anyway: impl Fn(&RequestKey) -> bool) {
+    /// Evicts the oldest rows until the table is within its limits and has space for one more row. The rows
+    /// for which `is_settled` holds are in `self.rows` already, and leave without a watermark.
+    fn evict_oldest_rows(&mut self, table: &Requests, is_settled: impl Fn(&RequestKey) -> bool) {
         let bytes_of = |key: &RequestKey| table.row(key).map_or(0, |row| row.bytes);
         let mut rows_left = table.by_index.len() - self.rows.len();
         let mut bytes_left = table.bytes - self.rows.iter().map(bytes_of).sum::<u64>();
@@ -50,24 +71,28 @@ impl Eviction {
             if rows_left < table.limits.rows && bytes_left <= table.limits.bytes {
                 break;
             }
-            if is_removed_anyway(key) {
+            if is_settled(key) {
                 continue;
             }
             self.rows.push(*key);
             rows_left -= 1;
             bytes_left -= bytes_of(key);
             let RequestKey { client, number } = *key;
-            let before = self.raised.get(&client).copied().or(table.watermark(&client));
-            let below = number.saturating_add(1).max(before.map_or(0, |watermark| watermark.below));
+            // Requests may be applied out of order, so an earlier eviction may have set a higher watermark.
+            let old_watermark = self.raised.get(&client).copied().or(table.watermark(&client));
+            let below = number.saturating_add(1).max(old_watermark.map_or(0, |watermark| watermark.below));
             self.raised.insert(client, WatermarkRecord { index: *index, below });
         }
     }
 
     /// Drops the oldest watermarks until the rest fit. The raised watermarks are newer than all others.
     fn drop_oldest_watermarks(&mut self, table: &Requests) {
+        // Count the watermarks that the table would have after the steps so far.
         let is_new = |client: &&ClientId| table.watermark(client).is_none();
         let mut count = table.watermarks.len() + self.raised.keys().filter(is_new).count();
         count -= usize::from(self.settled.is_some());
+
+        // Drop the watermarks that this plan has not touched, oldest first.
         for (_, client) in &table.watermarks {
             if count <= table.limits.watermarks {
                 return;
@@ -77,10 +102,13 @@ impl Eviction {
                 count -= 1;
             }
         }
-        let mut newest: Vec<(u64, ClientId)> =
+
+        // If there are still too many, drop the oldest of the watermarks that this plan has raised.
+        let mut raised_by_age: Vec<(u64, ClientId)> =
             self.raised.iter().map(|(client, watermark)| (watermark.index, *client)).collect();
-        newest.sort_unstable();
-        for (_, client) in newest.into_iter().take(count.saturating_sub(table.limits.watermarks)) {
+        raised_by_age.sort_unstable();
+        let excess = count.saturating_sub(table.limits.watermarks);
+        for (_, client) in raised_by_age.into_iter().take(excess) {
             self.raised.remove(&client);
             self.dropped.push(client);
         }
@@ -107,13 +135,13 @@ impl Eviction {
         self.rows.iter().map(|key| &key.client).chain(&self.dropped)
     }
 
-    /// The changed system entries.
+    /// The changes to the store's system entries: each name with its new value, or with `None` for a delete.
     pub(in crate::raft::replica) fn entries(&self) -> impl Iterator<Item = SystemEntry> + '_ {
         let rows = self.rows.iter().map(|key| (request_entry(key), None));
         let raised =
             self.raised.iter().map(|(client, watermark)| (watermark_entry(client), Some(watermark.encode())));
-        let gone = self.dropped.iter().chain(&self.settled).map(|client| (watermark_entry(client), None));
-        rows.chain(raised).chain(gone)
+        let removed = self.dropped.iter().chain(&self.settled).map(|client| (watermark_entry(client), None));
+        rows.chain(raised).chain(removed)
     }
 
     /// Adds these changes to a commit.

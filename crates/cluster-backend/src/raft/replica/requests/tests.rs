@@ -1,4 +1,11 @@
-//! Compares the table with the system entries that a store would hold. They must match after every request.
+//! Tests of the table of requests, which lets a replica recognize a repeated request.
+//!
+//! The table has a *row* for each applied request. A row leaves when its client *settles* it, by promising
+//! not to repeat it, or when the full table *evicts* it. An eviction leaves a *watermark*, below which the
+//! client's requests count as forgotten.
+//!
+//! `Stored` keeps the system entries that a store would hold beside the table, so that a test can compare the
+//! table with what a restart would load.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,8 +14,14 @@ use pentad_testkit::{Random, until};
 
 use super::*;
 
+/// Two clients.
 const A: ClientId = [1; 16];
 const B: ClientId = [2; 16];
+
+/// Limits that a few requests do not reach. A test changes the limits that it is about.
+const ROOMY: Limits = Limits { rows: 100, bytes: 1 << 20, watermarks: 10 };
+/// The length of a result in the tests that do not depend on it.
+const RESULT_BYTES: usize = 5;
 
 fn request(client: ClientId, number: u64) -> RequestKey {
     RequestKey { client, number }
@@ -18,16 +31,18 @@ fn request(client: ClientId, number: u64) -> RequestKey {
 struct Stored {
     table: Requests,
     entries: BTreeMap<Vec<u8>, Vec<u8>>,
+    /// The index of the last Raft entry. Each request has an entry of its own.
     index: u64,
 }
 
 impl Stored {
-    fn new(rows: usize, bytes: u64, watermarks: usize) -> Self {
-        let table = Requests { limits: Limits { rows, bytes, watermarks }, ..Requests::default() };
+    fn new(limits: Limits) -> Self {
+        let table = Requests { limits, ..Requests::default() };
         Self { table, entries: BTreeMap::new(), index: 0 }
     }
 
-    /// Applies a new request whose result has `bytes` bytes.
+    /// Applies the new request `key`, which settles its client's requests below `settled_below`. Its result
+    /// has `bytes` bytes.
     fn apply(&mut self, key: RequestKey, settled_below: u64, bytes: usize) {
         assert_eq!(self.table.lookup(&key), RequestStatus::New);
         self.index += 1;
@@ -41,6 +56,7 @@ impl Stored {
         }
         let mut record =
             RequestRecord::encode(self.index, settled_below, &command_result::Result::Clock(Nothing {}));
+        // Only the length of the result matters. It follows a header of 16 bytes.
         record.resize(16 + bytes, 0);
         self.entries.insert(super::super::keys::request_entry(&key), record);
         let bytes = bytes.try_into().unwrap();
@@ -49,6 +65,7 @@ impl Stored {
 
     /// The table as loaded after a restart.
     fn loaded(&self) -> Requests {
+        // `load` ignores the entries with other names, so both arguments can have all entries.
         let pairs = || self.entries.iter().map(|(name, value)| (name.clone().into(), value.clone().into()));
         Requests { limits: self.table.limits, ..Requests::load(pairs(), pairs()) }
     }
@@ -56,14 +73,16 @@ impl Stored {
 
 #[test]
 fn f19_an_applied_request_is_known_until_it_is_settled() {
-    let mut stored = Stored::new(100, 1 << 20, 10);
-    stored.apply(request(A, 1), 1, 5);
-    stored.apply(request(A, 2), 1, 5);
+    let mut stored = Stored::new(ROOMY);
+    stored.apply(request(A, 1), 1, RESULT_BYTES);
+    stored.apply(request(A, 2), 1, RESULT_BYTES);
     let table = &stored.table;
     assert_eq!(table.lookup(&request(A, 1)), RequestStatus::Answered);
     assert_eq!(table.lookup(&request(A, 3)), RequestStatus::New);
     assert_eq!(table.lookup(&request(B, 1)), RequestStatus::New);
-    stored.apply(request(A, 3), 3, 5);
+
+    // Request 3 settles the requests 1 and 2, so only its own row remains.
+    stored.apply(request(A, 3), 3, RESULT_BYTES);
     assert_eq!(stored.table.lookup(&request(A, 1)), RequestStatus::Settled);
     assert_eq!(stored.table.lookup(&request(A, 3)), RequestStatus::Answered);
     assert_eq!(stored.table.by_index.len(), 1);
@@ -71,15 +90,17 @@ fn f19_an_applied_request_is_known_until_it_is_settled() {
 
 #[test]
 fn a_request_that_settles_itself_is_still_taken_up() {
-    let mut stored = Stored::new(100, 1 << 20, 10);
-    stored.apply(request(A, 1), 9, 5);
+    let mut stored = Stored::new(ROOMY);
+    // Request 1 claims to settle all requests below 9, which would include itself.
+    stored.apply(request(A, 1), 9, RESULT_BYTES);
     assert_eq!(stored.table.lookup(&request(A, 1)), RequestStatus::Answered);
 }
 
 #[test]
 fn f19_requests_under_way_together_are_applied_in_any_order() {
-    let mut stored = Stored::new(100, 1 << 20, 10);
-    stored.apply(request(A, 3), 2, 5);
+    let mut stored = Stored::new(ROOMY);
+    // Request 3 overtakes request 2, and settles only request 1.
+    stored.apply(request(A, 3), 2, RESULT_BYTES);
     assert_eq!(stored.table.lookup(&request(A, 2)), RequestStatus::New);
     assert_eq!(stored.table.lookup(&request(A, 1)), RequestStatus::Settled);
 }
@@ -88,19 +109,21 @@ fn f19_requests_under_way_together_are_applied_in_any_order() {
 /// applied twice.
 #[test]
 fn f19_an_evicted_request_never_counts_as_new_again() {
-    let mut stored = Stored::new(3, 1 << 20, 10);
+    let mut stored = Stored::new(Limits { rows: 3, ..ROOMY });
     for number in 1..=5 {
-        stored.apply(request(A, number), 0, 5);
+        stored.apply(request(A, number), 0, RESULT_BYTES);
     }
     assert_eq!(stored.table.by_index.len(), 3);
-    for (number, seen) in
+    // Three rows fit, so the requests 1 and 2 were evicted.
+    for (number, status) in
         [(2, RequestStatus::Forgotten), (3, RequestStatus::Answered), (6, RequestStatus::New)]
     {
-        assert_eq!(stored.table.lookup(&request(A, number)), seen);
+        assert_eq!(stored.table.lookup(&request(A, number)), status);
     }
-    // The same holds if the client has no other row in the table.
+
+    // Client B pushes all rows of client A out. The watermark of client A remains.
     for number in 1..=3 {
-        stored.apply(request(B, number), 0, 5);
+        stored.apply(request(B, number), 0, RESULT_BYTES);
     }
     assert_eq!(stored.table.lookup(&request(A, 5)), RequestStatus::Forgotten);
     assert_eq!(stored.table.lookup(&request(A, 6)), RequestStatus::New, "the client can go on");
@@ -109,22 +132,26 @@ fn f19_an_evicted_request_never_counts_as_new_again() {
 
 #[test]
 fn results_that_are_too_long_together_go_in_the_order_of_the_log() {
-    let mut stored = Stored::new(100, 20, 10);
+    let mut stored = Stored::new(Limits { bytes: 20, ..ROOMY });
     for number in 1..=9 {
         stored.apply(request(B, number), 0, 10);
     }
+    // The limit of 20 bytes does not count the newest row, so the requests 7 to 9 remain.
     assert_eq!((stored.table.by_index.len(), stored.table.bytes), (3, 30));
     assert_eq!(stored.table.lookup(&request(B, 6)), RequestStatus::Forgotten);
 }
 
 #[test]
 fn a_watermark_is_dropped_when_its_client_has_settled_the_requests_below_it() {
-    let mut stored = Stored::new(2, 1 << 20, 10);
+    let mut stored = Stored::new(Limits { rows: 2, ..ROOMY });
     for number in 1..=4 {
-        stored.apply(request(A, number), 1, 5);
+        stored.apply(request(A, number), 1, RESULT_BYTES);
     }
+    // The requests 1 and 2 were evicted.
     assert_eq!(stored.table.watermarks.len(), 1);
-    stored.apply(request(A, 5), 5, 5);
+
+    // Request 5 settles all earlier requests.
+    stored.apply(request(A, 5), 5, RESULT_BYTES);
     assert_eq!(stored.table.watermarks.len(), 0);
     assert_eq!(stored.table.lookup(&request(A, 2)), RequestStatus::Settled);
     assert_eq!(stored.entries.len(), 1, "nothing is left of it in the store");
@@ -132,10 +159,13 @@ fn a_watermark_is_dropped_when_its_client_has_settled_the_requests_below_it() {
 
 #[test]
 fn watermarks_are_bounded_and_the_oldest_is_dropped_first() {
-    let mut stored = Stored::new(1, 1 << 20, 2);
+    let mut stored = Stored::new(Limits { rows: 1, watermarks: 2, ..ROOMY });
     for client in 1..=5 {
-        stored.apply(request([client; 16], 1), 1, 5);
+        stored.apply(request([client; 16], 1), 1, RESULT_BYTES);
     }
+
+    // Client 5 has the only row, and the clients 3 and 4 have the two watermarks. Nothing is left of the
+    // clients 1 and 2.
     let seen: Vec<RequestStatus> =
         (1..=5).map(|client| stored.table.lookup(&request([client; 16], 1))).collect();
     assert_eq!(
@@ -156,10 +186,12 @@ fn watermarks_are_bounded_and_the_oldest_is_dropped_first() {
 #[test]
 fn many_requests_that_are_settled_together_go_in_a_moment() {
     const ROWS: u64 = 200_000;
-    let mut stored = Stored::new(1 << 20, 64 << 20, 10);
+    let mut stored = Stored::new(Limits { rows: 1 << 20, bytes: 64 << 20, ..ROOMY });
     for number in 1..=ROWS {
         stored.table.insert(request(A, number), Row { index: number, settled_below: 1, bytes: 5 });
     }
+
+    // One request settles all rows. It runs on another thread, so that this thread can time out.
     let settling = std::thread::spawn(move || {
         let key = request(A, ROWS + 1);
         let eviction = stored.table.plan_eviction(&key, key.number);
@@ -173,37 +205,55 @@ fn many_requests_that_are_settled_together_go_in_a_moment() {
 #[test]
 fn f18_f19_whatever_comes_the_table_is_what_the_store_says_and_nothing_is_applied_twice() {
     let mut random = Random::new(1);
-    for limits in [(4, 1 << 20, 100), (50, 60, 100), (3, 40, 2), (6, 1 << 20, 0)] {
-        let mut stored = Stored::new(limits.0, limits.1, limits.2);
+    let all_limits = [
+        Limits { rows: 4, bytes: 1 << 20, watermarks: 100 },
+        Limits { rows: 50, bytes: 60, watermarks: 100 },
+        Limits { rows: 3, bytes: 40, watermarks: 2 },
+        Limits { rows: 6, bytes: 1 << 20, watermarks: 0 },
+    ];
+    for limits in all_limits {
+        // A request may be applied twice only if the table has to drop the watermark of its client.
+        let may_drop_watermarks = limits.watermarks < 100;
+        let mut stored = Stored::new(limits);
         let mut applied = BTreeSet::new();
+        // For each of six clients, the number below which it has settled its requests.
         let mut settled = [1_u64; 6];
         for _ in 0..1_000 {
-            let which = random.below(6);
-            let at = &mut settled[usize::try_from(which).unwrap()];
-            *at += random.below(3);
-            let key = request([u8::try_from(which).unwrap(); 16], *at + random.below(4));
-            let seen = stored.table.lookup(&key);
-            match seen {
+            // A client settles up to two more requests, and sends one of its next four, perhaps again.
+            let client = random.below(6);
+            let settled_below = &mut settled[usize::try_from(client).unwrap()];
+            *settled_below += random.below(3);
+            let key = request([u8::try_from(client).unwrap(); 16], *settled_below + random.below(4));
+            match stored.table.lookup(&key) {
                 RequestStatus::New => {
-                    assert!(applied.insert(key) || limits.2 < 100, "{key:?} is applied a second time");
-                    stored.apply(key, *at, usize::try_from(random.below(15)).unwrap());
+                    let is_first_time = applied.insert(key);
+                    assert!(is_first_time || may_drop_watermarks, "{key:?} is applied a second time");
+                    let result_bytes = usize::try_from(random.below(15)).unwrap();
+                    stored.apply(key, *settled_below, result_bytes);
                 }
                 RequestStatus::Answered => assert!(applied.contains(&key)),
                 RequestStatus::Settled | RequestStatus::Forgotten => {}
             }
-            let loaded = stored.loaded();
-            for (client, settled) in settled.iter().enumerate() {
-                for number in 0..=settled + 4 {
-                    let key = request([u8::try_from(client).unwrap(); 16], number);
-                    assert_eq!(loaded.lookup(&key), stored.table.lookup(&key), "{key:?} with {limits:?}");
-                }
-            }
-            assert_eq!(
-                (&loaded.by_index, &loaded.watermarks),
-                (&stored.table.by_index, &stored.table.watermarks)
-            );
-            assert_eq!(loaded.clients.len(), stored.table.clients.len());
-            assert!(stored.table.watermarks.len() <= limits.2 && stored.table.by_index.len() <= limits.0);
+
+            assert_restart_changes_nothing(&stored, &settled);
+            assert!(stored.table.watermarks.len() <= limits.watermarks);
+            assert!(stored.table.by_index.len() <= limits.rows);
         }
     }
+}
+
+/// Checks that the table after a restart has the same rows and watermarks, and judges every request alike
+/// that a client may have sent. `settled` has the number below which each client has settled its requests.
+fn assert_restart_changes_nothing(stored: &Stored, settled: &[u64]) {
+    let table = &stored.table;
+    let loaded = stored.loaded();
+    for (client, settled_below) in settled.iter().enumerate() {
+        for number in 0..=settled_below + 4 {
+            let key = request([u8::try_from(client).unwrap(); 16], number);
+            assert_eq!(loaded.lookup(&key), table.lookup(&key), "{key:?} with {:?}", table.limits);
+        }
+    }
+    assert_eq!(loaded.by_index, table.by_index);
+    assert_eq!(loaded.watermarks, table.watermarks);
+    assert_eq!(loaded.clients.len(), table.clients.len());
 }
