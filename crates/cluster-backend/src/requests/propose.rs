@@ -1,6 +1,16 @@
-//! Turns a change into entries of the log, on the leader.
+//! Turns a change into entries of the Raft log, on the leader. Client writes and the node's own commands both
+//! come through `propose`.
 //!
-//! Invariant: an error before the last entry of a write has a known outcome, because only that entry changes keys.
+//! 1. A client's write waits for admission, which limits the writes that are under way.
+//! 2. A write with very many operations is *staged*: its parts go into the log as an upload, one entry each,
+//!    and a last entry commits them (`append_staged`). Every other change takes one entry.
+//! 3. For each entry, `append` checks that all members understand the command, and reserves disk space. It
+//!    fixes the time of the entry, proposes it, and converts the result once this node has applied the entry.
+//!
+//! The *level* of a command says how new a node must be to understand it.
+//!
+//! Invariant: an error before the last entry of a write has a known outcome, because only that entry changes
+//! keys.
 
 use std::time::Duration;
 
@@ -18,19 +28,22 @@ use crate::{env, random};
 
 /// How long a write waits for disk space. It is refused before its call ends, so the client learns the cause.
 const SPACE_WAIT_MAX: Duration = Duration::from_secs(7);
-/// A write with more operations and conditions is staged. The task that sends the heartbeats also encodes and decodes
-/// the entries, and it passes the parts of a staged write on as plain bytes.
+/// A write with more operations and conditions is staged. The task that sends the heartbeats also encodes and
+/// decodes the entries, and so many operations would delay it. The parts of a staged write pass through that
+/// task as plain bytes.
 pub(super) const ENTRY_ITEMS_MAX: usize = 16_384;
 /// The level of staged writes.
 const STAGING_LEVEL: u32 = 1;
-/// The level of writes that merge hashes.
+/// The level of writes that merge hashes. In such a write, a key and its hash name the same entry.
 const MERGING_LEVEL: u32 = 3;
 
-/// Proposes a change on this node.
+/// Proposes a change on this node, and returns its reply after this node has applied it.
 pub(crate) async fn propose(group: &Group, change: Box<Change>) -> Result<reply::Kind> {
     let Change { kind, request, turn, deadline, .. } = *change;
     let command::Kind::Write(write) = kind else { return append(group, kind, request).await };
-    // Others wait for the write of a turn, so it passes the backlog.
+    // Only the write of a client has a deadline, and it waits for admission for at most half of its time. A
+    // write that holds a *turn*, the right of a transaction to commit next, skips the wait, because other
+    // writes are waiting for it.
     let _admitted = match deadline {
         Some(deadline) if turn.is_none() => {
             let patience = async { env::sleep((deadline - env::now()) / 2).await };
@@ -44,11 +57,13 @@ pub(crate) async fn propose(group: &Group, change: Box<Change>) -> Result<reply:
     append(group, command::Kind::Write(write), request).await
 }
 
+/// Whether a write is too long for one entry, and the cluster is able to stage it.
 fn should_stage(group: &Group, write: &wire::Write) -> Result<bool> {
     if write.operations.len() + write.conditions.len() <= ENTRY_ITEMS_MAX {
         return Ok(false);
     }
-    // The parts need disk space, which a write of deletes may be about to free.
+    // The parts need disk space. On a tight disk the write stays whole, because its deletes may be what frees
+    // space.
     Ok(group.space().has_plenty_for(write.encoded_len() as u64) && group.all_know(STAGING_LEVEL)?)
 }
 
@@ -58,8 +73,9 @@ async fn append_staged(
     mut write: wire::Write,
     request: Option<wire::RequestId>,
 ) -> Result<reply::Kind> {
+    // The flag travels in the entries themselves, and not in the encoded parts.
     let merges_hashes = std::mem::take(&mut write.merges_hashes);
-    let alone = |kind: operation::Kind| {
+    let write_of = |kind: operation::Kind| {
         command::Kind::Write(wire::Write {
             operations: vec![kind.into()],
             merges_hashes,
@@ -67,29 +83,34 @@ async fn append_staged(
         })
     };
     let upload = Bytes::from(random::id()?.to_vec());
-    let step = |offset, step| {
-        alone(operation::Kind::Stage(wire::Stage { upload: upload.clone(), offset, step: Some(step) }))
+    let upload_step = |offset, step| {
+        write_of(operation::Kind::Stage(wire::Stage { upload: upload.clone(), offset, step: Some(step) }))
     };
-    // A refused, repeated or cancelled write leaves its parts behind. If their discard fails too, they expire.
-    let (mut ended, _running) = oneshot::channel::<()>();
-    let owner = group.clone();
-    let discard = step(0, Step::Discard(wire::Nothing {}));
+
+    // A refused, repeated or cancelled write leaves its parts behind. So a task discards the upload when this
+    // call ends in any way, which drops `_while_call_runs`. If the discard fails too, the parts expire.
+    let (mut call_end, _while_call_runs) = oneshot::channel::<()>();
+    let group_for_cleanup = group.clone();
+    let discard = upload_step(0, Step::Discard(wire::Nothing {}));
     env::spawn(async move {
-        ended.closed().await;
-        drop(append(&owner, discard, None).await);
+        call_end.closed().await;
+        drop(append(&group_for_cleanup, discard, None).await);
     });
+
     let mut length = 0;
     for part in write.into_parts() {
         let offset = length;
         length += part.len() as u64;
-        append(group, step(offset, Step::Part(part)), None).await.map_err(|error| part_error(&error))?;
+        append(group, upload_step(offset, Step::Part(part)), None)
+            .await
+            .map_err(|error| part_error(&error))?;
     }
     let staged = wire::Staged { upload, length, keep: false };
-    append(group, alone(operation::Kind::StagedWrite(staged)), request).await
+    append(group, write_of(operation::Kind::StagedWrite(staged)), request).await
 }
 
-/// The error for a write whose part has failed. That failure says nothing about earlier attempts, so the error
-/// must not look like a refusal of the write itself.
+/// The error for a write whose part has failed. An earlier attempt of the same write may have been applied,
+/// so the error must not look like a final refusal of the write itself.
 fn part_error(error: &Error) -> Error {
     let kind = match error.kind() {
         ErrorKind::InvalidInput | ErrorKind::LimitExceeded => ErrorKind::Unavailable,
@@ -98,7 +119,7 @@ fn part_error(error: &Error) -> Error {
     Error::new(kind, error.to_string())
 }
 
-/// Proposes one entry, after replacing all durations by times.
+/// Proposes one entry, and returns its reply after this node has applied it.
 async fn append(
     group: &Group,
     mut kind: command::Kind,
@@ -108,32 +129,45 @@ async fn append(
     if level > 0 {
         Box::pin(group.require_level(level)).await?;
     }
-    // A node that is not the leader refuses the change for that reason, so it needs no space.
-    let _space = match group.is_leader() && needs_space(&kind) {
-        true => Some(group.space().admit_or_wait(bytes_of(&kind) as u64, SPACE_WAIT_MAX).await?),
-        false => None,
+    // A node that is not the leader reserves no space, because it will refuse the change anyway.
+    let _space = if group.is_leader() && needs_space(&kind) {
+        Some(group.space().admit_or_wait(bytes_of(&kind) as u64, SPACE_WAIT_MAX).await?)
+    } else {
+        None
     };
     let time_ns = group.time_now();
-    if let command::Kind::Write(write) = &mut kind {
-        if planted(Bug::FirstConditionOnly) {
-            write.conditions.truncate(1);
-        }
-        let store = group.view().store();
-        convert_deadlines(write, &store);
-        fix_times(write, time_ns);
-        // Beside an older member the write keeps its older meaning, so that an upgrade refuses no call.
-        write.merges_hashes = write.merges_hashes && group.all_know(MERGING_LEVEL)?;
-        if write.merges_hashes {
-            kind = command::Kind::MergingWrite(std::mem::take(write));
-        } else if level > 0 {
-            kind = command::Kind::ExtendedWrite(std::mem::take(write));
-        } else if may_delete_many(&store, write) {
-            kind = command::Kind::LargeWrite(std::mem::take(write));
-        }
-    }
+    finalize_write(group, &mut kind, level, time_ns)?;
     let result =
         group.propose(wire::Command { time_ns, request, kind: Some(kind), known_level: None }).await?;
     reply_of(group, result)
+}
+
+/// Gives a write of this `level` the form in which the log stores it. Leaves other commands as they are.
+#[inline]
+fn finalize_write(group: &Group, kind: &mut command::Kind, level: u32, time_ns: u64) -> Result<()> {
+    let command::Kind::Write(write) = kind else { return Ok(()) };
+    if planted(Bug::FirstConditionOnly) {
+        write.conditions.truncate(1);
+    }
+
+    // All replicas must store the same deadlines, so every expiry becomes a fixed store time here.
+    let store = group.view().store();
+    convert_deadlines(write, &store);
+    fix_times(write, time_ns);
+
+    // Beside an older member the write keeps its older meaning, so that an upgrade refuses no call.
+    write.merges_hashes = write.merges_hashes && group.all_know(MERGING_LEVEL)?;
+
+    // A write that needs a newer node gets a kind of its own. An older node stops at an unknown kind, but it
+    // would overlook an unknown field.
+    if write.merges_hashes {
+        *kind = command::Kind::MergingWrite(std::mem::take(write));
+    } else if level > 0 {
+        *kind = command::Kind::ExtendedWrite(std::mem::take(write));
+    } else if may_delete_many(&store, write) {
+        *kind = command::Kind::LargeWrite(std::mem::take(write));
+    }
+    Ok(())
 }
 
 /// The reply to a command that was applied with `result`.
@@ -141,7 +175,8 @@ async fn append(
 fn reply_of(group: &Group, result: Option<command_result::Result>) -> Result<reply::Kind> {
     match result {
         Some(command_result::Result::Write(mut write)) => {
-            // A lagging replica may still have the key that a delete found absent, so the writer needs a position.
+            // A write that has changed nothing has no sequence. Its client still needs a position to wait for
+            // in later reads, because a lagging replica may still have the key that a delete found absent.
             if write.sequence.is_none() && write.last_sequence == 0 {
                 write.last_sequence = group.view().store().sequence().0;
             }
@@ -158,7 +193,7 @@ fn reply_of(group: &Group, result: Option<command_result::Result>) -> Result<rep
 /// Whether a change needs disk space beyond its log entry. Deletes, prunes and clock entries do not.
 fn needs_space(kind: &command::Kind) -> bool {
     use operation::Kind;
-    let frees_space = |operation: &wire::Operation| {
+    let stores_nothing = |operation: &wire::Operation| {
         matches!(
             operation.kind,
             Some(
@@ -177,7 +212,7 @@ fn needs_space(kind: &command::Kind) -> bool {
         command::Kind::Write(write)
         | command::Kind::LargeWrite(write)
         | command::Kind::ExtendedWrite(write)
-        | command::Kind::MergingWrite(write) => !write.operations.iter().all(frees_space),
+        | command::Kind::MergingWrite(write) => !write.operations.iter().all(stores_nothing),
         command::Kind::Clock(_) | command::Kind::PruneBatches(_) | command::Kind::Commands(_) => false,
     }
 }

@@ -1,4 +1,16 @@
-//! Keeps a cluster within its size bound. The leader refuses a write, or evicts, before it proposes the write.
+//! Keeps a cluster within its *size bound*, the most bytes that its store may hold. At the bound, a store
+//! either refuses writes or evicts its oldest entries. The leader does both in `SizeAdmission::admit`, before
+//! it proposes a write:
+//!
+//! 1. Some namespaces, such as that of the tokens, are *protected* from eviction. If the store evicts, the
+//!    leader first checks that they stay within their share of the bound (`reserve_protected`).
+//! 2. It estimates the bytes that the write adds, and takes them from the *budget*: a part of the free space
+//!    that the last measurement has found (`reserve`). Most writes end here.
+//! 3. If the budget is too small, it measures the store, and evicts until the write fits, or refuses the
+//!    write (`measure_and_reserve`).
+//!
+//! An admitted write is not in the store yet. Its bytes count as *unapplied* until the caller drops the
+//! `AdmittedWrite`, so that concurrent writes cannot all use the same free space.
 //!
 //! Invariants:
 //! - No replica decides anything: it applies the write, or the ordinary deletes of an eviction.
@@ -24,7 +36,7 @@ use crate::raft::{Group, staged_write};
 
 /// The length of a key hash.
 const HASH_BYTES: usize = 8;
-/// A read of the store that takes longer may wait for a disk that hangs.
+/// A read of the store that takes longer than this may be waiting for a disk that hangs.
 const PROBE_DELAY: Duration = Duration::from_millis(500);
 
 /// The leader's account of the space below the bound.
@@ -42,11 +54,13 @@ pub(crate) struct SizeAdmission {
 /// The bytes that writes may add in this term before the next measurement.
 #[derive(Debug, Default)]
 struct Budget {
+    /// The Raft term of the measurement. In any other term the budget is void, because another leader may
+    /// have written meanwhile.
     term: u64,
     free_bytes: u64,
 }
 
-/// An admitted write. It counts until it is dropped.
+/// An admitted write. Its bytes count as unapplied until it is dropped.
 #[derive(Debug, Default)]
 pub(crate) struct AdmittedWrite<'a> {
     _all: Option<Reservation<'a>>,
@@ -85,14 +99,15 @@ impl SizeAdmission {
         bound: SizeBound,
         write: &wire::Write,
     ) -> Result<AdmittedWrite<'_>> {
-        // Another node refuses the write because it does not lead.
+        // A node that does not lead will refuse the write anyway, so it reserves nothing.
         if !group.is_leader() {
             return Ok(AdmittedWrite::default());
         }
+        // The operations of a staged write have arrived earlier, in parts, and are read from the store.
         let joined = match write.kinds().next() {
             Some(Kind::StagedWrite(staged)) => {
                 let staged = staged.clone();
-                read(group, move |store| staged_write(store, &staged)).await?
+                read_blocking(group, move |store| staged_write(store, &staged)).await?
             }
             _ => None,
         };
@@ -103,32 +118,38 @@ impl SizeAdmission {
         Ok(AdmittedWrite { _all: Some(all), _protected: protected })
     }
 
-    /// Keeps the entries that are never evicted within their share of the bound.
+    /// Reserves the bytes that `write` adds to the protected namespaces; `None` if it adds none. Fails if
+    /// these namespaces would exceed their share of the bound.
     async fn reserve_protected(
         &self,
         group: &Group,
         bound: SizeBound,
         write: &wire::Write,
     ) -> Result<Option<Reservation<'_>>> {
-        let protected = || changes(write).filter(Change::is_protected);
-        let added = bytes_of(protected());
-        if added == 0 {
+        let protected_changes = || changes(write).filter(Change::is_protected);
+        let estimate = bytes_of(protected_changes());
+        if estimate == 0 {
             return Ok(None);
         }
         let total = &self.unapplied_protected_bytes;
         let limit = bound.protected_bytes_max();
-        if added <= limit {
-            let reservation = Reservation::new(total, added);
+
+        // First try the estimate, which ignores the entries that the write replaces. The reservation comes
+        // before the check, so that concurrent writes see each other. The check then has no bytes to add.
+        if estimate <= limit {
+            let reservation = Reservation::new(total, estimate);
             if self.fits_beside_protected(group, 0, limit) {
                 return Ok(Some(reservation));
             }
         }
+
+        // The estimate does not fit. Look up the replaced entries, and try again with the exact growth.
         let refusal = || Error::new(ErrorKind::DiskFull, bound.protected_refusal());
         let _measuring = self.measuring.lock().await;
-        let reservation = match growth_of(protected(), &group.view().store())? {
+        let reservation = match growth_of(protected_changes(), &group.view().store())? {
             0 => return Ok(None),
-            added if added > limit => return Err(refusal()),
-            added => Reservation::new(total, added),
+            growth if growth > limit => return Err(refusal()),
+            growth => Reservation::new(total, growth),
         };
         if self.fits_beside_protected(group, 0, limit) { Ok(Some(reservation)) } else { Err(refusal()) }
     }
@@ -139,50 +160,72 @@ impl SizeAdmission {
         added.saturating_add(group.view().store().protected_bytes()) <= limit
     }
 
-    /// Reserves the bytes that `write` adds. They come from the budget if it is large enough. Otherwise this call
-    /// measures the store, evicts until the write fits, and sets a new budget.
+    /// Reserves the bytes that `write` adds: from the budget if that is large enough, and otherwise after a
+    /// measurement.
     async fn reserve(&self, group: &Group, bound: SizeBound, write: &wire::Write) -> Result<Reservation<'_>> {
-        let added = bytes_of(changes(write));
-        if added == 0 {
+        let estimate = bytes_of(changes(write));
+        if estimate == 0 {
             return Ok(self.reserve_unapplied(0));
         }
         let term = group.term();
-        if let Some(admitted) = self.take_from_budget(term, added) {
+        if let Some(admitted) = self.take_from_budget(term, estimate) {
             return Ok(admitted);
         }
         let _measuring = self.measuring.lock().await;
-        if let Some(admitted) = self.take_from_budget(term, added) {
+        // Another write may have measured the store, and set a new budget, while this write waited.
+        if let Some(admitted) = self.take_from_budget(term, estimate) {
             return Ok(admitted);
         }
+        // No other write may take space from the old budget during the measurement.
         self.budget().free_bytes = 0;
+        self.measure_and_reserve(group, bound, write, term, estimate).await
+    }
+
+    /// Measures the store, and evicts, until `write` fits or has to be refused. Sets a new budget for `term`
+    /// if the write fits into the free space. The caller holds `measuring`.
+    ///
+    /// `estimate` is the size of the write's new entries.
+    async fn measure_and_reserve(
+        &self,
+        group: &Group,
+        bound: SizeBound,
+        write: &wire::Write,
+        term: u64,
+        estimate: u64,
+    ) -> Result<Reservation<'_>> {
         loop {
-            // Read first, so that a write that ends meanwhile is counted at least once.
+            // Read the unapplied bytes first, so that a write that is applied meanwhile counts at least once.
             let unapplied = self.unapplied_bytes.load(Ordering::Acquire);
-            let size = read(group, Store::size_bytes).await?;
+            let size = read_blocking(group, Store::size_bytes).await?;
             let free = bound.bytes().saturating_sub(size + unapplied);
-            // The cheap estimate ignores the entries that the write replaces, so only a tight store looks them up.
-            let added = if added <= free { added } else { growth_of(changes(write), &group.view().store())? };
+            // The estimate ignores the entries that the write replaces. They are looked up only if space is
+            // tight.
+            let added =
+                if estimate <= free { estimate } else { growth_of(changes(write), &group.view().store())? };
             if added <= free {
                 let admitted = self.reserve_unapplied(added);
                 *self.budget() = Budget { term, free_bytes: (free - added).min(bound.step_bytes()) };
                 return Ok(admitted);
             }
+
+            // The write does not fit. Refuse it, unless an eviction can help.
             let refusal = || Error::new(ErrorKind::DiskFull, bound.refusal(size + unapplied, added));
             if !bound.evicts() {
                 group.view().store().note_size_refusal(added);
                 return Err(refusal());
             }
-            let written = bytes_of(last_changes(changes(write).filter(|change| !change.is_protected())));
             let excess = (size + added).saturating_sub(bound.bytes());
-            if !self.fits_beside_protected(group, written, bound.bytes())
-                || !read(group, move |store| store.leases_leave(excess)).await?
-            {
+            if !self.can_eviction_help(group, bound, write, excess).await? {
                 return Err(refusal());
             }
-            let wanted = (size + unapplied + added).saturating_sub(bound.bytes()) + bound.step_bytes();
-            let entries = read(group, move |store| store.oldest_entries(wanted)).await?;
+
+            // Evict one step more than is needed, so that the next writes fit too.
+            let bytes_to_evict =
+                (size + unapplied + added).saturating_sub(bound.bytes()) + bound.step_bytes();
+            let entries = read_blocking(group, move |store| store.oldest_entries(bytes_to_evict)).await?;
             if entries.is_empty() {
-                // The unapplied writes fill the store, and the next eviction takes them.
+                // Nothing can be evicted yet. If only the unapplied writes are in the way, the write is
+                // admitted, because a later eviction can remove their entries.
                 return if size + added <= bound.bytes() {
                     Ok(self.reserve_unapplied(added))
                 } else {
@@ -191,6 +234,24 @@ impl SizeAdmission {
             }
             evict(group, &entries).await?;
         }
+    }
+
+    /// Whether evictions can make space for `write`, which takes the store `excess` bytes beyond its bound.
+    /// The protected entries and the keys with a lease have to stay.
+    async fn can_eviction_help(
+        &self,
+        group: &Group,
+        bound: SizeBound,
+        write: &wire::Write,
+        excess: u64,
+    ) -> Result<bool> {
+        // The protected changes of the write are reserved already, so only its other changes are added.
+        let unprotected_bytes =
+            bytes_of(last_changes(changes(write).filter(|change| !change.is_protected())));
+        if !self.fits_beside_protected(group, unprotected_bytes, bound.bytes()) {
+            return Ok(false);
+        }
+        read_blocking(group, move |store| store.leases_leave(excess)).await
     }
 
     fn budget(&self) -> MutexGuard<'_, Budget> {
@@ -216,23 +277,27 @@ impl SizeAdmission {
 /// Proposes the deletes of `entries`. Success does not mean that they are gone, so the caller measures again.
 async fn evict(group: &Group, entries: &[OldEntry]) -> Result<()> {
     match propose(group, command::Kind::Write(eviction_of(entries)).into()).await {
-        // The outcome of the eviction says nothing about the write.
+        // The new error has a known outcome. The eviction may have been applied, but the client's write has
+        // not even been proposed.
         Err(error) if error.kind() != ErrorKind::KeyNotFound => {
             return Err(Error::new(error.kind(), format!("cannot evict: {error}")));
         }
         Ok(reply::Kind::Write(result)) => group.view().store().note_eviction(result.deleted),
-        // The next round chooses again after a dropped namespace, as it does after a failed condition.
+        // `KeyNotFound` means that a namespace was dropped meanwhile. The caller chooses other entries, as it
+        // does after a failed condition.
         _ => {}
     }
     Ok(())
 }
 
-/// Runs a read that is long, or waits for the commits of the replica.
-async fn read<T: Send + 'static, E: Into<Error> + Send + 'static>(
+/// Runs a read of the store on a thread that may block, because the read is long or waits for a running
+/// commit.
+async fn read_blocking<T: Send + 'static, E: Into<Error> + Send + 'static>(
     group: &Group,
     read: impl FnOnce(&Store) -> Result<T, E> + Send + 'static,
 ) -> Result<T> {
     let store: Arc<Store> = group.view().store();
+    // The end of the read drops `running`, which tells the probe that it is not needed.
     let (running, ended) = oneshot::channel();
     env::spawn(probe_if_slow(group.clone(), ended));
     let reading = env::spawn_blocking(move || {
@@ -245,8 +310,11 @@ async fn read<T: Send + 'static, E: Into<Error> + Send + 'static>(
         .map_err(Into::into)
 }
 
-/// A leader notices a hung disk only by entries that wait, and the writes that wait here have none yet. So a slow read
-/// proposes a clock entry, even if its caller has given up.
+/// Proposes a clock entry, which only advances the time, if the read has not `ended` within `PROBE_DELAY`.
+///
+/// A leader notices a hung disk only by entries that wait for it, and the writes that wait for the read have
+/// no entries yet. The clock entry gives the leader something to notice, even if the caller of the read has
+/// given up.
 async fn probe_if_slow(group: Group, ended: oneshot::Receiver<()>) {
     if env::timeout(PROBE_DELAY, ended).await.is_ok() || planted(Bug::MeasurementHidesStall) {
         return;
@@ -257,7 +325,7 @@ async fn probe_if_slow(group: Group, ended: oneshot::Receiver<()>) {
     }
 }
 
-/// An operation that is not exempt from the bound.
+/// The effect of one operation on the size of the store.
 struct Change<'w> {
     namespace: &'w str,
     /// The key whose entry it replaces or deletes, if that is certain.
@@ -272,6 +340,8 @@ impl Change<'_> {
     }
 }
 
+/// The changes of a write, in order. Omits the operations that store no entry and name no key, and the
+/// entries that are exempt from the bound, such as tokens.
 fn changes(write: &wire::Write) -> impl Iterator<Item = Change<'_>> {
     let staged_length = |staged: &Option<wire::Staged>| staged.as_ref().map_or(0, |staged| staged.length);
     let mut namespace = "";
@@ -287,7 +357,7 @@ fn changes(write: &wire::Write) -> impl Iterator<Item = Change<'_>> {
                 let length = staged_length(&put.staged).max(put.value.len() as u64);
                 (None, entry_size(HASH_BYTES, length))
             }
-            // A counter that exists hardly grows.
+            // A counter counts as a value of one byte, because a counter that exists hardly grows.
             Kind::Increment(increment) => (Some(&increment.key), entry_size(increment.key.len(), 1)),
             Kind::Rename(rename) => (None, rename.to.len().saturating_sub(rename.from.len()) as u64),
             Kind::Delete(delete) | Kind::DeleteWithHashed(delete) => (Some(&delete.key), 0),
@@ -297,7 +367,8 @@ fn changes(write: &wire::Write) -> impl Iterator<Item = Change<'_>> {
             | Kind::MakeNamespace(_)
             | Kind::DropNamespace(_)
             | Kind::Stage(_)
-            // The leader lacks its parts, usually because an earlier attempt has used them up.
+            // `admit` could not read the parts of this write, usually because an earlier attempt has used
+            // them up.
             | Kind::StagedWrite(_)
             | Kind::Tail(_) => return None,
         };
@@ -307,11 +378,12 @@ fn changes(write: &wire::Write) -> impl Iterator<Item = Change<'_>> {
     })
 }
 
+/// The size of the new entries of `changes`.
 fn bytes_of<'w>(changes: impl Iterator<Item = Change<'w>>) -> u64 {
     changes.map(|change| change.bytes).fold(0, u64::saturating_add)
 }
 
-/// Omits the changes that a later one replaces.
+/// Keeps only the last change of each key, and all changes without a certain key.
 fn last_changes<'w>(changes: impl Iterator<Item = Change<'w>>) -> impl Iterator<Item = Change<'w>> {
     let mut keyless = Vec::new();
     let mut by_key = BTreeMap::new();
@@ -345,14 +417,16 @@ fn growth_of<'w>(changes: impl Iterator<Item = Change<'w>>, store: &Store) -> Re
     Ok(added.saturating_sub(freed))
 }
 
+/// The write that deletes `entries`. Its conditions fail if one of their keys was written again since the
+/// leader chose it. An entry that is stored under its hash alone gets no condition.
 fn eviction_of(entries: &[OldEntry]) -> wire::Write {
     let mut write = wire::Write::default();
     let condition = |key, expect| wire::Condition { key, expect: Some(expect) };
-    for neighbours in entries.chunk_by(|one, next| one.namespace == next.namespace) {
-        let namespace = wire::Namespace { name: neighbours[0].namespace.clone() };
+    for same_namespace in entries.chunk_by(|one, next| one.namespace == next.namespace) {
+        let namespace = wire::Namespace { name: same_namespace[0].namespace.clone() };
         write.conditions.push(condition(Default::default(), condition::Expect::Within(namespace.clone())));
         write.operations.push(Kind::Within(namespace).into());
-        for entry in neighbours {
+        for entry in same_namespace {
             let Some(key) = entry.key.clone() else {
                 write.operations.push(Kind::DeleteHashed(entry.key_hash).into());
                 continue;
