@@ -16,6 +16,7 @@
 //! - No replica decides anything: it applies the write, or the ordinary deletes of an eviction.
 //! - A write evicts only if it fits beside the protected entries.
 //! - An eviction deletes no key that was written again since the leader chose it.
+//!   Only an entry that is stored under its hash alone has no such protection.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
