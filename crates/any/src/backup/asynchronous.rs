@@ -1,4 +1,8 @@
-//! The asynchronous forms of the calls for backups. Each runs its blocking form on another thread.
+//! The asynchronous forms of the calls for backups.
+//!
+//! Backups are implemented only as blocking code. So each `async` method here copies its arguments, and
+//! passes the blocking form to `unblock`, which runs it on a thread of its own. A dropped future does not
+//! stop that thread.
 
 use std::ffi::OsStr;
 use std::sync::Arc;
@@ -12,7 +16,8 @@ use crate::{
 };
 
 impl AsyncStore {
-    /// [`Store::backup_with`](crate::Store::backup_with) on another thread. Dropping the future does not stop it.
+    /// [`Store::backup_with`](crate::Store::backup_with) on another thread. Dropping the future does not stop
+    /// it.
     pub async fn backup_with(&self, to: impl AsRef<OsStr>, options: &BackupOptions) -> Result<BackupReport> {
         let store = self.to_blocking();
         let to = to.as_ref().to_owned();
@@ -20,7 +25,8 @@ impl AsyncStore {
         unblock(move || store.backup_with(to, &options)).await
     }
 
-    /// See [`Store::backup_continuously`](crate::Store::backup_continuously). Dropping the future ends the backup.
+    /// See [`Store::backup_continuously`](crate::Store::backup_continuously). Dropping the future ends the
+    /// backup.
     ///
     /// ```
     /// # async fn example(store: pentad_any::AsyncStore) -> pentad_any::Result<()> {
@@ -41,8 +47,8 @@ impl AsyncStore {
     }
 }
 
-/// [`ContinuousBackup`] for asynchronous code. Dropping a future does not stop its work. Dropping the handle waits for
-/// the thread of the backup, so await [`Self::stop`] first.
+/// [`ContinuousBackup`] for asynchronous code. Dropping a future does not stop its work. Dropping the handle
+/// waits for the thread of the backup, so await [`Self::stop`] first.
 #[derive(Debug)]
 #[must_use = "the backup ends when it is dropped"]
 pub struct AsyncContinuousBackup(Arc<ContinuousBackup>);

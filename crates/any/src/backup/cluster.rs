@@ -1,5 +1,15 @@
 //! Gets the files of a backup from one node of a cluster, or from a server.
 //!
+//! A single backup calls `take`, and a continuous backup uses `ClusterSource`. Both take these steps:
+//!
+//! 1. `Node::by_preference` lists the nodes that answer, the best source first.
+//! 2. `Node::lend` asks one node for a *loan*. The node keeps the files of its present state for the
+//!    transfer, and sends the *record* that lists them.
+//! 3. `Transfer::send` requests the parts of these files that the *target*, the place of the backups, lacks.
+//!
+//! The code blocks its thread. While it waits, it calls `progress` regularly, and a `Break` from that
+//! callback cancels the backup. Before the transfer, the done and the total bytes in these calls are 0.
+//!
 //! Invariant: the replica from which the newest backup came is asked first. Replicas have equal contents but
 //! different files, so only that replica can send an incremental backup.
 
@@ -18,25 +28,26 @@ use super::source::{Loan, Sender, Source, cancelled};
 use super::target::Target;
 use crate::store::address_of;
 
-/// How long a node may take to begin: its snapshot waits for a compaction.
-const BEGIN_MAX: Duration = Duration::from_secs(300);
+/// How long a node may take to lend its files. It may first have to wait for a running compaction.
+const LEND_WAIT_MAX: Duration = Duration::from_secs(300);
 /// How long to wait for the next bytes.
-const NEXT_MAX: Duration = Duration::from_secs(60);
+const DATA_WAIT_MAX: Duration = Duration::from_secs(60);
 /// How often a wait checks whether the backup was cancelled.
-const CANCEL_CHECK: Duration = Duration::from_millis(100);
+const CANCEL_CHECK_PERIOD: Duration = Duration::from_millis(100);
 
-/// Takes a single backup, and adds a warning for each member that fails.
+/// Takes a single backup from the first node that can send it. Adds a warning for each node that fails.
 pub(super) fn take(
     client: &Client,
     target: &dyn Target,
     progress: Observer<'_>,
     warnings: &mut Vec<Error>,
 ) -> Result<BackupReport> {
-    let mut last_error = unanswered();
-    for node in Node::all(client, target, progress)? {
-        match node.lend(None, progress).and_then(|loan| loan.save(target, progress)) {
-            // Another node may succeed. A local failure would recur with every node.
-            Err(error) if error.cause::<Failure>().is_some() && error.kind() != ErrorKind::InvalidInput => {
+    let mut last_error = no_member_answers();
+    for node in Node::by_preference(client, target, progress)? {
+        // A single backup has no next round, so the node need not keep its log.
+        let hold = None;
+        match node.lend(hold, progress).and_then(|loan| loan.save(target, progress)) {
+            Err(error) if may_succeed_on_another_node(&error) => {
                 warnings.push(error.clone().context(format!("no backup of the replica at {}", node.address)));
                 last_error = error.context(&node.address);
             }
@@ -46,15 +57,24 @@ pub(super) fn take(
     Err(last_error)
 }
 
-fn unanswered() -> Error {
+/// Whether `error` comes from the node or the network. A local failure or an invalid request would recur with
+/// every node.
+fn may_succeed_on_another_node(error: &Error) -> bool {
+    error.cause::<Failure>().is_some() && error.kind() != ErrorKind::InvalidInput
+}
+
+fn no_member_answers() -> Error {
     Failure::new(FailureKind::Unavailable, "no member of the cluster answers").into()
 }
 
-/// The source of a continuous backup. It stays with one node, because only its log continues the backup.
+/// The source of a continuous backup. It stays with one node while that node works, because only that node's
+/// log continues the backup.
 pub(super) struct ClusterSource {
+    /// Supplies a client whenever the source must choose a node.
     connect: Box<dyn Fn() -> Result<Client> + Send>,
+    /// Asks the node to keep its log from the segment in which the last durable round ended.
     hold: LogHold,
-    /// `None` after a failure.
+    /// The node of the last round; `None` before the first round and after a failed loan.
     node: Option<Node>,
 }
 
@@ -77,9 +97,11 @@ impl Source for ClusterSource {
                 Err(error) => return Err(error),
             }
         }
+        // Each replica numbers its own segments, so the progress on the last node says nothing about the
+        // next.
         self.hold.copied_segment = 0;
-        let nodes = Node::all(&(self.connect)()?, target, progress)?;
-        let node = nodes.into_iter().next().ok_or_else(unanswered)?;
+        let nodes = Node::by_preference(&(self.connect)()?, target, progress)?;
+        let node = nodes.into_iter().next().ok_or_else(no_member_answers)?;
         let loan = node.lend(Some(&self.hold), progress)?;
         self.node = Some(node);
         Ok(loan)
@@ -105,12 +127,13 @@ struct Node {
 
 impl Node {
     /// The nodes that answer, the best source first.
-    fn all(client: &Client, target: &dyn Target, progress: Observer<'_>) -> Result<Vec<Self>> {
-        // The backup itself reports the errors of the target.
+    fn by_preference(client: &Client, target: &dyn Target, progress: Observer<'_>) -> Result<Vec<Self>> {
+        // Errors of the target are ignored here, because the backup reports them when it writes.
         let backups = target.backups().ok().and_then(|backups| backups.list().ok()).unwrap_or_default();
-        let newest = backups.last().map(|backup| backup.incarnation);
+        // The incarnation of a backup is the id of the replica that has sent it.
+        let last_sender = backups.last().map(|backup| backup.incarnation);
         wait_while(client, &mut || progress(0, 0).is_continue(), async {
-            let addresses = addresses_by_preference(client, newest).await?;
+            let addresses = addresses_by_preference(client, last_sender).await?;
             let former_ids = client.cluster().former_ids().await;
             let node = |address| Self { client: client.clone(), address, former_ids: former_ids.clone() };
             Ok(addresses.into_iter().map(node).collect())
@@ -119,7 +142,7 @@ impl Node {
 
     /// Asks the node for its files. With a `hold`, the node also keeps its log for the next round.
     fn lend(&self, hold: Option<&LogHold>, progress: Observer<'_>) -> Result<Loan> {
-        let client = self.client.with_deadline(BEGIN_MAX);
+        let client = self.client.with_deadline(LEND_WAIT_MAX);
         let stream = wait_while(&client, &mut || progress(0, 0).is_continue(), async {
             match hold {
                 Some(hold) => {
@@ -128,19 +151,22 @@ impl Node {
                 None => client.cluster().backup_from(&self.address).await,
             }
         })?;
-        let unnamed = |_| Failure::new(FailureKind::Mismatch, "the node did not report its cluster id");
+        let no_cluster_id = |_| Failure::new(FailureKind::Mismatch, "the node did not report its cluster id");
         Ok(Loan {
             record: stream.record().to_vec(),
-            owner: stream.cluster_id()[..].try_into().map_err(unnamed)?,
+            owner: stream.cluster_id()[..].try_into().map_err(no_cluster_id)?,
             former_owners: self.former_ids.clone(),
             sender: Box::new(Transfer { client, stream }),
         })
     }
 }
 
-/// The addresses of the members that answer. The member whose replica has the id `newest` comes first. The leader
-/// comes after the other members, because it has the most other work.
-async fn addresses_by_preference(client: &Client, newest: Option<[u8; 16]>) -> Result<Vec<String>, Failure> {
+/// The addresses of the members that answer. The member whose replica has the id `last_sender` comes first.
+/// The leader comes after the other members, because it has the most other work.
+async fn addresses_by_preference(
+    client: &Client,
+    last_sender: Option<[u8; 16]>,
+) -> Result<Vec<String>, Failure> {
     let members = client.cluster().members().await?.members;
     let statuses = client.cluster().status().await;
     let mut answering = Vec::new();
@@ -155,14 +181,15 @@ async fn addresses_by_preference(client: &Client, newest: Option<[u8; 16]>) -> R
             }
         }
     }
-    // A refused token must not look like an outage.
+    // Return the real failure, so that a refused token does not look like an outage.
     if answering.is_empty()
         && let Some(failure) = last_failure
     {
         return Err(failure);
     }
     answering.sort_by_key(|(_, status)| {
-        let has_sent_newest = newest.is_some_and(|newest| status.replica == newest[..]);
+        let has_sent_newest = last_sender.is_some_and(|replica_id| status.replica == replica_id[..]);
+        // `false` sorts before `true`.
         (!has_sent_newest, status.role() == Role::Leader)
     });
     Ok(answering.into_iter().map(|(address, _)| address).collect())
@@ -177,34 +204,34 @@ struct Transfer {
 impl Sender for Transfer {
     fn send(self: Box<Self>, arriving: &mut ArrivingBackup, progress: Observer<'_>) -> Result<()> {
         let Self { client, mut stream } = *self;
-        let total = arriving.missing().map(|part| part.end - part.start).sum();
-        let mut done = 0;
+        let total_bytes = arriving.missing().map(|part| part.end - part.start).sum();
+        let mut done_bytes = 0;
         stream.ask(arriving.missing().map(|part| BackupRequest {
             segment: part.name.clone(),
             start: part.start,
             end: part.end,
         }));
         loop {
-            let next = wait_while(&client, &mut || progress(done, total).is_continue(), async {
-                let late = |_| Failure::new(FailureKind::TimedOut, "the node stopped sending data");
-                tokio::time::timeout(NEXT_MAX, stream.next()).await.map_err(late)?
+            let next = wait_while(&client, &mut || progress(done_bytes, total_bytes).is_continue(), async {
+                let timed_out = |_| Failure::new(FailureKind::TimedOut, "the node stopped sending data");
+                tokio::time::timeout(DATA_WAIT_MAX, stream.next()).await.map_err(timed_out)?
             })?;
-            let Some((part, bytes)) = next else { return Ok(()) };
-            arriving.write(part, &bytes).map_err(keyspace_error)?;
-            done += bytes.len() as u64;
+            let Some((part_number, bytes)) = next else { return Ok(()) };
+            arriving.write(part_number, &bytes).map_err(keyspace_error)?;
+            done_bytes += bytes.len() as u64;
         }
     }
 }
 
-/// Runs a call of the client on this thread. Cancels the call when `goes_on` returns false.
+/// Runs a call of the client on this thread. Cancels the call when `should_continue` returns false.
 fn wait_while<T>(
     client: &Client,
-    goes_on: &mut dyn FnMut() -> bool,
+    should_continue: &mut dyn FnMut() -> bool,
     call: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T> {
     let mut call = pin!(client.drive(call));
-    while goes_on() {
-        if let Some(answer) = wait_for(&mut call, CANCEL_CHECK) {
+    while should_continue() {
+        if let Some(answer) = wait_for(&mut call, CANCEL_CHECK_PERIOD) {
             return Ok(answer?);
         }
     }

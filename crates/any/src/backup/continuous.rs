@@ -1,5 +1,13 @@
 //! `ContinuousBackup`: the thread that runs the rounds of a backup, and its handle.
 //!
+//! A *round* copies the new log of a *source*, the store, to the *target*, the place of the backups. `Rounds`
+//! does that work. This file decides when it happens:
+//!
+//! 1. `ContinuousBackup::start` spawns the thread, and waits until the first round has begun or is *refused*.
+//!    A refusal is an error that a retry would not cure, such as a wrong key.
+//! 2. The thread (`run`) runs a round after each pause, and at once when the handle requests a flush.
+//! 3. A stop or a drop of the handle runs a last round, and ends the thread.
+//!
 //! Invariant: only a refusal of the first round fails the start. No later failure ends the thread.
 
 use std::ffi::OsStr;
@@ -27,9 +35,10 @@ const NOT_FOR_A_BUCKET: &str =
     "a continuous backup is for a directory or a cluster; a store in a bucket takes single backups";
 
 impl Store {
-    /// Starts a thread that copies the whole store to the directory or the bucket `to`, and then its new commits in one
-    /// round every ten seconds. [`Backups::restore`](crate::Backups::restore) then reaches every commit and time since.
-    /// Writes never wait for the backup. After a restart, the same call continues the same backup.
+    /// Starts a thread that copies the whole store to the directory or the bucket `to`, and then its new
+    /// commits in one round every ten seconds. [`Backups::restore`](crate::Backups::restore) then reaches
+    /// every commit and time since. Writes never wait for the backup. After a restart, the same call
+    /// continues the same backup.
     ///
     /// ```
     /// use std::time::Duration;
@@ -52,8 +61,8 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// The call returns when the first round has begun. It fails if that round is refused, for example for a wrong key,
-    /// a missing bucket, or the backups of another store. An outage or a full target shows in the
+    /// The call returns when the first round has begun. It fails if that round is refused, for example for a
+    /// wrong key, a missing bucket, or the backups of another store. An outage or a full target shows in the
     /// [status](ContinuousBackup::status), and the thread tries again. A store in a bucket fails with
     /// [`ErrorKind::Unsupported`].
     pub fn backup_continuously(
@@ -77,7 +86,7 @@ impl BackupSubject {
             Self::Bucket(_) => return Err(unsupported(NOT_FOR_A_BUCKET)),
         };
         let to = match Address::resolve(to)? {
-            // The program may change its directory.
+            // The program may change its working directory while the backup runs.
             Address::Directory(path) => Address::Directory(std::path::absolute(path)?),
             other => other,
         };
@@ -85,16 +94,17 @@ impl BackupSubject {
     }
 }
 
-/// The hold on the log for a backup to `to`. Its name is a hash of `to`, so it outlasts a restart of the backup, and
-/// hides the URL from a node.
+/// The *hold* for a backup to `to`: a named request that the store keep the log that is not copied yet. The
+/// name is a hash of `to`, so it is the same after a restart of the backup, and hides the URL from a node.
 fn hold_for(to: &OsStr) -> LogHold {
     LogHold { backup: format!("{:016x}", key_hash(to.as_encoded_bytes())), copied_segment: 0 }
 }
 
 /// A running backup, from [`Store::backup_continuously`]. It keeps the store open, as a clone would.
 ///
-/// Call [`Self::stop`] before you close the store. A drop, as after an early `?`, also runs a last round, but can only
-/// [warn](crate::on_warning) of its failure. It cancels the round after ten seconds; the thread then releases the store after its present request.
+/// Call [`Self::stop`] before you close the store. A drop, as after an early `?`, also runs a last round, but
+/// can only [warn](crate::on_warning) of its failure. The drop cancels the round after ten seconds. The
+/// thread then releases the store when its present request to the target has ended.
 ///
 /// The start, a flush and the stop wait for a target that hangs: by default 30 seconds for each request to a
 /// bucket, and without a limit for a directory.
@@ -107,9 +117,12 @@ pub struct ContinuousBackup {
     thread: Mutex<Option<JoinHandle<Result<()>>>>,
 }
 
+/// A message from the handle to the thread.
 #[derive(Debug)]
 enum Request {
+    /// Run a round now, and send its result to this channel.
     Flush(Sender<Result<()>>),
+    /// Run a last round, and end the thread.
     Stop,
 }
 
@@ -117,11 +130,14 @@ enum Request {
 #[derive(Debug)]
 pub(super) struct Shared {
     progress: Mutex<Progress>,
+    /// Set by the drop of the handle. A running round then stops early, and later rounds copy nothing.
     is_cancelled: AtomicBool,
 }
 
+/// The result of the rounds so far.
 #[derive(Debug)]
 pub(super) struct Progress {
+    /// The field `lag` is not kept up to date here. `Shared::update` computes it from `complete_at`.
     pub(super) status: BackupStatus,
     /// The target has every commit from before this moment.
     pub(super) complete_at: Instant,
@@ -145,17 +161,19 @@ impl Shared {
 }
 
 impl ContinuousBackup {
-    /// For the command: follows whichever store is at `address`, without opening it.
+    /// For the command: starts a continuous backup of the store at `address`, without opening that store.
+    /// `of_store` has the settings for reaching it.
     #[doc(hidden)]
     pub fn beside(address: Address, of_store: &Options, to: &OsStr, options: &BackupOptions) -> Result<Self> {
         let source: Box<dyn Source> = match address {
             Address::Directory(path) => {
-                Box::new(PathSource::open(&path, to.as_ref(), &of_store.of_backups())?)
+                Box::new(PathSource::open(&path, to.as_ref(), &of_store.backup_engine_options())?)
             }
             #[cfg(feature = "cluster")]
             Address::Cluster(nodes) => {
                 let builder = of_store.cluster.clone();
-                // A client refuses a recovered cluster, so each connection gets a new one.
+                // A cluster gets a new id in a recovery, and an existing client then refuses it. So each
+                // choice of a node uses a new client.
                 Box::new(ClusterSource::new(hold_for(to), move || {
                     Ok(builder.clone().connect_blocking(&nodes)?)
                 }))
@@ -167,22 +185,26 @@ impl ContinuousBackup {
         Self::start(source, Address::resolve(to)?, options)
     }
 
+    /// Spawns the thread, and waits for its verdict on the first round, at most for `options.start_wait_max`.
     fn start(source: Box<dyn Source>, to: Address, options: &BackupOptions) -> Result<Self> {
         options.check()?;
         let progress = Progress { status: BackupStatus::default(), complete_at: Instant::now() };
         let shared =
             Arc::new(Shared { progress: Mutex::new(progress), is_cancelled: AtomicBool::new(false) });
-        let (requests, received) = mpsc::channel();
-        // Without a buffer, the thread learns whether this call has taken its answer.
-        let (accept, accepted) = mpsc::sync_channel(0);
-        let rounds = Rounds::new(source, to, options.clone(), Arc::clone(&shared), accept);
-        let thread =
-            thread::Builder::new().name("pentad-backup".to_owned()).spawn(move || run(rounds, &received))?;
+        let (requests, request_receiver) = mpsc::channel();
+        // The channel has no buffer, so a send succeeds only if this call receives it. The thread thus learns
+        // whether a refusal has failed the start, or has come too late.
+        let (start_reply, start_verdict) = mpsc::sync_channel(0);
+        let rounds = Rounds::new(source, to, options.clone(), Arc::clone(&shared), start_reply);
+        let thread = thread::Builder::new()
+            .name("pentad-backup".to_owned())
+            .spawn(move || run(rounds, &request_receiver))?;
         let backup = Self { shared, requests, thread: Mutex::new(Some(thread)) };
-        match accepted.recv_timeout(options.start_wait_max) {
+        match start_verdict.recv_timeout(options.start_wait_max) {
             Ok(answer) => answer?,
+            // The backup goes on, and a later refusal shows in its status.
             Err(RecvTimeoutError::Timeout) => {}
-            // The stop reports the panic of the thread.
+            // The thread has panicked without a verdict, and `stop` reports that.
             Err(RecvTimeoutError::Disconnected) => backup.stop()?,
         }
         Ok(backup)
@@ -193,8 +215,9 @@ impl ContinuousBackup {
         self.shared.status()
     }
 
-    /// Checks that the target still has its files, and runs a round now. On success, the backup has every commit from
-    /// before the call. After an error it goes on. After the stop, this fails with [`ErrorKind::Closed`].
+    /// Checks that the target still has its files, and runs a round now. On success, the backup has every
+    /// commit from before the call. After an error it goes on. After the stop, this fails with
+    /// [`ErrorKind::Closed`].
     pub fn flush(&self) -> Result<()> {
         let stopped = || Error::new(ErrorKind::Closed, "the continuous backup has stopped");
         let (reply, result) = mpsc::channel();
@@ -202,33 +225,42 @@ impl ContinuousBackup {
         result.recv().map_err(|_| stopped())?
     }
 
-    /// [Flushes](Self::flush) the backup, and ends it even if that fails. A further call returns the same result.
+    /// [Flushes](Self::flush) the backup, and ends it even if that fails. A further call returns the same
+    /// result.
     pub fn stop(&self) -> Result<()> {
-        let mut thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(thread) = thread.take() {
-            // If the thread has ended, the join says why.
+        let mut thread_slot = self.thread.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(thread) = thread_slot.take() {
+            // The send fails if the thread has already ended. The join then reports the cause.
             drop(self.requests.send(Request::Stop));
             let panicked = |_| Err(Error::new(ErrorKind::Other, "the thread of the backup has panicked"));
-            let ended = thread.join().unwrap_or_else(panicked);
-            self.shared.update(|progress| progress.status.last_error = ended.err());
+            let last_result = thread.join().unwrap_or_else(panicked);
+            // The status keeps the result for further calls.
+            self.shared.update(|progress| progress.status.last_error = last_result.err());
         }
-        self.status().last_error.map_or(Ok(()), Err)
+        match self.status().last_error {
+            Some(error) => Err(error),
+            None => Ok(()),
+        }
     }
 }
 
 impl Drop for ContinuousBackup {
+    /// Flushes with a time limit, cancels the backup, and warns if the flush has not succeeded.
     fn drop(&mut self) {
         let (reply, result) = mpsc::channel();
-        // After a stop nobody takes the request, and the wait ends at once.
+        // After a stop, the send fails and drops `reply`, so the wait below ends at once.
         drop(self.requests.send(Request::Flush(reply)));
         let flushed = result.recv_timeout(LAST_ROUND_MAX);
         let is_late = matches!(flushed, Err(RecvTimeoutError::Timeout));
         self.shared.is_cancelled.store(true, Ordering::Relaxed);
         let cause = if is_late {
+            // The drop does not join the thread, which may hang in a request to the target.
             format!("its last round took more than {} s", LAST_ROUND_MAX.as_secs())
         } else {
-            // No further round follows, so this only waits until the thread has released the store.
+            // A cancelled backup copies nothing more, so this only waits until the thread has released the
+            // store.
             drop(self.stop());
+            // There is nothing to warn of if the flush has succeeded, or if the backup was stopped before.
             let Ok(Err(error)) = flushed else { return };
             error.to_string()
         };
@@ -237,8 +269,8 @@ impl Drop for ContinuousBackup {
     }
 }
 
-/// The thread of a backup: runs a round after each pause and for each request. Returns the refusal of the first round,
-/// or the result of the last round.
+/// The thread of a backup: runs a round after each pause and for each request. Returns the refusal of the
+/// first round, or the result of the last round.
 fn run(mut rounds: Rounds, requests: &Receiver<Request>) -> Result<()> {
     let mut pause = Duration::ZERO;
     loop {
@@ -247,19 +279,23 @@ fn run(mut rounds: Rounds, requests: &Receiver<Request>) -> Result<()> {
         let result = match &request {
             Ok(Request::Stop) | Err(RecvTimeoutError::Disconnected) => return rounds.flush(),
             Ok(Request::Flush(_)) => rounds.flush(),
-            Err(RecvTimeoutError::Timeout) => rounds.run(),
+            Err(RecvTimeoutError::Timeout) => rounds.run_scheduled(),
         };
         if let Err(error) = &result {
-            let has_start_failed = if is_transient(error) { false } else { rounds.refuse_start(error) };
-            if has_start_failed {
-                return result;
+            if !is_transient(error) {
+                // A refusal ends the thread only if `start` still waits, and so can return the error.
+                let has_start_failed = rounds.refuse_start(error);
+                if has_start_failed {
+                    return result;
+                }
             }
             rounds.report_failure(error);
         }
+        // If `start` still waits, it may return now, even after a transient error.
         rounds.accept_start();
         pause = rounds.pause_after(begun.elapsed(), result.is_ok());
         if let Ok(Request::Flush(reply)) = request {
-            // The caller waits for this, so the channel is open.
+            // The send fails only if a drop of the handle has stopped waiting.
             drop(reply.send(result));
         }
     }
@@ -267,9 +303,9 @@ fn run(mut rounds: Rounds, requests: &Receiver<Request>) -> Result<()> {
 
 /// Whether a later round may succeed with the same settings.
 fn is_transient(error: &Error) -> bool {
-    // The engine reports the outage of a bucket as the timeout of a disk.
-    matches!(
-        error.kind(),
-        ErrorKind::Unavailable | ErrorKind::Locked | ErrorKind::DiskFull | ErrorKind::Damaged
-    ) || io::Error::from(error.clone()).kind() == io::ErrorKind::TimedOut
+    match error.kind() {
+        ErrorKind::Unavailable | ErrorKind::Locked | ErrorKind::DiskFull | ErrorKind::Damaged => true,
+        // The engine sees a bucket as a disk, so it reports an outage of the bucket as an I/O timeout.
+        _ => io::Error::from(error.clone()).kind() == io::ErrorKind::TimedOut,
+    }
 }

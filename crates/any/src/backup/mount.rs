@@ -1,7 +1,23 @@
-//! `Mount`: presents an archive to the engine as a directory of backups.
+//! Keeps the backups of a directory or a cluster in a bucket, or encrypted in a directory.
 //!
-//! The same code therefore takes, lists, removes and restores backups in directories and buckets. Paths below
-//! the address map to the archive, and all others to the real disk.
+//! The engine can keep backups only in a directory. The object backend offers an *archive*: named files that
+//! are stored as objects, the *chunks*, and an *index* object that lists them. Other programs see a change
+//! only after the archive has *published* a new index. Two types join these parts:
+//!
+//! - `Mount` is a `Disk` for the engine. Paths below the address of the backups map to the archive, and all
+//!   others to the real disk. So the same code takes, lists, removes and restores backups everywhere.
+//! - `ArchiveTarget` gives the engine that disk, and publishes the archive when its caller asks for that.
+//!
+//! # Lost chunks and failed attempts
+//!
+//! In an archive, a file seems to end before its first lost chunk, so the engine copies the file again. A
+//! reload lists the bucket, and finds the chunks that are missing or were written after their index. The
+//! scrub, which rereads the backups, compares their hashes.
+//!
+//! A failed attempt publishes nothing, unless the engine has changed its *markers*, the files that keep the
+//! next attempt from building on a bad file. The next attempt computes the same names for the same chunks,
+//! and skips their upload. If failed attempts have left more useless data than useful data, the next attempt
+//! first publishes an unchanged index and deletes these *leftovers*.
 //!
 //! Invariant: the changes of the engine become durable together, in [`Target::publish`]. That call also
 //! detects a second writer. So locks and syncs of directories are no-ops here.
@@ -22,16 +38,19 @@ use super::target::{Purpose, Target};
 use super::{real_path, url_of};
 use crate::Options;
 
-/// The engine records a finding by creating or removing a file with one of these suffixes.
-const MARKERS: [&str; 3] = [".damaged", ".abandoned", ".new"];
+/// When the engine finds a bad file, it creates or removes a file with one of these suffixes.
+const MARKER_SUFFIXES: [&str; 3] = [".damaged", ".abandoned", ".new"];
 
 /// Backups in a bucket, or encrypted ones in a directory.
 pub(super) struct ArchiveTarget {
+    /// The path at which the engine sees the archive. For a bucket, this is its URL.
     path: PathBuf,
+    /// The engine's options, with a `Mount` as their disk.
     options: pentad_engine::Options,
     archive: Archive,
-    /// The markers of the published state.
-    markers: Vec<String>,
+    /// The names of the markers at the last publication or reload.
+    published_markers: Vec<String>,
+    /// Whether the next `prepare_writes` must delete the leftovers of failed attempts.
     has_stale_leftovers: bool,
 }
 
@@ -58,22 +77,34 @@ impl ArchiveTarget {
         }
         let mount = Mount { root: root.clone(), archive: archive.clone(), local: Arc::new(RealDisk) };
         let environment = Environment { disk: Arc::new(mount), ..Environment::real() };
-        let options = options.of_backups().environment(environment);
-        Ok(Self { path: root, options, markers: markers(&archive), archive, has_stale_leftovers: false })
+        let options = options.backup_engine_options().environment(environment);
+        Ok(Self {
+            path: root,
+            options,
+            published_markers: marker_names(&archive),
+            archive,
+            has_stale_leftovers: false,
+        })
     }
 }
 
-/// The names of the files in `archive` that end with one of the [`MARKERS`].
-fn markers(archive: &Archive) -> Vec<String> {
-    archive.names().into_iter().filter(|name| MARKERS.iter().any(|suffix| name.ends_with(suffix))).collect()
+/// The names of the files in `archive` that end with one of the [`MARKER_SUFFIXES`].
+fn marker_names(archive: &Archive) -> Vec<String> {
+    archive
+        .names()
+        .into_iter()
+        .filter(|name| MARKER_SUFFIXES.iter().any(|suffix| name.ends_with(suffix)))
+        .collect()
 }
 
-/// Whether all files that name the owner of the backups are lost. The engine would then take the backups for those of
-/// another store.
+/// Whether all files that name the owner of the backups are lost: the header `repository`, and the record of
+/// each backup. The engine would then take the backups for those of another store.
 fn has_lost_owner(archive: &Archive) -> bool {
     let mut names = archive.names();
     names.retain(|name| name == "repository" || name.ends_with(".backup"));
-    !names.is_empty() && names.iter().all(|name| archive.file(name).is_some_and(|file| file.length() == 0))
+    // A file whose first chunk is lost seems to be empty.
+    let is_lost = |name: &String| archive.file(name).is_some_and(|file| file.length() == 0);
+    !names.is_empty() && names.iter().all(is_lost)
 }
 
 impl Target for ArchiveTarget {
@@ -88,7 +119,7 @@ impl Target for ArchiveTarget {
     fn reload(&mut self) -> Result<Vec<String>> {
         self.has_stale_leftovers |= self.archive.are_leftovers_piling_up();
         let losses = self.archive.reload().map_err(classify)?;
-        self.markers = markers(&self.archive);
+        self.published_markers = marker_names(&self.archive);
         if has_lost_owner(&self.archive) {
             let text = format!(
                 "{} has lost the objects with the records of all backups; bring them back, or use a new place",
@@ -110,24 +141,25 @@ impl Target for ArchiveTarget {
 
     fn publish(&mut self) -> Result<()> {
         self.archive.publish().map_err(classify)?;
-        self.markers = markers(&self.archive);
+        self.published_markers = marker_names(&self.archive);
         Ok(())
     }
 
     fn publish_removal(&mut self) -> Result<()> {
         self.archive.publish_removal().map_err(classify)?;
-        self.markers = markers(&self.archive);
+        self.published_markers = marker_names(&self.archive);
         Ok(())
     }
 
     fn publish_round(&mut self) -> Result<()> {
+        // This saves the listing of the bucket. The next reload finds any missing object.
         self.archive.publish_unlisted().map_err(classify)?;
-        self.markers = markers(&self.archive);
+        self.published_markers = marker_names(&self.archive);
         Ok(())
     }
 
     fn publish_markers(&mut self) -> Result<()> {
-        if markers(&self.archive) == self.markers {
+        if marker_names(&self.archive) == self.published_markers {
             return Ok(());
         }
         match self.publish() {
@@ -146,33 +178,42 @@ impl Target for ArchiveTarget {
     }
 }
 
-/// Converts an error, and distinguishes a full bucket and a refusal from an outage. It must search the message,
-/// because the object store keeps only the text of the answer to a listing.
+/// Converts an error of the object backend. The backend reports a full bucket and a refused request as
+/// `Unavailable`, like an outage. This function gives them their own kinds.
 pub(super) fn classify(error: object::Error) -> Error {
-    let text = error.to_string();
-    let says = |phrases: &[&str]| phrases.iter().any(|phrase| text.contains(phrase));
-    let kind = match error.kind() {
-        object::ErrorKind::Fenced => keyspace::ErrorKind::Locked,
-        kind if kind != object::ErrorKind::Unavailable => return error.into(),
-        _ if says(&["QuotaExceeded", "507 Insufficient", "No space left", "quota exceeded"]) => {
-            keyspace::ErrorKind::DiskFull
-        }
-        _ if says(&["401 Unauthorized", "403 Forbidden", "Permission denied"]) => {
-            keyspace::ErrorKind::PermissionDenied
-        }
-        _ if says(&["400 Bad Request", "404 Not Found", "501 Not Implemented"]) => keyspace::ErrorKind::Io,
-        // A local directory has no outages.
-        _ if says(&["Generic directory error", "LocalFileSystem error", "cannot make "]) => {
-            keyspace::ErrorKind::Io
-        }
-        _ => return error.into(),
+    let better_kind = match error.kind() {
+        // Another program has published to the archive.
+        object::ErrorKind::Fenced => Some(keyspace::ErrorKind::Locked),
+        object::ErrorKind::Unavailable => kind_in_message(&error.to_string()),
+        _ => None,
     };
-    Error::wrap(kind, error)
+    match better_kind {
+        Some(kind) => Error::wrap(kind, error),
+        None => error.into(),
+    }
 }
 
-/// The local disk, with an archive mounted at its path, or at the path that equals its URL.
+/// The kind of failure that the `message` of an `Unavailable` error names; `None` for a real outage. Only the
+/// message can tell, because the object store keeps only the text of the answer to a listing.
+fn kind_in_message(message: &str) -> Option<keyspace::ErrorKind> {
+    let mentions = |phrases: &[&str]| phrases.iter().any(|phrase| message.contains(phrase));
+    if mentions(&["QuotaExceeded", "507 Insufficient", "No space left", "quota exceeded"]) {
+        return Some(keyspace::ErrorKind::DiskFull);
+    }
+    if mentions(&["401 Unauthorized", "403 Forbidden", "Permission denied"]) {
+        return Some(keyspace::ErrorKind::PermissionDenied);
+    }
+    let is_rejected = mentions(&["400 Bad Request", "404 Not Found", "501 Not Implemented"]);
+    // A local directory has no outages.
+    let is_local = mentions(&["Generic directory error", "LocalFileSystem error", "cannot make "]);
+    if is_rejected || is_local { Some(keyspace::ErrorKind::Io) } else { None }
+}
+
+/// The local disk, with an archive mounted at `root`. An archive has no directories, only file names with
+/// slashes. So creating, removing or syncing a directory below `root` does nothing.
 #[derive(Clone, Debug)]
 struct Mount {
+    /// The directory of the archive, or the URL of its bucket, read as a relative path.
     root: PathBuf,
     archive: Archive,
     /// The disk for all other paths.
@@ -181,8 +222,13 @@ struct Mount {
 
 impl Mount {
     /// The name of `path` in the archive; `None` if it is on the real disk.
-    fn name(&self, path: &Path) -> Option<String> {
-        Some(path.strip_prefix(&self.root).ok()?.to_str()?.replace(std::path::MAIN_SEPARATOR, "/"))
+    fn name_in_archive(&self, path: &Path) -> Option<String> {
+        let relative = path.strip_prefix(&self.root).ok()?.to_str()?;
+        Some(relative.replace(std::path::MAIN_SEPARATOR, "/"))
+    }
+
+    fn is_mounted(&self, path: &Path) -> bool {
+        self.name_in_archive(path).is_some()
     }
 
     fn file(&self, name: &str) -> io::Result<ArchiveFile> {
@@ -191,9 +237,15 @@ impl Mount {
 }
 
 impl Disk for Mount {
+    /// Opens a local directory, so that its paths still resolve after a move. The archive stays mounted on
+    /// the resulting disk.
     fn hold(&self, dir: &Path, marker: &str) -> io::Result<Option<Arc<dyn Disk>>> {
-        let held = if self.name(dir).is_some() { None } else { self.local.hold(dir, marker)? };
-        Ok(held.map(|local| Arc::new(Self { local, ..self.clone() }) as Arc<dyn Disk>))
+        if self.is_mounted(dir) {
+            return Ok(None);
+        }
+        let Some(local) = self.local.hold(dir, marker)? else { return Ok(None) };
+        let disk: Arc<dyn Disk> = Arc::new(Self { local, ..self.clone() });
+        Ok(Some(disk))
     }
 
     #[cfg(unix)]
@@ -202,15 +254,12 @@ impl Disk for Mount {
     }
 
     fn lock_dir(&self, dir: &Path, mode: LockMode) -> io::Result<Option<Box<dyn Lock>>> {
-        if self.name(dir).is_some() {
-            Err(ErrorKind::Unsupported.into())
-        } else {
-            self.local.lock_dir(dir, mode)
-        }
+        if self.is_mounted(dir) { Err(ErrorKind::Unsupported.into()) } else { self.local.lock_dir(dir, mode) }
     }
 
     fn kind(&self, path: &Path) -> io::Result<Option<PathKind>> {
-        let Some(name) = &self.name(path) else { return self.local.kind(path) };
+        let Some(name) = &self.name_in_archive(path) else { return self.local.kind(path) };
+        // The root is always a directory. Any other path is a directory if files lie below it.
         if name.is_empty() || !self.list(path)?.is_empty() {
             return Ok(Some(PathKind::Directory));
         }
@@ -218,22 +267,26 @@ impl Disk for Mount {
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<OsString>> {
-        let Some(dir) = &self.name(dir) else { return self.local.list(dir) };
-        let child = |name: &String| Some(Path::new(name).strip_prefix(dir).ok()?.iter().next()?.to_owned());
+        let Some(dir_name) = &self.name_in_archive(dir) else { return self.local.list(dir) };
+        // In the directory `a`, the file `a/b/c` yields the child `b`.
+        let child = |name: &String| {
+            let below_dir = Path::new(name).strip_prefix(dir_name).ok()?;
+            Some(below_dir.iter().next()?.to_owned())
+        };
         let children: BTreeSet<_> = self.archive.names().iter().filter_map(child).collect();
         Ok(children.into_iter().collect())
     }
 
     fn canonicalize(&self, path: &Path) -> io::Result<PathBuf> {
-        if self.name(path).is_some() { Ok(path.to_owned()) } else { self.local.canonicalize(path) }
+        if self.is_mounted(path) { Ok(path.to_owned()) } else { self.local.canonicalize(path) }
     }
 
     fn create_dir(&self, dir: &Path) -> io::Result<()> {
-        if self.name(dir).is_some() { Ok(()) } else { self.local.create_dir(dir) }
+        if self.is_mounted(dir) { Ok(()) } else { self.local.create_dir(dir) }
     }
 
     fn open(&self, path: &Path, access: Access) -> io::Result<Box<dyn File>> {
-        let Some(name) = &self.name(path) else { return self.local.open(path, access) };
+        let Some(name) = &self.name_in_archive(path) else { return self.local.open(path, access) };
         let file = match access {
             Access::CreateNew if self.archive.file(name).is_some() => {
                 return Err(ErrorKind::AlreadyExists.into());
@@ -245,7 +298,7 @@ impl Disk for Mount {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        if self.name(from).or(self.name(to)).is_none() {
+        if !self.is_mounted(from) && !self.is_mounted(to) {
             return self.local.rename(from, to);
         }
         self.link(from, to)?;
@@ -253,7 +306,7 @@ impl Disk for Mount {
     }
 
     fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
-        match &(self.name(from), self.name(to)) {
+        match &(self.name_in_archive(from), self.name_in_archive(to)) {
             (None, None) => self.local.link(from, to),
             (Some(from), Some(to)) => Ok(self.file(from)?.link(to)?),
             _ => Err(ErrorKind::CrossesDevices.into()),
@@ -261,35 +314,37 @@ impl Disk for Mount {
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        let Some(name) = &self.name(path) else { return self.local.remove_file(path) };
+        let Some(name) = &self.name_in_archive(path) else { return self.local.remove_file(path) };
         if self.archive.remove(name) { Ok(()) } else { Err(ErrorKind::NotFound.into()) }
     }
 
     fn remove_dir(&self, dir: &Path) -> io::Result<()> {
-        if self.name(dir).is_some() { Ok(()) } else { self.local.remove_dir(dir) }
+        if self.is_mounted(dir) { Ok(()) } else { self.local.remove_dir(dir) }
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        // The engine also syncs the directory around a new repository, which a URL does not have.
-        let is_around_url = self.root.is_relative() && self.root.parent() == Some(dir);
-        let is_mounted = self.name(dir).is_some() || is_around_url;
-        if is_mounted { Ok(()) } else { self.local.sync_dir(dir) }
+        // The engine also syncs the parent directory of new backups. The parent of a URL is on no disk.
+        let is_parent_of_url = self.root.is_relative() && self.root.parent() == Some(dir);
+        if self.is_mounted(dir) || is_parent_of_url { Ok(()) } else { self.local.sync_dir(dir) }
     }
 
     fn free_bytes(&self, dir: &Path) -> io::Result<Option<u64>> {
-        if self.name(dir).is_some() { Ok(None) } else { self.local.free_bytes(dir) }
+        if self.is_mounted(dir) { Ok(None) } else { self.local.free_bytes(dir) }
     }
 
     fn lock(&self, path: &Path, mode: LockMode) -> io::Result<Option<Box<dyn Lock>>> {
-        if self.name(path).is_some() { Ok(Some(Box::new(NoLock))) } else { self.local.lock(path, mode) }
+        if self.is_mounted(path) { Ok(Some(Box::new(NoLock))) } else { self.local.lock(path, mode) }
     }
 }
 
+/// The lock of a file in the archive. It excludes nobody, because a publication detects a second writer.
 #[derive(Debug)]
 struct NoLock;
 
 impl Lock for NoLock {}
 
+/// A file of the archive as a `File` of the engine. It needs the mutex, because `ArchiveFile` reads and
+/// writes through `&mut self`.
 #[derive(Debug)]
 struct MountedFile(Mutex<ArchiveFile>);
 

@@ -1,4 +1,8 @@
-//! The backups of a store that lives in a bucket. They are copies of its objects, and have one state each.
+//! Takes, finds, verifies and restores the backups of a store that lives in a bucket.
+//!
+//! Such a store does not use the engine, so its backups have their own form: each is a copy of the store's
+//! objects, and has one state. The object backend does the work (its type is `Backups` in this file). The
+//! functions here apply this crate's options to it, and convert its results to this crate's reports.
 
 use pentad_keyspace::files::Observer;
 use pentad_keyspace::{Address, ErrorKind, Result};
@@ -11,32 +15,38 @@ use super::source::cancelled;
 use super::{refuse_in_memory, unsupported, url_of};
 use crate::{BackupCheck, BackupInfo, BackupOptions, BackupReport, Options, RestorePoint, Restored};
 
-/// Adds a backup of the store at `url` to `to`, and removes the old backups. If `to` is full, it verifies the newest
-/// backup, removes the old backups first, and tries once more.
+/// Adds a backup of the store at `url` to `to`, and removes the old backups. If `to` is full, it verifies the
+/// newest backup, removes the old backups first, and tries once more.
 pub(super) fn take(url: &str, to: &Address, options: &BackupOptions) -> Result<BackupReport> {
     let url = refuse_in_memory(url)?;
-    let target = options.of_target().bucket;
-    let key = target.key().or_else(|| options.store_key.clone());
-    // A wrong key of the store must leave the target untouched.
-    target.clone().encryption_key(options.store_key.clone()).check_store(url)?;
-    let backups = target.encryption_key(key).create(true).open_backups(url_of(to)?)?;
-    let take = || backups.take_with_key(url, options.store_key.clone());
+    let bucket_options = options.target_options().bucket;
+    // Without a key of their own, the backups get the key of the store.
+    let backups_key = bucket_options.key().or_else(|| options.store_key.clone());
+    // Check the store before the target is created, so that a wrong key leaves the target untouched.
+    bucket_options.clone().encryption_key(options.store_key.clone()).check_store(url)?;
+    let backups = bucket_options.encryption_key(backups_key).create(true).open_backups(url_of(to)?)?;
+
+    let attempt = || backups.take_with_key(url, options.store_key.clone());
     let mut removed = 0;
-    let taken = match take() {
-        Err(full) if classify(full.clone()).kind() == ErrorKind::DiskFull => {
-            let Some(newest) = backups.numbers().pop() else { return Err(full.into()) };
-            backups.verify(newest).map_err(|error| classify(error).context(full))?;
+    let taken = match attempt() {
+        Err(disk_full) if classify(disk_full.clone()).kind() == ErrorKind::DiskFull => {
+            let Some(newest) = backups.numbers().pop() else { return Err(disk_full.into()) };
+            // Older backups may go only if the newest backup can replace them.
+            backups.verify(newest).map_err(|error| classify(error).context(disk_full))?;
             removed = remove_old(&backups, options.keep)?;
-            take()?
+            attempt()?
         }
         taken => taken?,
     };
+
     let mut warnings = Vec::new();
     match remove_old(&backups, options.keep) {
+        Ok(count) => removed += count,
+        // With `Keep::All`, the call only deletes unused objects, and that can wait.
         Err(error) if options.keep == Keep::All => {
             warnings.push(error.context("unused objects stay until the next backup"))
         }
-        count => removed += count?,
+        Err(error) => return Err(error),
     }
     let Backup { objects, copied, copied_bytes, .. } = taken;
     Ok(BackupReport {
@@ -50,23 +60,26 @@ pub(super) fn take(url: &str, to: &Address, options: &BackupOptions) -> Result<B
     })
 }
 
-/// Removes the backups beyond the limit, and returns their number. The caller must have verified the newest backup.
+/// Removes the backups that `keep` does not cover, and returns their number. It also deletes unused objects.
+/// The caller must have verified the newest backup.
 fn remove_old(backups: &Backups, keep: Keep) -> Result<usize> {
-    let count = match keep {
+    let kept_count = match keep {
         Keep::All => usize::MAX,
         Keep::Newest(count) => count,
         Keep::For(age) => {
             let is_young = |backup: &&Backup| time_of(backup.taken_ns).elapsed().unwrap_or_default() <= age;
-            // The store may have had the state of one older backup until a moment ago.
+            // One older backup stays too, because the store may still have had its state `age` ago.
             backups.list()?.iter().filter(is_young).count() + 1
         }
     };
-    Ok(backups.keep_newest(count)?)
+    Ok(backups.keep_newest(kept_count)?)
 }
 
-/// The backups at `place`, if they are the backups of a store in a bucket.
+/// The backups at `place`, if they are the backups of a store in a bucket. `None` tells the caller to treat
+/// the place as the backups of a directory or a cluster.
 pub(super) fn find(place: &Address, options: &Options) -> Result<Option<Backups>> {
-    // The open would list every file below any directory.
+    // The object backend keeps its data in the folder `chunks`. Test for that folder first, because the open
+    // would list every file below any directory.
     if matches!(place, Address::Directory(path) if !path.join("chunks").is_dir()) {
         return Ok(None);
     }
@@ -88,7 +101,12 @@ pub(super) fn verify(
     progress: Observer<'_>,
 ) -> Result<Vec<BackupCheck>> {
     let mut checks = Vec::new();
-    for number in number.map_or_else(|| backups.numbers(), |number| vec![number]) {
+    let numbers = match number {
+        Some(number) => vec![number],
+        None => backups.numbers(),
+    };
+    for number in numbers {
+        // The backend reports no progress, so this call only lets the caller cancel.
         if progress(0, 0).is_break() {
             return Err(cancelled());
         }
@@ -102,6 +120,7 @@ pub(super) fn verify(
     Ok(checks)
 }
 
+/// Makes a store in the bucket at `url` from one of the backups at `from`.
 pub(super) fn restore(from: &Address, options: &Options, point: RestorePoint, url: &str) -> Result<Restored> {
     if point.at.is_some() {
         return Err(unsupported("the backup of a bucket has only one state; choose it by its number"));
@@ -116,6 +135,7 @@ pub(super) fn restore(from: &Address, options: &Options, point: RestorePoint, ur
     })
 }
 
+/// The public description of `backup`. It has one state, so its first and its last state are the same.
 pub(super) fn info(backup: &Backup) -> BackupInfo {
     let taken = time_of(backup.taken_ns);
     BackupInfo {

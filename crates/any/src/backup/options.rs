@@ -1,4 +1,7 @@
-//! The settings of a backup, and the choice of a state to restore.
+//! `BackupOptions`, the settings of a backup, and `RestorePoint`, the choice of a state to restore.
+//!
+//! Both are plain data. Single and continuous backups share the options, and call `BackupOptions::check`
+//! before they begin. The hidden methods serve the command and the package for Python.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -15,6 +18,10 @@ use crate::{BackupEvent, Options};
 ///
 /// # Costs
 ///
+/// A continuous backup does four kinds of work. A *round* copies the new commits. A *check* looks for lost
+/// files. The *reread* verifies the stored backups, a part in each check. A *cleanup* removes old backups and
+/// unused files.
+///
 /// | work in a bucket | requests |
 /// | --- | --- |
 /// | a round with commits; 8,640 on a busy day | 3 PUT and 1 HEAD; one more PUT for each further 8 MiB or file |
@@ -28,10 +35,13 @@ pub struct BackupOptions {
     pub(super) keep: Keep,
     pub(super) interval: Duration,
     pub(super) start_wait_max: Duration,
+    /// The settings for reaching the backups; `None` for the default.
     pub(super) target: Option<Options>,
+    /// The encryption key of the store itself, if it lives in a bucket.
     #[cfg(feature = "object")]
     pub(super) store_key: Option<crate::EncryptionKey>,
     pub(super) on_event: Arc<dyn Fn(BackupEvent) + Send + Sync>,
+    /// A continuous backup copies only while this returns true; see `only_while`.
     pub(super) is_active: Arc<dyn Fn() -> bool + Send + Sync>,
 }
 
@@ -39,12 +49,15 @@ pub struct BackupOptions {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Keep {
     All,
+    /// This many of the newest backups.
     Newest(usize),
+    /// The backups that are needed to go back by this time.
     For(Duration),
 }
 
 impl BackupOptions {
-    /// A node keeps its log for an hour after each round, so the interval must be well below that.
+    /// The allowed times between two rounds. A node keeps its log for an hour after each round, so the
+    /// interval must be well below that.
     #[doc(hidden)]
     pub const INTERVALS: RangeInclusive<Duration> = Duration::from_millis(10)..=Duration::from_secs(30 * 60);
 
@@ -74,16 +87,18 @@ impl BackupOptions {
         self
     }
 
-    /// The time between two rounds of a continuous backup, from 10 ms to 30 minutes. The default is ten seconds.
+    /// The time between two rounds of a continuous backup, from 10 ms to 30 minutes. The default is ten
+    /// seconds.
     pub fn interval(mut self, interval: Duration) -> Self {
         self.interval = interval;
         self
     }
 
-    /// The settings for reaching the backups, such as the credentials of their bucket. By default these come from the
-    /// environment. A store in a bucket uses one set for both sides, by default its own.
+    /// The settings for reaching the backups, such as the credentials of their bucket. By default these come
+    /// from the environment. A store in a bucket uses one set for both sides, by default its own.
     ///
-    /// An encryption key in `options` encrypts the backups. Without one, the backups of an encrypted store get its key.
+    /// An encryption key in `options` encrypts the backups. Without one, the backups of an encrypted store
+    /// get its key.
     pub fn target(mut self, options: Options) -> Self {
         self.target = Some(options);
         self
@@ -97,14 +112,15 @@ impl BackupOptions {
         self
     }
 
-    /// Calls `report` on the thread of a continuous backup.
+    /// Calls `report` for each copied round, failure and warning of a continuous backup, on its thread.
     #[doc(hidden)]
     pub fn on_event(mut self, report: impl Fn(BackupEvent) + Send + Sync + 'static) -> Self {
         self.on_event = Arc::new(report);
         self
     }
 
-    /// Pauses a continuous backup while it is the task of another node.
+    /// Pauses a continuous backup while `is_active` returns false. A node pauses its backup in this way while
+    /// the backup is the task of another node.
     #[doc(hidden)]
     pub fn only_while(mut self, is_active: impl Fn() -> bool + Send + Sync + 'static) -> Self {
         self.is_active = Arc::new(is_active);
@@ -119,10 +135,11 @@ impl BackupOptions {
     }
 
     /// The settings for reaching the backups.
-    pub(super) fn of_target(&self) -> Options {
+    pub(super) fn target_options(&self) -> Options {
         self.target.clone().unwrap_or_default()
     }
 
+    /// Whether the settings of the target have an encryption key.
     pub(super) fn has_target_key(&self) -> bool {
         cfg_select! {
             feature = "object" => self.target.as_ref().is_some_and(|target| target.bucket.key().is_some()),
@@ -130,6 +147,7 @@ impl BackupOptions {
         }
     }
 
+    /// Refuses settings that are out of range.
     pub(super) fn check(&self) -> Result<()> {
         let text = match self.keep {
             Keep::Newest(0) => "`keep` must be at least 1",
@@ -160,8 +178,11 @@ impl fmt::Debug for BackupOptions {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[must_use]
 pub struct RestorePoint {
+    /// The backup to restore from; `None` lets the restore choose it.
     pub(super) number: Option<u64>,
+    /// The commit or the time to restore; `None` for the last state of the backup.
     pub(super) at: Option<engine::RestorePoint>,
+    /// Whether the restore keeps the sound parts of a damaged backup, instead of failing.
     pub(super) accepts_damage: bool,
 }
 
@@ -178,9 +199,9 @@ impl RestorePoint {
 
     /// The state with every commit up to this time. A backup covers no time after its last write.
     pub fn time(time: SystemTime) -> Self {
-        let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
-        let time = Timestamp(u64::try_from(since.as_nanos()).unwrap_or(u64::MAX));
-        Self { at: Some(engine::RestorePoint::Time(time)), ..Self::default() }
+        let since_epoch = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+        let timestamp = Timestamp(u64::try_from(since_epoch.as_nanos()).unwrap_or(u64::MAX));
+        Self { at: Some(engine::RestorePoint::Time(timestamp)), ..Self::default() }
     }
 
     /// Looks for the state only in the backup with this number.

@@ -1,4 +1,8 @@
-//! The descriptions of backups, and the results of the work on them.
+//! The public descriptions of backups, and the results of taking, verifying and restoring them.
+//!
+//! The engine and the object backend have their own reports. The types here give callers one form for both,
+//! with plain sequences and `SystemTime`s. A *continuous* backup grows by one *round* after each interval,
+//! and a *single* backup never changes.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -48,6 +52,7 @@ impl BackupInfo {
     }
 }
 
+/// Converts nanoseconds since 1970.
 pub(super) fn time_of(nanoseconds: u64) -> SystemTime {
     UNIX_EPOCH + Duration::from_nanos(nanoseconds)
 }
@@ -83,13 +88,17 @@ pub struct BackupCheck {
     pub damage: Vec<String>,
 }
 
+/// One line for `damage`: its file and offset, the key if it is known, and the fault.
 pub(super) fn describe(damage: &engine::Damage) -> String {
-    let key =
-        damage.key.as_ref().map(|key| format!(", the value of {}", escape_key(key))).unwrap_or_default();
+    let key = match &damage.key {
+        Some(key) => format!(", the value of {}", escape_key(key)),
+        None => String::new(),
+    };
     format!("{} at offset {}{key}: {}", damage.file.display(), damage.offset, damage.what)
 }
 
-/// One warning for all findings in a target.
+/// One warning that names the first of the `findings` of damage, and counts the others. `None` if there are
+/// no findings.
 pub(super) fn damage_warning(findings: &[String]) -> Option<Error> {
     let first = findings.first()?;
     let more = if findings.len() > 1 { format!(", and {} more", findings.len() - 1) } else { String::new() };
@@ -104,8 +113,8 @@ pub(super) fn damage_warning(findings: &[String]) -> Option<Error> {
 pub struct BackupStatus {
     /// The last commit in the backup; `None` until the first round has ended.
     pub sequence: Option<u64>,
-    /// The backup has every commit that is older than this. It normally stays below one interval plus the time of a
-    /// round. Until the first round has ended, it is the time since the start.
+    /// The backup has every commit that is older than this. It normally stays below one interval plus the
+    /// time of a round. Until the first round has ended, it is the time since the start.
     pub lag: Duration,
     /// The error of the last round; `None` if that round has succeeded.
     pub last_error: Option<Error>,
@@ -113,7 +122,8 @@ pub struct BackupStatus {
     pub last_warning: Option<Error>,
     /// The number of errors and warnings so far.
     pub failures: u64,
-    /// How often a round could not continue its backup, and began a new one. Some states in between may be missing.
+    /// How often a round could not continue its backup, and began a new one. Some states in between may be
+    /// missing.
     pub gaps: u64,
 }
 
@@ -121,14 +131,18 @@ pub struct BackupStatus {
 #[derive(Debug)]
 #[doc(hidden)]
 pub enum BackupEvent {
-    /// A round is durable. `lag` is the longest time for which one of its commits was missing.
+    /// A round is durable.
     Copied {
         backup: BackupInfo,
         copied_bytes: u64,
+        /// The longest time for which the backup may have lacked a commit of this round.
         lag: Duration,
+        /// The earlier backup, if the round could not continue it and has begun a new backup.
         interrupted: Option<BackupInfo>,
     },
+    /// A round has failed. The status includes this error.
     Failed(Error, BackupStatus),
+    /// A problem that did not fail a round. The status includes this warning.
     Warning(Error, BackupStatus),
 }
 
@@ -136,8 +150,12 @@ pub enum BackupEvent {
 #[derive(Debug)]
 #[doc(hidden)]
 pub struct Restored {
+    /// The backup from which the store was made.
     pub backup: BackupInfo,
+    /// The last commit of the restored store.
     pub sequence: u64,
+    /// The number of verified entries.
     pub entries: u64,
+    /// The damage that the restore has accepted; see `RestorePoint::even_if_damaged`.
     pub damage: Vec<engine::Damage>,
 }

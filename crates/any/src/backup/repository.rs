@@ -1,4 +1,11 @@
 //! `Backups`: lists, verifies, removes and restores the backups at an address.
+//!
+//! Backups have one of two forms, and each call first finds out which one applies:
+//!
+//! - The backups of a store in a bucket are copies of its objects. `find_bucket_backups` recognises them, and
+//!   the module `of_bucket` handles them. A restore chooses this form if its destination is a bucket.
+//! - The backups of a directory or a cluster are files of the engine. The engine reaches them through a
+//!   `Target`, which hides whether they lie in a directory or in a bucket.
 
 use std::ffi::{OsStr, OsString};
 use std::ops::ControlFlow;
@@ -62,7 +69,8 @@ impl Backups {
 
     /// The settings for reaching a bucket, and for opening a restored store.
     ///
-    /// Their encryption key opens the backups. It also encrypts a restored bucket, but not a restored directory.
+    /// Their encryption key opens the backups. It also encrypts a restored bucket, but not a restored
+    /// directory.
     pub fn options(self, options: Options) -> Self {
         Self { options, ..self }
     }
@@ -70,43 +78,48 @@ impl Backups {
     /// The backups, oldest first.
     pub fn list(&self) -> Result<Vec<BackupInfo>> {
         #[cfg(feature = "object")]
-        if let Some(backups) = self.of_bucket()? {
+        if let Some(backups) = self.find_bucket_backups()? {
             return Ok(backups.list()?.iter().map(of_bucket::info).collect());
         }
-        let listed = self.target(Purpose::Existing)?.backups()?.list().map_err(keyspace_error)?;
-        Ok(listed.into_iter().map(BackupInfo::of_engine).collect())
+        let infos = self.open_target(Purpose::Existing)?.backups()?.list().map_err(keyspace_error)?;
+        Ok(infos.into_iter().map(BackupInfo::of_engine).collect())
     }
 
-    /// Reads all backups, and checks every checksum. It writes nothing. Damage is no error: look at each result.
+    /// Reads all backups, and checks every checksum. It writes nothing. Damage is no error: look at each
+    /// result.
     pub fn verify(&self) -> Result<Vec<BackupCheck>> {
         self.verify_observed(None, &mut |_, _| ControlFlow::Continue(()))
     }
 
-    /// Removes the backups with these numbers, even the last one, and frees their space. An unknown number fails the
-    /// call before any change.
+    /// Removes the backups with these numbers, even the last one, and frees their space. An unknown number
+    /// fails the call before any change.
     pub fn remove(&self, numbers: &[u64]) -> Result<()> {
         #[cfg(feature = "object")]
-        if let Some(backups) = self.of_bucket()? {
+        if let Some(backups) = self.find_bucket_backups()? {
             return Ok(backups.remove(numbers)?);
         }
-        let mut target = self.target(Purpose::Existing)?;
+        let mut target = self.open_target(Purpose::Existing)?;
         target.reload()?;
         target.backups()?.remove(numbers).map_err(keyspace_error)?;
-        // A full bucket needs space for the index that records the removal.
+        // In a bucket, the removal takes effect when a new index is published. A full bucket needs space for
+        // that index, so delete the unused objects first, and the objects of the removed backups last.
         target.remove_unused_now()?;
         target.publish_removal()?;
         target.remove_unused_now()
     }
 
-    /// Makes a store with the state at `point`, verifies it, and opens it. The address `to` must be new or empty.
-    /// The backup of a directory or a cluster becomes a directory, and the backup of a bucket becomes a bucket.
+    /// Makes a store with the state at `point`, verifies it, and opens it. The address `to` must be new or
+    /// empty. The backup of a directory or a cluster becomes a directory, and the backup of a bucket becomes
+    /// a bucket.
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::NotRetained`] if no backup has that state, and [`ErrorKind::Damaged`] if its backup is damaged.
+    /// [`ErrorKind::NotRetained`] if no backup has that state, and [`ErrorKind::Damaged`] if its backup is
+    /// damaged.
     pub fn restore(&self, point: RestorePoint, to: impl AsRef<OsStr>) -> Result<Store> {
         let address = Address::resolve(&to)?;
         self.restore_observed(point, &address, &mut |_, _| ControlFlow::Continue(()))?;
+        // The key was for the backups. A directory cannot be encrypted, so its open would refuse the key.
         #[cfg(feature = "object")]
         if let Address::Directory(_) = address {
             let mut plain = self.options.clone();
@@ -116,12 +129,13 @@ impl Backups {
         Store::open_with(to, &self.options)
     }
 
-    fn target(&self, purpose: Purpose) -> Result<Box<dyn Target>> {
+    fn open_target(&self, purpose: Purpose) -> Result<Box<dyn Target>> {
         target::open(&Address::resolve(&self.address)?, &self.options, purpose)
     }
 
+    /// The backups at this address, if they are those of a store in a bucket.
     #[cfg(feature = "object")]
-    fn of_bucket(&self) -> Result<Option<crate::bucket::Backups>> {
+    fn find_bucket_backups(&self) -> Result<Option<crate::bucket::Backups>> {
         of_bucket::find(&Address::resolve(&self.address)?, &self.options)
     }
 }
@@ -132,14 +146,15 @@ impl Backups {
     /// Whether these are the backups of a store in a bucket.
     pub fn are_of_bucket(&self) -> Result<bool> {
         cfg_select! {
-            feature = "object" => Ok(self.of_bucket()?.is_some_and(|backups| !backups.is_empty())),
+            feature = "object" => Ok(self.find_bucket_backups()?.is_some_and(|backups| !backups.is_empty())),
             _ => Ok(false),
         }
     }
 
-    /// Verifies one backup, or all.
+    /// Verifies the backup with this `number`, or all backups, and reports the progress. Fails if there is no
+    /// backup.
     pub fn verify_observed(&self, number: Option<u64>, progress: Observer<'_>) -> Result<Vec<BackupCheck>> {
-        let checks = self.checks(number, progress)?;
+        let checks = self.verify_either_form(number, progress)?;
         if checks.is_empty() {
             let text = format!("there is no backup in {} yet", self.address.display());
             return Err(Error::new(ErrorKind::StoreNotFound, text));
@@ -147,21 +162,24 @@ impl Backups {
         Ok(checks)
     }
 
-    fn checks(&self, number: Option<u64>, progress: Observer<'_>) -> Result<Vec<BackupCheck>> {
+    fn verify_either_form(&self, number: Option<u64>, progress: Observer<'_>) -> Result<Vec<BackupCheck>> {
         #[cfg(feature = "object")]
-        if let Some(backups) = self.of_bucket()? {
+        if let Some(backups) = self.find_bucket_backups()? {
             return of_bucket::verify(&backups, number, progress);
         }
-        let mut progress = |it: Progress| progress(it.done_bytes, it.total_bytes);
-        let target = self.target(Purpose::Existing)?;
-        let checks = target.backups()?.verify(number, &mut progress).map_err(keyspace_error)?;
+        let mut engine_progress = |step: Progress| progress(step.done_bytes, step.total_bytes);
+        let target = self.open_target(Purpose::Existing)?;
+        let checks = target.backups()?.verify(number, &mut engine_progress).map_err(keyspace_error)?;
         Ok(checks
             .iter()
-            .map(|it| BackupCheck { number: it.number, damage: it.damage.iter().map(describe).collect() })
+            .map(|check| BackupCheck {
+                number: check.number,
+                damage: check.damage.iter().map(describe).collect(),
+            })
             .collect())
     }
 
-    /// Restores a store, and does not open it.
+    /// Restores a store like [`Backups::restore`], but reports the progress, and does not open the store.
     pub fn restore_observed(
         &self,
         point: RestorePoint,
@@ -179,17 +197,17 @@ impl Backups {
             Address::Cluster(_) => return Err(unsupported(NO_RESTORE_TO_A_CLUSTER)),
         };
         let purpose = if point.accepts_damage { Purpose::Salvage } else { Purpose::Existing };
-        let backups = match self.target(purpose)?.backups() {
+        let backups = match self.open_target(purpose)?.backups() {
             Err(error) if error.kind() == ErrorKind::NotAStore && self.are_of_bucket()? => {
                 return Err(error.context("the backup of a bucket must be restored to a URL"));
             }
             backups => backups?,
         };
-        let mut progress = |it: Progress| progress(it.done_bytes, it.total_bytes);
+        let mut engine_progress = |step: Progress| progress(step.done_bytes, step.total_bytes);
         let restored = match point.at {
-            Some(at) => backups.restore_at(point.number, at, path, &mut progress),
-            None if point.accepts_damage => backups.restore_damaged(point.number, path, &mut progress),
-            None => backups.restore(point.number, path, &mut progress),
+            Some(at) => backups.restore_at(point.number, at, path, &mut engine_progress),
+            None if point.accepts_damage => backups.restore_damaged(point.number, path, &mut engine_progress),
+            None => backups.restore(point.number, path, &mut engine_progress),
         };
         let RestoreReport { backup, sequence, entries, damage, .. } = restored.map_err(keyspace_error)?;
         Ok(Restored { backup: BackupInfo::of_engine(backup), sequence: sequence.0, entries, damage })

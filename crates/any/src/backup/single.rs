@@ -1,5 +1,13 @@
 //! Takes one backup, and removes the old ones.
 //!
+//! `Store::backup_with` and the command both call `BackupSubject::take`. A store in a bucket goes on to the
+//! module `of_bucket`. For a directory or a cluster, the steps are:
+//!
+//! 1. Open the *target*, the directory or the bucket that keeps the backups.
+//! 2. Copy the store, and *publish* the backup, which makes it durable in a bucket. After damage or a full
+//!    target, try again.
+//! 3. Remove the backups that the options do not keep, and free their space.
+//!
 //! Invariant: a removal never takes the newest backup, and the engine verifies that backup before a removal.
 
 use std::ffi::OsStr;
@@ -19,7 +27,8 @@ use super::target::{self, ATTEMPTS_MAX, Purpose, Target};
 use crate::{BackupInfo, BackupOptions, BackupReport, Store};
 
 impl Store {
-    /// [`Store::backup`] with settings. If the target is full, it removes the backups beyond the limit, and tries again.
+    /// [`Store::backup`] with settings. If the target is full, it removes the backups beyond the limit, and
+    /// tries again.
     ///
     /// ```
     /// use pentad_any::{BackupOptions, Store};
@@ -35,9 +44,10 @@ impl Store {
         #[cfg(feature = "object")]
         let options = &match &self.0.origin {
             Origin::Bucket(bucket) => {
-                // The backup reads the objects, so they must have all commits.
+                // The backup copies the objects of the store, so deferred commits must reach the bucket
+                // first.
                 self.sync()?;
-                // Unless the caller has chosen others, the settings of the store also reach the target.
+                // Unless the caller has chosen settings for the target, use those of the store's bucket.
                 let own_settings = || crate::Options::new().bucket(bucket.options.clone());
                 let target = options.target.clone().unwrap_or_else(own_settings);
                 options.clone().target(target).store_key(bucket.options.key())
@@ -74,7 +84,7 @@ impl BackupSubject {
     pub fn take(&self, to: &OsStr, options: &BackupOptions, progress: Observer<'_>) -> Result<BackupReport> {
         options.check()?;
         let to = Address::resolve(to)?;
-        // The engine checks this only for plain backups.
+        // Backups must lie outside the store. The engine checks that itself only for unencrypted backups.
         if options.has_target_key()
             && let Self::Keyspace(keyspace) = self
             && let Some(directory) = crate::store::directory(&**keyspace)
@@ -82,18 +92,11 @@ impl BackupSubject {
             super::check_outside(&to, directory.store().path())?;
         }
         match self {
-            Self::Keyspace(keyspace) => take(&to, options, &mut |target, _| {
-                match (crate::store::directory(&**keyspace), &to) {
-                    // Only the engine can link files.
-                    (Some(directory), Address::Directory(path)) if !options.has_target_key() => {
-                        let mut progress = |it: engine::Progress| progress(it.done_bytes, it.total_bytes);
-                        directory.store().backup(path, &mut progress).map_err(keyspace_error)
-                    }
-                    _ => Loan::of_keyspace(&**keyspace, None)?.save(target, progress),
-                }
+            Self::Keyspace(keyspace) => take_and_clean_up(&to, options, &mut |target, _warnings| {
+                copy_keyspace(&**keyspace, &to, options, target, progress)
             }),
             #[cfg(feature = "cluster")]
-            Self::Cluster(client) => take(&to, options, &mut |target, warnings| {
+            Self::Cluster(client) => take_and_clean_up(&to, options, &mut |target, warnings| {
                 super::cluster::take(client, target, progress, warnings)
             }),
             #[cfg(feature = "object")]
@@ -104,58 +107,51 @@ impl BackupSubject {
     }
 }
 
-/// Copies the store to a target once, and adds its warnings.
+/// Copies a store of this process to `target`, whose address is `to`.
+fn copy_keyspace(
+    keyspace: &dyn Keyspace,
+    to: &Address,
+    options: &BackupOptions,
+    target: &dyn Target,
+    progress: Observer<'_>,
+) -> Result<engine::BackupReport> {
+    match (crate::store::directory(keyspace), to) {
+        // Between plain directories, the engine takes the backup itself, because only it can use hard links.
+        (Some(directory), Address::Directory(path)) if !options.has_target_key() => {
+            let mut engine_progress = |step: engine::Progress| progress(step.done_bytes, step.total_bytes);
+            directory.store().backup(path, &mut engine_progress).map_err(keyspace_error)
+        }
+        _ => {
+            // A single backup has no next round, so the store need not keep its log.
+            let hold = None;
+            Loan::of_keyspace(keyspace, hold)?.save(target, progress)
+        }
+    }
+}
+
+/// Copies the store to a target once. It may add warnings to the list.
 type Attempt<'a> = &'a mut dyn FnMut(&dyn Target, &mut Vec<Error>) -> Result<engine::BackupReport>;
 
-/// Takes a backup, and removes the old backups. It repeats `attempt` after damage in the target, and after it has freed
-/// space in a full target.
-fn take(to: &Address, options: &BackupOptions, attempt: Attempt<'_>) -> Result<BackupReport> {
-    let mut target = target::open(to, &options.of_target(), Purpose::Single)?;
-    let mut warnings = Vec::new();
-    let mut removed = 0;
-    let mut attempts = 0;
-    let taken = loop {
-        attempts += 1;
-        warnings.extend(damage_warning(&target.reload()?));
-        let taken = target.prepare_writes().and_then(|()| attempt(&*target, &mut warnings));
-        let error = match target.keep_findings(taken).and_then(|taken| target.publish().map(|()| taken)) {
-            Ok(taken) => break taken,
-            Err(error) => error,
-        };
-        match error.kind() {
-            _ if attempts == ATTEMPTS_MAX => return Err(error),
-            ErrorKind::Damaged => warnings.push(error.context("the backup needed another attempt")),
-            ErrorKind::DiskFull if options.keep != Keep::All && removed == 0 => {
-                warnings.extend(damage_warning(&target.reload()?));
-                removed = target.free_space(options.keep).map_err(|cause| cause.context(&error))?;
-                if removed == 0 {
-                    return Err(error);
-                }
-            }
-            _ => return Err(error),
-        }
-    };
+/// The parts of the report that all steps of a backup add to.
+#[derive(Default)]
+struct Tally {
+    /// The number of old backups that were removed.
+    removed: usize,
+    warnings: Vec<Error>,
+}
+
+/// Takes a backup with `attempt`, and removes the old backups.
+fn take_and_clean_up(to: &Address, options: &BackupOptions, attempt: Attempt<'_>) -> Result<BackupReport> {
+    let mut target = target::open(to, &options.target_options(), Purpose::Single)?;
+    let mut tally = Tally::default();
+    let taken = copy_with_retries(&mut *target, options.keep, attempt, &mut tally)?;
     if options.keep != Keep::All {
-        match target.remove_old(options.keep) {
-            Ok(0) => {}
-            Ok(count) => {
-                target.publish_removal()?;
-                removed += count;
-            }
-            // A restore is reading the old backups.
-            Err(error) if error.kind() == ErrorKind::Locked => {
-                warnings.push(error.context("old backups stay until the next backup"));
-            }
-            Err(error) => {
-                return Err(
-                    error.context(format!("cannot remove the backups before {}", taken.backup.number))
-                );
-            }
-        }
+        remove_old_backups(&mut *target, options.keep, taken.backup.number, &mut tally)?;
     }
     if let Err(error) = target.remove_unused() {
-        warnings.push(error.context("unused objects stay until the next backup"));
+        tally.warnings.push(error.context("unused objects stay until the next backup"));
     }
+    let Tally { removed, warnings } = tally;
     let engine::BackupReport { backup, copied, copied_bytes, linked, reused, .. } = taken;
     Ok(BackupReport {
         backup: BackupInfo::of_engine(backup),
@@ -166,4 +162,68 @@ fn take(to: &Address, options: &BackupOptions, attempt: Attempt<'_>) -> Result<B
         removed,
         warnings,
     })
+}
+
+/// Runs `attempt`, and publishes its backup. It tries again after damage in the target, and after it has
+/// removed old backups from a full target.
+fn copy_with_retries(
+    target: &mut dyn Target,
+    keep: Keep,
+    attempt: Attempt<'_>,
+    tally: &mut Tally,
+) -> Result<engine::BackupReport> {
+    let mut attempts = 0;
+    loop {
+        attempts += 1;
+        tally.warnings.extend(damage_warning(&target.reload()?));
+        let error = match copy_and_publish(target, attempt, &mut tally.warnings) {
+            Ok(taken) => return Ok(taken),
+            Err(error) => error,
+        };
+        if attempts == ATTEMPTS_MAX {
+            return Err(error);
+        }
+        // One removal takes all backups that may go, so a second removal would free nothing.
+        let may_free_space = keep != Keep::All && tally.removed == 0;
+        match error.kind() {
+            ErrorKind::Damaged => tally.warnings.push(error.context("the backup needed another attempt")),
+            ErrorKind::DiskFull if may_free_space => {
+                tally.warnings.extend(damage_warning(&target.reload()?));
+                tally.removed = target.free_space(keep).map_err(|cause| cause.context(&error))?;
+                if tally.removed == 0 {
+                    return Err(error);
+                }
+            }
+            _ => return Err(error),
+        }
+    }
+}
+
+/// Runs `attempt` once on a reloaded target, and makes its backup durable.
+fn copy_and_publish(
+    target: &mut dyn Target,
+    attempt: Attempt<'_>,
+    warnings: &mut Vec<Error>,
+) -> Result<engine::BackupReport> {
+    let copied = target.prepare_writes().and_then(|()| attempt(&*target, warnings));
+    let taken = target.publish_markers_on_damage(copied)?;
+    target.publish()?;
+    Ok(taken)
+}
+
+/// Removes the backups that `keep` does not cover. `new_number` names the new backup in an error.
+fn remove_old_backups(target: &mut dyn Target, keep: Keep, new_number: u64, tally: &mut Tally) -> Result<()> {
+    match target.remove_old(keep) {
+        Ok(0) => {}
+        Ok(count) => {
+            target.publish_removal()?;
+            tally.removed += count;
+        }
+        // The backups are in use, for example by a restore.
+        Err(error) if error.kind() == ErrorKind::Locked => {
+            tally.warnings.push(error.context("old backups stay until the next backup"));
+        }
+        Err(error) => return Err(error.context(format!("cannot remove the backups before {new_number}"))),
+    }
+    Ok(())
 }

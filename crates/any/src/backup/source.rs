@@ -1,6 +1,16 @@
-//! `Source`: the store whose log a continuous backup copies. `cluster.rs` has the source behind a server.
+//! `Source`: the store whose log a continuous backup copies.
 //!
-//! Invariant: the source is asked to keep its log from the last durable round on.
+//! Each *round* of that backup takes three steps with its source:
+//!
+//! 1. `Source::lend` returns a `Loan`. The store keeps the files of its present state for the borrower, and a
+//!    *record* lists them. A single backup needs only such a loan, and no source.
+//! 2. `Sender::send` copies the parts of these files that the *target*, the place of the backups, lacks.
+//! 3. Once the round is durable, `Source::release_before` lets the store compact the copied log.
+//!
+//! `PathSource` reads a directory that any process may write. `EmbeddedSource` is for a store in this
+//! process. `cluster.rs` has the source behind a server.
+//!
+//! Invariant: the source is asked to keep its log from the last durable round on. That request is a *hold*.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,6 +24,7 @@ use pentad_local_backend::keyspace_error;
 
 use super::target::Target;
 
+/// The most bytes that one read of a segment copies.
 const PIECE_BYTES: usize = 1 << 20;
 
 pub(super) trait Source: Send {
@@ -23,7 +34,8 @@ pub(super) trait Source: Send {
     /// Lets the store compact the log that is durable in the target.
     fn release_before(&mut self, saved: BackupPosition) -> Result<()>;
 
-    /// Tells the store the time between rounds, or `None` while they fail. A server sees that by itself.
+    /// Tells the store the time between rounds, or `None` while they fail. A compaction that a user requests
+    /// waits for a round that comes soon. The default does nothing, because a server sees the rounds itself.
     fn announce_interval(&self, _interval: Option<Duration>) -> Result<()> {
         Ok(())
     }
@@ -34,8 +46,10 @@ pub(super) trait Source: Send {
 
 /// The files of a store at one moment.
 pub(super) struct Loan {
+    /// The encoded list of the files, in the format of the engine.
     pub(super) record: Vec<u8>,
-    /// The id of the cluster, or the incarnation of a plain store.
+    /// The id of the cluster, or the incarnation of a plain store. An incarnation is an id that outlasts a
+    /// restart, but not a restore.
     pub(super) owner: [u8; 16],
     /// The ids that the cluster had before its recoveries.
     pub(super) former_owners: Vec<[u8; 16]>,
@@ -49,12 +63,13 @@ pub(super) trait Sender {
 }
 
 impl Loan {
+    /// Borrows the files of a store or a node in this process. With a `hold`, it also keeps its log.
     pub(super) fn of_keyspace(keyspace: &dyn Keyspace, hold: Option<LogHold>) -> Result<Self> {
         let lent = keyspace.lend_files(hold)?;
-        let unnamed = |_| Error::new(ErrorKind::Unavailable, "the node belongs to no cluster yet");
+        let no_cluster_id = |_| Error::new(ErrorKind::Unavailable, "the node belongs to no cluster yet");
         Ok(Self {
             record: lent.files.record().to_vec(),
-            owner: lent.owner[..].try_into().map_err(unnamed)?,
+            owner: lent.owner[..].try_into().map_err(no_cluster_id)?,
             former_owners: lent.former_owners.iter().filter_map(|id| id[..].try_into().ok()).collect(),
             sender: Box::new(lent),
         })
@@ -63,20 +78,27 @@ impl Loan {
     /// Adds the files to the target as a single backup.
     pub(super) fn save(self, target: &dyn Target, progress: Observer<'_>) -> Result<BackupReport> {
         let Self { record, owner, former_owners, sender } = self;
-        let begun =
+        let planned =
             Backups::receive_after_recovery(target.path(), owner, &former_owners, &record, target.options());
-        let mut arriving = begun.map_err(keyspace_error)?;
+        let mut arriving = planned.map_err(keyspace_error)?;
         sender.send(&mut arriving, progress)?;
         arriving.finish().map_err(keyspace_error)
     }
 }
 
+/// The files that a keyspace has lent. It gets them back all at once, when they are dropped.
 impl Sender for LentFiles {
     fn send(self: Box<Self>, arriving: &mut ArrivingBackup, progress: Observer<'_>) -> Result<()> {
-        copy_parts(arriving, progress, &|name, at, piece| self.files.read(name, at, piece), &|_| Ok(()))
+        copy_parts(
+            arriving,
+            progress,
+            &|name, offset, piece| self.files.read(name, offset, piece),
+            &|_name| Ok(()),
+        )
     }
 }
 
+/// The files that a `PathSource` has lent. Each has a *pin*, which keeps the writer from removing it.
 impl Sender for LentBackup {
     /// A pinned file takes space in the store after its compaction, so each pin ends as early as possible.
     fn send(self: Box<Self>, arriving: &mut ArrivingBackup, progress: Observer<'_>) -> Result<()> {
@@ -84,16 +106,17 @@ impl Sender for LentBackup {
         copy_parts(
             arriving,
             progress,
-            &|name, at, piece| self.read(name, at, piece).map_err(keyspace_error),
+            &|name, offset, piece| self.read(name, offset, piece).map_err(keyspace_error),
             &|name| self.unpin(name).map_err(keyspace_error),
         )
     }
 }
 
-/// Fills a buffer from an offset of a segment.
+/// Fills a buffer from a segment. The arguments are the name of the segment, the offset and the buffer.
 type ReadSegment<'r> = &'r dyn Fn(&str, u64, &mut [u8]) -> Result<()>;
 
-/// Copies the parts that `arriving` lacks, piece by piece. Calls `release` after the last part of each segment.
+/// Copies the parts that `arriving` lacks, piece by piece. Calls `release` after the last part of each
+/// segment.
 fn copy_parts(
     arriving: &mut ArrivingBackup,
     progress: Observer<'_>,
@@ -101,16 +124,17 @@ fn copy_parts(
     release: &dyn Fn(&str) -> Result<()>,
 ) -> Result<()> {
     let parts: Vec<MissingPart> = arriving.missing().cloned().collect();
-    let total = parts.iter().map(|part| part.end - part.start).sum();
-    let mut done = 0;
+    let total_bytes = parts.iter().map(|part| part.end - part.start).sum();
+    let mut done_bytes = 0;
     for (number, part) in parts.iter().enumerate() {
         let mut piece = vec![0; PIECE_BYTES];
-        for at in (part.start..part.end).step_by(PIECE_BYTES) {
-            piece.truncate(usize::try_from(part.end - at).unwrap_or(PIECE_BYTES));
-            read(&part.name, at, &mut piece)?;
+        for offset in (part.start..part.end).step_by(PIECE_BYTES) {
+            // This shortens only the last piece of the part.
+            piece.truncate(usize::try_from(part.end - offset).unwrap_or(PIECE_BYTES));
+            read(&part.name, offset, &mut piece)?;
             arriving.write(number, &piece).map_err(keyspace_error)?;
-            done += piece.len() as u64;
-            if progress(done, total).is_break() {
+            done_bytes += piece.len() as u64;
+            if progress(done_bytes, total_bytes).is_break() {
                 return Err(cancelled());
             }
         }
@@ -129,10 +153,12 @@ pub(super) fn cancelled() -> Error {
 /// The store at a path, whichever process writes it.
 pub(super) struct PathSource {
     path: PathBuf,
+    /// The address of the backups. The engine refuses it if it is inside the store.
     to: PathBuf,
     options: engine::Options,
     directory: BackupSource,
-    /// After a failure, the next round opens the path again. The old source holds the log until then.
+    /// Whether the last loan has failed. The next round then opens the path again, and `directory` holds the
+    /// log until then.
     has_failed: bool,
 }
 
@@ -174,58 +200,75 @@ impl Source for PathSource {
     }
 }
 
-/// A store or a node in this process.
+/// A store or a node in this process. A keyspace compacts nothing while it lends its files, so this source
+/// prefers to read a directory by its path, as another process would.
 pub(super) struct EmbeddedSource {
     keyspace: Arc<dyn Keyspace>,
+    /// The hold that goes with each loan of the keyspace.
     hold: LogHold,
-    /// Reads a directory as another process would, so that compactions go on. `None` where that is impossible.
-    beside: Option<PathSource>,
+    /// `None` if the store is no directory, or if its path has stopped serving the backup.
+    by_path: Option<PathSource>,
 }
 
 impl EmbeddedSource {
     pub(super) fn open(keyspace: Arc<dyn Keyspace>, to: &Path, hold: LogHold) -> Result<Self> {
-        let mut beside = None;
+        let mut by_path = None;
         if let Some(directory) = crate::store::directory(&*keyspace) {
             let path = directory.store().path();
             super::check_outside(&Address::resolve(to)?, path)?;
-            // The keyspace lends the same files, and reports any fault of the store.
-            beside = PathSource::open(path, to, &engine::Options::new()).ok();
+            // An error can be ignored: the keyspace then lends the same files, and reports any fault of the
+            // store.
+            by_path = PathSource::open(path, to, &engine::Options::new()).ok();
         }
-        Ok(Self { keyspace, hold, beside })
+        Ok(Self { keyspace, hold, by_path })
+    }
+
+    /// Borrows the files at the path of the store. `None` if that fails, or if they are not those of the open
+    /// store.
+    fn lend_by_path(&mut self, target: &dyn Target, progress: Observer<'_>) -> Option<Loan> {
+        let own_incarnation = self.keyspace.files().map(|files| files.incarnation());
+        let own_sequence =
+            crate::store::directory(&*self.keyspace).map(|directory| directory.store().sequence());
+        let loan = self.by_path.as_mut()?.lend(target, progress).ok()?;
+        if Some(loan.owner) != own_incarnation {
+            return None;
+        }
+        // The path may lead to a copy of the store. A copy has the same incarnation, but lacks the new
+        // commits.
+        let position = BackupPosition::of_record(&loan.record).ok()?;
+        let has_all_commits = Some(position.sequence) >= own_sequence;
+        if has_all_commits { Some(loan) } else { None }
     }
 }
 
 impl Source for EmbeddedSource {
     fn lend(&mut self, target: &dyn Target, progress: Observer<'_>) -> Result<Loan> {
-        let incarnation = self.keyspace.files().map(|files| files.incarnation());
-        let sequence = crate::store::directory(&*self.keyspace).map(|directory| directory.store().sequence());
-        // A copy of the store has the same incarnation, but does not get its commits.
-        let is_current = |loan: &Loan| {
-            BackupPosition::of_record(&loan.record).is_ok_and(|position| Some(position.sequence) >= sequence)
-        };
-        if let Some(beside) = &mut self.beside
-            && let Ok(loan) = beside.lend(target, progress)
-            && Some(loan.owner) == incarnation
-            && is_current(&loan)
-        {
+        if let Some(loan) = self.lend_by_path(target, progress) {
             return Ok(loan);
         }
-        // The backup follows the open store, also if its directory has moved.
+        // The backup must follow the open store, even if its directory has moved. So the keyspace lends the
+        // files from here on.
         let loan = Loan::of_keyspace(&*self.keyspace, Some(self.hold.clone()))?;
-        self.beside = None;
+        self.by_path = None;
         Ok(loan)
     }
 
     fn release_before(&mut self, saved: BackupPosition) -> Result<()> {
         self.hold.copied_segment = saved.segment;
-        self.beside.as_mut().map_or(Ok(()), |beside| beside.release_before(saved))
+        match &mut self.by_path {
+            Some(source) => source.release_before(saved),
+            None => Ok(()),
+        }
     }
 
     fn announce_interval(&self, interval: Option<Duration>) -> Result<()> {
-        self.beside.as_ref().map_or(Ok(()), |beside| beside.announce_interval(interval))
+        match &self.by_path {
+            Some(source) => source.announce_interval(interval),
+            None => Ok(()),
+        }
     }
 
     fn delays_compaction(&self) -> bool {
-        self.beside.is_none()
+        self.by_path.is_none()
     }
 }

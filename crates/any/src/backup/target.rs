@@ -1,5 +1,17 @@
 //! `Target`: the directory or the bucket that has the backups of a directory or a cluster.
 //!
+//! The engine reads and writes the backups through the `path` and the `options` of a target. In a plain
+//! directory, it makes each change durable by itself. A bucket or an encrypted directory is an *archive*: its
+//! files are stored as objects, and changes take effect only when a new *index* of them is *published*. So a
+//! caller that writes takes these steps, of which a plain directory needs only the second:
+//!
+//! 1. `reload`, and then `prepare_writes`.
+//! 2. Let the engine add or remove backups.
+//! 3. Call one of the `publish` methods.
+//! 4. Call `remove_unused` to delete the objects that no file needs any more.
+//!
+//! If the engine finds a damaged file, it writes a *marker*, so that the next attempt copies that file again.
+//!
 //! Invariant: a caller reports a change only after it has published it.
 
 use std::path::{Path, PathBuf};
@@ -12,7 +24,8 @@ use super::NOT_IN_A_CLUSTER;
 use super::options::Keep;
 use crate::Options;
 
-/// An attempt that finds damage in the target marks it, and the next attempt copies these files again.
+/// The most attempts for a single backup or a flush. An attempt that finds damaged files in the target marks
+/// them, so the next attempt can succeed.
 pub(super) const ATTEMPTS_MAX: usize = 3;
 
 /// The work for which a target is opened.
@@ -22,18 +35,23 @@ pub(super) enum Purpose {
     Existing,
     /// A restore that keeps the sound parts of damaged files.
     Salvage,
+    /// A single backup. It creates a missing target.
     Single,
+    /// A continuous backup, which appends a little in each round. It creates a missing target.
     Continuous,
 }
 
-/// A place for backups. The provided methods fit a directory, where the engine makes each change durable by itself.
+/// A place for backups. The provided methods fit a directory, where the engine makes each change durable by
+/// itself.
 pub(super) trait Target: Send {
+    /// The path at which the engine sees the backups.
     fn path(&self) -> &Path;
 
     /// The engine reaches the path with these options.
     fn options(&self) -> &engine::Options;
 
-    /// Drops the unpublished changes, and looks for lost objects. Returns the new findings.
+    /// Drops the unpublished changes, and looks for lost objects. Returns a sentence for each newly found
+    /// loss.
     fn reload(&mut self) -> Result<Vec<String>> {
         Ok(Vec::new())
     }
@@ -48,17 +66,18 @@ pub(super) trait Target: Send {
         Ok(())
     }
 
-    /// Makes the removal of backups durable, also in a full directory.
+    /// Like `publish`, after nothing but removals. It also works on a full disk.
     fn publish_removal(&mut self) -> Result<()> {
         Ok(())
     }
 
-    /// Makes the changes durable with a fixed number of requests.
+    /// Like `publish`, for a round of a continuous backup. It needs only a fixed number of requests, but does
+    /// not notice lost objects.
     fn publish_round(&mut self) -> Result<()> {
         Ok(())
     }
 
-    /// Publishes the changes if the engine has marked a file as damaged.
+    /// Publishes the changes, but only if the engine has added or removed a marker.
     fn publish_markers(&mut self) -> Result<()> {
         Ok(())
     }
@@ -75,6 +94,7 @@ pub(super) trait Target: Send {
 }
 
 impl dyn Target + '_ {
+    /// Opens the backups in the engine.
     pub(super) fn backups(&self) -> Result<engine::Backups> {
         self.options().open_backups(self.path()).map_err(keyspace_error)
     }
@@ -83,15 +103,17 @@ impl dyn Target + '_ {
     pub(super) fn remove_old(&mut self, keep: Keep) -> Result<usize> {
         let backups = self.backups()?;
         let removed = match keep {
+            // An empty list removes no backup, but still removes the unused files.
             Keep::All => backups.remove(&[]),
             Keep::Newest(count) => backups.keep_newest(count),
             Keep::For(age) => backups.keep_younger_than(age),
         };
-        self.keep_findings(removed.map_err(keyspace_error))
+        self.publish_markers_on_damage(removed.map_err(keyspace_error))
     }
 
-    /// Returns `result`. If it reports damage, this first publishes the engine's markers for the next attempt.
-    pub(super) fn keep_findings<T>(&mut self, result: Result<T>) -> Result<T> {
+    /// Passes on the `result` of a call of the engine. If it reports damage, this first publishes the
+    /// engine's markers, because the reload before the next attempt would drop them.
+    pub(super) fn publish_markers_on_damage<T>(&mut self, result: Result<T>) -> Result<T> {
         if let Err(damage) = &result
             && damage.kind() == ErrorKind::Damaged
         {
@@ -100,11 +122,13 @@ impl dyn Target + '_ {
         result
     }
 
-    /// After a reload of a full target: removes all that `keep` allows. Returns the number of removed backups.
+    /// Frees space in a full target, which the caller must have reloaded. Removes the unused objects, and the
+    /// backups that `keep` does not cover. Returns the number of removed backups.
     pub(super) fn free_space(&mut self, keep: Keep) -> Result<usize> {
         // A bucket needs space for the index that records the removal.
         self.remove_unused_now()?;
         let removed = match self.remove_old(keep) {
+            // The target has no backups yet.
             Err(error) if error.kind() == ErrorKind::StoreNotFound => 0,
             removed => removed?,
         };
@@ -116,6 +140,7 @@ impl dyn Target + '_ {
     }
 }
 
+/// Unencrypted backups in a directory.
 struct DirectoryTarget {
     path: PathBuf,
     options: engine::Options,
@@ -135,14 +160,15 @@ impl Target for DirectoryTarget {
 #[cfg_attr(not(feature = "object"), expect(unused_variables, reason = "the engine creates a directory"))]
 pub(super) fn open(address: &Address, options: &Options, purpose: Purpose) -> Result<Box<dyn Target>> {
     match address {
-        // Only objects can be encrypted, so such a directory has the layout of a bucket.
+        // Only an archive can be encrypted, so encrypted backups in a directory have the layout of a bucket.
         #[cfg(feature = "object")]
         Address::Directory(_) if options.bucket.key().is_some() => {
             Ok(Box::new(super::mount::ArchiveTarget::open(address, options, purpose)?))
         }
         Address::Directory(path) => {
+            // Without a key, refuse a directory that has encrypted backups.
             crate::encryption::check_plain(path)?;
-            Ok(Box::new(DirectoryTarget { path: path.clone(), options: options.of_backups() }))
+            Ok(Box::new(DirectoryTarget { path: path.clone(), options: options.backup_engine_options() }))
         }
         #[cfg(feature = "object")]
         Address::Bucket(_) => Ok(Box::new(super::mount::ArchiveTarget::open(address, options, purpose)?)),
