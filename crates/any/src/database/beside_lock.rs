@@ -1,6 +1,9 @@
-//! `BesideLock`: the keyspace of the five traits while their store has an exclusive transaction.
+//! `BesideLock`: the keyspace that a `Database` uses while its store has an exclusive transaction.
 //!
-//! Its commits go through [`AsyncStore::commit`], so the holder of the lock does not wait for itself for ever.
+//! An exclusive transaction (`begin_write`) holds a lock that makes other writes wait. If its holder also
+//! wrote directly to the keyspace, that write would wait for ever. [`AsyncStore::commit`] detects this case,
+//! and fails once the transaction stays idle. So the two commit methods here go through the store. All other
+//! methods only forward to the keyspace of the store.
 
 use std::sync::Arc;
 
