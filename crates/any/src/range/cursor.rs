@@ -1,6 +1,17 @@
 //! `Cursor` and `AsyncCursor`: a position in a range, which lends its row.
 //!
-//! A cursor reads from one end of its source. A seek or a turn restarts the source with the keys on that side.
+//! A cursor is built on the *source* of a range, which only hands out rows from its front or its back, and
+//! never goes backwards. So after a seek or a *turn*, a change of direction, the cursor restarts the source
+//! with the keys that lie ahead. For example, a cursor over `a..z` has read `a` and `c` from the front.
+//! `prev` then restarts the source with `a..c`, and reads from the back.
+//!
+//! Each move takes three steps:
+//!
+//! 1. `prepare_direction` restarts the source if that is needed.
+//! 2. `poll_fetch` waits for the next row, and stores it. The engine's source of a directory needs no fetch.
+//! 3. `lend` returns the stored row, or moves the engine's source and returns its row in place.
+//!
+//! Positions use two types. A `Cut` is a point between keys, and a `Span` is the range between two cuts.
 //!
 //! Invariant: `None` means that the range has no further row in that direction. An error never ends a cursor.
 
@@ -11,9 +22,10 @@ use std::task::{Context, Poll, ready};
 use pentad_keyspace::turns::{Cut, Span};
 use pentad_keyspace::{Bytes, KeyRange, Result, wait};
 
-use super::{AsyncRange, Source};
+use super::{AsyncRange, FROM_BACK, FROM_FRONT, Source};
 
-/// A position in a [`Range`](crate::Range). It lends one row at a time, and never leaves the range or its view.
+/// A position in a [`Range`](crate::Range). It lends one row at a time, and never leaves the range or its
+/// view.
 ///
 /// | the cursor stands | `next` returns | `prev` returns |
 /// | --- | --- | --- |
@@ -36,8 +48,8 @@ use super::{AsyncRange, Source};
 /// # Ok::<(), pentad_any::Error>(())
 /// ```
 ///
-/// After an error, the next call tries the same row again. Outside a transaction, a directory skips a damaged row.
-/// If the range could not take its view, each call returns that error, and you need a new range.
+/// After an error, the next call tries the same row again. Outside a transaction, a directory skips a damaged
+/// row. If the range could not take its view, each call returns that error, and you need a new range.
 ///
 /// A file that compaction has replaced keeps its disk space until the next row, or until you drop the cursor.
 #[derive(Debug)]
@@ -50,10 +62,12 @@ pub struct Cursor(pub(super) AsyncCursor);
 #[derive(Debug)]
 #[must_use = "a cursor reads nothing until it moves"]
 pub struct AsyncCursor {
-    /// The lent row, unless the source is the engine.
+    /// The row that the last fetch has taken. The engine's source lends its rows itself, and leaves this
+    /// `None`.
     row: Option<(Bytes, Bytes)>,
     range: AsyncRange,
-    /// `None` while the source knows the bounds, and the cursor has neither sought nor turned.
+    /// `None` only for an engine's source that has not been restarted or sought. Such a source still knows
+    /// its bounds, so a cursor that runs in one direction never copies them.
     anchor: Option<Box<Anchor>>,
     state: State,
     /// Whether the source is read from its greatest key.
@@ -65,7 +79,8 @@ pub struct AsyncCursor {
 struct Anchor {
     /// The bounds of the whole range.
     whole: Span,
-    /// The position at the last seek or turn: a row, or an empty span between two rows.
+    /// The position at the last seek, turn or failed fetch: the span of a row, or an empty span between two
+    /// rows. `None` if the cursor stands nowhere yet.
     position: Option<Span>,
 }
 
@@ -73,7 +88,7 @@ struct Anchor {
 enum State {
     /// The source has the whole range, and is ready for either direction.
     New,
-    /// The source must restart at the position.
+    /// The source must restart at the anchor's position, after a seek or an error.
     Sought,
     /// The source is ready for one direction, but has returned no row.
     Ready,
@@ -86,13 +101,15 @@ enum State {
 impl AsyncCursor {
     #[inline]
     pub(super) fn new(range: AsyncRange) -> Self {
+        // The cursor covers the keys that the range has not returned yet. The engine's `remaining` is `None`
+        // if the range has returned nothing.
         let anchor = match &range.source {
             #[cfg(feature = "directory")]
             Source::Engine(rows) if rows.remaining().is_none() => None,
             source => Some(Anchor::new(Cut::span(&source.remaining()))),
         };
         let state = match &range.source {
-            // An error may have ended the iterator before its last row.
+            // An error may have stopped the rows before their end, and only a restart resumes them.
             Source::Transaction(rows) if rows.has_stopped() => State::Sought,
             _ => State::New,
         };
@@ -114,29 +131,32 @@ impl AsyncCursor {
     /// Moves to just before `key`, which need not exist. It reads nothing; see [`Cursor::seek`].
     pub fn seek(&mut self, key: impl AsRef<[u8]>) {
         let key = Bytes::copy_from_slice(key.as_ref());
+        // In a reversed range, "before `key`" is on the side of the greater keys.
         let cut = if self.range.is_reverse { Cut::after(key) } else { Cut::before(key) };
         self.anchor().position = Some(cut.clone()..cut);
         self.state = State::Sought;
     }
 
+    /// Moves by one row. With `is_back`, it moves towards the lesser keys.
     #[inline]
     async fn advance(&mut self, is_back: bool) -> Result<Option<(&[u8], &[u8])>> {
-        self.face(is_back);
+        self.prepare_direction(is_back);
         poll_fn(|context| {
+            // Yield to other tasks now and then, even if the source is always ready.
             ready!(self.range.budget.spend(context));
-            if self.lends_in_place() { Poll::Ready(Ok(())) } else { self.poll_fetch(context) }
+            if self.has_engine_source() { Poll::Ready(Ok(())) } else { self.poll_fetch(context) }
         })
         .await?;
         self.lend(is_back)
     }
 
-    /// Prepares the source for one direction.
+    /// Prepares the source for reading in one direction.
     #[inline]
-    fn face(&mut self, is_back: bool) {
+    fn prepare_direction(&mut self, is_back: bool) {
         match self.state {
             State::Ready | State::OnRow | State::Ended if self.is_back == is_back => return,
             State::New => {}
-            _ => self.restart(is_back),
+            State::Sought | State::Ready | State::OnRow | State::Ended => self.restart(is_back),
         }
         self.state = State::Ready;
         self.is_back = is_back;
@@ -144,18 +164,18 @@ impl AsyncCursor {
 
     #[cold]
     fn restart(&mut self, is_back: bool) {
-        self.note_position();
+        self.save_position();
         let keys = self.anchor().keys_ahead(is_back);
         self.range.source.restart(keys);
     }
 
     /// Saves the present position in the anchor, if the cursor has moved since the last restart.
-    fn note_position(&mut self) {
-        let position = match (self.state, self.is_back) {
-            (State::New | State::Sought | State::Ready, _) => return,
-            (State::Ended, false) => Cut::END..Cut::END,
-            (State::Ended, true) => Cut::START..Cut::START,
-            (State::OnRow, _) => Cut::around(self.last_key()),
+    fn save_position(&mut self) {
+        let position = match self.state {
+            State::New | State::Sought | State::Ready => return,
+            State::Ended if self.is_back => Cut::START..Cut::START,
+            State::Ended => Cut::END..Cut::END,
+            State::OnRow => Cut::around(self.last_key()),
         };
         self.anchor().position = Some(position);
     }
@@ -165,6 +185,8 @@ impl AsyncCursor {
         if let Some((key, _)) = &self.row {
             return key.clone();
         }
+        // The engine's source keeps no row here. But its remaining keys begin right after the row that it has
+        // returned last, so the excluded bound is that row's key.
         let KeyRange { start, end } = self.range.source.remaining();
         let bound = if self.is_back { end } else { start };
         match bound {
@@ -176,7 +198,9 @@ impl AsyncCursor {
     /// The anchor. For a range of the engine, the first call creates it.
     fn anchor(&mut self) -> &mut Anchor {
         #[cfg(feature = "directory")]
-        if let (None, Source::Engine(rows)) = (&self.anchor, &self.range.source) {
+        if self.anchor.is_none()
+            && let Source::Engine(rows) = &self.range.source
+        {
             self.anchor = Some(Anchor::new(Cut::span::<&[u8]>(&rows.whole())));
         }
         self.anchor.as_mut().expect("the bounds of other sources were copied")
@@ -184,7 +208,7 @@ impl AsyncCursor {
 
     /// Whether the source is the engine, which lends its rows without a fetch.
     #[inline]
-    fn lends_in_place(&self) -> bool {
+    fn has_engine_source(&self) -> bool {
         #[cfg(feature = "directory")]
         if let Source::Engine(_) = self.range.source {
             return true;
@@ -192,14 +216,17 @@ impl AsyncCursor {
         false
     }
 
-    /// Takes the view, and the next row of a source that owns its rows.
+    /// Takes the view if the range has none yet. Then it stores the next row in `self.row`, unless the source
+    /// is the engine.
     #[cold]
     fn poll_fetch(&mut self, context: &mut Context<'_>) -> Poll<Result<()>> {
         ready!(self.range.poll_open(context));
-        if self.lends_in_place() || self.state == State::Ended {
+        // The open may just have replaced the source with the engine's.
+        if self.has_engine_source() || self.state == State::Ended {
             return Poll::Ready(Ok(()));
         }
         if let Source::View(scans) = &mut self.range.source {
+            // The scans must keep their view at their end. Each restart clears this flag.
             scans.has_cursor = true;
         }
         match ready!(self.range.source.poll_any(self.is_back, context)).transpose() {
@@ -209,7 +236,8 @@ impl AsyncCursor {
                 Poll::Ready(Ok(()))
             }
             Err(error) => {
-                self.note_position();
+                // The error may have ended the source, so the next move restarts it at this position.
+                self.save_position();
                 self.state = State::Sought;
                 Poll::Ready(Err(error))
             }
@@ -235,7 +263,8 @@ impl Anchor {
         Box::new(Self { whole, position: None })
     }
 
-    /// The keys of the range on one side of the position.
+    /// The keys of the range that a move can reach: those before the position with `is_back`, and otherwise
+    /// those after it. Without a position, these are all keys of the range.
     fn keys_ahead(&self, is_back: bool) -> KeyRange {
         let Span { start, end } = &self.whole;
         let (start, end) = match &self.position {
@@ -243,7 +272,12 @@ impl Anchor {
             Some(position) if is_back => (start, end.min(&position.start)),
             Some(position) => (start.max(&position.end), end),
         };
-        if start < end { KeyRange::of(start.clone()..end.clone()) } else { KeyRange::new("".."") }
+        if start < end {
+            KeyRange::of(start.clone()..end.clone())
+        } else {
+            // No key lies ahead, so any empty range will do.
+            KeyRange::new("".."")
+        }
     }
 }
 
@@ -252,27 +286,28 @@ impl Cursor {
     #[inline]
     #[expect(clippy::should_implement_trait, reason = "an iterator cannot lend its items")]
     pub fn next(&mut self) -> Result<Option<(&[u8], &[u8])>> {
-        self.advance(false)
+        self.advance(FROM_FRONT)
     }
 
     /// Moves to the previous row, and lends its key and its value.
     #[inline]
     pub fn prev(&mut self) -> Result<Option<(&[u8], &[u8])>> {
-        self.advance(true)
+        self.advance(FROM_BACK)
     }
 
-    /// Moves to just before `key`, which need not exist. `next` then returns the first row from `key` on, and `prev`
-    /// the last row before it. A key outside the range leads to that end of the range.
+    /// Moves to just before `key`, which need not exist. `next` then returns the first row from `key` on, and
+    /// `prev` the last row before it. A key outside the range leads to that end of the range.
     ///
     /// To find the last row at or before a key, append a zero byte to that key, seek, and call `prev`.
     pub fn seek(&mut self, key: impl AsRef<[u8]>) {
         self.0.seek(key);
     }
 
+    /// The blocking form of `AsyncCursor::advance`. For the engine's source, it needs no future.
     #[inline(always)]
     fn advance(&mut self, is_back: bool) -> Result<Option<(&[u8], &[u8])>> {
-        self.0.face(is_back);
-        if !self.0.lends_in_place() {
+        self.0.prepare_direction(is_back);
+        if !self.0.has_engine_source() {
             self.fetch()?;
         }
         self.0.lend(is_back)

@@ -1,4 +1,15 @@
-//! `Source`: the rows of a range from both ends, in any place. Iterators, streams, cursors and tables read from it.
+//! `Source`: the rows of a range from both ends, in any place. Iterators, streams, cursors and tables read
+//! from it.
+//!
+//! A source needs a *view*, a fixed state of the store. A snapshot or a transaction has one already. A range
+//! of a store gets its view in `poll_open`, and changes its variant on the way:
+//!
+//! ```text
+//! Store ──> Engine              a directory has its view at once
+//! Store ──> Opening ──> View    any other place may have to wait for it
+//! ```
+//!
+//! In this file, `is_back` means that a row is taken from the end with the greatest key.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -14,36 +25,45 @@ use pentad_local_backend::keyspace_error;
 
 use super::Item;
 use super::scans::Scans;
+#[cfg(feature = "directory")]
+use super::{FROM_BACK, FROM_FRONT};
 
 #[cfg_attr(
     feature = "directory",
     expect(clippy::large_enum_variant, reason = "a box slows short ranges down")
 )]
 pub(crate) enum Source {
-    /// A range of a store before its first poll.
+    /// A range of a store before its first poll: its keys, and whether it reads the values.
     Store(KeyRange, Values),
     /// A range of a store that waits for its view.
     Opening(BoxFuture<'static, Result<Arc<dyn View>>>, KeyRange, Values),
+    /// The scans of a view, through the trait that every place implements.
     View(Box<Scans>),
+    /// The rows of a transaction, which include its own writes.
     Transaction(Box<Rows>),
-    /// A directory bypasses the keyspace, which would double the cost of a row.
+    /// The engine's range of a directory. It bypasses the `Keyspace` trait, which would double the cost of a
+    /// row.
     #[cfg(feature = "directory")]
     Engine(pentad_engine::Range),
+    /// Like `Engine`, without reading the values.
     #[cfg(feature = "directory")]
     EngineKeys(Box<dyn DoubleEndedIterator<Item = pentad_engine::Result<Bytes>> + Send>),
 }
 
 impl Source {
+    /// The rows of `range` in `view`. If `view` is an error, the source returns that error as its item.
     pub(crate) fn of_view(view: Result<Arc<dyn View>>, range: KeyRange) -> Self {
         #[cfg(feature = "directory")]
-        if let Some(snapshot) = view.as_deref().ok().and_then(crate::snapshot::of_engine) {
+        if let Ok(view) = &view
+            && let Some(snapshot) = crate::snapshot::engine_snapshot(&**view)
+        {
             return Self::Engine(snapshot.range(range));
         }
         Self::View(Box::new(Scans::new(view, range)))
     }
 
     /// These rows, with empty values if that is cheaper.
-    pub(super) fn keys(mut self) -> Self {
+    pub(super) fn without_values(mut self) -> Self {
         match self {
             Self::Store(.., ref mut values) | Self::Opening(.., ref mut values) => *values = Values::None,
             Self::View(ref mut scans) => scans.values = Values::None,
@@ -63,16 +83,17 @@ impl Source {
             }
             Self::Store(range, values) => {
                 let store = Arc::clone(keyspace);
-                *self =
-                    Self::Opening(Box::pin(async move { store.view(At::NOW).await }), range.clone(), *values);
+                let opening = Box::pin(async move { store.view(At::NOW).await });
+                *self = Self::Opening(opening, range.clone(), *values);
                 return self.poll_open(keyspace, context);
             }
-            Self::Opening(view, range, values) => {
-                (Self::of_view(ready!(view.as_mut().poll(context)), range.clone()), *values)
+            Self::Opening(opening, range, values) => {
+                let view = ready!(opening.as_mut().poll(context));
+                (Self::of_view(view, range.clone()), *values)
             }
             _ => return Poll::Ready(()),
         };
-        *self = if values == Values::None { opened.keys() } else { opened };
+        *self = if values == Values::None { opened.without_values() } else { opened };
         Poll::Ready(())
     }
 
@@ -80,8 +101,9 @@ impl Source {
     pub(super) fn remaining(&self) -> KeyRange {
         match self {
             Self::Store(range, _) | Self::Opening(_, range, _) => range.clone(),
-            Self::View(scans) => scans.rest.clone(),
+            Self::View(scans) => scans.remaining.clone(),
             Self::Transaction(rows) => rows.remaining(),
+            // The engine's `remaining` is `None` until an end has moved.
             #[cfg(feature = "directory")]
             Self::Engine(rows) => KeyRange::new::<&[u8]>(rows.remaining().unwrap_or_else(|| rows.whole())),
             #[cfg(feature = "directory")]
@@ -92,7 +114,7 @@ impl Source {
     /// Yields the rows of `range` from now on, in the same view.
     pub(super) fn restart(&mut self, range: KeyRange) {
         match self {
-            Self::Store(rest, _) | Self::Opening(_, rest, _) => *rest = range,
+            Self::Store(keys, _) | Self::Opening(_, keys, _) => *keys = range,
             Self::View(scans) => scans.restart(range),
             Self::Transaction(rows) => rows.restart(range),
             #[cfg(feature = "directory")]
@@ -102,48 +124,50 @@ impl Source {
         }
     }
 
-    /// The next row of one end, from any source that has its view. It is marked as cold, because the compiler would
-    /// otherwise inline less of the engine's path beside it.
+    /// The next row of one end, from any source that has its view. Callers test for `Engine` first on their
+    /// hot path. This function is marked as cold, because the compiler would otherwise inline less of that
+    /// path.
     #[cold]
-    pub(super) fn poll_any(&mut self, reverse: bool, context: &mut Context<'_>) -> Poll<Option<Item>> {
+    pub(super) fn poll_any(&mut self, is_back: bool, context: &mut Context<'_>) -> Poll<Option<Item>> {
         match self {
             Self::Store(..) | Self::Opening(..) => unreachable!("the range has its view"),
-            Self::View(scans) => scans.poll_next(reverse, context),
-            Self::Transaction(rows) => rows.poll_row(reverse, context).map_ok(Row::into_pair),
+            Self::View(scans) => scans.poll_next(is_back, context),
+            Self::Transaction(rows) => rows.poll_row(is_back, context).map_ok(Row::into_pair),
             #[cfg(feature = "directory")]
-            Self::Engine(rows) if reverse => poll_back(rows),
+            Self::Engine(rows) if is_back => poll_back(rows),
             #[cfg(feature = "directory")]
-            Self::Engine(rows) => Poll::Ready(of_engine(rows, false)),
+            Self::Engine(rows) => Poll::Ready(next_of_engine(rows, FROM_FRONT)),
             #[cfg(feature = "directory")]
             Self::EngineKeys(keys) => {
-                let key = Poll::Ready(if reverse { keys.next_back() } else { keys.next() });
+                let key = Poll::Ready(if is_back { keys.next_back() } else { keys.next() });
                 key.map_ok(|key| (key, Bytes::new())).map_err(keyspace_error)
             }
         }
     }
 
+    /// The next row of one end, for a blocking iterator. The source must have its view.
     #[inline(always)]
-    pub(super) fn next(&mut self, reverse: bool) -> Option<Item> {
+    pub(super) fn next(&mut self, is_back: bool) -> Option<Item> {
         #[cfg(feature = "directory")]
         if let Self::Engine(rows) = self {
-            return of_engine(rows, reverse);
+            return next_of_engine(rows, is_back);
         }
-        wait(poll_fn(|context| self.poll_any(reverse, context)))
+        wait(poll_fn(|context| self.poll_any(is_back, context)))
     }
 }
 
 #[cfg(feature = "directory")]
 #[inline(always)]
-pub(super) fn of_engine(rows: &mut pentad_engine::Range, reverse: bool) -> Option<Item> {
-    rows.next_bytes(reverse, keyspace_error)
+pub(super) fn next_of_engine(rows: &mut pentad_engine::Range, is_back: bool) -> Option<Item> {
+    rows.next_bytes(is_back, keyspace_error)
 }
 
-/// The engine's next row from the back. With both directions in one function, the compiler inlines less of the
-/// engine's path.
+/// The engine's next row from the back. It is a function of its own, because with both directions in
+/// `poll_any`, the compiler inlines less of the engine's code.
 #[cfg(feature = "directory")]
 #[inline(never)]
 fn poll_back(rows: &mut pentad_engine::Range) -> Poll<Option<Item>> {
-    Poll::Ready(of_engine(rows, true))
+    Poll::Ready(next_of_engine(rows, FROM_BACK))
 }
 
 impl fmt::Debug for Source {
