@@ -1,4 +1,8 @@
 //! The statistics, the compaction and the verification of a store.
+//!
+//! `compact` and `verify` depend on the store's `Origin`, which says how it was opened. For a cluster, they
+//! send a request to one node after the other. Otherwise they run in this process. Both are written as
+//! blocking code, and `AsyncStore` runs them on another thread.
 
 use std::ops::ControlFlow;
 
@@ -39,40 +43,35 @@ with_blocking!(
     }
 );
 
-/// These methods work on the whole store, while reads and writes go on. A client works on one node after the other,
-/// and needs a token with the scope `admin`. An embedded node refuses them, so open its address.
+/// These methods work on the whole store, while reads and writes go on. A client works on one node after the
+/// other, and needs a token with the scope `admin`. An embedded node refuses them, so open its address.
 impl Store {
-    /// Frees the space of overwritten and deleted entries now. The store also does that by itself. Retained commits
-    /// stay, so call `prune(u64::MAX)` first to free everything.
+    /// Frees the space of overwritten and deleted entries now. The store also does that by itself. Retained
+    /// commits stay, so call `prune(u64::MAX)` first to free everything.
     ///
-    /// It waits up to half a minute for a continuous backup that still needs the pruned commits. If the backup is
-    /// slower, it compacts the rest, and [warns](crate::on_warning).
+    /// It waits up to half a minute for a continuous backup that still needs the pruned commits. If the
+    /// backup is slower, it compacts the rest, and [warns](crate::on_warning).
     pub fn compact(&self) -> Result<()> {
         #[cfg(feature = "cluster")]
         if let Origin::Cluster { client, is_read_only } = &self.0.origin {
             if *is_read_only {
                 return Err(Error::new(ErrorKind::ReadOnly, "a read-only handle cannot compact its store"));
             }
-            return on_each_node(client, async |address| {
-                let request = crate::client::wire::CompactRequest { catch_up: true };
-                let done = client.cluster().compact(address, request, |_| {}).await?;
-                if done.damaged_segments == 0 && done.held_back_segments > 0 {
-                    warn_of_held_log(address);
-                }
-                all_compacted(done.damaged_segments)
-            });
+            return compact_cluster(client);
         }
-        let done = self.keyspace().compact_online(&mut |_, _| ControlFlow::Continue(()))?;
-        all_compacted(done.damaged_segments)
+        let report = self.keyspace().compact_online(&mut |_, _| ControlFlow::Continue(()))?;
+        check_no_damage(report.damaged_segments)
     }
 
-    /// Reads everything, and checks every checksum. Fails with [`ErrorKind::Damaged`], and names the first damage.
+    /// Reads everything, and checks every checksum. Fails with [`ErrorKind::Damaged`], and names the first
+    /// damage.
     pub fn verify(&self) -> Result<()> {
         match &self.0.origin {
             Origin::Keyspace => {
-                let text = || format!("to verify {}, open it by its address", self.keyspace().place());
-                let files =
-                    self.keyspace().files().ok_or_else(|| Error::new(ErrorKind::Unsupported, text()))?;
+                let Some(files) = self.keyspace().files() else {
+                    let text = format!("to verify {}, open it by its address", self.keyspace().place());
+                    return Err(Error::new(ErrorKind::Unsupported, text));
+                };
                 let damage = files.verify(&mut |_, _| ControlFlow::Continue(()))?.damage;
                 let Some(first) = damage.first() else { return Ok(()) };
                 Err(damage_error(damage.len(), &first.file, first.key.as_deref(), &first.what))
@@ -107,6 +106,20 @@ impl AsyncStore {
     }
 }
 
+/// Compacts each node of a cluster.
+#[cfg(feature = "cluster")]
+fn compact_cluster(client: &crate::Client) -> Result<()> {
+    on_each_node(client, async |address| {
+        let request = crate::client::wire::CompactRequest { catch_up: true };
+        let report = client.cluster().compact(address, request, |_progress| {}).await?;
+        // Without damage, a node holds segments back only for a continuous backup.
+        if report.damaged_segments == 0 && report.held_back_segments > 0 {
+            warn_of_held_log(address);
+        }
+        check_no_damage(report.damaged_segments)
+    })
+}
+
 /// Reports that a backup has held back a compaction. The engine's own warning appears only on the server.
 #[cfg(feature = "cluster")]
 fn warn_of_held_log(address: &str) {
@@ -115,7 +128,8 @@ fn warn_of_held_log(address: &str) {
     pentad_keyspace::turns::warnings::warn(module_path!(), &text);
 }
 
-fn all_compacted(damaged_segments: u64) -> Result<()> {
+/// Fails if a compaction has left out damaged segments.
+fn check_no_damage(damaged_segments: u64) -> Result<()> {
     if damaged_segments == 0 {
         return Ok(());
     }
@@ -125,14 +139,16 @@ fn all_compacted(damaged_segments: u64) -> Result<()> {
     Err(Error::new(ErrorKind::Damaged, text))
 }
 
-/// The error that names the first of the damaged `places`.
-fn damage_error(places: usize, file: &str, key: Option<&[u8]>, what: &str) -> Error {
-    let key = key.map(|key| format!(" at the key {}", escape_key(key))).unwrap_or_default();
-    let text = format!("{file} is damaged{key}: {what}; `pentad verify` lists all damaged places ({places})");
+/// The error of a verification with `count` findings. The other arguments describe the first finding.
+fn damage_error(count: usize, file: &str, key: Option<&[u8]>, what: &str) -> Error {
+    let at_key = key.map(|key| format!(" at the key {}", escape_key(key))).unwrap_or_default();
+    let text =
+        format!("{file} is damaged{at_key}: {what}; `pentad verify` lists all damaged places ({count})");
     Error::new(ErrorKind::Damaged, text)
 }
 
-/// Works on every member that answers, and returns the first error.
+/// Runs `work` with the address of each member, one after the other, and blocks meanwhile. It goes on after a
+/// failure, and returns the first error at the end.
 #[cfg(feature = "cluster")]
 fn on_each_node(client: &crate::Client, work: impl AsyncFn(&str) -> Result<()>) -> Result<()> {
     pentad_keyspace::wait(client.drive(async {
@@ -140,14 +156,16 @@ fn on_each_node(client: &crate::Client, work: impl AsyncFn(&str) -> Result<()>) 
         let mut result = Ok(());
         for member in client.keyspace().members().await?.nodes {
             let address = address_of(member.id, &statuses).unwrap_or(&member.address);
-            let done = work(address).await.map_err(|error| error.context(format!("the node {address}")));
-            result = result.and(done);
+            let node_result =
+                work(address).await.map_err(|error| error.context(format!("the node {address}")));
+            result = result.and(node_result);
         }
         result
     }))
 }
 
-/// The address at which the member `id` has answered. Behind a forwarded port, it differs from the advertised one.
+/// The address at which the member `id` has answered a status request. `statuses` pairs each address that the
+/// client knows with its answer. Behind a forwarded port, the result differs from the advertised address.
 #[cfg(feature = "cluster")]
 pub(crate) fn address_of<E>(
     id: u32,

@@ -1,5 +1,13 @@
 //! Opens the namespaces of a store, and closes a store or a namespace.
 //!
+//! A namespace is a separate set of keys in the same store. There are two kinds of handles for it, which
+//! differ only in `close`:
+//!
+//! | the handle comes from | `close` on it |
+//! | --- | --- |
+//! | `open_namespace`, `open_existing_namespace` | ends its own watches; the last user closes the store |
+//! | `namespace`, `find_namespace` | acts like `close` on the handle from which it came |
+//!
 //! Invariant: closing a handle from `open_namespace` affects no other open handle.
 
 use std::sync::Arc;
@@ -11,32 +19,39 @@ use crate::Database;
 use crate::blocking::unblock;
 
 impl AsyncStore {
-    /// The namespace `name`, of 1 to 255 bytes; see [`Store::open_namespace`]. Creates it if it does not exist, possibly
-    /// also after you have dropped the future.
+    /// The namespace `name`, of 1 to 255 bytes; see [`Store::open_namespace`]. Creates it if it does not
+    /// exist, possibly also after you have dropped the future.
     pub async fn open_namespace(&self, name: &str) -> Result<Self> {
-        Ok(self.namespace(name).await?.with_own_handle())
+        Ok(self.namespace(name).await?.with_own_watches())
     }
 
     /// The namespace `name`, if it exists; see [`Store::open_namespace`]. Dropping the future has no effect.
     pub async fn open_existing_namespace(&self, name: &str) -> Result<Option<Self>> {
-        Ok(self.find_namespace(name).await?.map(Self::with_own_handle))
+        Ok(self.find_namespace(name).await?.map(Self::with_own_watches))
     }
 
-    /// The namespace `name`, which is created if it does not exist. Prefer [`AsyncStore::open_namespace`]: `close` on
-    /// the result of this call closes the same as `close` on `self`, usually the whole store.
+    /// The namespace `name`, which is created if it does not exist. Prefer [`AsyncStore::open_namespace`]:
+    /// `close` on the result of this call closes the same as `close` on `self`, usually the whole store.
     pub async fn namespace(&self, name: &str) -> Result<Self> {
+        let create = true;
+        // With `create`, only the empty name gives `None`.
         let text = "the name of a namespace must have 1 to 255 bytes, but \"\" has 0";
-        self.reach_namespace(name, true).await?.ok_or_else(|| Error::new(ErrorKind::InvalidInput, text))
+        self.namespace_handle(name, create).await?.ok_or_else(|| Error::new(ErrorKind::InvalidInput, text))
     }
 
-    /// The namespace `name`, if it exists. Prefer [`AsyncStore::open_existing_namespace`]: `close` on the result of this
-    /// call closes the same as `close` on `self`, usually the whole store.
+    /// The namespace `name`, if it exists. Prefer [`AsyncStore::open_existing_namespace`]: `close` on the
+    /// result of this call closes the same as `close` on `self`, usually the whole store.
     pub async fn find_namespace(&self, name: &str) -> Result<Option<Self>> {
-        self.reach_namespace(name, false).await
+        let create = false;
+        self.namespace_handle(name, create).await
     }
 
-    async fn reach_namespace(&self, name: &str, create: bool) -> Result<Option<Self>> {
+    /// A clone of this handle for the namespace `name`. `None` if the name is empty, or if the namespace is
+    /// missing and `create` is false.
+    async fn namespace_handle(&self, name: &str, create: bool) -> Result<Option<Self>> {
         let found = self.keyspace().namespace(name, create).await?;
+        // Another handle may have dropped the namespace, and with it the recorded key types of its tables. So
+        // the next put to each table must read its record again.
         #[cfg(feature = "tables")]
         self.shared.catalog.forget_puts(name);
         // The empty name reaches the main keyspace, which is no namespace.
@@ -51,25 +66,30 @@ impl AsyncStore {
         }))
     }
 
-    fn with_own_handle(mut self) -> Self {
+    /// Gives the handle its own list of watches, so that it can be closed without its store.
+    fn with_own_watches(mut self) -> Self {
         self.own_watches = Some(Arc::default());
         self
     }
 
-    /// Ends the watches of a handle from `open_namespace`, if others still use its store. Returns whether it did.
-    fn release_namespace(&self) -> bool {
+    /// Closes a handle from `open_namespace` without its store, by ending its watches. Returns false and does
+    /// nothing if the store itself must close: for any other handle, and for the last user of the store.
+    fn close_handle_only(&self) -> bool {
         let Some(own_watches) = &self.own_watches else { return false };
-        // The caller of `new` may still use its keyspace.
+        // Every handle, snapshot and transaction has a reference to `shared`. But a keyspace that was passed
+        // to `new` may have further users outside this crate.
         let is_last_user = self.shared.has_opened_keyspace && Arc::strong_count(&self.shared) == 1;
-        if !is_last_user {
-            own_watches.close_alone();
+        if is_last_user {
+            return false;
         }
-        !is_last_user
+        own_watches.close_alone();
+        true
     }
 
     /// [`Store::close`] on another thread. Dropping the future does not stop that thread.
     pub async fn close(&self) -> Result<()> {
-        if self.release_namespace() {
+        let is_closed = self.close_handle_only();
+        if is_closed {
             return Ok(());
         }
         let store = self.to_blocking();
@@ -78,7 +98,8 @@ impl AsyncStore {
 }
 
 impl Store {
-    /// The namespace `name`, of 1 to 255 bytes: a separate set of keys in the same store. Creates it if it does not exist.
+    /// The namespace `name`, of 1 to 255 bytes: a separate set of keys in the same store. Creates it if it
+    /// does not exist.
     ///
     /// Names are flat: every handle of a store reaches the same namespace by the same name.
     ///
@@ -101,23 +122,24 @@ impl Store {
         Ok(wait(self.0.open_existing_namespace(name))?.map(Self))
     }
 
-    /// The namespace `name` behind the five traits. Creates it if it does not exist. Prefer [`Store::open_namespace`]:
-    /// `close` on the result of this call closes the same as `close` on `self`, usually the whole store.
+    /// The namespace `name` behind the five traits. Creates it if it does not exist. Prefer
+    /// [`Store::open_namespace`]: `close` on the result of this call closes the same as `close` on `self`,
+    /// usually the whole store.
     pub fn namespace(&self, name: &str) -> Result<Database> {
         Ok(wait(self.0.namespace(name))?.traits())
     }
 
-    /// The namespace `name` behind the five traits, if it exists. Prefer [`Store::open_existing_namespace`]: `close` on
-    /// the result of this call closes the same as `close` on `self`, usually the whole store.
+    /// The namespace `name` behind the five traits, if it exists. Prefer [`Store::open_existing_namespace`]:
+    /// `close` on the result of this call closes the same as `close` on `self`, usually the whole store.
     pub fn find_namespace(&self, name: &str) -> Result<Option<Database>> {
         Ok(wait(self.0.find_namespace(name))?.map(|namespace| namespace.traits()))
     }
 
-    /// Closes a directory or a bucket for all clones and namespaces, and reports errors. Without this call, the store
-    /// closes with its last clone, snapshot, range or transaction.
+    /// Closes a directory or a bucket for all clones and namespaces, and reports errors. Without this call,
+    /// the store closes with its last clone, snapshot, range or transaction.
     ///
-    /// In every place, the open watches end with [`ErrorKind::Closed`]. A server keeps running, and its client can
-    /// still make calls.
+    /// In every place, the open watches end with [`ErrorKind::Closed`]. A server keeps running, and its
+    /// client can still make calls.
     ///
     /// ```
     /// # let directory = tempfile::tempdir()?;
@@ -130,10 +152,12 @@ impl Store {
     ///
     /// # A namespace
     ///
-    /// On a handle from [`Store::open_namespace`], the call ends only the watches of that handle and of its clones, and
-    /// the store stays open. But if no other handle, snapshot or transaction of the store is left, the call closes the store.
+    /// On a handle from [`Store::open_namespace`], the call ends only the watches of that handle and of its
+    /// clones, and the store stays open. But if no other handle, snapshot or transaction of the store is
+    /// left, the call closes the store.
     pub fn close(&self) -> Result<()> {
-        if self.0.release_namespace() { Ok(()) } else { self.close_store() }
+        let is_closed = self.0.close_handle_only();
+        if is_closed { Ok(()) } else { self.close_store() }
     }
 
     fn close_store(&self) -> Result<()> {

@@ -1,4 +1,11 @@
 //! The gets, ranges, snapshots and watches of a store.
+//!
+//! Each read forwards to the store's `Keyspace`, the trait that every place implements. It is linearizable,
+//! or takes a *view*, a fixed state of the store. Gets, ranges and snapshots of a directory call the engine
+//! directly, because a call through the trait allocates its future.
+//!
+//! The first block is written once: `with_blocking!` repeats its methods for `Store`, and gives each form its
+//! own example. The other methods are written twice, because they have a fast path or return another type.
 
 use std::ops::RangeBounds;
 
@@ -81,7 +88,8 @@ with_blocking!(
             pentad_keyspace::page(&*self.keyspace().view(At::NOW).await?, scan, token).await
         }
 
-        /// The number of live entries, prehashed ones included.
+        /// The number of live entries. It includes prehashed entries, which were written under a hash instead
+        /// of a key.
         #[blocking_example]
         /// store.put("tea", "green")?;
         /// store.put("tea", "black")?;
@@ -104,7 +112,7 @@ with_blocking!(
             Ok(self.keyspace().view(At::NOW).await?.sequence())
         }
 
-        /// The oldest commit in the batch log.
+        /// The oldest commit in the batch log, the part of the log that the store retains for watches.
         pub async fn oldest_batch(&self) -> Result<Option<u64>> {
             Ok(self.keyspace().status(Linearizable).await?.oldest_commit)
         }
@@ -122,7 +130,7 @@ with_blocking!(
 
 /// Dropping a future of these methods has no effect.
 impl AsyncStore {
-    /// As [`Store::get`].
+    /// The value of `key`; see [`Store::get`].
     ///
     /// Dropping the future has no effect.
     #[inline]
@@ -182,7 +190,8 @@ impl AsyncStore {
         #[cfg(feature = "directory")]
         if let Some(snapshot) = crate::snapshot::of_directory(&**self.keyspace()) {
             let view = std::sync::Arc::new(pentad_local_backend::DirectoryView(snapshot));
-            return Ok(AsyncSnapshot::new(view, self, false));
+            let is_past = false;
+            return Ok(AsyncSnapshot::new(view, self, is_past));
         }
         self.snapshot_at(At::NOW).await
     }
@@ -194,27 +203,31 @@ impl AsyncStore {
 
     async fn snapshot_at(&self, at: At) -> Result<AsyncSnapshot> {
         let view = self.keyspace().view(at).await?;
-        Ok(AsyncSnapshot::new(view, self, at != At::NOW))
+        let is_past = at != At::NOW;
+        Ok(AsyncSnapshot::new(view, self, is_past))
     }
 
     /// The changes to some keys, from a retained commit on, or from now on.
     ///
-    /// If `from` is the commit after an open snapshot of this store, the watch also reports the keys that have
-    /// expired since, unless a later commit writes them. It first reads their deadlines, and keeps them in memory.
+    /// A watch can continue an open snapshot of this store: pass the commit after that snapshot as `from`.
+    /// The watch then also reports the keys that have expired since the snapshot, unless a later commit
+    /// writes them. For that, it first reads the deadlines of the snapshot, and keeps them in memory.
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::NotRetained`] if the commit `from` has left the log, and the other errors of [`Store::watch`].
-    /// Each can come from this call, or as the last item of the stream.
+    /// [`ErrorKind::NotRetained`] if the commit `from` has left the log, and the other errors of
+    /// [`Store::watch`]. Each can come from this call, or as the last item of the stream.
     pub async fn watch(&self, filter: WatchFilter, from: impl Into<Option<u64>>) -> Result<AsyncWatch> {
         self.watch_with(WatchRequest { filter, from: from.into(), ..WatchRequest::default() }).await
     }
 
     /// Like [`AsyncStore::watch`], with previous values, or past commits that are no longer retained.
     pub async fn watch_with(&self, request: WatchRequest) -> Result<AsyncWatch> {
+        // This future opens the watch, and adds the missed expiries if the watch continues a snapshot.
         let opening = self.shared.snapshots.watch(self.keyspace(), request);
-        let of_handle = self.own_watches.as_deref();
-        self.shared.watches.add(self.keyspace(), of_handle, opening).await.map(AsyncWatch::new)
+        // The watch joins the list of the store and that of this handle, so that closing either ends it.
+        let handle_watches = self.own_watches.as_deref();
+        self.shared.watches.add(self.keyspace(), handle_watches, opening).await.map(AsyncWatch::new)
     }
 }
 
@@ -238,8 +251,8 @@ impl Store {
         wait(self.keyspace().get(Lookup::Key(key.as_ref()), Linearizable))
     }
 
-    /// A reader of the value of `key`, in bounded memory. It can seek. Outside a directory, it holds a [`Snapshot`]
-    /// until you drop it.
+    /// A reader of the value of `key`, in bounded memory. It can seek. Outside a directory, it holds a
+    /// [`Snapshot`] until you drop it.
     ///
     /// ```
     /// use std::io::{Seek, SeekFrom};
@@ -273,7 +286,8 @@ impl Store {
     pub fn range<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Range {
         #[cfg(feature = "directory")]
         if let Some(snapshot) = crate::snapshot::of_directory(&**self.0.keyspace()) {
-            return Range(AsyncRange::new(Source::Engine(snapshot.into_range(&bounds)), self.0.keyspace()));
+            let source = Source::Engine(snapshot.into_range(&bounds));
+            return Range(AsyncRange::new(source, self.0.keyspace()));
         }
         self.0.range(bounds).into_blocking()
     }
@@ -298,10 +312,8 @@ impl Store {
     pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> Range {
         #[cfg(feature = "directory")]
         if let Some(snapshot) = crate::snapshot::of_directory(&**self.0.keyspace()) {
-            return Range(AsyncRange::new(
-                Source::Engine(snapshot.into_prefix(prefix.as_ref())),
-                self.0.keyspace(),
-            ));
+            let source = Source::Engine(snapshot.into_prefix(prefix.as_ref()));
+            return Range(AsyncRange::new(source, self.0.keyspace()));
         }
         self.0.prefix(prefix).into_blocking()
     }
@@ -354,8 +366,9 @@ impl Store {
 
     /// The changes to some keys, from a retained commit on, or from now on.
     ///
-    /// If `from` is the commit after an open snapshot of this store, the watch also reports the keys that have
-    /// expired since, unless a later commit writes them. It first reads their deadlines, and keeps them in memory.
+    /// A watch can continue an open snapshot of this store: pass the commit after that snapshot as `from`.
+    /// The watch then also reports the keys that have expired since the snapshot, unless a later commit
+    /// writes them. For that, it first reads the deadlines of the snapshot, and keeps them in memory.
     ///
     /// # Errors
     ///
@@ -385,11 +398,14 @@ impl Store {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn watch(&self, filter: WatchFilter, from: impl Into<Option<u64>>) -> Result<Watch> {
-        Ok(wait(self.0.watch(filter, from))?.0)
+        // The asynchronous watch wraps the blocking one.
+        let async_watch = wait(self.0.watch(filter, from))?;
+        Ok(async_watch.0)
     }
 
     /// Like [`Store::watch`], with previous values, or past commits that are no longer retained.
     pub fn watch_with(&self, request: WatchRequest) -> Result<Watch> {
-        Ok(wait(self.0.watch_with(request))?.0)
+        let async_watch = wait(self.0.watch_with(request))?;
+        Ok(async_watch.0)
     }
 }

@@ -1,4 +1,16 @@
 //! The writes of a store.
+//!
+//! Most writes build a `Batch` of one step, and commit it. A commit takes these steps:
+//!
+//! 1. If the batch changes typed tables or drops a namespace, the module `table` checks the key types of the
+//!    tables, and adds the writes that record or delete these types.
+//! 2. `commit_as_it_is` waits if the caller itself holds the lock of an exclusive transaction.
+//! 3. It passes the batch to the store's `Keyspace`, the trait that every place implements.
+//!
+//! A put to a directory needs no batch, and calls the directory directly.
+//!
+//! `with_blocking!` repeats its methods for `Store`, and gives each form its own example. In a `Store`, the
+//! flag `may_block` is set, so the commit runs on the calling thread.
 
 use std::ops::RangeBounds;
 
@@ -7,6 +19,7 @@ use pentad_keyspace::{Batch, Bytes, Error, ErrorKind, Expiry, KeyRange, Outcome,
 use crate::blocking::with_blocking;
 use crate::{AsyncStore, AsyncStreamWriter, Store, StreamWriter};
 
+/// A new batch with the steps that `fill` adds.
 fn batch_of(fill: impl FnOnce(&mut Batch) -> &mut Batch) -> Batch {
     let mut batch = Batch::new();
     fill(&mut batch);
@@ -23,10 +36,13 @@ with_blocking!(
         /// A false condition of [`Batch::when`] is no error; look at [`Outcome::applied`].
         ///
         /// - [`ErrorKind::ConditionFailed`] if a condition of [`Batch::ensure`] does not hold.
-        /// - [`ErrorKind::InvalidInput`] if a key, a value or the batch is too large, or a step is contradictory.
+        /// - [`ErrorKind::InvalidInput`] if a key, a value or the batch is too large, or a step is
+        ///   contradictory.
         /// - [`ErrorKind::KeyNotFound`] if a namespace or the source of a rename does not exist.
-        /// - [`ErrorKind::WrongType`] if an incremented value is not a number, or a table has another key type.
-        /// - [`ErrorKind::LimitExceeded`] if the commit would exceed a limit that the batch or the server sets.
+        /// - [`ErrorKind::WrongType`] if an incremented value is not a number, or a table has another key
+        ///   type.
+        /// - [`ErrorKind::LimitExceeded`] if the commit would exceed a limit that the batch or the server
+        ///   sets.
         /// - The other errors of [`Self::put`], with the same rule for an unknown outcome.
         #[blocking_example]
         /// store.put("waiting:1", "pack the tea")?;
@@ -73,13 +89,13 @@ with_blocking!(
         pub async fn commit(&self, batch: Batch) -> Result<Outcome> {
             #[cfg(feature = "tables")]
             let mut batch = batch;
+            // The next two futures are boxed, so that they do not enlarge the future of every commit.
             #[cfg(feature = "tables")]
             if batch.drops_namespace() {
                 return futures_util::FutureExt::boxed(self.commit_drops(batch)).await;
             }
             #[cfg(feature = "tables")]
             if let Some(writes) = batch.take_table_writes() {
-                // Boxed, so that other commits do not move a large future.
                 return futures_util::FutureExt::boxed(self.commit_to_tables(batch, writes)).await;
             }
             self.commit_as_it_is(batch).await
@@ -95,7 +111,8 @@ with_blocking!(
         /// - [`ErrorKind::KeyNotFound`] if the namespace of this handle was dropped.
         /// - [`ErrorKind::DiskFull`] if the disk is full, or the store has reached its size bound.
         /// - [`ErrorKind::Locked`] if this thread or task holds the lock of an idle [`Self::begin_write`].
-        /// - [`ErrorKind::ReadOnly`] or [`ErrorKind::PermissionDenied`] if the handle or its token may not write.
+        /// - [`ErrorKind::ReadOnly`] or [`ErrorKind::PermissionDenied`] if the handle or its token may not
+        ///   write.
         /// - [`ErrorKind::Closed`] if the store was closed, or another writer has taken it over.
         /// - [`ErrorKind::Io`] if a write or a sync of the disk has failed.
         /// - [`ErrorKind::Unavailable`] if a cluster or a bucket does not answer in time.
@@ -136,6 +153,7 @@ with_blocking!(
         ) -> Result<Outcome> {
             #[cfg(feature = "directory")]
             if let Some(directory) = &self.directory {
+                // These are the steps of `commit_as_it_is`, without the cost of a batch.
                 let namespaces = || vec![self.keyspace().name().to_owned()];
                 self.shared.holders.wait_for_own(self.may_block, namespaces).await?;
                 if !self.may_block {
@@ -171,6 +189,7 @@ with_blocking!(
         /// assert_eq!(store.replace("tea", "black").await?.unwrap(), "green");
         pub async fn replace(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
             let batch = batch_of(|batch| batch.put(key, value).with_previous());
+            // `previous` has one item for the one write, and that item is `None` if the key was missing.
             Ok(self.commit(batch).await?.previous.pop().flatten())
         }
 
@@ -198,7 +217,8 @@ with_blocking!(
         /// assert_eq!(store.increment("stock", -2).await?, 3);
         /// assert_eq!(store.get("stock").await?.unwrap(), "3");
         pub async fn increment(&self, key: impl AsRef<[u8]>, delta: i64) -> Result<i64> {
-            let sum = self.commit(batch_of(|batch| batch.increment(key, delta))).await?.counter;
+            let batch = batch_of(|batch| batch.increment(key, delta));
+            let sum = self.commit(batch).await?.counter;
             sum.ok_or_else(|| Error::new(ErrorKind::Other, "an increment was acknowledged without a result"))
         }
 
@@ -218,7 +238,8 @@ with_blocking!(
         /// store.set_expiry("session:ada", pentad_any::Expiry::Never).await?;
         /// assert!(store.entry_info("session:ada").await?.unwrap().expires_at().is_none());
         pub async fn set_expiry(&self, key: impl AsRef<[u8]>, expiry: impl Into<Expiry>) -> Result<bool> {
-            Ok(self.commit(batch_of(|batch| batch.set_expiry(key, expiry))).await?.renewed > 0)
+            let batch = batch_of(|batch| batch.set_expiry(key, expiry));
+            Ok(self.commit(batch).await?.renewed > 0)
         }
 
         /// Deletes the keys in `bounds`, and returns their number.
@@ -235,13 +256,15 @@ with_blocking!(
         /// assert_eq!(store.delete_range("a".."c").await?, 2);
         /// assert!(store.contains_key("c").await?);
         pub async fn delete_range<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Result<u64> {
-            Ok(self.commit(batch_of(|batch| batch.delete_range(KeyRange::new(bounds)))).await?.deleted)
+            let batch = batch_of(|batch| batch.delete_range(KeyRange::new(bounds)));
+            Ok(self.commit(batch).await?.deleted)
         }
 
         /// Deletes the keys that start with `prefix`, and returns their number.
         ///
-        /// The rows of a typed table are keys that start with its name. So `delete_prefix("user")` also empties the
-        /// table `users`. To keep them apart, put the tables or the plain keys into a [namespace](Store::namespace).
+        /// The rows of a typed table are keys that start with its name. So `delete_prefix("user")` also
+        /// empties the table `users`. To keep them apart, put the tables or the plain keys into a
+        /// [namespace](Store::namespace).
         #[blocking_example]
         /// store.put("user:1", "Ada")?;
         /// store.put("user:2", "Grace")?;
@@ -256,9 +279,9 @@ with_blocking!(
             self.delete_range(KeyRange::prefix(prefix)).await
         }
 
-        /// Drops a namespace with its contents, and returns whether it existed. Older snapshots keep its keys, and
-        /// its watches and handles fail. If you create the namespace again, take a new handle: only the handles of a cluster
-        /// follow the name.
+        /// Drops a namespace with its contents, and returns whether it existed. Older snapshots keep its
+        /// keys, and its watches and handles fail. If you create the namespace again, take a new handle: only
+        /// the handles of a cluster follow the name.
         #[blocking_example]
         /// store.open_namespace("drafts")?.put("letter", "Dear Ada")?;
         /// assert!(store.drop_namespace("drafts")?);
@@ -268,7 +291,8 @@ with_blocking!(
         /// assert!(store.drop_namespace("drafts").await?);
         /// assert!(store.find_namespace("drafts").await?.is_none());
         pub async fn drop_namespace(&self, name: &str) -> Result<bool> {
-            Ok(self.commit(batch_of(|batch| batch.drop_namespace(name))).await?.deleted > 0)
+            let batch = batch_of(|batch| batch.drop_namespace(name));
+            Ok(self.commit(batch).await?.deleted > 0)
         }
 
         /// Makes all commits of [`Durability::Deferred`](crate::Durability) durable.
@@ -292,7 +316,8 @@ with_blocking!(
             self.keyspace().sync().await
         }
 
-        /// Drops the commits before `before` from the batch log, and returns their number.
+        /// Drops the commits before `before` from the batch log, and returns their number. The batch log is
+        /// the part of the log that the store retains for watches.
         pub async fn prune(&self, before: u64) -> Result<u64> {
             self.keyspace().prune(before).await
         }
@@ -305,6 +330,8 @@ impl AsyncStore {
         let keyspace = self.keyspace();
         let namespaces =
             || batch.written_keys(keyspace.name()).namespaces().map(|(name, _)| name.to_owned()).collect();
+        // If the caller has an open `begin_write` on these namespaces, the commit would wait for ever. This
+        // wait happens before the commit is queued, and fails if that transaction stays idle.
         self.shared.holders.wait_for_own(self.may_block, namespaces).await?;
         if !self.may_block {
             return keyspace.commit(batch).await;
@@ -312,8 +339,8 @@ impl AsyncStore {
         keyspace.commit_blocking(batch)
     }
 
-    /// A writer for a value of any length. [`Batch::put_content`] then puts the finished value. Dropping the future
-    /// has no effect.
+    /// A writer for a value of any length. [`Batch::put_content`] then puts the finished value. Dropping the
+    /// future has no effect.
     pub async fn stream(&self) -> Result<AsyncStreamWriter> {
         self.keyspace().upload().map(AsyncStreamWriter::new)
     }
@@ -321,8 +348,8 @@ impl AsyncStore {
 
 impl Store {
     /// A writer for a value of any length. [`Batch::put_content`] or
-    /// [`Transaction::put_content`](crate::Transaction::put_content) then puts the finished value. Up to 1 MiB, this
-    /// costs about as much as a [`Store::put`].
+    /// [`Transaction::put_content`](crate::Transaction::put_content) then puts the finished value. Up to 1
+    /// MiB, this costs about as much as a [`Store::put`].
     ///
     /// ```
     /// # let directory = tempfile::tempdir()?;
