@@ -1,13 +1,22 @@
 //! `Catalog`: compares the key type of a table with its record, and remembers the answers for a short time.
 //!
-//! Invariants: a record is written in the commit of a row, so it takes no sequence. It binds only while its table has
-//! rows, so no delete of rows needs to know of it. A refusal always comes from the store, and never from memory.
+//! The *record* of a table is an entry in the namespace `pentad-tables`, with the name of the table's key
+//! type. An *access* is a read or a write of a table with some key type. Before each access, the caller asks
+//! `has_accepted`, which looks for a cached *answer*, the result of an earlier check, in this order:
 //!
-//! The answers are cached at two levels. Each handle has a map under a lock, and each thread has copies of the answers
-//! that it uses. A copy is valid while the catalog has the generation at which the copy was made.
+//! 1. the thread's copy that it has found last, which needs no hash;
+//! 2. the thread's other copies, which need no lock;
+//! 3. the map that all clones of the handle share, under a lock.
 //!
-//! The drop of a namespace deletes its records, and other handles do not see that. So the first put after each open of a
-//! namespace reads its record again.
+//! Without an answer, the caller runs `check`, which reads the record and usually caches its answer. A copy
+//! is valid while the catalog still has the *generation*, a version number, at which the copy was made.
+//!
+//! The drop of a namespace deletes its records, and other handles do not see that. So the first put after
+//! each open of a namespace reads its record again.
+//!
+//! Invariants: a record is written in the commit of a row, so it needs no commit of its own. A record
+//! restricts the key type only while its table has rows, so a delete of rows need not update it. A refusal is
+//! never cached.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -23,28 +32,32 @@ use pentad_keyspace::{Bytes, Error, ErrorKind, Expect, Lookup, Result, View, key
 
 use super::key_types::{agree, fits};
 
-/// Another handle may give an emptied table a new type. This handle notices that after this time.
+/// How long a handle trusts an answer. Another handle may give an emptied table a new type, and this handle
+/// notices that after this time.
 const TRUSTED_NS: u64 = 60_000_000_000;
 /// How long a handle trusts that a table has no record.
 const UNRECORDED_NS: u64 = 1_000_000_000;
 /// At this number of tables, the catalog forgets all answers.
 const TABLES_MAX: usize = 16_384;
 
+/// The cached answers of a store's handle and its clones.
 #[derive(Debug, Default)]
 pub(crate) struct Catalog {
     /// The answers by the keys of their records.
     tables: RwLock<BTreeMap<Vec<u8>, Vec<Answer>>>,
-    /// No earlier than the last record that this handle has written. An older view does not stand for the present.
+    /// A sequence that is at least that of the last commit in which this handle has changed a record. An
+    /// answer from an older view may be out of date, so it must not serve later commits.
     changed_at: AtomicU64,
-    /// Changes when `tables` loses a valid answer. No other catalog has had the same number, except for 0 before its
-    /// first answer.
+    /// Changes when `tables` loses a valid answer. Generations are unique in the process, so a generation
+    /// also identifies its catalog. The exception is 0, which every catalog has before its first answer.
     generation: AtomicU64,
 }
 
 /// A thread's copy of an answer, which it finds without a lock.
 struct LocalCopy {
+    /// The result of `Access::hash`, kept for the growth of the hash table.
     hash: u64,
-    /// Only compared, to find the outdated copies of a catalog.
+    /// The catalog that has the answer. The pointer is only compared, to find that catalog's outdated copies.
     catalog: *const Catalog,
     generation: u64,
     namespace: String,
@@ -62,12 +75,13 @@ impl LocalCopy {
     #[inline(always)]
     fn covers(&self, generation: u64, access: Access<'_>, sequence: u64) -> bool {
         self.generation == generation
-            && is_same(&self.table.name, &access.table.name)
-            && is_same(&self.namespace, access.namespace)
+            && is_same_name(&self.table.name, &access.table.name)
+            && is_same_name(&self.namespace, access.namespace)
             && self.answer.covers(access, sequence)
     }
 
-    /// Whether this thread has a copy that covers an access.
+    /// Whether this thread has a copy that covers an access. If so, it notes the copy's bucket in
+    /// `LAST_FOUND`.
     #[inline(never)]
     fn find(generation: u64, access: Access<'_>, sequence: u64) -> bool {
         let covers = |copy: &Self| copy.covers(generation, access, sequence);
@@ -78,29 +92,33 @@ impl LocalCopy {
         true
     }
 
-    /// Inserts this copy. If the table is full, it first removes the outdated copies.
+    /// Inserts this copy into the thread's `copies`, and removes outdated copies on the way.
     fn add_to(self, copies: &mut HashTable<Self>) {
         let now_ns = coarse_uptime_ns();
         let is_outdated = |other: &Self| {
-            other.answer.until_ns <= now_ns
-                || (other.catalog == self.catalog && other.generation != self.generation)
+            let has_expired = other.answer.until_ns <= now_ns;
+            let is_of_old_generation = other.catalog == self.catalog && other.generation != self.generation;
+            has_expired || is_of_old_generation
         };
+        // An expired copy of the same answer has the same hash.
         if let Ok(predecessor) = copies.find_entry(self.hash, is_outdated) {
             predecessor.remove();
         }
         if copies.len() == copies.capacity() {
+            // Sweep the full hash table before it grows.
             copies.retain(|other| !is_outdated(other));
-            // As many calls as there are copies share the cost of the next sweep.
+            // Leave room for as many copies again, so that this many inserts share the cost of the next
+            // sweep.
             copies.reserve(copies.len(), |other| other.hash);
         }
         copies.insert_unique(self.hash, self, |other| other.hash);
     }
 }
 
-/// Compares two names, with shortcuts. The names of tables and types are usually the same constants, and the name of
-/// the namespace is usually empty.
+/// Compares two names, with shortcuts. The names of tables and types are usually the same constants, and the
+/// name of the namespace is usually empty.
 #[inline]
-fn is_same(one: &str, other: &str) -> bool {
+fn is_same_name(one: &str, other: &str) -> bool {
     one.len() == other.len() && (one.is_empty() || std::ptr::eq(one, other) || one == other)
 }
 
@@ -108,9 +126,9 @@ fn is_same(one: &str, other: &str) -> bool {
 #[derive(Clone, Debug)]
 struct Answer {
     key_type: &'static str,
-    /// Whether a put needs no new record.
+    /// Whether the answer also holds for puts. It does not if a put must first read or write the record.
     covers_puts: bool,
-    /// The commits that have this record, as far as the catalog knows.
+    /// The commits for whose views the answer holds. An end of `u64::MAX` includes all future commits.
     commits: RangeInclusive<u64>,
     /// The uptime at which the answer expires.
     until_ns: u64,
@@ -119,7 +137,7 @@ struct Answer {
 impl Answer {
     #[inline]
     fn covers(&self, access: Access<'_>, sequence: u64) -> bool {
-        is_same(self.key_type, access.table.key_type)
+        is_same_name(self.key_type, access.table.key_type)
             && (self.covers_puts || !access.is_put)
             && self.commits.contains(&sequence)
             && coarse_uptime_ns() < self.until_ns
@@ -131,7 +149,8 @@ impl Answer {
     }
 }
 
-/// A use of a table.
+/// A read or a write of a table, with the key type that `table` names. Deletes count as reads here, because
+/// only a put records a type.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Access<'a> {
     pub(super) namespace: &'a str,
@@ -142,12 +161,15 @@ pub(super) struct Access<'a> {
 impl Access<'_> {
     #[inline]
     fn hash(self, generation: u64) -> u64 {
-        let of_namespace = if self.namespace.is_empty() { 0 } else { key_hash(self.namespace.as_bytes()) };
-        // The factor keeps the copies of consecutive generations apart.
-        (key_hash(self.table.name.as_bytes()) ^ of_namespace.rotate_left(1)).wrapping_mul(2 * generation + 1)
+        let table_hash = key_hash(self.table.name.as_bytes());
+        let namespace_hash = if self.namespace.is_empty() { 0 } else { key_hash(self.namespace.as_bytes()) };
+        // The rotation keeps a table and a namespace of the same name from cancelling each other.
+        let names_hash = table_hash ^ namespace_hash.rotate_left(1);
+        // The factor keeps the copies of consecutive generations apart. It is odd, so it loses no bits.
+        names_hash.wrapping_mul(2 * generation + 1)
     }
 
-    /// The key of the table's record in the catalog.
+    /// The key of the table's record: the namespace, a separator, the table's name, and a zero byte.
     pub(super) fn catalog_key(self) -> Vec<u8> {
         let mut key = catalog_key(self.namespace, self.table.name.as_bytes());
         key.push(0);
@@ -169,20 +191,75 @@ pub(super) async fn read_record(view: &dyn View, key: &[u8]) -> Result<Option<(S
     Ok(record.map(|(key_type, info)| (String::from_utf8_lossy(&key_type).into_owned(), info.sequence)))
 }
 
+/// The outcome of a check that has not refused its access.
+enum Verdict {
+    /// The access passes, and the catalog caches that for `trusted_ns`, for views from the commit `since` on.
+    Cache { covers_puts: bool, since: u64, trusted_ns: u64 },
+    /// The access passes, but the next access needs a new check.
+    PassOnce,
+    /// The put must record its key type. The value is the present state of the record.
+    Record(Expect),
+}
+
+/// Reads the record of a table, and decides on `access`. It awaits `old_key`, the key of a stored row, only
+/// if the record alone does not decide.
+async fn judge(
+    access: Access<'_>,
+    view: &dyn View,
+    old_key: impl Future<Output = Result<Option<Bytes>>>,
+) -> Result<Verdict> {
+    let Access { table, is_put, .. } = access;
+    let record = read_record(view, &access.catalog_key()).await?;
+    let Some((recorded, since)) = record else {
+        if !is_put {
+            return Ok(Verdict::Cache { covers_puts: false, since: 0, trusted_ns: UNRECORDED_NS });
+        }
+        // A stored key begins with the table's name and a zero byte.
+        let prefix_length = table.name.len() + 1;
+        return Ok(match old_key.await? {
+            // The rows have another type. A record of this type would lock out the program that wrote them.
+            Some(key) if !fits(table.key_type, &key[prefix_length..]) => {
+                Verdict::Cache { covers_puts: true, since: 0, trusted_ns: UNRECORDED_NS }
+            }
+            _ => Verdict::Record(Expect::Absent),
+        });
+    };
+    if recorded != table.key_type {
+        let has_rows = old_key.await?.is_some();
+        if !has_rows {
+            // Without rows, the record restricts nothing. A put replaces it.
+            return Ok(if is_put {
+                Verdict::Record(Expect::Value(recorded.into()))
+            } else {
+                Verdict::PassOnce
+            });
+        }
+        // Two types *agree* if each can read the keys of the other.
+        if !agree(&recorded, table.key_type) {
+            return Err(wrong_type(table, &recorded));
+        }
+    }
+    Ok(Verdict::Cache { covers_puts: true, since, trusted_ns: TRUSTED_NS })
+}
+
 impl Catalog {
     /// Whether a recent check covers `access` in a view of the commit `sequence`.
     #[inline]
     pub(super) fn has_accepted(&self, access: Access<'_>, sequence: u64) -> bool {
         let generation = self.generation.load(SeqCst);
-        let is_last = |copies: &RefCell<HashTable<LocalCopy>>| {
+        let last_found_covers = |copies: &RefCell<HashTable<LocalCopy>>| {
             copies
                 .borrow()
                 .get_bucket(LAST_FOUND.get())
                 .is_some_and(|last| last.covers(generation, access, sequence))
         };
-        COPIES.try_with(is_last) == Ok(true)
-            || LocalCopy::find(generation, access, sequence)
-            || self.look_up(access, sequence)
+        if COPIES.try_with(last_found_covers) == Ok(true) {
+            return true;
+        }
+        if LocalCopy::find(generation, access, sequence) {
+            return true;
+        }
+        self.look_up(access, sequence)
     }
 
     /// Looks for an answer in the shared map, and gives this thread a copy of it.
@@ -193,6 +270,7 @@ impl Catalog {
         let Some(answer) = answers.find(|answer| answer.covers(access, sequence)).cloned() else {
             return false;
         };
+        // The generation changes only under the write lock, so it belongs to this answer.
         let generation = self.generation.load(SeqCst);
         let copy = LocalCopy {
             hash: access.hash(generation),
@@ -215,9 +293,11 @@ impl Catalog {
 
     /// Compares the key type of `access` with the table's record in `view`, and refuses a wrong type.
     ///
-    /// Returns `Some` if the commit must record the key type; the value is the present state of the record.
-    /// `old_key` finds a stored row that the caller neither deletes nor overwrites. If the view `is_current`, its
-    /// answer also serves later commits.
+    /// `old_key` finds the key of a stored row that the caller neither deletes nor overwrites. `is_current`
+    /// says that `view` shows the present, so that the answer also serves later commits.
+    ///
+    /// Returns `Some` if the commit must record the key type. The value is the present state of the record,
+    /// for a condition in that commit.
     pub(super) async fn check(
         &self,
         access: Access<'_>,
@@ -225,51 +305,44 @@ impl Catalog {
         is_current: bool,
         old_key: impl Future<Output = Result<Option<Bytes>>>,
     ) -> Result<Option<Expect>> {
-        let Access { table, is_put, .. } = access;
-        let accept = |covers_puts, since, trusted_ns| {
-            let until_ns = coarse_uptime_ns() + trusted_ns;
-            let commits = since..=view.sequence();
-            let answer = Answer { key_type: table.key_type, covers_puts, commits, until_ns };
-            self.remember(access, answer, is_current);
-            Ok(None)
+        let verdict = match judge(access, view, old_key).await {
+            Ok(verdict) => verdict,
+            Err(error) => match error.kind() {
+                // No check is possible: the token cannot read the whole table, or an older server refuses
+                // access to the catalog.
+                ErrorKind::PermissionDenied | ErrorKind::Unsupported => {
+                    Verdict::Cache { covers_puts: true, since: 0, trusted_ns: TRUSTED_NS }
+                }
+                // A damaged record must not block an intact table. `verify` reports it.
+                ErrorKind::Damaged => Verdict::PassOnce,
+                _ => return Err(error),
+            },
         };
-        let verdict = async {
-            match read_record(view, &access.catalog_key()).await? {
-                None if !is_put => accept(false, 0, UNRECORDED_NS),
-                None => match old_key.await? {
-                    // A record of this type would lock out the program that has written these rows.
-                    Some(key) if !fits(table.key_type, &key[table.name.len() + 1..]) => {
-                        accept(true, 0, UNRECORDED_NS)
-                    }
-                    _ => Ok(Some(Expect::Absent)),
-                },
-                Some((recorded, since)) if recorded == table.key_type => accept(true, since, TRUSTED_NS),
-                Some((recorded, since)) => match old_key.await? {
-                    // A record without rows does not bind, so a put replaces it.
-                    None => Ok(is_put.then(|| Expect::Value(recorded.into()))),
-                    Some(_) if agree(&recorded, table.key_type) => accept(true, since, TRUSTED_NS),
-                    Some(_) => Err(wrong_type(table, &recorded)),
-                },
+        match verdict {
+            Verdict::Cache { covers_puts, since, trusted_ns } => {
+                let until_ns = coarse_uptime_ns() + trusted_ns;
+                let commits = since..=view.sequence();
+                let answer = Answer { key_type: access.table.key_type, covers_puts, commits, until_ns };
+                self.remember(access, answer, is_current);
+                Ok(None)
             }
-        };
-        verdict.await.or_else(|error| match error.kind() {
-            // The token cannot read the whole table, or an older server keeps it from the catalog.
-            ErrorKind::PermissionDenied | ErrorKind::Unsupported => accept(true, 0, TRUSTED_NS),
-            // A damaged record must not block an intact table. `verify` reports it.
-            ErrorKind::Damaged => Ok(None),
-            _ => Err(error),
-        })
+            Verdict::PassOnce => Ok(None),
+            Verdict::Record(present) => Ok(Some(present)),
+        }
     }
 
+    /// Adds `new` to the shared map. If its view `is_current`, the answer is extended to all later commits.
     fn remember(&self, access: Access<'_>, mut new: Answer, is_current: bool) {
         let mut tables = self.tables.write().unwrap_or_else(PoisonError::into_inner);
-        // Under the lock, so that `forget` either is seen here, or removes this answer.
+        // Read `changed_at` under the lock. A concurrent `forget` has then either raised it already, or will
+        // remove this answer.
         if is_current && *new.commits.end() >= self.changed_at.load(SeqCst) {
             new.commits = *new.commits.start()..=u64::MAX;
         }
         if tables.len() >= TABLES_MAX {
             tables.clear();
         }
+        // The catalog needs a new generation after the clear, and instead of 0 before its first answer.
         if tables.is_empty() {
             self.invalidate_copies();
         }
@@ -278,6 +351,7 @@ impl Catalog {
         let is_replaced =
             |old: &mut Answer| old.key_type == new.key_type && old.is_current() == new.is_current();
         for old in answers.extract_if(.., is_replaced) {
+            // The copies of an expired answer have expired too.
             if coarse_uptime_ns() < old.until_ns {
                 self.invalidate_copies();
             }
@@ -285,7 +359,8 @@ impl Catalog {
         answers.push(new);
     }
 
-    /// Makes the next put to each table of `namespace` read its record. Reads need no record, so their answers stay.
+    /// Makes the next put to each table of `namespace` read its record. Reads need no record, so their
+    /// answers stay.
     pub(crate) fn forget_puts(&self, namespace: &str) {
         let prefix = catalog_key(namespace, b"");
         let mut tables = self.tables.write().unwrap_or_else(PoisonError::into_inner);

@@ -1,5 +1,22 @@
 //! Checks the key type of a table before a read, and before a commit.
 //!
+//! The store keeps a *record* of each table's key type in a namespace, the *catalog*. `Catalog::check`
+//! compares a type with that record, and caches its answer. This file connects stores, snapshots and
+//! transactions to it.
+//!
+//! Before a read, `check_read` returns `None` if the cache covers the table. Otherwise it returns a `Check`,
+//! which the caller must await.
+//!
+//! A batch or a transaction notes each table that it writes, and its commit takes these steps:
+//!
+//! 1. `unchecked_writes` picks the writes that the cache does not cover. Without any, a plain commit follows.
+//! 2. `NewRecords::check` checks these writes, and collects the records that the commit must write.
+//! 3. The commit writes the records too, if possible on the condition that nobody has changed them.
+//! 4. If a *rival*, another commit, has written such a record first, `NewRecords::yield_to_others` leaves
+//!    that record out, and the commit is repeated. If the rival's type does not agree, the commit fails.
+//!
+//! Two key types *agree* if each can read the keys of the other.
+//!
 //! Invariant: after a recent check, a call reads nothing of the catalog.
 
 use std::collections::BTreeSet;
@@ -20,6 +37,11 @@ use super::key_types::agree;
 use super::records::NewRecords;
 use crate::store::Shared;
 use crate::{AsyncSnapshot, AsyncStore, AsyncTransaction, AsyncTransactionReader, Transaction};
+
+/// The sequence that stands for the newest state, in a question to the cache.
+const PRESENT: u64 = u64::MAX;
+/// The name of the main keyspace. A write of a transaction that names no namespace goes there.
+const MAIN_KEYSPACE: &str = "";
 
 /// A check that has to read the store.
 pub(super) type Check = BoxFuture<'static, Result<()>>;
@@ -63,21 +85,23 @@ impl fmt::Debug for PendingCheck {
     }
 }
 
+/// A scan of all keys of `table`, without their values.
 pub(super) fn keys_of(table: &TableId) -> Scan {
     Scan::keys(KeyRange::prefix(table.start()))
 }
 
-/// The parts of a check before a read.
+/// The owned arguments of a check before a read, so that its future borrows nothing.
 struct ReadCheck {
     shared: Arc<Shared>,
     namespace: String,
     table: TableId,
-    /// Whether the view stands for the present.
+    /// Whether the view shows the present, so that the answer also serves later commits.
     is_current: bool,
 }
 
 impl ReadCheck {
-    /// `None` if a recent check covers a view of the commit `sequence`.
+    /// The check for a read of `table` in a view of the commit `sequence`; `None` if a recent check covers
+    /// it.
     fn if_needed(shared: &Arc<Shared>, namespace: &str, table: &TableId, sequence: u64) -> Option<Self> {
         if shared.catalog.has_accepted(Access { namespace, table, is_put: false }, sequence) {
             return None;
@@ -90,10 +114,12 @@ impl ReadCheck {
         })
     }
 
-    /// `rows` are the stored rows of the table that a transaction has not changed.
-    async fn run(self, view: Arc<dyn View>, rows: Option<Items<Row>>) -> Result<()> {
+    /// Checks the table in `view`. The check may need one stored key, to learn whether the table has rows. A
+    /// transaction with writes passes `unchanged_rows`, the stored rows that it has not changed.
+    async fn run(self, view: Arc<dyn View>, unchanged_rows: Option<Items<Row>>) -> Result<()> {
         let old_key = async {
-            let mut rows = rows.unwrap_or_else(|| view.scan(Scan { limit: 1, ..keys_of(&self.table) }));
+            let mut rows =
+                unchanged_rows.unwrap_or_else(|| view.scan(Scan { limit: 1, ..keys_of(&self.table) }));
             Ok(rows.try_next().await?.map(|row| row.key))
         };
         let access = Access { namespace: &self.namespace, table: &self.table, is_put: false };
@@ -102,22 +128,29 @@ impl ReadCheck {
 }
 
 /// The writes to the table of `write`, with any key type.
-fn of_same_table<'w>(
+fn writes_to_same_table<'w>(
     writes: &'w BTreeSet<TableWrite>,
     write: &'w TableWrite,
 ) -> impl Iterator<Item = &'w TableWrite> {
+    // The set is sorted by namespace, name, key type and `is_put`, so these writes begin at `lowest`.
     let table = TableId { key_type: "", ..write.table.clone() };
     let lowest = TableWrite { namespace: write.namespace.clone(), table, is_put: false };
     writes
         .range(lowest..)
-        .take_while(|it| it.namespace == write.namespace && it.table.name == write.table.name)
+        .take_while(|other| other.namespace == write.namespace && other.table.name == write.table.name)
 }
 
-/// Whether the commit may replace the rows of another key type, as a migration does. A delete with a wrong type must
-/// not pass just because it hits all rows.
+/// Whether the check of `write` may ignore the stored rows that the commit overwrites or deletes. A migration
+/// needs that, because it replaces all rows of another key type.
+///
+/// The answer is no if the commit uses only this key type for the table, and deletes with it. A delete with a
+/// wrong type must not pass just because it hits all rows.
 fn may_replace(writes: &BTreeSet<TableWrite>, write: &TableWrite) -> bool {
-    of_same_table(writes, write).any(|other| other.table != write.table)
-        || of_same_table(writes, write).all(|other| other.is_put)
+    let uses_another_type = writes_to_same_table(writes, write).any(|other| other.table != write.table);
+    if uses_another_type {
+        return true;
+    }
+    writes_to_same_table(writes, write).all(|other| other.is_put)
 }
 
 /// A write to a table that no recent check covers.
@@ -127,8 +160,9 @@ pub(super) struct UncheckedWrite<'w> {
     pub(super) may_replace: bool,
 }
 
-/// The writes that no recent check covers. Fails if `writes` put keys of two types into one table.
-fn unchecked<'w>(
+/// The writes that no recent check covers in a view of the commit `sequence`. `own_namespace` applies to
+/// writes that name no namespace. Fails if `writes` put keys of two types that do not agree into one table.
+fn unchecked_writes<'w>(
     shared: &Shared,
     own_namespace: &'w str,
     writes: &'w BTreeSet<TableWrite>,
@@ -136,7 +170,7 @@ fn unchecked<'w>(
 ) -> Result<Vec<UncheckedWrite<'w>>> {
     // The writes are sorted, so the puts to one table follow each other.
     let mut last_put = None::<Access<'_>>;
-    let mut accesses = Vec::new();
+    let mut unchecked = Vec::new();
     for write @ TableWrite { namespace, table, is_put } in writes {
         let access =
             Access { namespace: namespace.as_deref().unwrap_or(own_namespace), table, is_put: *is_put };
@@ -151,10 +185,10 @@ fn unchecked<'w>(
             last_put = Some(access);
         }
         if !shared.catalog.has_accepted(access, sequence) {
-            accesses.push(UncheckedWrite { access, may_replace: may_replace(writes, write) });
+            unchecked.push(UncheckedWrite { access, may_replace: may_replace(writes, write) });
         }
     }
-    Ok(accesses)
+    Ok(unchecked)
 }
 
 impl AsyncStore {
@@ -162,21 +196,26 @@ impl AsyncStore {
     #[inline]
     pub(super) fn check_read(&self, table: &TableId) -> Option<Check> {
         let access = Access { namespace: self.keyspace().name(), table, is_put: false };
-        if self.shared.catalog.has_accepted(access, u64::MAX) { None } else { self.begin_check(table) }
+        if self.shared.catalog.has_accepted(access, PRESENT) { None } else { self.begin_check(table) }
     }
 
     /// Whether a recent check lets a put go ahead without a look at the catalog.
     #[inline]
     pub(super) fn has_accepted_put(&self, table: &TableId) -> bool {
         let access = Access { namespace: self.keyspace().name(), table, is_put: true };
-        self.shared.catalog.has_accepted(access, u64::MAX)
+        self.shared.catalog.has_accepted(access, PRESENT)
     }
 
+    /// The slow path of `check_read`: a check that takes its own view of the present.
     #[cold]
     fn begin_check(&self, table: &TableId) -> Option<Check> {
-        let check = ReadCheck::if_needed(&self.shared, self.keyspace().name(), table, u64::MAX)?;
+        let check = ReadCheck::if_needed(&self.shared, self.keyspace().name(), table, PRESENT)?;
         let keyspace = Arc::clone(self.keyspace());
-        Some(async move { check.run(keyspace.view(At::NOW).await?, None).await }.boxed())
+        let running = async move {
+            let view = keyspace.view(At::NOW).await?;
+            check.run(view, None).await
+        };
+        Some(running.boxed())
     }
 
     /// Commits a batch that drops namespaces, and deletes the records of their tables with it.
@@ -185,58 +224,67 @@ impl AsyncStore {
         let records = DroppedRecords::delete_in(&mut batch, &**keyspace).await?;
         let writes = batch.take_table_writes().unwrap_or_default();
         let result = self.commit_to_tables(batch, writes).await;
+        // Forget the answers even after an error, because the commit may have been applied nevertheless.
         let sequence = result.as_ref().ok().and_then(|outcome| outcome.sequence);
         for key in &records.keys {
             self.shared.catalog.forget(key, sequence.unwrap_or_else(|| keyspace.sequence_seen()));
         }
+        // The caller must not see the deletes of the records in the outcome.
         Ok(records.hide_in(result?))
     }
 
-    /// Commits a batch that changes tables, together with their new records. If another commit writes one of these
-    /// records first, it repeats the batch without that record.
+    /// Checks the tables that `batch` changes, which `writes` lists, and commits it with their new records.
     pub(crate) async fn commit_to_tables(
         &self,
         batch: Batch,
         writes: BTreeSet<TableWrite>,
     ) -> Result<Outcome> {
         let keyspace = self.keyspace();
-        let accesses = unchecked(&self.shared, keyspace.name(), &writes, u64::MAX)?;
-        if accesses.is_empty() {
+        let unchecked = unchecked_writes(&self.shared, keyspace.name(), &writes, PRESENT)?;
+        if unchecked.is_empty() {
             return self.commit_as_it_is(batch).await;
         }
+        // A `Claim` serves here only as a sorted set of the batch's keys. Most checks never ask for it.
         let written = std::sync::LazyLock::new(|| {
-            Claim::new(batch.written_keys(keyspace.name()), Duration::ZERO, false)
+            let is_lock = false;
+            Claim::new(batch.written_keys(keyspace.name()), Duration::ZERO, is_lock)
         });
         let is_written = |namespace: &str, key: &Bytes| written.covers(namespace, &Cut::around(key.clone()));
         let view = keyspace.view(At::NOW).await?;
-        let mut records = NewRecords::check(&self.shared, keyspace, &*view, accesses, &is_written).await?;
+        let mut records = NewRecords::check(&self.shared, keyspace, &*view, unchecked, &is_written).await?;
         drop((written, view));
 
-        let mut outcome = loop {
-            if records.count() == 0 {
-                break self.commit_as_it_is(batch).await?;
-            }
+        let mut outcome = self.commit_with_records(batch, &mut records).await?;
+        // The records are the last puts of the batch. The caller must not see their previous values.
+        outcome.previous.truncate(outcome.previous.len().saturating_sub(records.count()));
+        records.committed(&outcome);
+        Ok(outcome)
+    }
+
+    /// Commits `batch` with `records` appended. If a rival has written one of the records first, it repeats
+    /// the batch without that record.
+    async fn commit_with_records(&self, batch: Batch, records: &mut NewRecords) -> Result<Outcome> {
+        while records.count() > 0 {
             let mut attempt = batch.clone();
-            // A repeat with the id of a request would only get the first answer again.
+            // A batch with a request id cannot be repeated, because it would get its first answer again. So
+            // it writes the records without conditions.
             let has_conditions = batch.request.is_none();
             attempt.steps.extend(records.steps(has_conditions));
-            let outcome = self.commit_as_it_is(attempt).await;
-            let has_failed_condition = match &outcome {
+            let result = self.commit_as_it_is(attempt).await;
+            let has_failed_condition = match &result {
                 Ok(outcome) => !outcome.applied,
                 Err(error) => error.kind() == ErrorKind::ConditionFailed,
             };
             if !has_failed_condition {
-                break outcome?;
+                return result;
             }
             let has_yielded = records.yield_to_others().await?;
             if !has_yielded {
-                break outcome?;
+                // No rival has changed a record, so one of the caller's own conditions has failed.
+                return result;
             }
-        };
-        // The caller must not see the previous values of the records.
-        outcome.previous.truncate(outcome.previous.len().saturating_sub(records.count()));
-        records.committed(&outcome);
-        Ok(outcome)
+        }
+        self.commit_as_it_is(batch).await
     }
 }
 
@@ -251,22 +299,24 @@ impl AsyncSnapshot {
 /// The name of a namespace, and a table in it.
 type QualifiedTable = (String, TableId);
 
-/// The tables of one run of a transaction.
+/// The tables that a transaction has used. Each repeat of the transaction begins with none.
 #[derive(Debug, Default)]
 pub(crate) struct UsedTables {
     writes: BTreeSet<TableWrite>,
-    /// The checks of reads that have passed. They may rest on the writes, so the catalog cannot remember them.
+    /// The tables whose check before a read has passed. Such a check may pass only because this transaction
+    /// has replaced the stored rows, and the catalog does not cache that result.
     readable: OnceLock<Arc<Mutex<BTreeSet<QualifiedTable>>>>,
 }
 
 impl AsyncTransaction {
+    /// Notes that the transaction puts to `table` or deletes from it, so that the commit checks the key type.
     pub(super) fn note_table_write(&mut self, table: &TableId, is_put: bool) {
-        // `None` stands for the empty name, which is slow to compare.
+        // `None` stands for the main keyspace, because its empty name is slow to compare.
         let namespace = Some(self.core.namespace()).filter(|name| !name.is_empty());
-        let is_same = |known: &TableWrite| {
-            known.is_put == is_put && known.table == *table && known.namespace.as_deref() == namespace
+        let is_same = |noted: &TableWrite| {
+            noted.is_put == is_put && noted.table == *table && noted.namespace.as_deref() == namespace
         };
-        // A load writes to one table again and again.
+        // A bulk load writes to one table again and again. This test saves the clone for each of its writes.
         if !self.tables.writes.last().is_some_and(is_same) {
             let namespace = namespace.map(str::to_owned);
             self.tables.writes.insert(TableWrite { namespace, table: table.clone(), is_put });
@@ -281,40 +331,50 @@ impl AsyncTransaction {
         if readable.lock().unwrap_or_else(PoisonError::into_inner).contains(&qualified) {
             return None;
         }
-        // In a scan of keys, only the rows of the transaction have values.
-        let unchanged =
-            || self.core.peek_scan(keys_of(table)).try_filter(|row| ready(row.value.is_none())).boxed();
-        let check = check.run(Arc::clone(self.core.view()), self.core.has_writes().then(unchanged));
+        let view = Arc::clone(self.core.view());
+        let unchanged_rows = if self.core.has_writes() {
+            // This scan asks for no values, so a row has a value only if the transaction has put it.
+            let rows = self.core.peek_scan(keys_of(table));
+            Some(rows.try_filter(|row| ready(row.value.is_none())).boxed())
+        } else {
+            None
+        };
+        let check = check.run(view, unchanged_rows);
         let remember = move |()| {
             readable.lock().unwrap_or_else(PoisonError::into_inner).insert(qualified);
         };
         Some(check.map_ok(remember).boxed())
     }
 
-    /// Whether the commit must check a table. If not, this forgets the tables of the present run.
+    /// Whether the commit must go through `commit_to_tables`. If not, this forgets the used tables.
     #[inline]
     pub(crate) fn has_unchecked_tables(&mut self) -> bool {
         let writes = &self.tables.writes;
-        let is_unchecked = !writes.is_empty()
-            && !unchecked(&self.shared, "", writes, self.sequence()).is_ok_and(|it| it.is_empty());
-        if !is_unchecked {
+        // An error counts as unchecked, so that `commit_to_tables` reports it.
+        let is_covered = writes.is_empty()
+            || unchecked_writes(&self.shared, MAIN_KEYSPACE, writes, self.sequence())
+                .is_ok_and(|unchecked| unchecked.is_empty());
+        if is_covered {
             self.tables = UsedTables::default();
         }
-        is_unchecked
+        !is_covered
     }
 
-    /// Checks the tables that the transaction changes, and commits it with their new records.
+    /// Checks the tables that the transaction changes, and commits it with their new records. With
+    /// `may_block`, the commit runs on the calling thread.
     pub(crate) async fn commit_to_tables(&mut self, may_block: bool) -> Result<Outcome> {
         let writes = std::mem::take(&mut self.tables).writes;
-        let accesses = unchecked(&self.shared, "", &writes, self.sequence())?;
+        let unchecked = unchecked_writes(&self.shared, MAIN_KEYSPACE, &writes, self.sequence())?;
         let core = &mut self.core;
         let is_written = |namespace: &str, key: &Bytes| core.has_written_in(namespace, key);
-        let check = NewRecords::check(&self.shared, core.keyspace(), &**core.view(), accesses, &is_written);
+        let check = NewRecords::check(&self.shared, core.keyspace(), &**core.view(), unchecked, &is_written);
         let mut records = check.boxed().await?;
-        // The lock of an exclusive transaction keeps other writers from its tables.
-        let has_rivals = core.lease().is_none();
-        let has_conditions = has_rivals && core.is_resumable();
-        if has_rivals && !has_conditions {
+        // An exclusive transaction has a lease on its lock, and that lock keeps rivals from its tables.
+        let may_have_rivals = core.lease().is_none();
+        // Conditions on the records need a commit that can be repeated. A large transaction cannot, because
+        // it keeps no copy of its writes. It looks for rivals once, right before its commit.
+        let has_conditions = may_have_rivals && core.is_resumable();
+        if may_have_rivals && !has_conditions {
             records.yield_to_others().await?;
         }
         loop {
@@ -322,10 +382,14 @@ impl AsyncTransaction {
             let outcome = if may_block { core.commit_blocking() } else { core.commit().await };
             let is_conflict = outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::Conflict);
             if has_conditions && is_conflict {
-                // If another commit has written a record first, the transaction commits again without that record.
+                // If another commit has written a record first, the transaction commits again without that
+                // record.
                 let has_yielded = records.yield_to_others().await?;
-                if has_yielded && core.resume() {
-                    continue;
+                if has_yielded {
+                    let has_resumed = core.resume();
+                    if has_resumed {
+                        continue;
+                    }
                 }
             }
             if let Ok(outcome) = &outcome {

@@ -1,8 +1,11 @@
 //! `increment` for tables of integers.
 //!
-//! Invariant: an increment is a get and a put with the table's codec, in one transaction. The increment of a batch
-//! reads and writes only decimal text, and it ignores the range of the value's type. So tables never use that
-//! operation, and the table of a batch has no `increment`.
+//! `Layout::increment` does the work inside a transaction: it gets the row, adds the delta, and puts the sum,
+//! all with the table's codec. The table of a store runs it in a new transaction, and the table of a
+//! transaction calls it directly.
+//!
+//! Invariant: tables never use `Batch::increment`. That operation reads and writes only decimal text, and
+//! ignores the range of the value's type. So the table of a batch has no `increment`.
 
 use std::any::type_name;
 use std::fmt::Display;
@@ -17,7 +20,8 @@ use super::{Table, TableValue};
 use crate::blocking::with_blocking;
 use crate::{AsyncStore, AsyncTransaction, Store, Transaction};
 
-/// The values of a table that has `increment`: the primitive integers. Other crates cannot implement this trait.
+/// The values of a table that has `increment`: the primitive integers. Other crates cannot implement this
+/// trait.
 #[diagnostic::on_unimplemented(
     message = "`increment` needs a table of integers, but its values are `{Self}`"
 )]
@@ -48,6 +52,7 @@ macro_rules! counters {
 
 counters!(u8, u16, u32, u64, usize, i8, i16, i32, i64, i128, isize);
 
+// An `i128` cannot hold every `u128`, so this type cannot use the macro.
 impl sealed::Sealed for u128 {}
 
 impl TableCounter for u128 {
@@ -59,6 +64,7 @@ impl TableCounter for u128 {
 impl<K: TableKey, V: TableCounter> Layout<K, V> {
     /// Adds `delta` to the row with the stored key `key`. After an error, the transaction has no new write.
     async fn increment(&self, transaction: &mut AsyncTransaction, key: &[u8], delta: i64) -> Result<V> {
+        // Refuse a table that has another key type.
         passed(transaction.check_read(&self.table)).await?;
         let found = transaction.get(key).await;
         let number = self.read_found(key, found)?.unwrap_or_default();
@@ -69,22 +75,24 @@ impl<K: TableKey, V: TableCounter> Layout<K, V> {
             return Err(Error::new(ErrorKind::InvalidInput, text));
         };
 
+        // The put of a transaction returns no error, so refuse a bad row before it.
         let invalid = |error| Error::wrap(ErrorKind::InvalidInput, error);
         if let Some(limit) = transaction.shared.key_bytes_max {
             self.values.check_length(key, limit).map_err(invalid)?;
         }
         let value = self.values.write_value(key, &sum).map_err(invalid)?;
-        transaction.note_table_write(&self.table, true);
+        let is_put = true;
+        transaction.note_table_write(&self.table, is_put);
         transaction.put(key, value);
         Ok(sum)
     }
 }
 
 impl<K: TableKey, V: TableCounter> Table<&Store, K, V> {
-    /// Adds `delta` to the value of `key` atomically, and returns the sum. A missing row counts as 0. Like a put, the
-    /// call clears the deadline of the row.
+    /// Adds `delta` to the value of `key` atomically, and returns the sum. A missing row counts as 0. Like a
+    /// put, the call clears the deadline of the row.
     ///
-    /// It runs as a [`Store::transact`], so rivals for one row commit one after the other.
+    /// It runs as a [`Store::transact`], so concurrent increments of one row commit one after the other.
     ///
     /// # Errors
     ///
@@ -117,8 +125,8 @@ impl<K: TableKey, V: TableCounter> Table<&Store, K, V> {
 }
 
 impl<K: TableKey, V: TableCounter> Table<&AsyncStore, K, V> {
-    /// Adds `delta` to the value of `key` atomically, and returns the sum. A missing row counts as 0. Like a put, the
-    /// call clears the deadline of the row.
+    /// Adds `delta` to the value of `key` atomically, and returns the sum. A missing row counts as 0. Like a
+    /// put, the call clears the deadline of the row.
     ///
     /// If you drop the future, the call may still take effect, but never in part.
     ///
@@ -136,13 +144,14 @@ impl<K: TableKey, V: TableCounter> Table<&AsyncStore, K, V> {
 with_blocking!(
     #[blocking(Table<&mut Transaction, K, V>, dropped = "no effect")]
     impl<K: TableKey, V: TableCounter> Table<&mut AsyncTransaction, K, V> {
-        /// Adds `delta` to the value of `key`, and returns the sum. A missing row counts as 0. The call reads and puts
-        /// the row, so it clears the deadline, and no two committed transactions get the same number.
+        /// Adds `delta` to the value of `key`, and returns the sum. A missing row counts as 0. The call reads
+        /// and puts the row, so it clears the deadline, and no two committed transactions get the same
+        /// number.
         ///
         /// # Errors
         ///
-        /// - [`ErrorKind::InvalidInput`] if the value's type cannot hold the sum, or the key is too long. The row and
-        ///   the other writes then stay.
+        /// - [`ErrorKind::InvalidInput`] if the value's type cannot hold the sum, or the key is too long. The
+        ///   row and the other writes then stay.
         /// - [`ErrorKind::WrongType`] if the table has another key type, or the row does not decode.
         pub async fn increment(&mut self, key: K::Given<'_>, delta: i64) -> Result<V> {
             let key = self.layout.key(&key);

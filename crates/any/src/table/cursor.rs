@@ -1,6 +1,11 @@
 //! `TableCursor` and `AsyncTableCursor`: a position among the rows of a table.
 //!
-//! Invariant: the plain cursor below has the bounds of the table, so no seek leads out of the table.
+//! Each wraps a plain cursor over stored keys, and a `Layout`, which encodes the key of a seek and decodes
+//! each row. No row is returned before the *check*, which compares the key type `K` with the type that the
+//! store has recorded for the table. The blocking cursor runs that check when it is created, and the
+//! asynchronous cursor at its first move.
+//!
+//! Invariant: the bounds of the plain cursor lie within the table, so no seek leads out of the table.
 
 use std::ops::RangeBounds;
 
@@ -15,7 +20,8 @@ use crate::{
     Store, Transaction, TransactionReader,
 };
 
-/// A position among the rows of a table. It moves like a [`Cursor`], and never leaves its bounds, its table or its view.
+/// A position among the rows of a table. It moves like a [`Cursor`], and never leaves its bounds, its table
+/// or its view.
 ///
 /// ```
 /// use pentad_any::{Store, TableDefinition};
@@ -35,8 +41,9 @@ use crate::{
 /// # Ok::<(), pentad_any::Error>(())
 /// ```
 ///
-/// A row that does not decode is a [`WrongType`](crate::ErrorKind::WrongType) error. The cursor then stands on that
-/// row, and can move on. If the table has another key type, or its check fails, each move returns that error.
+/// A row that does not decode is a [`WrongType`](crate::ErrorKind::WrongType) error. The cursor then stands
+/// on that row, and can move on. If the table has another key type, or its check fails, each move returns
+/// that error.
 ///
 /// The rows are owned, so a raw value is copied.
 #[derive(Debug)]
@@ -73,8 +80,8 @@ impl<K: TableKey, V: TableValue> TableCursor<K, V> {
         self.layout.read_lent_row(self.rows.prev()?)
     }
 
-    /// Moves to just before `key`, which need not exist. `next` then returns the first row from `key` on, and `prev`
-    /// the last row before it. A key outside the bounds leads to that end of the bounds.
+    /// Moves to just before `key`, which need not exist. `next` then returns the first row from `key` on, and
+    /// `prev` the last row before it. A key outside the bounds leads to that end of the bounds.
     ///
     /// To find the last row at or before a key, call `prev` on a new `cursor(..=key)`.
     pub fn seek(&mut self, key: K::Given<'_>) {
@@ -103,11 +110,15 @@ impl<K: TableKey, V: TableValue> AsyncTableCursor<K, V> {
     }
 }
 
+/// Implements `Table::cursor` for a handle and its blocking form. With `mut`, the method takes `&mut self`.
 macro_rules! cursors {
     ($asynchronous:ty, $blocking:ty $(, $mut:tt)?) => {
         impl<K: TableKey, V: TableValue> Table<$asynchronous, K, V> {
             /// A cursor over the rows with keys in `bounds`. `cursor(..)` covers the table.
-            pub fn cursor<'k>(&$($mut)? self, bounds: impl RangeBounds<K::Given<'k>>) -> AsyncTableCursor<K, V> {
+            pub fn cursor<'k>(
+                &$($mut)? self,
+                bounds: impl RangeBounds<K::Given<'k>>,
+            ) -> AsyncTableCursor<K, V> {
                 let check = PendingCheck::new(self.place.check_read(&self.layout.table));
                 let rows = self.place.rows(self.layout.range(&bounds));
                 AsyncTableCursor { rows: rows.cursor(), layout: self.layout.clone(), check }
@@ -116,9 +127,16 @@ macro_rules! cursors {
 
         impl<K: TableKey, V: TableValue> Table<$blocking, K, V> {
             /// A cursor over the rows with keys in `bounds`. `cursor(..)` covers the table.
-            pub fn cursor<'k>(&$($mut)? self, bounds: impl RangeBounds<K::Given<'k>>) -> TableCursor<K, V> {
+            pub fn cursor<'k>(
+                &$($mut)? self,
+                bounds: impl RangeBounds<K::Given<'k>>,
+            ) -> TableCursor<K, V> {
                 let Table { place, layout } = self.inner();
-                let verdict = place.check_read(&layout.table).map_or(Ok(()), wait);
+                let verdict = match place.check_read(&layout.table) {
+                    Some(check) => wait(check),
+                    // A recent check has accepted the key type.
+                    None => Ok(()),
+                };
                 let rows = place.rows(layout.range(&bounds)).into_blocking();
                 TableCursor { rows: rows.cursor(), layout, verdict }
             }

@@ -1,4 +1,9 @@
-//! Compares the names of key types, such as `str,u64`. `docs/format.md` defines these names:
+//! Compares the names of key types, such as `str,u64`.
+//!
+//! The store records such a name for each table. `agree` decides whether a program with another key type may
+//! use the table. `fits` decides whether a stored key could have a given type, for a table without a record.
+//!
+//! `docs/format.md` defines the names:
 //!
 //! ```text
 //! key type = part { "," part }
@@ -6,8 +11,8 @@
 //! number   = ( "u" | "i" | "f" ) bits
 //! ```
 //!
-//! A name expands to a sequence of [`Unit`]s: one for each byte of a part with a fixed length, and one for any other
-//! part. Two types are then compared unit by unit. For example:
+//! A name expands to a sequence of [`Unit`]s: one for each byte of a part with a fixed length, and one for
+//! any other part. Two types are then compared unit by unit. For example:
 //!
 //! | key type | units |
 //! | --- | --- |
@@ -15,8 +20,8 @@
 //! | `bytes,[2]` | `Delimited`, `Byte`, `Byte` |
 //! | `str,u8,u8` | `Delimited`, `Number("u8", 0)`, `Number("u8", 0)` |
 //!
-//! The second type agrees with both others, because an array shows any number as it is stored. The first and the
-//! third type do not agree, because each would read the bytes as other numbers than were written.
+//! The second type agrees with both others, because an array shows any number as it is stored. The first and
+//! the third type do not agree, because each would read the bytes as other numbers than were written.
 
 use pentad_engine::TableKey;
 
@@ -30,7 +35,7 @@ enum Unit<'t> {
     Number(&'t str, u16),
     /// A byte of an array, which shows any number as it is stored.
     Byte,
-    /// Text or bytes that mark their end.
+    /// Text or bytes before the last part of a key. Their encoding ends with a delimiter.
     Delimited,
     /// Text at the end of a key.
     Text,
@@ -50,6 +55,7 @@ fn units(key_type: &str) -> impl Iterator<Item = Unit<'_>> {
 /// The piece of a key type between two commas.
 #[derive(Clone, Copy)]
 struct Part<'t> {
+    /// The later units repeat this unit, except that each byte of a number has its own position.
     first_unit: Unit<'t>,
     unit_count: u16,
 }
@@ -57,7 +63,8 @@ struct Part<'t> {
 impl<'t> Part<'t> {
     const ANY_BYTES: Self = Self { first_unit: Unit::Rest, unit_count: 1 };
 
-    /// Returns `None` if the part can have any bytes: for `?`, for `bytes` at the end, and for an unknown name.
+    /// Returns `None` if the part can have any bytes: for `?`, for `bytes` at the end, and for an unknown
+    /// name.
     fn parse(name: &'t str, is_last: bool) -> Option<Self> {
         let (first_unit, unit_count) = match name {
             "str" | "bytes" if !is_last => (Unit::Delimited, 1),
@@ -65,10 +72,12 @@ impl<'t> Part<'t> {
             "bool" => (Unit::Number("u8", 0), 1),
             "char" => (Unit::Number("u32", 0), 4),
             "Uuid" => (Unit::Byte, 16),
-            _ if let Some(rest) = name.strip_prefix('[') => {
-                let length = rest.strip_suffix(']')?.parse().ok()?;
+            // An array of bytes, such as `[8]`.
+            _ if let Some(after_bracket) = name.strip_prefix('[') => {
+                let length = after_bracket.strip_suffix(']')?.parse().ok()?;
                 (Unit::Byte, length)
             }
+            // A number, such as `u64`.
             _ => {
                 let bits: u16 = name.strip_prefix(['u', 'i', 'f'])?.parse().ok()?;
                 (Unit::Number(name, 0), bits / 8)
@@ -87,15 +96,18 @@ impl<'t> Part<'t> {
 
 /// Whether each type reads the keys of the other as they were written, or as their plain bytes.
 pub(super) fn agree(one: &str, other: &str) -> bool {
-    let mut one = units(one);
-    let mut other = units(other);
+    let mut one_units = units(one);
+    let mut other_units = units(other);
     loop {
-        match (one.next(), other.next()) {
+        match (one_units.next(), other_units.next()) {
+            // Both types have ended, or one type takes any bytes from here on.
             (None, None) | (Some(Unit::Rest), _) | (_, Some(Unit::Rest)) => return true,
-            // Text takes the rest of the key, so the other type may have only plain bytes or text from here on.
+            // Text takes the rest of the key, so the other type may have only plain bytes or text from here
+            // on.
             (Some(Unit::Text), Some(Unit::Byte)) | (Some(Unit::Byte), Some(Unit::Text)) => {
-                return one.chain(other).all(|unit| matches!(unit, Unit::Byte | Unit::Text));
+                return one_units.chain(other_units).all(|unit| matches!(unit, Unit::Byte | Unit::Text));
             }
+            // An array may read a byte of any number.
             (Some(Unit::Byte), Some(Unit::Number(..))) | (Some(Unit::Number(..)), Some(Unit::Byte)) => {}
             (first, second) if first == second => {}
             _ => return false,
@@ -103,13 +115,20 @@ pub(super) fn agree(one: &str, other: &str) -> bool {
     }
 }
 
-/// Whether `key` has the lengths and delimiters of `key_type`. The key must lack the name of its table.
+/// Whether `key` has the lengths and delimiters of `key_type`. The key must lack the prefix of its table.
 pub(super) fn fits(key_type: &str, mut key: &[u8]) -> bool {
     for unit in units(key_type) {
+        // Each arm takes its unit off the front of `key`.
         let is_present = match unit {
             Unit::Number(..) | Unit::Byte => key.split_off_first().is_some(),
-            Unit::Delimited => Vec::<u8>::read(&mut key, false).is_some(),
-            Unit::Text => String::read(&mut key, true).is_some_and(|text| !text.contains('\0')),
+            Unit::Delimited => {
+                let is_last = false;
+                Vec::<u8>::read(&mut key, is_last).is_some()
+            }
+            Unit::Text => {
+                let is_last = true;
+                String::read(&mut key, is_last).is_some_and(|text| !text.contains('\0'))
+            }
             Unit::Rest => return true,
         };
         if !is_present {
@@ -125,19 +144,49 @@ mod tests {
 
     #[test]
     fn types_agree_only_if_they_invent_no_key() {
-        let agreeing =
-            "u64=[8] u64=bytes str=bytes str=[3] Uuid=u128 str,u8=bytes,u8 u8,u8,str=u8,bytes u8,?=u8,i8";
-        let differing = "u64=i64 u64=f64 u64=u128 u64=u32,u32 u64=[9] u64=str str=str,u8 u8=u8,u8 u8,?=i8,?";
-        for (pairs, expected) in [(agreeing, true), (differing, false)] {
-            for (one, other) in pairs.split(' ').map(|pair| pair.split_once('=').unwrap()) {
-                assert_eq!([agree(one, other), agree(other, one)], [expected; 2], "{one}, {other}");
-            }
+        let agreeing = [
+            ("u64", "[8]"),
+            ("u64", "bytes"),
+            ("str", "bytes"),
+            ("str", "[3]"),
+            ("Uuid", "u128"),
+            ("str,u8", "bytes,u8"),
+            ("u8,u8,str", "u8,bytes"),
+            ("u8,?", "u8,i8"),
+        ];
+        for (one, other) in agreeing {
+            assert!(agree(one, other), "{one}, {other}");
+            assert!(agree(other, one), "{other}, {one}");
+        }
+
+        // Each pair would read the same bytes as other values, or expects other lengths.
+        let differing = [
+            ("u64", "i64"),
+            ("u64", "f64"),
+            ("u64", "u128"),
+            ("u64", "u32,u32"),
+            ("u64", "[9]"),
+            ("u64", "str"),
+            ("str", "str,u8"),
+            ("u8", "u8,u8"),
+            ("u8,?", "i8,?"),
+        ];
+        for (one, other) in differing {
+            assert!(!agree(one, other), "{one}, {other}");
+            assert!(!agree(other, one), "{other}, {one}");
         }
     }
 
     #[test]
     fn a_key_fits_by_its_length_and_its_delimiters() {
-        let fitting = ["str,u16", "[5]", "?", "str,u8", "u64", "str"].map(|it| fits(it, b"a\0\x01\0\x07"));
-        assert_eq!(fitting, [true, true, true, false, false, false]);
+        // The key `("a", 7_u16)`: the text, a delimiter of two bytes, and the two bytes of the number.
+        let key = b"a\0\x01\0\x07";
+        assert!(fits("str,u16", key));
+        assert!(fits("[5]", key));
+        assert!(fits("?", key));
+
+        assert!(!fits("str,u8", key), "one byte is left over");
+        assert!(!fits("u64", key), "three bytes are missing");
+        assert!(!fits("str", key), "the text would have a NUL");
     }
 }

@@ -1,4 +1,8 @@
-//! The keys of a table, without their values.
+//! `Table::keys`: the keys of a table, without their values.
+//!
+//! `TableKeys` wraps a plain range over stored keys, and decodes each key with the table's `Layout`. It first
+//! awaits the *check*, which compares the key type `K` with the type that the store has recorded for the
+//! table. The blocking form builds the same stream, and converts it to an iterator.
 
 use std::ops::RangeBounds;
 use std::pin::Pin;
@@ -16,8 +20,8 @@ use crate::{
     Transaction, TransactionReader,
 };
 
-/// The keys of a table as a [`Stream`]. A key that does not decode is an error, and the next keys still follow. If the
-/// table has another key type, that error is the only item.
+/// The keys of a table as a [`Stream`]. A key that does not decode is an error, and the next keys still
+/// follow. If the table has another key type, that error is the only item.
 #[derive(Debug)]
 #[must_use = "a range reads nothing until it is polled"]
 pub struct TableKeys<K, V> {
@@ -34,11 +38,13 @@ impl<K: TableKey, V> TableKeys<K, V> {
         Self { rows: self.rows.rev(), ..self }
     }
 
+    /// Runs the check now. The iterator then yields the keys, or only the error of the check.
     fn into_blocking(self) -> impl DoubleEndedIterator<Item = Result<K::Read>> {
         let Self { rows, layout, mut check, .. } = self;
         let refusal = wait(check.verdict()).err();
-        let rows = refusal.is_none().then(|| rows.into_blocking());
-        let keys = rows.into_iter().flatten().map(move |row| {
+        let accepted_rows = if refusal.is_none() { Some(rows.into_blocking()) } else { None };
+        // Both outcomes need the same type of iterator. So it chains two parts, of which one is empty.
+        let keys = accepted_rows.into_iter().flatten().map(move |row| {
             let (key, _) = row?;
             layout.read_key(&key)
         });
@@ -64,11 +70,12 @@ impl<K: TableKey, V> Stream for TableKeys<K, V> {
     }
 }
 
+/// Implements `Table::keys` for a handle and its blocking form. With `mut`, the method takes `&mut self`.
 macro_rules! keys {
     ($asynchronous:ty, $blocking:ty $(, $mut:tt)?) => {
         impl<K: TableKey, V> Table<$asynchronous, K, V> {
-            /// The keys in `bounds`, in their order. `keys(..)` lists the table. No value is decoded, and only a
-            /// transaction reads the values.
+            /// The keys in `bounds`, in their order. `keys(..)` lists the table. No value is decoded, and
+            /// only a transaction reads the values.
             pub fn keys<'k>(&$($mut)? self, bounds: impl RangeBounds<K::Given<'k>>) -> TableKeys<K, V> {
                 let check = PendingCheck::new(self.place.check_read(&self.layout.table));
                 let rows = self.place.rows(self.layout.range(&bounds)).without_values();
@@ -77,8 +84,8 @@ macro_rules! keys {
         }
 
         impl<K: TableKey, V> Table<$blocking, K, V> {
-            /// The keys in `bounds`, from both ends. `keys(..)` lists the table. No value is decoded, and only a
-            /// transaction reads the values.
+            /// The keys in `bounds`, from both ends. `keys(..)` lists the table. No value is decoded, and
+            /// only a transaction reads the values.
             pub fn keys<'k, B: RangeBounds<K::Given<'k>>>(
                 &$($mut)? self,
                 bounds: B,

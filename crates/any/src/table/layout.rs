@@ -1,4 +1,18 @@
-//! `Layout`: converts the keys and values of an open table to bytes and back.
+//! `Layout`: converts the keys and values of an open table to bytes and back. Every `Table` has one.
+//!
+//! The *stored key* of a row has this form:
+//!
+//! ```text
+//! name of the table | 0 | head | encoded key
+//! ```
+//!
+//! The *head* is empty, except after `Table::within`, which fixes the first parts of a tuple key. For
+//! example, in `table(PRICES).within("tea")` the head is the encoded `"tea"`, and `K` is the type of the
+//! remaining parts.
+//!
+//! `TableKey` encodes the keys. A caller passes a key as `K::Given`, which may borrow, and gets it back as
+//! the owned `K::Read`. The table's definition encodes the values. It also takes the stored key, to name the
+//! row in its errors. Gets and puts encode into *spare* buffers of their thread, which saves allocations.
 
 use std::cell::Cell;
 use std::mem::ManuallyDrop;
@@ -15,12 +29,21 @@ use serde::de::DeserializeOwned;
 use super::key_types::UNKNOWN;
 use crate::AsyncRange;
 
+/// For `TableKey::write` and `read`: no further part follows, so the encoding need not mark its end.
+const LAST_PART: bool = true;
+/// For `TableKey::write`: further parts follow, so the encoding must mark its end.
+const INNER_PART: bool = false;
+/// A thread keeps no spare buffer with a greater capacity.
+const SPARE_BYTES_MAX: usize = 4096;
+
+/// A decoded key and its value.
 type Row<K, V> = (<K as TableKey>::Read, V);
 
 #[derive(Debug)]
 pub(super) struct Layout<K, V> {
+    /// The name of the table, and the name of its whole key type, including the parts in `head`.
     pub(super) table: TableId,
-    /// The parts that all keys have before `K`.
+    /// The encoded parts that all keys have before `K`.
     head: Vec<u8>,
     /// Supplies the codec of the values. Its name is not used, because `table` has the present name.
     pub(super) values: TableDefinition<K, V>,
@@ -37,14 +60,17 @@ thread_local! {
     static SPARE_VALUE: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
-/// The stored key for one call. The next call takes over its memory.
+/// A stored key for the time of one call. Its drop returns the buffer to the thread, for the next key.
 pub(super) struct TransientKey(pub(super) Vec<u8>);
 
 impl TransientKey {
-    /// Gives the memory back, like a drop. Unlike the drop, the compiler inlines this call.
+    /// Returns the buffer to the thread, as a drop does. Hot paths call this, because the compiler inlines
+    /// it, but not the drop.
     #[inline(always)]
     pub(super) fn release(self) {
-        keep_spare(&SPARE_KEY, std::mem::take(&mut ManuallyDrop::new(self).0));
+        // The drop must not run as well, because it would replace the spare buffer with an empty one.
+        let mut key = ManuallyDrop::new(self);
+        keep_spare(&SPARE_KEY, std::mem::take(&mut key.0));
     }
 }
 
@@ -57,7 +83,7 @@ impl Drop for TransientKey {
 /// Keeps a small `buffer` for the next call of this thread.
 #[inline(always)]
 fn keep_spare(spare: &'static LocalKey<Cell<Vec<u8>>>, buffer: Vec<u8>) {
-    if buffer.capacity() <= 4096 {
+    if buffer.capacity() <= SPARE_BYTES_MAX {
         // A thread that is ending needs no buffer.
         spare.try_with(|spare| spare.set(buffer)).ok();
     }
@@ -78,9 +104,11 @@ impl<K, V> Layout<K, V> {
         Ok(())
     }
 
+    /// The layout of the rows whose keys begin with the part `first`. That part moves from the key into the
+    /// head, and `Rest` is the type of the remaining parts.
     pub(super) fn within<A: TableKey, Rest>(self, first: &A::Given<'_>) -> Layout<Rest, V> {
         let Self { table, mut head, values } = self;
-        A::write(first, false, &mut head);
+        A::write(first, INNER_PART, &mut head);
         Layout { values: values.with_keys().within(table.key_type), table, head }
     }
 
@@ -102,7 +130,7 @@ impl<K: TableKey, V> Layout<K, V> {
     /// The stored form of `key`: the name of the table, a zero, the head, and the encoded key.
     pub(super) fn key(&self, key: &K::Given<'_>) -> Vec<u8> {
         let mut bytes = self.start();
-        K::write(key, true, &mut bytes);
+        K::write(key, LAST_PART, &mut bytes);
         bytes
     }
 
@@ -116,38 +144,48 @@ impl<K: TableKey, V> Layout<K, V> {
         if !self.head.is_empty() {
             bytes.extend_from_slice(&self.head);
         }
-        K::write(key, true, &mut bytes);
+        K::write(key, LAST_PART, &mut bytes);
         TransientKey(bytes)
     }
 
-    pub(super) fn prefix(&self, head: &K::Head<'_>) -> Vec<u8> {
+    /// The common prefix of the stored keys that begin with `key_start`: the first part of a tuple, or the
+    /// beginning of a text.
+    pub(super) fn prefix(&self, key_start: &K::Head<'_>) -> Vec<u8> {
         let mut bytes = self.start();
-        K::write_head(head, &mut bytes);
+        K::write_head(key_start, &mut bytes);
         bytes
     }
 
+    /// The range of stored keys for `bounds`. An unbounded side ends at the edge of the table.
     pub(super) fn range<'k>(&self, bounds: &impl RangeBounds<K::Given<'k>>) -> KeyRange {
         let all = KeyRange::prefix(self.start());
-        let bound = |bound: Bound<&K::Given<'k>>, open| match bound {
-            Bound::Unbounded => open,
+        let encode = |bound: Bound<&K::Given<'k>>, table_edge| match bound {
+            Bound::Unbounded => table_edge,
             bound => bound.map(|key| self.key(key).into()),
         };
-        KeyRange { start: bound(bounds.start_bound(), all.start), end: bound(bounds.end_bound(), all.end) }
+        KeyRange { start: encode(bounds.start_bound(), all.start), end: encode(bounds.end_bound(), all.end) }
     }
 
-    /// The table as a delete of `bounds` uses it. A delete of all rows does not depend on the key type.
+    /// The table and the key type that the commit checks for a delete of `bounds`. A delete of all rows does
+    /// not depend on the key type, so it gets `UNKNOWN`, which passes every check.
     pub(super) fn deleting<B>(&self, bounds: &impl RangeBounds<B>) -> TableId {
-        match (&self.head[..], bounds.start_bound(), bounds.end_bound()) {
-            ([], Bound::Unbounded, Bound::Unbounded) => TableId { key_type: UNKNOWN, ..self.table.clone() },
-            _ => self.table.clone(),
+        let is_unbounded =
+            matches!((bounds.start_bound(), bounds.end_bound()), (Bound::Unbounded, Bound::Unbounded));
+        if is_unbounded && self.head.is_empty() {
+            TableId { key_type: UNKNOWN, ..self.table.clone() }
+        } else {
+            self.table.clone()
         }
     }
 
+    /// Decodes a stored key. It fails unless `K` uses up all bytes after the head.
     #[inline]
     pub(super) fn read_key(&self, key: &[u8]) -> Result<K::Read> {
-        let mut rest = key.get(self.table.name.len() + 1 + self.head.len()..).unwrap_or_default();
-        match K::read(&mut rest, true) {
-            Some(read) if rest.is_empty() => Ok(read),
+        // Skip the name of the table, its zero byte, and the head.
+        let prefix_length = self.table.name.len() + 1 + self.head.len();
+        let mut unread = key.get(prefix_length..).unwrap_or_default();
+        match K::read(&mut unread, LAST_PART) {
+            Some(typed_key) if unread.is_empty() => Ok(typed_key),
             _ => Err(self.wrong_key(key)),
         }
     }
@@ -160,6 +198,7 @@ impl<K: TableKey, V> Layout<K, V> {
 }
 
 impl<K: TableKey, V: Serialize> Layout<K, V> {
+    /// Encodes a row. Returns its stored key and its value.
     pub(super) fn row(&self, key: &K::Given<'_>, value: &V) -> Result<(TransientKey, Vec<u8>)> {
         let key = self.transient_key(key);
         let value = self.values.write_value(&key.0, value);
@@ -186,12 +225,13 @@ impl<K: TableKey, V: Serialize> Layout<K, V> {
 }
 
 impl<K: TableKey, V: DeserializeOwned> Layout<K, V> {
+    /// Decodes the value of the row with the stored key `key`.
     #[inline]
     pub(super) fn read_value(&self, key: &[u8], value: Bytes) -> Result<V> {
         self.values.take_value(key, value).map_err(|error| Error::wrap(ErrorKind::WrongType, error))
     }
 
-    /// Decodes the result of a get.
+    /// Decodes the result of a get. An error for damage gets the typed key as its context.
     #[inline]
     pub(super) fn read_found(&self, key: &[u8], found: Result<Option<Bytes>>) -> Result<Option<V>> {
         match found {
@@ -207,23 +247,24 @@ impl<K: TableKey, V: DeserializeOwned> Layout<K, V> {
         value.map(|value| self.read_value(key, value)).transpose()
     }
 
-    /// The next row from one end. Only a raw value is owned, because it stays in place.
+    /// Decodes the next row from one end of `rows`.
     pub(super) fn poll_row(
         &self,
         rows: &mut AsyncRange,
         is_back: bool,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Row<K, V>>>> {
+        // A raw value is the stored bytes themselves, so take them without a copy. Any other codec only needs
+        // to borrow them.
         if self.values.is_raw() {
             return rows.poll_with_value(is_back, context, |key, value| {
                 Ok((self.read_key(key)?, self.read_value(key, value)?))
             });
         }
         rows.poll_with(is_back, context, |key, value| {
-            let value = || {
-                self.values.read_value(key, value).map_err(|error| Error::wrap(ErrorKind::WrongType, error))
-            };
-            Ok((self.read_key(key)?, value()?))
+            let typed_key = self.read_key(key)?;
+            let decoded = self.values.read_value(key, value);
+            Ok((typed_key, decoded.map_err(|error| Error::wrap(ErrorKind::WrongType, error))?))
         })
     }
 
@@ -236,6 +277,7 @@ impl<K: TableKey, V: DeserializeOwned> Layout<K, V> {
         Ok(Some((typed_key, value)))
     }
 
+    /// Decodes an owned row.
     pub(super) fn read_row(&self, (key, value): (Bytes, Bytes)) -> Result<(K::Read, V)> {
         Ok((self.read_key(&key)?, self.read_value(&key, value)?))
     }
