@@ -1,27 +1,26 @@
 //! Backups of a store in any place, and restores. `pentad backup` and `pentad restore` use the same files.
 //!
+//! This file has the simple calls, `Store::backup` and `Store::restore`, and the checks of addresses that the
+//! modules share. These terms recur:
+//!
+//! - A *place* is where a store lives: a directory, a cluster or a bucket.
+//! - A *single* backup has one state of the store. A *continuous* backup begins with a full copy, and then
+//!   adds the new log in *rounds*.
+//! - The *target* is the directory or the bucket that keeps the backups.
+//!
 //! | module | contents |
 //! | --- | --- |
 //! | `single` | takes one backup |
 //! | `continuous`, `rounds` | the thread of a continuous backup, and its work |
 //! | `source`, `cluster` | get the files of a store in this process, in another one, or behind a server |
-//! | `target`, `mount` | the directory or the bucket that takes these files |
+//! | `target` | the interface of a target, and its implementation for a plain directory |
+//! | `mount` | the target for a bucket, and for encrypted backups |
 //! | `repository` | lists, verifies, removes and restores backups |
 //! | `of_bucket` | takes, verifies and restores the backups of a store in a bucket, which have another form |
 //! | `options`, `report`, `asynchronous` | the other public types |
 //!
-//! All of these modules need the feature `directory`, because they use the engine. Without that feature, only a store
-//! in a bucket can be backed up and restored. This file then calls the object backend directly.
-//!
-//! # Backups in a bucket
-//!
-//! `mount` presents an archive in a bucket to the engine as a disk. On that disk, a file seems to end before its
-//! first lost chunk, so the engine copies the file again. A listing finds the chunks that are missing or were
-//! written after their index, and the scrub compares their hashes.
-//!
-//! A failed attempt publishes nothing but markers. The next attempt computes the same names for the same
-//! chunks, and skips their upload. If failed attempts have left more useless chunks than useful chunks, the next
-//! attempt first publishes an unchanged index and deletes the leftovers.
+//! All of these modules need the feature `directory`, because they use the engine. Without that feature, only
+//! a store in a bucket can be backed up and restored. This file then calls the object backend directly.
 //!
 //! `PENTAD_BACKUP_SEEDS=100` lengthens the test that harms a bucket.
 
@@ -64,14 +63,16 @@ const NOT_IN_A_CLUSTER: &str =
     "backups are kept in a directory or a bucket, not at a pentad:// URL; see `pentad copy`";
 const NO_RESTORE_TO_A_CLUSTER: &str = "a running cluster takes no restore; use `pentad restore --cluster`";
 
-/// The object through which a store is backed up, compacted and verified.
+/// How a store was opened. That decides who backs the store up, compacts it and verifies it.
 #[derive(Clone)]
 pub(crate) enum Origin {
-    /// The keyspace does this work itself.
+    /// A directory, or a keyspace that the caller has supplied. The keyspace does the work itself.
     Keyspace,
-    /// The client's crate cannot write backups, because it must not depend on the engine.
+    /// This crate sends the requests through `client`. The client's crate cannot write backups itself,
+    /// because it must not depend on the engine.
     #[cfg(feature = "cluster")]
     Cluster { client: Arc<crate::Client>, is_read_only: bool },
+    /// The object backend reaches the store again by its URL, for a backup or a verification.
     #[cfg(feature = "object")]
     Bucket(Arc<BucketOrigin>),
 }
@@ -95,15 +96,17 @@ fn unsupported(text: &str) -> Error {
 }
 
 impl Store {
-    /// Adds a backup of the whole store, with all namespaces, to the directory or the bucket `to`. Others may write
-    /// meanwhile. Later backups copy only new data, and every backup is verified.
+    /// Adds a backup of the whole store, with all namespaces, to the directory or the bucket `to`. Others may
+    /// write meanwhile. Later backups copy only new data, and every backup is verified.
     ///
-    /// A client of a cluster needs a token with the scope `admin`. The backups of an encrypted store get its key.
+    /// A client of a cluster needs a token with the scope `admin`. The backups of an encrypted store get its
+    /// key.
     pub fn backup(&self, to: impl AsRef<OsStr>) -> Result<Backup> {
         match (&self.0.origin, Address::resolve(&to)?) {
-            (Origin::Keyspace, Address::Directory(to)) => {
-                crate::encryption::check_plain(&to)?;
-                self.keyspace().take_backup(&to)
+            (Origin::Keyspace, Address::Directory(path)) => {
+                // This call has no key, so it must not add plain files to encrypted backups.
+                crate::encryption::check_plain(&path)?;
+                self.keyspace().take_backup(&path)
             }
             (_, Address::Cluster(_)) => Err(unsupported(NOT_IN_A_CLUSTER)),
             #[cfg(feature = "directory")]
@@ -112,10 +115,11 @@ impl Store {
                 Ok(Backup::new(taken.number, taken.sequence, taken.bytes))
             }
             #[cfg(all(feature = "object", not(feature = "directory")))]
-            (Origin::Bucket(bucket), to) => {
-                // The backup reads the objects, so they must have all commits.
+            (Origin::Bucket(bucket), address) => {
+                // The backup copies the objects of the store, so deferred commits must reach the bucket
+                // first.
                 self.sync()?;
-                let backups = bucket.options.clone().create(true).open_backups(url_of(&to)?)?;
+                let backups = bucket.options.clone().create(true).open_backups(url_of(&address)?)?;
                 let taken = backups.take(refuse_in_memory(&bucket.url)?)?;
                 Ok(Backup::new(taken.number, taken.sequence, taken.bytes))
             }
@@ -124,8 +128,8 @@ impl Store {
         }
     }
 
-    /// When this store was last restored from a backup; `None` if it never was. A restored store uses the sequences of
-    /// its lost commits again, so save this time with any sequence that you keep.
+    /// When this store was last restored from a backup; `None` if it never was. A restored store uses the
+    /// sequences of its lost commits again, so save this time with any sequence that you keep.
     ///
     /// Only a directory reports it. Other places fail with [`ErrorKind::Unsupported`].
     pub fn restored_at(&self) -> Result<Option<SystemTime>> {
@@ -134,30 +138,34 @@ impl Store {
 
     /// Makes a new store at the address `to` from the newest backup in `from`, verifies it, and opens it.
     ///
-    /// The backup of a directory or a cluster becomes a directory, and the backup of a bucket becomes a bucket.
-    /// `Backups::restore` also reaches older states, and `pentad restore` makes the first node of a new cluster.
+    /// The backup of a directory or a cluster becomes a directory, and the backup of a bucket becomes a
+    /// bucket. `Backups::restore` also reaches older states, and `pentad restore` makes the first node of a
+    /// new cluster.
     pub fn restore(from: impl AsRef<OsStr>, to: impl AsRef<OsStr>) -> Result<Self> {
         Self::restore_with(from, to, &Options::new())
     }
 
-    /// Restores the newest backup in `from` like [`Store::restore`]. It reaches the backups and opens the new store
-    /// with `options`.
+    /// Restores the newest backup in `from` like [`Store::restore`]. It reaches the backups and opens the new
+    /// store with `options`.
     pub fn restore_with(from: impl AsRef<OsStr>, to: impl AsRef<OsStr>, options: &Options) -> Result<Self> {
         #[cfg(feature = "directory")]
         return crate::Backups::at(from).options(options.clone()).restore(crate::RestorePoint::newest(), to);
         #[cfg(not(feature = "directory"))]
         {
-            match (Address::resolve(from)?, Address::resolve(&to)?) {
+            // Without the engine, only the object backend can restore, and only into a bucket.
+            let restored: Result<()> = match (Address::resolve(from)?, Address::resolve(&to)?) {
                 #[cfg(feature = "object")]
                 (from, Address::Bucket(url)) => {
                     let backups = options.bucket.clone().create(false).open_backups(url_of(&from)?)?;
-                    backups.restore(None, refuse_in_memory(&url)?).map(drop).map_err(Error::from)
+                    let newest = None;
+                    backups.restore(newest, refuse_in_memory(&url)?).map(drop).map_err(Error::from)
                 }
-                (_, Address::Cluster(_)) => Err::<(), _>(unsupported(NO_RESTORE_TO_A_CLUSTER)),
+                (_, Address::Cluster(_)) => Err(unsupported(NO_RESTORE_TO_A_CLUSTER)),
                 _ => {
                     Err(unsupported("this program cannot restore between these places; use `pentad restore`"))
                 }
-            }?;
+            };
+            restored?;
             Self::open_with(to, options)
         }
     }
@@ -180,12 +188,14 @@ impl AsyncStore {
         unblock(move || store.backup(to)).await
     }
 
-    /// [`Store::restore`] on another thread. If you drop the future, that thread finishes and closes the store.
+    /// [`Store::restore`] on another thread. If you drop the future, that thread finishes and closes the
+    /// store.
     pub async fn restore(from: impl AsRef<OsStr>, to: impl AsRef<OsStr>) -> Result<Self> {
         Self::restore_with(from, to, &Options::new()).await
     }
 
-    /// [`Store::restore_with`] on another thread. If you drop the future, that thread finishes and closes the store.
+    /// [`Store::restore_with`] on another thread. If you drop the future, that thread finishes and closes the
+    /// store.
     pub async fn restore_with(
         from: impl AsRef<OsStr>,
         to: impl AsRef<OsStr>,
@@ -198,8 +208,8 @@ impl AsyncStore {
     }
 }
 
-/// Returns `url`, unless it names a bucket in memory. Each use of `memory:///` is a new, empty bucket, so a backup
-/// could neither read it nor find it again.
+/// Returns `url`, unless it names a bucket in memory. Each use of `memory:///` is a new, empty bucket, so a
+/// backup could neither read it nor find it again.
 #[cfg(feature = "object")]
 pub(crate) fn refuse_in_memory(url: &str) -> Result<&str> {
     let is_in_memory = url.to_ascii_lowercase().starts_with("memory:");
@@ -233,14 +243,19 @@ fn check_outside(backups: &Address, store: &std::path::Path) -> Result<()> {
     Ok(())
 }
 
-/// The absolute form of `path`, with the symbolic links in its existing part resolved. The rest need not exist.
+/// The absolute form of `path`, with the symbolic links in its existing part resolved. The rest need not
+/// exist.
 #[cfg(any(feature = "directory", feature = "object"))]
 fn real_path(path: &std::path::Path) -> Result<std::path::PathBuf> {
     let path = std::path::absolute(path)?;
-    let resolve = |ancestor: &std::path::Path| {
-        let mut real = ancestor.canonicalize().ok()?;
-        real.extend(path.strip_prefix(ancestor).ok()?);
-        Some(real)
-    };
-    Ok(path.ancestors().find_map(resolve).unwrap_or_else(|| path.clone()))
+    // The ancestors begin with the path itself, so the first one that resolves is the longest.
+    for ancestor in path.ancestors() {
+        if let Ok(mut resolved) = ancestor.canonicalize()
+            && let Ok(missing_part) = path.strip_prefix(ancestor)
+        {
+            resolved.extend(missing_part);
+            return Ok(resolved);
+        }
+    }
+    Ok(path)
 }

@@ -1,12 +1,36 @@
-//! Derives the blocking methods from the asynchronous ones, so that both have one implementation and one text.
+//! Bridges blocking and asynchronous code, in both directions.
+//!
+//! - `with_blocking!` derives blocking methods from asynchronous ones, so that both have one implementation
+//!   and one description.
+//! - `unblock` runs blocking work for an asynchronous caller.
 
-/// Keeps an `impl` of asynchronous methods, and repeats it for the blocking type in the attribute. That type needs
-/// a method `inner`, which returns the asynchronous one. `dropped` documents the effect of a dropped future.
+/// Emits an `impl` of asynchronous methods, and a second `impl` with the same methods for a blocking type:
+///
+/// ```text
+/// with_blocking!(
+///     #[blocking(Store, dropped = "no effect")]
+///     impl AsyncStore {
+///         pub async fn len(&self) -> Result<u64> { ... }
+///     }
+/// );
+/// ```
+///
+/// This emits `AsyncStore::len` as written, and also:
+///
+/// ```text
+/// impl Store {
+///     pub fn len(&self) -> Result<u64> { pentad_keyspace::wait(self.inner().len()) }
+/// }
+/// ```
+///
+/// So the blocking type needs a method `inner`, which returns the asynchronous type. `dropped` is
+/// `"no effect"` or `"may apply"`, and chooses the sentence that documents a dropped future.
 ///
 /// Both methods get the same description, but each gets only its own example. An example is the comment after
-/// `#[blocking_example]` or `#[async_example]`, without fences. It can use an empty `store`, and a `directory` for
-/// further files. The only other attribute that a method may have is `#[inline]`.
+/// `#[blocking_example]` or `#[async_example]`, without fences. It can use an empty `store`, and a
+/// `directory` for further files. The only other attribute that a method may have is `#[inline]`.
 macro_rules! with_blocking {
+    // The main rule. `$receiver` matches the words after the `&`: `self`, or `mut self`.
     (
         #[blocking($blocking:ty, dropped = $dropped:tt)]
         impl<$($parameter:ident: $bound:path),*> $type:ty {$(
@@ -21,6 +45,7 @@ macro_rules! with_blocking {
             ) -> $output:ty $body:block
         )*}
     ) => {
+        // The asynchronous methods, with their bodies. Hidden lines set up each example.
         impl<$($parameter: $bound),*> $type {$(
             $(#[doc = $description])*
             $(
@@ -47,6 +72,7 @@ macro_rules! with_blocking {
             ) -> $output $body
         )*}
 
+        // The blocking methods, each of which waits for its asynchronous form.
         impl<$($parameter: $bound),*> $blocking {$(
             $(#[doc = $description])*
             $(
@@ -68,11 +94,14 @@ macro_rules! with_blocking {
             }
         )*}
     };
+    // An `impl` without generic parameters gets an empty list, so that it matches the main rule.
     (#$attribute:tt impl $type:ty { $($methods:tt)* }) => {
         with_blocking!(#$attribute impl<> $type { $($methods)* });
     };
+    // Picks `self` out of the receiver. Macro hygiene requires the caller's own `self` token.
     (@self mut $receiver:ident) => { $receiver };
     (@self $receiver:ident) => { $receiver };
+    // The text of the section "Cancellation".
     (@dropped "no effect") => { " Dropping the future has no effect." };
     (@dropped "may apply") => { " If you drop the future, the call may still take effect, but never in part." };
 }
@@ -83,5 +112,7 @@ pub(crate) use with_blocking;
 pub(crate) async fn unblock<T: Send + 'static>(
     work: impl FnOnce() -> crate::Result<T> + Send + 'static,
 ) -> crate::Result<T> {
+    // The first `?` is for the start of the thread, and the second for the wait. The result of `work`
+    // remains.
     pentad_keyspace::on_thread("pentad-blocking", |_| work())?.await?
 }

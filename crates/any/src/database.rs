@@ -1,5 +1,9 @@
 //! `Database`: implements the five traits, and dereferences to the methods of a store.
 //!
+//! The *five traits* are the interfaces in `pentad-traits`: `AsyncDataStoreReader`, `AsyncDataStoreWriter`,
+//! `StoreEngine`, `KvBackend` and `ClientApi`. The type `Interfaces` implements them once, for any keyspace.
+//! The macro at the end of this file forwards each trait method to `Database::interfaces`.
+//!
 //! Invariant: no inherent method has the name of a trait method, because it would shadow it.
 
 mod beside_lock;
@@ -31,8 +35,8 @@ use crate::store::Store;
 ///
 /// # From a store
 ///
-/// `store.traits()` is a `Database`, with the five traits, on the same keys. `Store` itself implements none, so
-/// an import never changes the meaning of `store.get`.
+/// `store.traits()` is a `Database`, with the five traits, on the same keys. `Store` itself implements none,
+/// so an import never changes the meaning of `store.get`.
 ///
 /// ```
 /// use pentad_any::StoreEngine;
@@ -42,7 +46,11 @@ use crate::store::Store;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone, Debug)]
-pub struct Database(Store, OnceLock<Interfaces>);
+pub struct Database(
+    Store,
+    /// The traits on top of a `BesideLock`. The first call during an exclusive transaction creates them.
+    OnceLock<Interfaces>,
+);
 
 impl Database {
     /// Wraps a keyspace, for example that of a `Node` in this process.
@@ -64,12 +72,15 @@ impl Database {
         self.0
     }
 
-    /// The implementation of the traits. While the store has an exclusive transaction, it commits through
-    /// [`BesideLock`].
+    /// The implementation of the traits. It normally commits directly to the keyspace. While the store has an
+    /// exclusive transaction (`begin_write`), it commits through [`BesideLock`], so that the holder of the
+    /// lock does not wait for itself for ever.
     fn interfaces(&self) -> &Interfaces {
         let Self(store, beside_lock) = self;
-        if store.0.shared.holders.is_empty() {
-            return &store.0.interfaces;
+        let inner = store.inner();
+        // `holders` lists the open exclusive transactions.
+        if inner.shared.holders.is_empty() {
+            return &inner.interfaces;
         }
         beside_lock.get_or_init(|| Interfaces(Arc::new(BesideLock(store.to_async()))))
     }

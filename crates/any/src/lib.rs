@@ -25,7 +25,11 @@
 //! | [`AsyncStore`] | the same calls as futures and streams, for any runtime |
 //! | [`Database`] | the five traits, from [`Store::traits`] |
 //!
-//! The feature `tables` adds typed tables to the first two, and `uuid` also keys of the type `Uuid`.
+//! The five traits are [`AsyncDataStoreReader`], [`AsyncDataStoreWriter`], [`StoreEngine`], [`KvBackend`] and
+//! [`ClientApi`].
+//!
+//! The feature `tables` adds typed tables to `Store` and `AsyncStore`. The feature `uuid` lets their keys
+//! have the type `Uuid`.
 //!
 //! The places behave alike, except that a bucket lacks these features:
 //!
@@ -33,8 +37,8 @@
 //! - a size bound, and a retention by age;
 //! - continuous backups.
 //!
-//! Only a directory reports [`Store::restored_at`], and only a bucket can be encrypted. A cluster and a bucket can
-//! also fail without an answer; see [`Error::is_outcome_unknown`].
+//! Only a directory reports [`Store::restored_at`], and only a bucket can be encrypted. A cluster and a
+//! bucket can also fail without an answer; see [`Error::is_outcome_unknown`].
 //!
 //! Add `pentad-cluster-backend` to run a node inside your program.
 
@@ -42,6 +46,9 @@
 // Shows the Cargo feature of each item.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+// Every handle wraps a `Keyspace`, the trait that each place implements. To read this crate, begin with
+// `open`, which picks the place for an address, and go on to `store`. Many calls are written once, as `async`
+// methods, and `blocking` derives their blocking forms.
 mod backup;
 mod blocking;
 mod database;

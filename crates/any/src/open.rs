@@ -1,4 +1,15 @@
 //! Opens a store by its address, and holds the options for each backend.
+//!
+//! An address names a *place*: a directory, a cluster or a bucket. Every open of an address takes these
+//! steps:
+//!
+//! 1. It waits for any cancelled asynchronous open of the same address, which may still have the store.
+//! 2. `Options::open_address` refuses the options that the place cannot honour, and warns of those it
+//!    ignores.
+//! 3. It opens the backend of the place, and wraps its keyspace in an `AsyncStore`.
+//!
+//! `Options` has common settings, such as `compression`, and the complete options of each backend. A common
+//! setting that is `None` leaves the backend's option as it is.
 
 mod cancelled;
 mod ignored;
@@ -12,8 +23,8 @@ use pentad_keyspace::{Address, Durability, Result};
 use crate::{AsyncStore, Database, Store};
 
 impl Store {
-    /// Opens the store at `address`: a path, `pentad://a:7420,b:7420` or `s3://bucket/prefix`. Creates a missing
-    /// directory or bucket store. [`Options::open`] lists the errors.
+    /// Opens the store at `address`: a path, `pentad://a:7420,b:7420` or `s3://bucket/prefix`. Creates a
+    /// missing directory or bucket store. [`Options::open`] lists the errors.
     ///
     /// ```
     /// # let directory = tempfile::tempdir()?;
@@ -48,8 +59,8 @@ impl Store {
         options.open(address).map(Database::into_store)
     }
 
-    /// A new store in memory, for tests and caches. It behaves like a directory with the default settings, and leaves
-    /// nothing behind.
+    /// A new store in memory, for tests and caches. It behaves like a directory with the default settings,
+    /// and leaves nothing behind.
     ///
     /// ```
     /// let store = pentad_any::Store::in_memory()?;
@@ -84,19 +95,21 @@ impl Store {
             let text = "a new store in memory cannot be `read_only`, because it would stay empty";
             return Err(crate::Error::new(crate::ErrorKind::InvalidInput, text));
         }
+        // A store in memory counts as a directory, so this refuses an encryption key.
         #[cfg(feature = "object")]
         options.check_encryptable(&Address::Directory(std::path::PathBuf::new()))?;
         if options.is_shared == Some(true) {
             ignored::warn("a store in memory", &["shared"]);
         }
-        let backend = options.of_directory().open_in_memory();
+        let backend = options.directory_options().open_in_memory();
         let keyspace = backend.map_err(pentad_local_backend::keyspace_error)?.keyspace();
-        Ok(AsyncStore::opened(keyspace, true).to_blocking())
+        let is_only_writer = true;
+        Ok(AsyncStore::opened(keyspace, is_only_writer).to_blocking())
     }
 }
 
-/// These open the store on another thread. If you drop the future, the open finishes, and the store closes. The next
-/// open of the same address waits for that.
+/// These open the store on another thread. If you drop the future, the open finishes, and the store closes.
+/// The next open of the same address waits for that.
 impl AsyncStore {
     /// See [`Store::open`].
     pub async fn open(address: impl AsRef<OsStr>) -> Result<Self> {
@@ -123,7 +136,7 @@ impl AsyncStore {
     }
 }
 
-/// [`Store::open`], with the five traits.
+/// Opens the store at `address` like [`Store::open`], as a [`Database`], which implements the five traits.
 ///
 /// # Errors
 ///
@@ -132,8 +145,8 @@ pub fn open(address: impl AsRef<OsStr>) -> Result<Database> {
     Options::new().open(address)
 }
 
-/// The settings of a store. If a place lacks a setting, the open ignores it with a [warning](crate::on_warning). But
-/// the open fails if the place lacks a size bound or an encryption key.
+/// The settings of a store. If a place lacks a setting, the open ignores it with a
+/// [warning](crate::on_warning). But the open fails if the place lacks a size bound or an encryption key.
 ///
 /// ```no_run
 /// use pentad_any::{Durability, Options, Store};
@@ -187,8 +200,9 @@ impl Options {
         self
     }
 
-    /// The durability of commits that do not set their own. With [`Durability::Deferred`], a commit to a directory
-    /// survives `kill -9`, but not a power cut. A commit to a bucket then survives neither. A server always syncs.
+    /// The durability of commits that do not set their own. With [`Durability::Deferred`], a commit to a
+    /// directory survives `kill -9`, but not a power cut. A commit to a bucket then survives neither. A
+    /// server always syncs.
     pub fn durability(mut self, durability: Durability) -> Self {
         self.durability = durability;
         self
@@ -208,23 +222,23 @@ impl Options {
     /// # On macOS
     ///
     /// - A watch polls, so it may get a commit of another process 256 ms late. Reads see each commit at once.
-    /// - The file `head` carries the locks, so never remove it from an open store. A restored store, or one from
-    ///   Windows, gets it from its first writer. Until then a reader keeps writers out.
+    /// - The file `head` carries the locks, so never remove it from an open store. A restored store, or one
+    ///   from Windows, gets it from its first writer. Until then a reader keeps writers out.
     /// - After a move of the directory, members must open the store again. Their new connections fail with a
     ///   message.
-    /// - A member cannot see that the leader is paused. It deposes an idle one after 3 s. Behind a busy one its
-    ///   write fails after 60 s, and behind a starting one after 10 minutes.
+    /// - A member cannot see that the leader is paused. It deposes an idle one after 3 s. Behind a busy one
+    ///   its write fails after 60 s, and behind a starting one after 10 minutes.
     #[cfg(feature = "directory")]
     pub fn shared(mut self, is_shared: bool) -> Self {
         self.is_shared = Some(is_shared);
         self
     }
 
-    /// Compresses the values of a directory with LZ4. A read then copies them. The store records the setting, and
-    /// `false` switches it off.
+    /// Compresses the values of a directory with LZ4. A read then copies them. The store records the setting,
+    /// and `false` switches it off.
     ///
-    /// Long values shrink at their commit. Short ones need a dictionary, so they shrink in the background once their
-    /// commits have left the batch log, or at once with `prune` and `compact`.
+    /// Long values shrink at their commit. Short ones need a dictionary, so they shrink in the background
+    /// once their commits have left the batch log, or at once with `prune` and `compact`.
     #[cfg(feature = "directory")]
     pub fn compression(mut self, is_compressed: bool) -> Self {
         self.is_compressed = Some(is_compressed);
@@ -238,16 +252,18 @@ impl Options {
         self
     }
 
-    /// Bounds the size of the live entries of a directory, which records the bound. An open of a bucket or a cluster
-    /// fails with [`ErrorKind::Unsupported`](crate::ErrorKind); a cluster takes its bound from its nodes.
+    /// Bounds the size of the live entries of a directory, which records the bound. An open of a bucket or a
+    /// cluster fails with [`ErrorKind::Unsupported`](crate::ErrorKind); a cluster takes its bound from its
+    /// nodes.
     #[cfg(feature = "directory")]
     pub fn size_bound(mut self, bound: crate::SizeBound) -> Self {
         self.size_bound = Some(bound);
         self
     }
 
-    /// How long an open of a directory waits while another process or handle has the store open. After that it fails with
-    /// [`ErrorKind::Locked`](crate::ErrorKind). By default it fails at once. A directory of backups waits as long.
+    /// How long an open of a directory waits while another process or handle has the store open. After that
+    /// it fails with [`ErrorKind::Locked`](crate::ErrorKind). By default it fails at once. A directory of
+    /// backups waits as long.
     #[cfg(feature = "directory")]
     pub fn lock_timeout(mut self, timeout: Duration) -> Self {
         self.lock_timeout = Some(timeout);
@@ -262,17 +278,18 @@ impl Options {
         self
     }
 
-    /// Verifies the checksums of a directory in the background, and reads at most this many bytes per second. A pass
-    /// that finds damage [warns](crate::on_warning); see [the engine's option](pentad_engine::Options::scrub).
+    /// Verifies the checksums of a directory in the background, and reads at most this many bytes per second.
+    /// A pass that finds damage [warns](crate::on_warning); see [the engine's
+    /// option](pentad_engine::Options::scrub).
     #[cfg(feature = "directory")]
     pub fn scrub(mut self, bytes_per_second: u64) -> Self {
         self.scrub_bytes_per_second = Some(bytes_per_second);
         self
     }
 
-    /// Keeps the older versions of all retained commits in the index of a directory, so that [`Store::at`] never has to
-    /// replay the log. In return the open reads the whole log; see
-    /// [the engine's option](pentad_engine::Options::whole_history).
+    /// Keeps the older versions of all retained commits in the index of a directory, so that [`Store::at`]
+    /// never has to replay the log. In return the open reads the whole log; see [the engine's
+    /// option](pentad_engine::Options::whole_history).
     #[cfg(feature = "directory")]
     pub fn whole_history(mut self, has_whole_history: bool) -> Self {
         self.has_whole_history = Some(has_whole_history);
@@ -286,8 +303,8 @@ impl Options {
         self
     }
 
-    /// The settings for a cluster. Certificates and token still come from the environment, unless the builder has
-    /// its own `security`.
+    /// The settings for a cluster. Certificates and token still come from the environment, unless the builder
+    /// has its own `security`.
     #[cfg(feature = "cluster")]
     pub fn cluster(mut self, builder: crate::ClientBuilder) -> Self {
         self.cluster = builder;
@@ -302,8 +319,8 @@ impl Options {
         self
     }
 
-    /// Encrypts a store in a bucket, or the backups that these options reach. An open of a directory or a cluster fails
-    /// with [`ErrorKind::Unsupported`](crate::ErrorKind).
+    /// Encrypts a store in a bucket, or the backups that these options reach. An open of a directory or a
+    /// cluster fails with [`ErrorKind::Unsupported`](crate::ErrorKind).
     ///
     /// ```
     /// use pentad_any::{BackupOptions, EncryptionKey, Options, Store};
@@ -344,21 +361,21 @@ impl Options {
         Ok(self.open_now(address.as_ref())?.traits())
     }
 
+    /// Opens the store without a wait for cancelled opens.
     fn open_now(&self, address: &OsStr) -> Result<AsyncStore> {
         let mode = if self.is_read_only { OpenMode::Read } else { OpenMode::Write };
         self.open_address(&Address::resolve(address)?, mode)
     }
 
-    /// Adds the settings of `self` to the engine's `options`.
-    /// The settings of a directory, with those of the other calls applied.
+    /// The options of a directory, with the common settings applied.
     #[cfg(feature = "directory")]
-    fn of_directory(&self) -> crate::LocalOptions {
-        self.directory.clone().map_engine(|engine| self.of_engine(engine))
+    fn directory_options(&self) -> crate::LocalOptions {
+        self.directory.clone().map_engine(|engine| self.apply_to_engine(engine))
     }
 
     /// The engine's settings for the calls that back up, read backups or restore them.
     #[cfg(feature = "directory")]
-    pub(crate) fn of_backups(&self) -> pentad_engine::Options {
+    pub(crate) fn backup_engine_options(&self) -> pentad_engine::Options {
         let options = self.directory.engine_options().clone();
         match self.lock_timeout {
             Some(timeout) => options.lock_timeout(timeout),
@@ -366,8 +383,9 @@ impl Options {
         }
     }
 
+    /// Overrides the engine's `options` with each common setting that the caller has made.
     #[cfg(feature = "directory")]
-    fn of_engine(&self, mut options: pentad_engine::Options) -> pentad_engine::Options {
+    fn apply_to_engine(&self, mut options: pentad_engine::Options) -> pentad_engine::Options {
         use pentad_engine::Compression;
 
         if let Some(is_shared) = self.is_shared {
@@ -403,7 +421,7 @@ impl Options {
 
     /// The settings for a bucket, with the retention and the durability of `self`.
     #[cfg(feature = "object")]
-    fn of_bucket(&self) -> Result<crate::ObjectOptions> {
+    fn bucket_options(&self) -> Result<crate::ObjectOptions> {
         use crate::bucket;
 
         let options = self.bucket.clone();
@@ -426,7 +444,7 @@ impl Options {
         })
     }
 
-    /// Opens every address, also for the command and for Python.
+    /// Opens the backend for `address`. The command and the package for Python call this directly.
     #[doc(hidden)]
     #[cfg_attr(
         not(any(feature = "directory", feature = "object")),
@@ -445,7 +463,7 @@ impl Options {
         match address {
             #[cfg(feature = "directory")]
             Address::Directory(path) => {
-                let options = self.of_directory();
+                let options = self.directory_options();
                 let backend = match mode {
                     OpenMode::Write => options.open(path),
                     OpenMode::Read | OpenMode::ReadOnce => options.open_read_only(path),
@@ -467,11 +485,12 @@ impl Options {
             #[cfg(feature = "object")]
             Address::Bucket(url) => {
                 let keyspace = match mode {
-                    OpenMode::Write => self.of_bucket()?.open(url)?.keyspace(),
+                    OpenMode::Write => self.bucket_options()?.open(url)?.keyspace(),
                     OpenMode::Read => self.bucket.open_reader(url)?.keyspace(),
                     OpenMode::ReadOnce | OpenMode::Damaged => self.bucket.open_snapshot(url)?.keyspace(),
                 };
-                let mut store = AsyncStore::opened(keyspace, mode == OpenMode::Write);
+                let is_only_writer = mode == OpenMode::Write;
+                let mut store = AsyncStore::opened(keyspace, is_only_writer);
                 let origin = crate::backup::BucketOrigin { options: self.bucket.clone(), url: url.clone() };
                 store.origin = crate::backup::Origin::Bucket(origin.into());
                 Ok(store)
@@ -491,7 +510,8 @@ pub enum OpenMode {
     Write,
     /// Reading beside the writer.
     Read,
-    /// Reading beside the writer. A bucket stays at its last durable commit, and the reader writes nothing to it.
+    /// Reading beside the writer. A bucket stays at its last durable commit, and the reader writes nothing to
+    /// it.
     ReadOnce,
     /// As `ReadOnce`, and a directory skips its damaged regions.
     Damaged,
@@ -514,22 +534,22 @@ impl AsyncStore {
 /// The error for an address that this build cannot open. It names the missing feature.
 #[cfg(any(test, not(all(feature = "directory", feature = "cluster", feature = "object"))))]
 pub(crate) fn not_built_in(address: &Address) -> crate::Error {
-    let needs = |place, feature| {
+    let missing_feature = |place, feature| {
         let text =
             format!("this program cannot open {place}; build it with the feature `{feature}` of pentad-any");
         crate::Error::new(crate::ErrorKind::Unsupported, text)
     };
     // The rest of a URL may hold a secret, so only its scheme is shown.
     let scheme = match address {
-        Address::Directory(_) => return needs("a directory", "directory"),
-        Address::Cluster(_) => return needs("a cluster", "cluster"),
+        Address::Directory(_) => return missing_feature("a directory", "directory"),
+        Address::Cluster(_) => return missing_feature("a cluster", "cluster"),
         Address::Bucket(url) => url.split(':').next().unwrap_or_default().to_ascii_lowercase(),
     };
     match &*scheme {
-        "s3" => needs("a bucket", "s3"),
-        "gs" => needs("a bucket", "gcs"),
-        "az" => needs("a bucket", "azure"),
-        "file" | "memory" => needs("a bucket", "object"),
+        "s3" => missing_feature("a bucket", "s3"),
+        "gs" => missing_feature("a bucket", "gcs"),
+        "az" => missing_feature("a bucket", "azure"),
+        "file" | "memory" => missing_feature("a bucket", "object"),
         _ => {
             let text = format!(
                 "{scheme}:// is not a supported scheme; use a path, pentad://, s3://, gs:// or az://"

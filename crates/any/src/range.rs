@@ -1,5 +1,13 @@
 //! Ranges of a store, a snapshot or a transaction, as an iterator, a stream and a cursor.
 //!
+//! `AsyncRange` is the stream, and the blocking `Range` wraps it. Both take their rows from a `Source`, which
+//! can be read from the *front*, its least key, or from the *back*. A source reads one *view*, a fixed state
+//! of the store. A `Range` has its view from the start. An `AsyncRange` of a store *opens*, which means that
+//! it takes its view, at the first poll.
+//!
+//! For a directory, the source is the engine's own range, `Source::Engine`. It is always ready, and the
+//! methods here test for it separately, because that is the hot path.
+//!
 //! Invariants: each row is returned once, also when the two ends meet. A dropped poll loses no row.
 
 mod cursor;
@@ -18,13 +26,19 @@ use pentad_keyspace::{Bytes, Keyspace, Result, wait};
 pub use self::cursor::{AsyncCursor, Cursor};
 pub(crate) use self::source::Source;
 
+/// A key and its value, or an error.
 type Item = Result<(Bytes, Bytes)>;
+
+/// The value of a parameter `is_back` that reads from the least key.
+const FROM_FRONT: bool = false;
+/// The value of a parameter `is_back` that reads from the greatest key.
+const FROM_BACK: bool = true;
 
 /// Keys and values in the order of the keys. A cluster sends them page by page, as the iterator advances.
 /// [`Range::cursor`] is faster if you need not keep the rows, and can seek.
 ///
-/// After an error, the next call tries the same row again; a directory skips a damaged row. The range ends after
-/// at most three failed attempts in a row. If it ends early, its last item is an error.
+/// After an error, the next call tries the same row again; a directory skips a damaged row. The range ends
+/// after at most three failed attempts in a row. If it ends early, its last item is an error.
 ///
 /// ```
 /// let store = pentad_any::Store::in_memory()?;
@@ -37,14 +51,17 @@ type Item = Result<(Bytes, Bytes)>;
 #[derive(Debug)]
 pub struct Range(pub(crate) AsyncRange);
 
-/// [`Range`] as a [`Stream`]. Dropping the future of an item loses no row. Dropping the stream releases its view.
+/// [`Range`] as a [`Stream`]. Dropping the future of an item loses no row. Dropping the stream releases its
+/// view.
 #[derive(Debug)]
 #[must_use = "a range reads nothing until it is polled"]
 pub struct AsyncRange {
     source: Source,
+    /// Whether the stream reads from the back.
     pub(crate) is_reverse: bool,
+    /// Makes the stream yield now and then, because a source that is always ready would starve other tasks.
     pub(crate) budget: Budget,
-    /// Keeps the store open. It follows the source, so that the view is released first.
+    /// Keeps the store open. This field is declared after `source`, so that a drop releases the view first.
     keyspace: Arc<dyn Keyspace>,
 }
 
@@ -54,13 +71,14 @@ impl AsyncRange {
         Self { source, is_reverse: false, budget: Budget::default(), keyspace: Arc::clone(keyspace) }
     }
 
-    /// Takes the view now.
+    /// Converts the stream to an iterator. It takes the view now, if the source has none yet.
     #[inline]
     pub(crate) fn into_blocking(mut self) -> Range {
         wait(poll_fn(|context| self.poll_open(context)));
         Range(self)
     }
 
+    /// Takes the view, unless the source has one. This test is inlined, so an open range makes no call.
     #[inline]
     fn poll_open(&mut self, context: &mut Context<'_>) -> Poll<()> {
         if matches!(self.source, Source::Store(..) | Source::Opening(..)) {
@@ -69,18 +87,18 @@ impl AsyncRange {
         Poll::Ready(())
     }
 
-    /// The next row of one end.
+    /// The next row of one end, with an owned key and value.
     #[inline(always)]
     pub(crate) fn poll_owned(&mut self, is_back: bool, context: &mut Context<'_>) -> Poll<Option<Item>> {
         #[cfg(feature = "directory")]
-        if let (Source::Engine(rows), false) = (&mut self.source, is_back) {
-            return Poll::Ready(source::of_engine(rows, false));
+        if !is_back && let Source::Engine(rows) = &mut self.source {
+            return Poll::Ready(source::next_of_engine(rows, FROM_FRONT));
         }
         ready!(self.poll_open(context));
         self.source.poll_any(is_back, context)
     }
 
-    /// Lends the next row of one end to `convert`.
+    /// For tables: lends the key and the value of the next row of one end to `convert`, which decodes them.
     #[cfg(feature = "tables")]
     #[inline]
     pub(crate) fn poll_with<T>(
@@ -93,13 +111,14 @@ impl AsyncRange {
         #[cfg(feature = "directory")]
         if let Source::Engine(rows) = &mut self.source {
             let row = rows.next_with(is_back, convert);
+            // The `?` returns the error of the engine, and leaves the result of `convert`.
             return Poll::Ready(row.map(|row| row.map_err(pentad_local_backend::keyspace_error)?));
         }
         let row = ready!(self.source.poll_any(is_back, context));
         Poll::Ready(row.map(|row| row.and_then(|(key, value)| convert(&key, &value))))
     }
 
-    /// Lends the key of the next row of one end to `convert`, and passes it the owned value.
+    /// Like `poll_with`, but `convert` gets the owned value, and can keep it without a copy.
     #[cfg(feature = "tables")]
     #[inline]
     pub(crate) fn poll_with_value<T>(
@@ -111,13 +130,15 @@ impl AsyncRange {
         #[cfg(feature = "directory")]
         if let Source::Engine(rows) = &mut self.source {
             let row = rows.next_with_value(is_back, |key, value| convert(key, value.into()));
+            // The `?` returns the error of the engine, and leaves the result of `convert`.
             return Poll::Ready(row.map(|row| row.map_err(pentad_local_backend::keyspace_error)?));
         }
         let row = ready!(self.poll_owned(is_back, context));
         Poll::Ready(row.map(|row| row.and_then(|(key, value)| convert(&key, value))))
     }
 
-    /// A cursor over the remaining rows; see [`Range::cursor`]. After [`AsyncRange::rev`] it has the opposite order.
+    /// A cursor over the remaining rows; see [`Range::cursor`]. After [`AsyncRange::rev`] it has the opposite
+    /// order.
     #[inline]
     pub fn cursor(self) -> AsyncCursor {
         AsyncCursor::new(self)
@@ -135,7 +156,7 @@ impl AsyncRange {
 
     /// The remaining rows, with empty values if that is cheaper.
     pub(crate) fn without_values(self) -> Self {
-        Self { source: self.source.keys(), ..self }
+        Self { source: self.source.without_values(), ..self }
     }
 }
 
@@ -151,7 +172,8 @@ impl Stream for AsyncRange {
 }
 
 impl Range {
-    /// A cursor over the remaining rows. It lends them, which is faster than the iterator, and it can seek and turn round.
+    /// A cursor over the remaining rows. It lends them, which is faster than the iterator, and it can seek
+    /// and turn round.
     ///
     /// ```
     /// let store = pentad_any::Store::in_memory()?;
@@ -173,7 +195,7 @@ impl Range {
 
     /// Only the keys. Their values are not read, except in a transaction.
     pub fn keys(self) -> impl DoubleEndedIterator<Item = Result<Bytes>> {
-        Self(AsyncRange { source: self.0.source.keys(), ..self.0 }).map(|row| Ok(row?.0))
+        Self(self.0.without_values()).map(|row| row.map(|(key, _)| key))
     }
 }
 
@@ -182,13 +204,13 @@ impl Iterator for Range {
 
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
-        self.0.source.next(false)
+        self.0.source.next(FROM_FRONT)
     }
 }
 
 impl DoubleEndedIterator for Range {
     #[inline]
     fn next_back(&mut self) -> Option<Self::Item> {
-        self.0.source.next(true)
+        self.0.source.next(FROM_BACK)
     }
 }

@@ -1,4 +1,8 @@
-//! The reads of one view.
+//! `Snapshot` and `AsyncSnapshot`: the reads of one *view*, which is a store at one sequence and one time.
+//!
+//! Every place implements the trait `View`, and most methods here only forward to it. For a directory, gets,
+//! readers and ranges call the engine directly, because a call through the trait allocates its future.
+//! `with_blocking!` repeats the methods in its block for `Snapshot`, and the others are written twice.
 
 use std::ops::RangeBounds;
 use std::sync::Arc;
@@ -29,24 +33,27 @@ pub struct Snapshot(pub(crate) AsyncSnapshot);
 #[derive(Clone, Debug)]
 pub struct AsyncSnapshot {
     pub(crate) view: Arc<dyn View>,
-    /// Keeps the store open.
+    /// Keeps the store open. After `namespace`, it is still the keyspace of the first snapshot.
     keyspace: Arc<dyn Keyspace>,
+    /// The state that all handles of the store share.
     pub(crate) shared: Arc<Shared>,
+    /// The name of the namespace that `view` reads; empty for the main keyspace.
     #[cfg_attr(not(feature = "tables"), expect(dead_code, reason = "only tables need the name"))]
     pub(crate) namespace: String,
-    /// Whether the caller has chosen its commit.
+    /// Whether the caller has chosen the commit, so that the view may be long out of date.
     #[cfg_attr(not(feature = "tables"), expect(dead_code, reason = "only tables ask"))]
     pub(crate) is_past: bool,
 }
 
-/// The snapshot behind the view of a directory. A call through the trait would allocate its future.
+/// The engine's snapshot behind `view`, if that is the view of a directory.
 #[cfg(feature = "directory")]
 #[inline]
-pub(crate) fn of_engine(view: &dyn View) -> Option<&pentad_engine::Snapshot> {
+pub(crate) fn engine_snapshot(view: &dyn View) -> Option<&pentad_engine::Snapshot> {
     Some(&view.implementation()?.downcast_ref::<pentad_local_backend::DirectoryView>()?.0)
 }
 
-/// The present state of a directory. After `None`, the call through the trait gives the view or the error.
+/// A new snapshot of the engine, if `keyspace` is a directory. Any failure also gives `None`. The caller then
+/// takes its view through the trait, which reports the error.
 #[cfg(feature = "directory")]
 #[inline]
 pub(crate) fn of_directory(keyspace: &dyn Keyspace) -> Option<pentad_engine::Snapshot> {
@@ -57,12 +64,13 @@ pub(crate) fn lookups<K: AsRef<[u8]>>(keys: &[K]) -> Vec<Lookup<'_>> {
     keys.iter().map(|key| Lookup::Key(key.as_ref())).collect()
 }
 
+/// A reader of the value of `key` in `view`; `None` if the key does not exist.
 pub(crate) async fn reader(view: Arc<dyn View>, key: &[u8]) -> Result<Option<AsyncValueReader>> {
     #[cfg(feature = "directory")]
-    if let Some(view) =
-        view.implementation().and_then(|view| view.downcast_ref::<pentad_local_backend::DirectoryView>())
+    if let Some(implementation) = view.implementation()
+        && let Some(directory_view) = implementation.downcast_ref::<pentad_local_backend::DirectoryView>()
     {
-        return Ok(view.reader(key)?.map(AsyncValueReader::new));
+        return Ok(directory_view.reader(key)?.map(AsyncValueReader::new));
     }
     Ok(ValueReader::open(view, key).await?.map(AsyncValueReader::new))
 }
@@ -74,7 +82,7 @@ with_blocking!(
         #[inline]
         pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
             #[cfg(feature = "directory")]
-            if let Some(snapshot) = of_engine(&*self.view) {
+            if let Some(snapshot) = engine_snapshot(&*self.view) {
                 return Ok(snapshot.get(key).map_err(pentad_local_backend::keyspace_error)?.map(Bytes::from));
             }
             self.view.get(Lookup::Key(key.as_ref())).await
@@ -105,8 +113,8 @@ with_blocking!(
             self.view.estimate(KeyRange::new(bounds)).await
         }
 
-        /// At most `scan.limit` rows after the page whose token is `token`. A token works in any later snapshot,
-        /// in any process, for the same range and direction.
+        /// At most `scan.limit` rows after the page whose token is `token`. A token works in any later
+        /// snapshot, in any process, for the same range and direction.
         pub async fn page(&self, scan: Scan, token: Option<&[u8]>) -> Result<Page> {
             pentad_keyspace::page(&*self.view, scan, token).await
         }
@@ -115,6 +123,7 @@ with_blocking!(
 
 impl AsyncSnapshot {
     pub(crate) fn new(view: Arc<dyn View>, store: &AsyncStore, is_past: bool) -> Self {
+        // A watch that continues this snapshot looks the view up, to report the keys that have expired since.
         store.shared.snapshots.register(&view);
         let keyspace = Arc::clone(store.keyspace());
         Self {
@@ -164,6 +173,7 @@ impl AsyncSnapshot {
 }
 
 impl Snapshot {
+    /// The asynchronous form, which the methods from `with_blocking!` call.
     #[inline]
     pub(crate) fn inner(&self) -> &AsyncSnapshot {
         &self.0
@@ -182,7 +192,7 @@ impl Snapshot {
     /// The rows with keys in `bounds`, from both ends.
     pub fn range<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Range {
         #[cfg(feature = "directory")]
-        if let Some(snapshot) = of_engine(&*self.0.view) {
+        if let Some(snapshot) = engine_snapshot(&*self.0.view) {
             return Range(AsyncRange::new(Source::Engine(snapshot.range(bounds)), &self.0.keyspace));
         }
         self.0.range(bounds).into_blocking()
@@ -191,7 +201,7 @@ impl Snapshot {
     /// The rows whose keys start with `prefix`.
     pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> Range {
         #[cfg(feature = "directory")]
-        if let Some(snapshot) = of_engine(&*self.0.view) {
+        if let Some(snapshot) = engine_snapshot(&*self.0.view) {
             return Range(AsyncRange::new(Source::Engine(snapshot.prefix(prefix)), &self.0.keyspace));
         }
         self.0.prefix(prefix).into_blocking()

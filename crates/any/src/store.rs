@@ -1,6 +1,13 @@
-//! `Store` and `AsyncStore`: the handles of a store in any place.
+//! `Store` and `AsyncStore`: the handles of a store in any place (a directory, a cluster or a bucket).
 //!
-//! Invariant: neither implements one of the five traits, so no import changes the meaning of a call.
+//! An `AsyncStore` wraps a `Keyspace`, the trait that each place implements. A `Store` wraps an `AsyncStore`,
+//! and blocks on its futures. This file has the two types and their conversions. The child modules add the
+//! reads, the writes, the namespaces and the maintenance.
+//!
+//! The *five traits* are the interfaces in `pentad-traits`, such as `StoreEngine`. `Database` implements
+//! them.
+//!
+//! Invariant: neither handle implements one of the five traits, so no import changes the meaning of a call.
 
 mod maintenance;
 mod namespaces;
@@ -20,8 +27,8 @@ use crate::backup::Origin;
 use crate::transaction::Holders;
 use crate::watch::OpenWatches;
 
-/// A store in any place, or one of its namespaces. Its methods block, and its reads are linearizable. Clones share
-/// the store, also between threads. [`AsyncStore`] has the same methods for asynchronous code.
+/// A store in any place, or one of its namespaces. Its methods block, and its reads are linearizable. Clones
+/// share the store, also between threads. [`AsyncStore`] has the same methods for asynchronous code.
 ///
 /// ```
 /// let store = pentad_any::Store::in_memory()?; // or `Store::open("data.pentad")`
@@ -52,9 +59,9 @@ pub struct Store(pub(crate) AsyncStore);
 /// # }
 /// ```
 ///
-/// No call waits for a sync or for the network on your thread. A directory and an embedded node read from a memory
-/// map on your thread, so a read may wait for a page of the disk. If other processes write the directory, a read
-/// first catches up with them.
+/// No call waits for a sync or for the network on your thread. A directory and an embedded node read from a
+/// memory map on your thread, so a read may wait for a page of the disk. If other processes write the
+/// directory, a read first catches up with them.
 ///
 /// Dropping the last handle of a directory or a bucket closes it, and that blocks. Snapshots, ranges and
 /// transactions count as handles, so await [`AsyncStore::close`] first.
@@ -75,8 +82,8 @@ pub struct Store(pub(crate) AsyncStore);
 ///
 /// To continue a snapshot with a watch, take both from the same store or its clones, and keep the snapshot
 /// until the watch has begun. The watch then copies the deadlines of its keys into memory, and also reports
-/// keys that expired in between. Those events come after the missed commits. Ignore an expiry of a key that you
-/// have not listed.
+/// keys that expired in between. Those events come after the missed commits. Ignore an expiry of a key that
+/// you have not listed.
 ///
 /// Without a snapshot, a watch misses the keys that expire before it begins or while it reconnects, because
 /// expiries are not in the log.
@@ -102,34 +109,43 @@ pub struct Store(pub(crate) AsyncStore);
 /// | an old handle of a directory or a bucket | Fails. The engine's `Store` and `LocalBackend` find nothing, and refuse writes. |
 #[derive(Clone, Debug)]
 pub struct AsyncStore {
+    /// The keyspace, in a wrapper that implements the five traits for a `Database`.
     pub(crate) interfaces: Interfaces,
     /// The keyspace of `interfaces` as its concrete type, if it is a directory. This shortens gets and puts.
     #[cfg(feature = "directory")]
     pub(crate) directory: Option<Arc<pentad_local_backend::Directory>>,
+    /// How the store was opened. Backups, `compact` and `verify` depend on that.
     pub(crate) origin: Origin,
     pub(crate) shared: Arc<Shared>,
-    /// The watches of a handle from `open_namespace` and of its clones. `None` if `close` closes the whole store.
+    /// Set in a handle from `open_namespace`: the watches of that handle and its clones, which its `close`
+    /// ends. `None` if `close` closes the whole store.
     own_watches: Option<Arc<OpenWatches>>,
-    /// Whether this is the inside of a [`Store`]. Its commits run on the calling thread, which saves two wakeups.
+    /// Whether a [`Store`] wraps this handle. Its commits then run on the calling thread, which saves two
+    /// wakeups.
     pub(crate) may_block: bool,
 }
 
 /// The state of all clones and namespaces of a handle. It does not keep the store open.
 #[derive(Debug, Default)]
 pub(crate) struct Shared {
+    /// The open snapshots, so that a new watch can find the snapshot that it continues.
     pub(crate) snapshots: Snapshots,
+    /// The open exclusive transactions, so that a write does not wait for ever for its caller's own lock.
     pub(crate) holders: Arc<Holders>,
+    /// All open watches, which end when the store closes.
     watches: OpenWatches,
     /// Whether this crate has opened the directory or the bucket, so that nobody else uses it.
     has_opened_keyspace: bool,
+    /// The cached checks of the key types of tables.
     #[cfg(feature = "tables")]
     pub(crate) catalog: crate::table::Catalog,
-    /// The limit that the options have set for a directory or a bucket.
+    /// The longest key, if this crate has opened a directory or a bucket, whose options set that limit.
     #[cfg(feature = "tables")]
     pub(crate) key_bytes_max: Option<usize>,
 }
 
-/// The directory behind a keyspace. A call through the trait would allocate its future.
+/// The directory behind `keyspace`, if it is one. Hot paths call the directory directly, because a call
+/// through the trait allocates its future.
 #[cfg(feature = "directory")]
 #[inline]
 pub(crate) fn directory(keyspace: &dyn Keyspace) -> Option<&pentad_local_backend::Directory> {
@@ -150,7 +166,8 @@ impl AsyncStore {
         }
     }
 
-    /// Wraps a directory or a bucket that was opened for this handle.
+    /// Wraps a directory or a bucket that was opened for this handle. With `is_only_writer`, no commit can
+    /// follow the drop of the last handle, so that drop ends the watches.
     #[cfg(any(feature = "directory", feature = "object"))]
     pub(crate) fn opened(keyspace: Arc<dyn Keyspace>, is_only_writer: bool) -> Self {
         let shared = Shared {
@@ -186,6 +203,7 @@ impl AsyncStore {
 }
 
 impl Store {
+    /// The asynchronous form, which the methods from `with_blocking!` call.
     #[inline]
     pub(crate) fn inner(&self) -> &AsyncStore {
         &self.0

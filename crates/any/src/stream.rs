@@ -1,4 +1,13 @@
 //! Writers and readers for values of any length, in bounded memory.
+//!
+//! A writer passes its bytes to an `Upload`, which each place implements. `finish` returns a `Staged` value,
+//! which stays invisible until a batch or a transaction puts it.
+//!
+//! An upload may block, so `AsyncStreamWriter` works with two pieces. While the caller fills one piece,
+//! another thread owns the `StreamWriter` and appends the previous piece. A short value, which the upload
+//! keeps in memory, needs neither the pieces nor the thread.
+//!
+//! `AsyncValueReader` only adapts the polls of a `ValueReader` to the traits of Tokio.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -16,7 +25,10 @@ use crate::blocking::unblock;
 const PIECE_BYTES: usize = 1 << 20;
 
 /// Writes a value piece by piece. A dropped writer leaves nothing behind. After an error, every call fails.
-pub struct StreamWriter(pub(crate) Result<Box<dyn Upload>>);
+pub struct StreamWriter(
+    /// The upload, or the error of the write that has ended it.
+    pub(crate) Result<Box<dyn Upload>>,
+);
 
 impl StreamWriter {
     /// Ends the value. It becomes visible when a [batch](crate::Batch::put_content) or a
@@ -25,15 +37,17 @@ impl StreamWriter {
         self.0?.finish()
     }
 
+    /// Whether the upload can take `more_bytes` and finish without blocking.
     fn stays_in_memory(&self, more_bytes: usize) -> bool {
         self.0.as_ref().is_ok_and(|upload| upload.stays_in_memory(more_bytes))
     }
 
     fn append(&mut self, piece: &[u8]) -> Result<()> {
-        let written = self.0.as_mut().map_err(|error| error.clone())?.write(piece);
+        let upload = self.0.as_mut().map_err(|error| error.clone())?;
+        let written = upload.write(piece);
         if let Err(error) = &written {
-            // Later calls get the error without its kind, because `write_all` would repeat an interrupted
-            // write forever.
+            // Later calls get the error without its I/O kind. If that kind were `Interrupted`, `write_all`
+            // would repeat the failing write for ever.
             self.0 = Err(error.clone().with_io_kind(None));
         }
         written
@@ -48,7 +62,10 @@ impl io::Write for StreamWriter {
 
     /// Only reports an earlier failure, because the commit makes the value durable.
     fn flush(&mut self) -> io::Result<()> {
-        self.0.as_ref().map(drop).map_err(|error| error.clone().into())
+        match &self.0 {
+            Ok(_) => Ok(()),
+            Err(error) => Err(error.clone().into()),
+        }
     }
 }
 
@@ -58,19 +75,22 @@ impl fmt::Debug for StreamWriter {
     }
 }
 
-/// [`StreamWriter`] as Tokio's [`AsyncWrite`]. It buffers up to 2 MiB, so a later call may report the failure of a
-/// write. Only [`AsyncStreamWriter::finish`] ends the value, and `shutdown` does not.
+/// [`StreamWriter`] as Tokio's [`AsyncWrite`]. It buffers up to 2 MiB, so a later call may report the failure
+/// of a write. Only [`AsyncStreamWriter::finish`] ends the value, and `shutdown` does not.
 ///
 /// Dropping the writer, or its value before the commit, discards the value. A directory unlinks its file
 /// at once, and the other places do so in the background.
 pub struct AsyncStreamWriter {
-    /// The writer, once it has taken the previous piece.
+    /// `Future` while another thread appends the previous piece. `Done` when the writer is *idle*, or has
+    /// failed.
     writer: MaybeDone<BoxFuture<'static, Result<StreamWriter>>>,
+    /// The piece that the caller is filling; at most `PIECE_BYTES`.
     piece: Vec<u8>,
 }
 
 impl AsyncStreamWriter {
     pub(crate) fn new(mut upload: Box<dyn Upload>) -> Self {
+        // The drop of an asynchronous writer must not wait for the network.
         upload.discard_in_background();
         Self { writer: MaybeDone::Done(Ok(StreamWriter(Ok(upload)))), piece: Vec::new() }
     }
@@ -89,27 +109,30 @@ impl AsyncStreamWriter {
         unblock(move || writer.append(&piece).and_then(|()| writer.finish())).await
     }
 
-    /// Waits for the previous piece.
+    /// Waits until the previous piece is appended, and returns the error if that has failed.
     fn poll_idle(&mut self, context: &mut Context<'_>) -> Poll<Result<()>> {
         ready!(Pin::new(&mut self.writer).poll(context));
         Poll::Ready(match &self.writer {
+            // The error stays for all later calls, so it too must not look like an interruption.
             MaybeDone::Done(Err(error)) => Err(error.clone().with_io_kind(None)),
             _ => Ok(()),
         })
     }
 
+    /// Takes the writer out. `poll_idle` must have returned `Ready`.
     fn take_writer(&mut self) -> Result<StreamWriter> {
         Pin::new(&mut self.writer).take_output().expect("the writer is idle")
     }
 
-    /// Passes the buffered bytes on.
+    /// Waits until the writer is idle, and makes the future that appends `self.piece`. That future starts its
+    /// thread only at the next `poll_idle`.
     fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<Result<()>> {
         ready!(self.poll_idle(context))?;
         if !self.piece.is_empty() {
             let mut writer = self.take_writer()?;
             let piece = mem::take(&mut self.piece);
-            self.writer =
-                MaybeDone::Future(Box::pin(unblock(move || writer.append(&piece).map(|()| writer))));
+            let appending = unblock(move || writer.append(&piece).map(|()| writer));
+            self.writer = MaybeDone::Future(Box::pin(appending));
         }
         Poll::Ready(Ok(()))
     }
@@ -131,7 +154,8 @@ impl AsyncWrite for AsyncStreamWriter {
         if self.piece.len() == PIECE_BYTES {
             ready!(self.poll_send(context))?;
         }
-        // This starts the thread of a piece, or reports its failure.
+        // This poll starts the thread of a new piece, or reports the failure of an earlier piece. `Pending`
+        // is ignored, because the caller can fill the next piece meanwhile.
         _ = self.poll_idle(context)?;
         let length = bytes.len().min(PIECE_BYTES - self.piece.len());
         self.piece.extend_from_slice(&bytes[..length]);
@@ -154,11 +178,12 @@ impl fmt::Debug for AsyncStreamWriter {
     }
 }
 
-/// [`ValueReader`] as Tokio's [`AsyncRead`] and [`AsyncSeek`]. Dropping the future of a `read` loses no byte. If you
-/// drop that of a `seek`, the next call completes the seek. Dropping the reader releases its view.
+/// [`ValueReader`] as Tokio's [`AsyncRead`] and [`AsyncSeek`]. Dropping the future of a `read` loses no byte.
+/// If you drop that of a `seek`, the next call completes the seek. Dropping the reader releases its view.
 #[derive(Debug)]
 pub struct AsyncValueReader {
     reader: ValueReader,
+    /// Makes reads yield now and then, because a reader that is always ready would starve other tasks.
     budget: Budget,
     /// The target of a seek that has begun.
     seek: Option<io::SeekFrom>,
@@ -180,6 +205,7 @@ impl AsyncRead for AsyncValueReader {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        // Complete a seek whose future was dropped.
         ready!(self.as_mut().poll_complete(context))?;
         ready!(self.budget.spend(context));
         let bytes = ready!(self.reader.poll_bytes(context, buffer.remaining()))?;
@@ -199,6 +225,7 @@ impl AsyncSeek for AsyncValueReader {
     }
 
     fn poll_complete(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<u64>> {
+        // Without a pending seek, this only reports the position.
         let target = self.seek.unwrap_or(io::SeekFrom::Current(0));
         let position = ready!(self.reader.poll_seek(context, target));
         self.seek = None;

@@ -1,5 +1,14 @@
 //! Typed tables for every place. The engine defines their bytes, so both crates read the same rows.
 //!
+//! A table is not an object in the store. Its rows are ordinary keys that begin with the table's name and a
+//! zero byte. So a `Table` is only a pair of a *place*, here the handle through which it reads and writes,
+//! and a `Layout`, which converts keys and values to bytes.
+//!
+//! The first put to a table also writes a *record* with the name of its key type into the *catalog*, a
+//! namespace of the store. Later calls *check* their key type against that record.
+//!
+//! This file has the type, and the methods `table` that create it. The modules add its calls for each handle.
+//!
 //! | file | contents |
 //! | --- | --- |
 //! | `reads`, `keys`, `cursor`, `page`, `writes`, `counter`, `watch` | the calls of a table |
@@ -47,7 +56,8 @@ use crate::{
 /// The first put records the type of its keys. While the table has rows, calls with another type fail with
 /// [`WrongType`](crate::ErrorKind::WrongType). For the writes of a transaction or a batch, the commit fails.
 ///
-/// Reads need a value type that is `DeserializeOwned`. So use `String` for a `&str`, and write it with `put_ref`.
+/// Reads need a value type that is `DeserializeOwned`. So use `String` for a `&str`, and write it with
+/// `put_ref`.
 ///
 /// ```
 /// use pentad_any::{Store, TableDefinition};
@@ -68,8 +78,8 @@ use crate::{
 /// # Calls
 ///
 /// - Pass text and bytes in a key by reference, as in `get((&name, 7))` and `get_many(&[&first, &second])`.
-///   Rows return owned keys. Pass a value as `V` or `&V`. `put_ref` takes a `&str` for a `String`, and a slice
-///   for a `Vec` or `Bytes`.
+///   Rows return owned keys. Pass a value as `V` or `&V`. `put_ref` takes a `&str` for a `String`, and a
+///   slice for a `Vec` or `Bytes`.
 /// - A table borrows its transaction, so use one at a time. `transaction.table(..)` costs nothing. A range
 ///   borrows nothing, so a loop over it can write to any table.
 /// - `transaction.read().table(..)` needs only `&self`, so you can read several tables at once. A table has
@@ -83,27 +93,31 @@ use crate::{
 /// - `rev` reverses a range or a `PageRequest`. A page's `next` is text for a URL, and works in any process.
 /// - `watch(None)` begins now, and `watch(snapshot.sequence() + 1)` continues an open snapshot
 ///   (`docs/guide/service.md`).
-/// - An event of a watch has a `sequence`, and `changes` with a `key` and a `value`. The value is `None` after
-///   a delete or an expiry, and the event's field `is_expiry` tells them apart.
-/// - A `put` or an `increment` clears the deadline of its row. `increment` needs [integer values](TableCounter).
+/// - An event of a watch has a `sequence`, and `changes` with a `key` and a `value`. The value is `None`
+///   after a delete or an expiry, and the event's field `is_expiry` tells them apart.
+/// - A `put` or an `increment` clears the deadline of its row. `increment` needs [integer
+///   values](TableCounter).
 /// - A row that does not decode is a `WrongType` error. Ranges and watches go on after it, and a page fails.
 /// - `batch.table` needs the trait `BatchTables`.
 ///
 /// # The check of the key type
 ///
-/// A handle remembers the checks of 16,384 tables. The check has these limits:
+/// The store keeps a *record* of each table's key type, and a call checks its own type against that record. A
+/// handle remembers the checks of 16,384 tables. The check has these limits:
 ///
-/// - A record binds only while its table has rows. It stays after `drop_table`, and the next put may replace
-///   it.
+/// - A record restricts the key type only while its table has rows. The record stays after `drop_table`, and
+///   the next put may replace it.
 /// - A handle trusts a check for 60 s, or for 1 s if the table has no record. So it notices another program's
-///   new type late. If another handle has dropped a namespace, open it again: puts may otherwise go without a record
-///   for that time.
+///   new type late. If another handle has dropped a namespace, open it again: puts may otherwise go without a
+///   record for that time.
 /// - A table from before 0.1.1 or from `pentad-engine` is unlisted and unchecked until its next put through
 ///   `pentad-any`.
-/// - Of two simultaneous first writers with different types, the second fails, unless its batch has a `request` id.
-///   An optimistic transaction with over 1 MiB of values misses a rival whose commit overlaps its own.
-/// - A client skips the check if its token does not cover the whole table, or if a server before 0.1.1 refuses
-///   it the records. `tables` needs a token for the whole namespace, and `--table` one for the whole table.
+/// - Of two simultaneous first writers with different types, the second fails, unless its batch has a
+///   `request` id. An optimistic transaction with over 1 MiB of values misses a rival whose commit overlaps
+///   its own.
+/// - A client skips the check if its token does not cover the whole table, or if a server before 0.1.1
+///   refuses it the records. `tables` needs a token for the whole namespace, and `--table` one for the whole
+///   table.
 /// - `pentad copy` takes the records along, and refuses a table of another type. An export has them only with
 ///   `--all-namespaces`, and its import then replaces the records of the target. If a token cannot reach the
 ///   records, a copy moves the rows without them. Both verbs say when they leave types out.
@@ -133,12 +147,13 @@ use crate::{
 ///   has all of these.
 /// - Postcard does not support serde's `untagged`, `tag`, `flatten` and `skip_serializing_if`.
 ///
-/// Some types cannot read their own output: a field has `skip_serializing` and no default, two fields have one
-/// name, or a tagged enum holds a `u128`. A put needs only `Serialize`, so it cannot see that. After
-/// `with_codec`, also with `Codec::Json`, each put decodes its value once and refuses such a row. An `untagged`
-/// enum always reads as its first variant that fits.
+/// Some types cannot read their own output: a field has `skip_serializing` and no default, two fields have
+/// one name, or a tagged enum holds a `u128`. A put needs only `Serialize`, so it cannot see that. After
+/// `with_codec`, also with `Codec::Json`, each put decodes its value once and refuses such a row. An
+/// `untagged` enum always reads as its first variant that fits.
 #[derive(Debug)]
 pub struct Table<P, K, V> {
+    /// A reference to a store, a snapshot, a transaction or a batch, or the reader of a transaction.
     place: P,
     layout: Layout<K, V>,
 }
@@ -156,11 +171,13 @@ fn unnamed<K, V>() -> TableDefinition<K, V> {
     TableDefinition::new("unnamed")
 }
 
+/// Implements `Table::within` for keys that are tuples of one length. `$part` names the types after the first
+/// part `A`, and `$rest` is the key type that remains without `A`.
 macro_rules! within {
     ($($part:ident),+ => $rest:ty) => {
         impl<P, A: TableKey, $($part,)+ V> Table<P, (A, $($part),+), V> {
-            /// The rows whose keys begin with the part `first`, as a table of the remaining parts. Repeat the call for a
-            /// prefix of several parts.
+            /// The rows whose keys begin with the part `first`, as a table of the remaining parts. Repeat the
+            /// call for a prefix of several parts.
             pub fn within(self, first: A::Given<'_>) -> Table<P, $rest, V> {
                 Table { place: self.place, layout: self.layout.within::<A, _>(&first) }
             }
@@ -172,6 +189,8 @@ within!(B => B);
 within!(B, C => (B, C));
 within!(B, C, D => (B, C, D));
 
+/// Gives a handle and its blocking form the methods `table` and `table_named`. With `mut`, the table borrows
+/// the handle mutably: `&$($mut)? self` expands to `&mut self` or `&self`.
 macro_rules! tables_of {
     ($asynchronous:ty, $blocking:ty $(, $mut:tt)?) => {
         impl $asynchronous {
@@ -183,9 +202,12 @@ macro_rules! tables_of {
                 Table { place: self, layout: Layout::new(definition) }
             }
 
-            /// A table whose name is known only at run time, with JSON values; [`Table::named`] allows other codecs.
-            /// Fails if the name is empty or has a NUL.
-            pub fn table_named<K: TableKey, V>(&$($mut)? self, name: &str) -> Result<Table<&$($mut)? Self, K, V>> {
+            /// A table whose name is known only at run time, with JSON values; [`Table::named`] allows other
+            /// codecs. Fails if the name is empty or has a NUL.
+            pub fn table_named<K: TableKey, V>(
+                &$($mut)? self,
+                name: &str,
+            ) -> Result<Table<&$($mut)? Self, K, V>> {
                 self.table(unnamed()).named(name)
             }
         }
@@ -213,14 +235,18 @@ macro_rules! tables_of {
                 Table { place: self, layout: Layout::new(definition) }
             }
 
-            /// A table whose name is known only at run time, with JSON values; [`Table::named`] allows other codecs.
-            /// Fails if the name is empty or has a NUL.
-            pub fn table_named<K: TableKey, V>(&$($mut)? self, name: &str) -> Result<Table<&$($mut)? Self, K, V>> {
+            /// A table whose name is known only at run time, with JSON values; [`Table::named`] allows other
+            /// codecs. Fails if the name is empty or has a NUL.
+            pub fn table_named<K: TableKey, V>(
+                &$($mut)? self,
+                name: &str,
+            ) -> Result<Table<&$($mut)? Self, K, V>> {
                 self.table(unnamed()).named(name)
             }
         }
 
         impl<K: TableKey, V> Table<&$($mut)? $blocking, K, V> {
+            /// The same table on the asynchronous handle, which the blocking methods call.
             fn inner(&$($mut)? self) -> Table<&$($mut)? $asynchronous, K, V> {
                 Table { place: self.place.inner(), layout: self.layout.clone() }
             }
@@ -232,6 +258,8 @@ tables_of!(AsyncStore, Store);
 tables_of!(AsyncSnapshot, Snapshot);
 tables_of!(AsyncTransaction, Transaction, mut);
 
+/// Gives the reader of a transaction the methods `table` and `table_named`, and gives the tables of that
+/// transaction the method `read`.
 macro_rules! tables_of_reader {
     ($reader:ident, $transaction:ty) => {
         impl $reader<'_> {
@@ -259,6 +287,7 @@ tables_of_reader!(AsyncTransactionReader, AsyncTransaction);
 tables_of_reader!(TransactionReader, Transaction);
 
 impl<K, V> Table<TransactionReader<'_>, K, V> {
+    /// The same table on the asynchronous reader, which the blocking methods call.
     fn inner(&self) -> Table<AsyncTransactionReader<'_>, K, V> {
         Table { place: self.place.inner(), layout: self.layout.clone() }
     }
