@@ -1,4 +1,11 @@
-//! `Rows`: a range of a transaction.
+//! `Rows`: the iterator that `Transaction::rows` returns.
+//!
+//! A `Merge` does the reading: it merges the stored rows of the transaction's view with the transaction's own
+//! writes. `Rows` wraps each read in three steps:
+//!
+//! 1. In an exclusive transaction, it renews the lock and checks that the lock still holds.
+//! 2. It takes the next row from the merge, and counts the row against the limit of the scan.
+//! 3. It records an error in the transaction, so that the commit fails.
 //!
 //! Invariants: the transaction knows of an error before the caller gets it. A dropped future loses no row.
 
@@ -21,30 +28,39 @@ use crate::view::{Items, Row};
 /// An error is the last item, and the transaction cannot commit after it.
 #[derive(Debug)]
 pub struct Rows {
-    /// `None` if the transaction had ended. `failure` then has the cause.
+    /// `None` if the transaction had ended before the range began. `failure` then has the cause.
     pub(super) merge: Option<Merge<StoredRows>>,
+    /// If this is set, the drop hands the stored rows back to the transaction, whose next range can reuse
+    /// them.
     pub(super) loan: Option<Loan>,
-    /// Each row renews the lock of an exclusive transaction.
+    /// Set in an exclusive transaction. Each read renews the lock through this lease.
     pub(super) lease: Option<Arc<Lease>>,
+    /// The first failed read of the transaction, which shares this cell.
     pub(super) failure: Arc<OnceLock<Error>>,
+    /// Whether [`Rows::next`] begins at the highest key.
     pub(super) is_reverse: bool,
+    /// The most rows that the scan asked for.
     pub(super) limit: usize,
+    /// Counts down from `limit`. An error or the end of the range sets it to 0.
     pub(super) rows_left: usize,
 }
 
 impl Rows {
     /// The next row in the direction of the scan.
     pub async fn next(&mut self) -> Option<Result<Row>> {
-        poll_fn(|context| self.poll_row(false, context)).await
+        let is_back = false;
+        poll_fn(|context| self.poll_row(is_back, context)).await
     }
 
     /// The next row from the other end.
     pub async fn next_back(&mut self) -> Option<Result<Row>> {
-        poll_fn(|context| self.poll_row(true, context)).await
+        let is_back = true;
+        poll_fn(|context| self.poll_row(is_back, context)).await
     }
 
-    /// For `pentad-any`: begins again with the rows that the original range has in `range`, and with the same own
-    /// writes. The commit still depends on the earlier reads.
+    /// For `pentad-any`: begins again with those keys of the original range that lie in `range`, and resets
+    /// the limit. The rows show the transaction's writes as they were when the original range began. The
+    /// commit still depends on the earlier reads.
     #[doc(hidden)]
     pub fn restart(&mut self, range: KeyRange) {
         self.rows_left = self.limit;
@@ -53,7 +69,7 @@ impl Rows {
         }
     }
 
-    /// For `pentad-any`: the keys between the last rows of the two ends, since the last restart.
+    /// For `pentad-any`: the keys that neither end has passed since the last restart.
     #[doc(hidden)]
     pub fn remaining(&self) -> KeyRange {
         self.merge.as_ref().map_or(KeyRange::ALL, |merge| KeyRange::of(merge.remaining()))
@@ -66,7 +82,8 @@ impl Rows {
     }
 
     pub(super) fn into_items(mut self) -> Items<Row> {
-        stream::poll_fn(move |context| self.poll_row(false, context)).boxed()
+        let is_back = false;
+        stream::poll_fn(move |context| self.poll_row(is_back, context)).boxed()
     }
 
     /// For `pentad-any`: [`Rows::next`] or [`Rows::next_back`] without a future.
@@ -76,20 +93,29 @@ impl Rows {
         if self.rows_left == 0 {
             return Poll::Ready(None);
         }
-        let mut is_held = true;
+        let mut may_read = true;
         if let Some(lease) = &self.lease {
             lease.touch();
-            is_held = ready!(lease.poll_held(context));
+            may_read = ready!(lease.poll_held(context));
         }
         let item = match &mut self.merge {
-            _ if !is_held => Some(Err(lock_lost())),
-            Some(merge) => ready!(merge.poll_next(End::of(is_back != self.is_reverse), context)),
+            _ if !may_read => Some(Err(lock_lost())),
+            Some(merge) => {
+                // In a reverse scan, the caller's front is the back of the key range.
+                let end = End::of(is_back != self.is_reverse);
+                ready!(merge.poll_next(end, context))
+            }
             None => self.failure.get().cloned().map(Err),
         };
-        self.rows_left = if matches!(item, Some(Ok(_))) { self.rows_left - 1 } else { 0 };
-        if let Some(Err(error)) = &item {
-            self.failure.get_or_init(|| error.clone());
-            self.loan = None;
+        match &item {
+            Some(Ok(_)) => self.rows_left -= 1,
+            None => self.rows_left = 0,
+            Some(Err(error)) => {
+                self.rows_left = 0;
+                self.failure.get_or_init(|| error.clone());
+                // The next range must not reuse stored rows after a failure.
+                self.loan = None;
+            }
         }
         Poll::Ready(item)
     }
@@ -97,8 +123,10 @@ impl Rows {
 
 impl Drop for Rows {
     fn drop(&mut self) {
-        // Rows that nobody has read may hold a refusal, which need not apply to the next range.
-        if self.rows_left < self.limit
+        // Stored rows that were never read are not reused. They may hold a refusal of this range, which need
+        // not apply to the next range.
+        let was_read = self.rows_left < self.limit;
+        if was_read
             && let Some(loan) = self.loan.take()
             && let Some(merge) = self.merge.take()
         {

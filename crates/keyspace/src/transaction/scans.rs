@@ -1,7 +1,14 @@
-//! `Scans`: the stored rows of a transaction's range in a place without a direct path.
+//! `Scans`: reads the stored rows of a transaction's range with `View::scan`.
 //!
-//! A new scan costs a round trip. So a seek only changes the keys that are wanted, and the next read continues the
-//! open scan if that one is near.
+//! `StoredRows` uses it where it cannot read the engine directly, for example over the network. There a new
+//! scan costs a round trip, so `Scans` keeps one open scan for each end of the range, and reuses it when it
+//! can:
+//!
+//! - A seek or a restart opens no scan. It only changes `remaining`, the keys that the caller still wants.
+//! - The next read continues the open scan if that scan covers `remaining`, and skips the rows that are no
+//!   longer wanted. After too many skipped rows, the read opens a new scan instead.
+//! - A range that may be left early begins with a small limit. When a scan reaches its limit, the next scan
+//!   gets a larger limit: 16 rows, then 256, then 4,096.
 //!
 //! Invariant: a pending poll loses no row.
 
@@ -16,10 +23,11 @@ use crate::error::{ErrorKind, Result};
 use crate::range::KeyRange;
 use crate::view::{Items, Row, Scan, Values, View};
 
-/// A range that is often left early asks for this many rows first. Each further scan multiplies the limit by
-/// this number.
+/// The limit of the first scan of a short range, and of a scan after a seek.
 const FIRST_ROWS: usize = 16;
-/// A seek passes this many rows of an open scan before it begins another.
+/// When a scan reaches its limit, the limit of the next scan is this many times as large.
+const LIMIT_GROWTH: usize = 16;
+/// A read that has skipped more rows than this opens a new scan.
 const SKIPPED_ROWS_MAX: usize = 8;
 
 /// The rows of a view, by one scan from each end.
@@ -28,74 +36,96 @@ pub(super) struct Scans {
     values: Values,
     deadlines: bool,
     /// The keys that neither end has passed.
-    pub(super) rest: Span,
+    pub(super) remaining: Span,
     /// The open scans, indexed by [`End`].
     open: [Option<OpenScan>; 2],
+    /// The limit of the first scan from an end.
     first_limit: usize,
 }
 
+/// A scan of the view from one end.
 struct OpenScan {
-    /// `None` once the rows have ended.
+    /// `None` once the scan has run out of rows before its limit.
     rows: Option<Items<Row>>,
     limit: usize,
     rows_read: usize,
-    /// The last row that was read. A seek often returns to it.
+    /// The last row that was read. It is kept after it was returned, because a restart often wants it again.
     current: Option<Row>,
-    /// The keys from `current` on, and the absent ones before it.
+    /// The keys that the scan can still serve: its range, without the keys up to the last row that it
+    /// skipped.
     span: Span,
-    /// The rows that the scan has left behind since it last returned one.
+    /// The number of rows that were skipped since a row was last returned.
     skipped: usize,
 }
 
+impl OpenScan {
+    /// Whether reading on is a correct and cheap way to get the rows of `remaining`.
+    fn is_useful_for(&self, remaining: &Span) -> bool {
+        encloses(&self.span, remaining) && self.skipped <= SKIPPED_ROWS_MAX
+    }
+
+    /// Drops the current row if `end` of `remaining` has passed it, because the row was returned or a seek
+    /// has jumped over it.
+    fn skip_passed_row(&mut self, end: End, remaining: &Span) {
+        if let Some(row) = self.current.take_if(|row| end.excludes(remaining, &row.key)) {
+            end.pass(&mut self.span, Cut::around(row.key));
+            self.skipped += 1;
+        }
+    }
+}
+
 impl Scans {
+    /// Prepares to read `span` with the options of `scan`. `is_short` says that the range may be left early.
     pub(super) fn new(view: &Arc<dyn View>, span: &Span, scan: &Scan, is_short: bool) -> Self {
         let Scan { values, deadlines, limit, .. } = *scan;
-        let first_limit = if is_short { limit.min(FIRST_ROWS) } else { limit }.max(1);
+        let wanted_rows = if is_short { limit.min(FIRST_ROWS) } else { limit };
+        let first_limit = wanted_rows.max(1);
         Self {
             view: Arc::clone(view),
             values,
             deadlines,
-            rest: span.clone(),
+            remaining: span.clone(),
             open: [None, None],
             first_limit,
         }
     }
 
+    /// Makes the next reads return the rows of `span`. The open scans stay, because they may cover it.
     pub(super) fn restart(&mut self, span: &Span) {
-        self.rest = span.clone();
+        self.remaining = span.clone();
         self.first_limit = self.first_limit.min(FIRST_ROWS);
     }
 
-    /// The next row of `rest` from one end. Each pass of the loop does one step: it opens a scan, passes a row that a
-    /// seek has left behind, returns a row, or reads the next row.
+    /// The next row of `remaining` from one end. Each pass of the loop opens a scan, returns the scan's
+    /// current row, or reads a new current row.
     pub(super) fn poll_row(&mut self, end: End, context: &mut Context<'_>) -> Poll<Option<Result<Row>>> {
-        while !self.rest.is_empty() {
+        while !self.remaining.is_empty() {
             let scan = match &mut self.open[end as usize] {
                 None => {
                     self.begin_scan(end, self.first_limit);
                     continue;
                 }
-                Some(scan) if !encloses(&scan.span, &self.rest) || scan.skipped > SKIPPED_ROWS_MAX => {
+                Some(scan) if !scan.is_useful_for(&self.remaining) => {
                     self.begin_scan(end, self.first_limit.min(FIRST_ROWS));
                     continue;
                 }
                 Some(scan) => scan,
             };
-            if let Some(row) = scan.current.take_if(|row| end.excludes(&self.rest, &row.key)) {
-                end.pass(&mut scan.span, Cut::around(row.key));
-                scan.skipped += 1;
-            }
+            scan.skip_passed_row(end, &self.remaining);
             if let Some(row) = &scan.current {
-                if end.opposite().excludes(&self.rest, &row.key) {
+                let is_beyond_other_end = end.opposite().excludes(&self.remaining, &row.key);
+                if is_beyond_other_end {
                     break;
                 }
                 scan.skipped = 0;
-                end.pass(&mut self.rest, Cut::around(row.key.clone()));
+                end.pass(&mut self.remaining, Cut::around(row.key.clone()));
                 return Poll::Ready(Some(Ok(row.clone())));
             }
+
+            // There is no current row, so read the next row.
             let Some(rows) = &mut scan.rows else { break };
             if scan.rows_read == scan.limit {
-                let limit = scan.limit.saturating_mul(FIRST_ROWS);
+                let limit = scan.limit.saturating_mul(LIMIT_GROWTH);
                 self.begin_scan(end, limit);
                 continue;
             }
@@ -105,23 +135,26 @@ impl Scans {
                     scan.current = Some(row);
                 }
                 Some(Err(error)) => {
-                    // The error may belong to a row outside of the range. A scan of only the range decides that.
-                    let is_in_range = scan.span == self.rest;
+                    // A scan that covers more than `remaining` may have met a damaged row that the caller
+                    // does not want. The next pass then opens a scan of exactly `remaining`, which decides.
+                    let is_exact_scan = scan.span == self.remaining;
                     self.open[end as usize] = None;
-                    if is_in_range || error.kind() != ErrorKind::Damaged {
+                    if is_exact_scan || error.kind() != ErrorKind::Damaged {
                         return Poll::Ready(Some(Err(error)));
                     }
                 }
                 None => scan.rows = None,
             }
         }
-        self.rest = Cut::END..Cut::START;
+        // No row is left. This empty span stops the other end too.
+        self.remaining = Cut::END..Cut::START;
         Poll::Ready(None)
     }
 
+    /// Opens a scan of `remaining` from `end`, in place of the open scan of that end.
     fn begin_scan(&mut self, end: End, limit: usize) {
         let Self { values, deadlines, .. } = *self;
-        let span = self.rest.clone();
+        let span = self.remaining.clone();
         let range = KeyRange::of(span.clone());
         let rows = Some(self.view.scan(Scan { range, reverse: end == End::Back, values, deadlines, limit }));
         self.open[end as usize] =

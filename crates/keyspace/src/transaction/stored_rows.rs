@@ -1,10 +1,18 @@
-//! `StoredRows`: the rows of a view that a transaction merges with its own writes.
+//! `StoredRows`: the rows of a view, which a transaction merges with its own writes.
 //!
-//! A dropped range leaves its stored rows to the transaction of a front end. If the next range lies within
-//! their keys, it *restarts* them, as the seek of a cursor does. A short step forward then needs no new scan,
-//! and no round trip.
+//! They come directly from the engine if the store is in this process, and otherwise from scans of the view.
 //!
-//! Invariant: they never leave the span with which they were opened, because a server has checked only that span.
+//! A transaction with many ranges reuses its stored rows, as a cursor does. A short step forward then needs
+//! no new scan, and no round trip:
+//!
+//! 1. [`SpareRows::lend`] gives a new range its stored rows, together with a [`Loan`].
+//! 2. When the range is dropped, [`Loan::give_back`] leaves the stored rows in the transaction's
+//!    [`SpareRows`].
+//! 3. If the next range lies within the span with which those rows were opened, `lend` *restarts* them: it
+//!    moves them to the keys of the new range. Otherwise it opens new rows.
+//!
+//! Invariant: stored rows never leave the span with which they were opened, because a server has checked only
+//! that span.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -19,27 +27,34 @@ use crate::direct::DirectRows;
 use crate::error::{Error, ErrorKind, Result, escape_key};
 use crate::view::{Row, Scan, Values, View};
 
+/// The stored rows of one range, readable from both ends.
 pub(super) enum StoredRows {
+    /// The rows come from an iterator of the engine, which never waits.
     Direct {
         rows: Box<dyn DirectRows>,
-        /// A restart waits for the next read. A seek past deleted rows often leads back to the old position.
-        restart: Option<Box<Span>>,
+        /// The span of a restart that only the next read applies to `rows`. The delay saves work, because a
+        /// seek past deleted rows often leads back to the old position.
+        pending_restart: Option<Box<Span>>,
     },
+    /// The rows come from scans of the view.
     Scans(Box<Scans>),
 }
 
 impl StoredRows {
-    /// The rows of `span`, with the options of `scan`. A short range begins with few rows.
+    /// The rows of `span`, with the options of `scan`. `is_short` says that the range may be left early, so
+    /// that its first scan asks for few rows.
     pub(super) fn open(view: &Arc<dyn View>, span: &Span, scan: &Scan, is_short: bool) -> Self {
+        // Direct rows always have values, and never have deadlines.
         let wants_plain_rows = scan.values != Values::None && !scan.deadlines;
         match view.direct() {
-            Some(view) if wants_plain_rows => Self::Direct { rows: view.range(span), restart: None },
+            Some(view) if wants_plain_rows => Self::Direct { rows: view.range(span), pending_restart: None },
             _ => Self::Scans(Box::new(Scans::new(view, span, scan, is_short))),
         }
     }
 }
 
-/// The bytes of a transaction's own put. A stream has none that the transaction could read.
+/// The value that the transaction has put under `key`. Fails if `value` is `None`, which stands for a
+/// streamed value: the transaction does not hold its bytes.
 pub(super) fn readable(key: &[u8], value: Option<Bytes>) -> Result<Bytes> {
     value.ok_or_else(|| {
         let text =
@@ -65,9 +80,9 @@ impl Source for StoredRows {
     #[inline]
     fn poll_row(&mut self, end: End, context: &mut Context<'_>) -> Poll<Option<Result<Row>>> {
         match self {
-            Self::Direct { restart: Some(span), .. } if span.is_empty() => Poll::Ready(None),
-            Self::Direct { rows, restart } => {
-                if let Some(span) = restart.take() {
+            Self::Direct { pending_restart: Some(span), .. } if span.is_empty() => Poll::Ready(None),
+            Self::Direct { rows, pending_restart } => {
+                if let Some(span) = pending_restart.take() {
                     rows.restart(&span);
                 }
                 Poll::Ready(rows.next_from(end))
@@ -76,17 +91,18 @@ impl Source for StoredRows {
         }
     }
 
+    /// Moves `end` past the keys of `gap`, whose stored rows the merge does not need.
     fn seek_past(&mut self, gap: &Span, end: End) {
         match self {
-            Self::Direct { restart: Some(span), .. } => end.pass(span, gap.clone()),
+            Self::Direct { pending_restart: Some(span), .. } => end.pass(span, gap.clone()),
             Self::Direct { rows, .. } => rows.seek_past(gap, end),
-            Self::Scans(scans) => end.pass(&mut scans.rest, gap.clone()),
+            Self::Scans(scans) => end.pass(&mut scans.remaining, gap.clone()),
         }
     }
 
     fn restart(&mut self, span: &Span) {
         match self {
-            Self::Direct { restart, .. } => *restart = Some(Box::new(span.clone())),
+            Self::Direct { pending_restart, .. } => *pending_restart = Some(Box::new(span.clone())),
             Self::Scans(scans) => scans.restart(span),
         }
     }
@@ -98,8 +114,8 @@ impl fmt::Debug for StoredRows {
     }
 }
 
-/// The stored rows of the last range that was dropped, with all values and without deadlines. The next range
-/// continues from their position.
+/// The stored rows of the last range that was dropped, and the span with which they were opened. Only rows
+/// with all values and without deadlines are kept here.
 #[derive(Debug, Default)]
 pub(super) struct SpareRows(Mutex<Option<(StoredRows, Box<Span>)>>);
 
@@ -112,22 +128,24 @@ pub(super) struct Loan {
 }
 
 impl SpareRows {
-    /// The rows of `span`. It restarts the spare rows if they have these keys, and otherwise calls `open`.
+    /// The rows of `span`. Restarts the spare rows if they cover `span`, and otherwise calls `open`.
     pub(super) fn lend(
         self: &Arc<Self>,
         span: &Span,
         open: impl FnOnce() -> StoredRows,
     ) -> (StoredRows, Loan) {
         let spare = Arc::clone(self);
-        match self.replace(None).filter(|(_, first_span)| encloses(first_span, span)) {
-            Some((mut rows, first_span)) => {
+        let spare_rows = self.replace(None);
+        match spare_rows.filter(|(_, opened_span)| encloses(opened_span, span)) {
+            Some((mut rows, opened_span)) => {
                 rows.restart(span);
-                (rows, Loan { spare, span: first_span })
+                (rows, Loan { spare, span: opened_span })
             }
             None => (open(), Loan { spare, span: Box::new(span.clone()) }),
         }
     }
 
+    /// Makes `rows` the spare rows, and returns the previous spare rows.
     fn replace(&self, rows: Option<(StoredRows, Box<Span>)>) -> Option<(StoredRows, Box<Span>)> {
         std::mem::replace(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner), rows)
     }

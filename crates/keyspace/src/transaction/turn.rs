@@ -1,4 +1,15 @@
-//! The turn of a transaction: after a conflict, or from the start for an exclusive one.
+//! How a transaction gets its turn.
+//!
+//! A *turn* is the right to commit next on some keys: other writes to these keys wait. A *claim* is the
+//! request for a turn. A transaction gets a turn in one of two ways:
+//!
+//! - An optimistic transaction begins without a turn. After a conflict, `Transaction::again` claims the keys
+//!   of the lost attempt, waits for the turn, and begins the next attempt.
+//! - An *exclusive* transaction claims whole namespaces first, and takes its view only when it has the turn.
+//!   It keeps this lock while it is active: each call renews its *lease*, which also reports a lost lock.
+//!
+//! A turn that is a *lock* allows a *fence* in the commit. A fence is a condition that holds while the lock
+//! is intact. It replaces the conditions on keys that may expire, so an expiry is no conflict.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,9 +23,10 @@ use crate::keyspace::{At, Keyspace, Turn};
 use crate::range::KeyRange;
 use crate::view::View;
 
-/// An exclusive transaction asks this often for its lock, and for this long after the first refusal. A cluster
-/// refuses during an election, and its client then pauses.
+/// An exclusive transaction asks for its lock at most this many times. A cluster refuses locks during an
+/// election, and its client pauses between the requests.
 const REQUESTS_MAX: u32 = 1_000;
+/// An exclusive transaction stops asking for its lock this long after the first refusal.
 const REFUSED_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// The turn of one attempt.
@@ -25,7 +37,8 @@ pub(super) struct GrantedTurn {
     pub(super) is_lock: bool,
 }
 
-/// Ends the lease with its transaction, whose ranges may outlive it.
+/// The lease of an exclusive transaction. The drop ends the lease with the transaction, even if ranges that
+/// share the lease live longer.
 #[derive(Debug)]
 pub(super) struct Holder(Arc<Lease>);
 
@@ -43,9 +56,10 @@ pub struct LockedView {
     view: Arc<dyn View>,
 }
 
+/// The error of a call after an exclusive transaction has lost its lock.
 pub(super) fn lock_lost() -> Error {
-    let text = "the exclusive transaction has lost its lock, because it was idle for too long, or lost its connection \
-                or its leader; nothing was written";
+    let text = "the exclusive transaction has lost its lock, because it was idle for too long, or \
+                lost its connection or its leader; nothing was written";
     Error::new(ErrorKind::Conflict, text)
 }
 
@@ -57,26 +71,28 @@ impl Transaction {
         Ok(Self::under_lock(keyspace, locked))
     }
 
-    /// For `pentad-any`: the part of [`Self::begin_exclusive`] that waits. Its result is far smaller than a transaction,
-    /// so it passes through futures cheaply.
+    /// For `pentad-any`: the part of [`Self::begin_exclusive`] that waits. Its result is far smaller than a
+    /// transaction, so it passes through futures cheaply.
     #[doc(hidden)]
     pub async fn lock(keyspace: &dyn Keyspace, others: &[&str]) -> Result<LockedView> {
-        let (turn, claim) = lock(keyspace, others).await?;
+        let (turn, claim) = acquire_lock(keyspace, others).await?;
+        // The transaction counts as active while it waits for the view.
         let _call = claim.lease().map(Lease::begin_call);
         let view = keyspace.view(At::NOW).await?;
         Ok(LockedView { turn, claim, view })
     }
 
-    /// For `pentad-any`: the part of [`Self::begin_exclusive`] that follows [`Self::lock`], and does not wait.
+    /// For `pentad-any`: the part of [`Self::begin_exclusive`] that follows [`Self::lock`], and does not
+    /// wait.
     #[doc(hidden)]
     #[inline]
     pub fn under_lock(keyspace: Arc<dyn Keyspace>, LockedView { turn, claim, view }: LockedView) -> Self {
-        let mut begun = Self::on_view(keyspace, view);
-        begun.dependency = Dependency::PartRead;
-        begun.holder = claim.lease().cloned().map(Holder);
-        begun.retries.set_claim(claim);
-        begun.turn = Some(GrantedTurn { turn, is_lock: true });
-        begun
+        let mut transaction = Self::on_view(keyspace, view);
+        transaction.dependency = Dependency::PartRead;
+        transaction.holder = claim.lease().cloned().map(Holder);
+        transaction.retries.set_claim(claim);
+        transaction.turn = Some(GrantedTurn { turn, is_lock: true });
+        transaction
     }
 
     /// For `pentad-any`: the lease of an exclusive transaction.
@@ -86,7 +102,7 @@ impl Transaction {
         self.holder.as_ref().map(|holder| &holder.0)
     }
 
-    /// Renews the lock in a call that cannot fail.
+    /// Renews the lock of an exclusive transaction without checking it. Calls that cannot fail use this.
     #[inline]
     pub(super) fn touch(&self) {
         if let Some(lease) = self.lease() {
@@ -94,13 +110,19 @@ impl Transaction {
         }
     }
 
-    /// Fails if the transaction has ended or has lost its lock. The lock is renewed until the result is dropped.
+    /// Begins a call that can fail. Fails if the transaction has ended or has lost its lock. An exclusive
+    /// transaction gets a guard, and counts as active until that guard is dropped.
     #[inline]
     pub(super) async fn begin_call(&self) -> Result<Option<Call>> {
         self.check_running()?;
         let Some(lease) = self.lease() else { return Ok(None) };
         let call = lease.begin_call();
-        if lease.is_held().await { Ok(Some(call)) } else { self.checked(Err(lock_lost())) }
+        if lease.is_held().await {
+            Ok(Some(call))
+        } else {
+            // `checked` records the error, so that the commit fails too.
+            self.checked(Err(lock_lost()))
+        }
     }
 
     /// The claim of an exclusive transaction.
@@ -108,9 +130,9 @@ impl Transaction {
         self.retries.claim().filter(|claim| claim.is_exclusive())
     }
 
-    /// Begins the next attempt after a conflict. It first waits for [its turn](Keyspace::claim) on the keys that
-    /// this attempt has read or written. After the first attempt in a directory, these are only the keys that it
-    /// has read. From the third attempt on, an expiry of these keys is no conflict.
+    /// Begins the next attempt after a conflict. It first waits for [its turn](Keyspace::claim) on the keys
+    /// that this attempt has read or written. After the first attempt in a directory, these are only the keys
+    /// that it has read. From the third attempt on, an expiry of these keys is no conflict.
     ///
     /// # Errors
     ///
@@ -120,23 +142,29 @@ impl Transaction {
         self.again_under(None).await
     }
 
-    /// For `pentad-any`: [`Transaction::again`] with a turn that `watchdog` may end.
+    /// For `pentad-any`: [`Transaction::again`] with a turn that `watchdog` may end. A watchdog takes the
+    /// turn away if the transaction's future is woken but not polled, so that other writers need not wait for
+    /// it.
     #[doc(hidden)]
     pub async fn again_under(self, watchdog: Option<&Watchdog>) -> Result<Self> {
         let Self { keyspace, parts, targets, dependency, mut retries, turn, .. } = self;
         drop(turn);
-        let lost = retries.lose(|keys, has_whole_ranges| {
+        // Record the conflict. `retries` builds the next claim from the keys of the lost attempt: those of
+        // each namespace (`parts`), and further keys of its commit (`targets`). This fails after too many
+        // attempts.
+        let recorded = retries.lose(|keys, has_whole_ranges| {
             for part in parts {
                 part.add_keys(keys, has_whole_ranges);
             }
             keys.extend(targets);
         });
-        lost.map_err(|text| Error::new(ErrorKind::Conflict, text))?;
+        recorded.map_err(|message| Error::new(ErrorKind::Conflict, message))?;
         let turn = match (retries.claim(), watchdog) {
             (Some(claim), Some(watchdog)) => {
                 guarded_turn(Arc::clone(&keyspace), claim.clone(), watchdog).await?
             }
             (Some(claim), None) => turn_for(&*keyspace, claim).await?,
+            // A transaction that has outlasted several turns gets no further claim.
             (None, _) => None,
         };
         retries.begin_run();
@@ -150,37 +178,45 @@ impl Transaction {
 }
 
 /// Asks for a lock on `keyspace` and the namespaces `others`, and repeats the request after a refusal.
-async fn lock(keyspace: &dyn Keyspace, others: &[&str]) -> Result<(Turn, Claim)> {
+async fn acquire_lock(keyspace: &dyn Keyspace, others: &[&str]) -> Result<(Turn, Claim)> {
     let mut first_refusal = None;
     for _ in 0..REQUESTS_MAX {
-        // A refusal ends the lease of its claim.
+        // Each request needs a new claim, because a refusal ends the lease of its claim.
         let claim = Claim::exclusive(others.iter().copied().chain([keyspace.name()]));
+        // The flag says whether the turn is a lock. Any other turn counts as a refusal.
         if let Some((turn, true)) = keyspace.claim(&claim).await.map_err(explain_denial)? {
             return Ok((turn, claim));
         }
-        if first_refusal.get_or_insert_with(Instant::now).elapsed() > REFUSED_TIME_MAX {
+        let refused_since = *first_refusal.get_or_insert_with(Instant::now);
+        if refused_since.elapsed() > REFUSED_TIME_MAX {
             break;
         }
     }
-    // A store that is closed or has no leader names that cause.
+    // If the store is closed or has no leader, taking a view fails with that more precise error.
     keyspace.view(At::NOW).await?;
     let text = format!("{} grants no exclusive transaction: it is too busy or too old", keyspace.place());
     Err(Error::new(ErrorKind::Unavailable, text))
 }
 
+/// Adds to a `PermissionDenied` error which rights a lock needs.
 fn explain_denial(error: Error) -> Error {
     if error.kind() != ErrorKind::PermissionDenied {
         return error;
     }
-    error.context("`begin_write` locks whole namespaces, and needs the right to write all their keys; `transact` does not")
+    error.context(
+        "`begin_write` locks whole namespaces, and needs the right to write all their \
+         keys; `transact` does not",
+    )
 }
 
-/// Waits for a turn. A keyspace outside of Pentad may implement only [`Keyspace::turn`].
+/// Waits for the turn that `claim` asks for. Returns `None` if the keyspace grants no turn.
 async fn turn_for(keyspace: &dyn Keyspace, claim: &Claim) -> Result<Option<GrantedTurn>> {
     match keyspace.claim(claim).await {
         Err(error) if error.kind() == ErrorKind::Unsupported => {
-            let spans =
-                claim.namespaces().filter(|(name, _)| *name == keyspace.name()).flat_map(|(_, spans)| spans);
+            // A keyspace outside of Pentad may implement only `Keyspace::turn`, which covers one namespace
+            // and grants no lock.
+            let own_namespace = claim.namespaces().filter(|(name, _)| *name == keyspace.name());
+            let spans = own_namespace.flat_map(|(_, spans)| spans);
             let ranges = Vec::from_iter(spans.cloned().map(KeyRange::of));
             Ok(keyspace.turn(&ranges).await?.map(|turn| GrantedTurn { turn, is_lock: false }))
         }
@@ -188,13 +224,14 @@ async fn turn_for(keyspace: &dyn Keyspace, claim: &Claim) -> Result<Option<Grant
     }
 }
 
-/// Waits for a turn that `watchdog` may end.
+/// Waits for a turn, and lets `watchdog` drop first the request and later the granted turn.
 async fn guarded_turn(
     keyspace: Arc<dyn Keyspace>,
     claim: Claim,
     watchdog: &Watchdog,
 ) -> Result<Option<GrantedTurn>> {
     let request = async move { turn_for(&*keyspace, &claim).await };
+    // If the watchdog drops the request, the attempt runs without a turn.
     let granted = watchdog.wait_for(request).await.unwrap_or(Ok(None))?;
     let Some(GrantedTurn { turn: Turn { id, guard }, is_lock }) = granted else { return Ok(None) };
     let turn = Turn { id, guard: Box::new(watchdog.guard(guard)) };

@@ -1,4 +1,8 @@
-//! The writes of a transaction, which wait in its draft.
+//! The methods of `Transaction` that write.
+//!
+//! None of them changes the store. A transaction has one *part* for each namespace that it uses, and each
+//! part has a *draft*, which buffers the writes until the commit. The methods here write into the draft of
+//! the selected namespace. Each write also renews the lock of an exclusive transaction (`touch`).
 
 use bytes::Bytes;
 use pentad_draft::{Value, Write};
@@ -19,7 +23,8 @@ impl Transaction {
     pub async fn increment(&mut self, key: impl AsRef<[u8]>, delta: i64) -> Result<i64> {
         let key = key.as_ref();
         let value = self.get(key).await?.unwrap_or(Bytes::from_static(b"0"));
-        let Some(number) = str::from_utf8(&value).ok().and_then(|text| text.parse::<i64>().ok()) else {
+        let parsed = str::from_utf8(&value).ok().and_then(|digits| digits.parse::<i64>().ok());
+        let Some(number) = parsed else {
             let text = format!("invalid number: the value of {} is {}", escape_key(key), escape_key(&value));
             return Err(Error::new(ErrorKind::WrongType, text));
         };
@@ -39,8 +44,8 @@ impl Transaction {
         self.write(key.as_ref(), Write::Put(Value::of(&value), expiry))
     }
 
-    /// Like [`Transaction::put`], and also takes a finished [upload](crate::Upload). The transaction sees that the key
-    /// exists, but reading the value of an upload fails with [`ErrorKind::InvalidInput`].
+    /// Like [`Transaction::put`], and also takes a finished [upload](crate::Upload). The transaction sees
+    /// that the key exists, but reading the value of an upload fails with [`ErrorKind::InvalidInput`].
     pub fn put_content(
         &mut self,
         key: impl AsRef<[u8]>,
@@ -50,6 +55,7 @@ impl Transaction {
         match value.into() {
             Content::Bytes(bytes) => self.put(key, bytes, expiry),
             staged @ Content::Staged(_) => {
+                // A draft with an upload cannot be committed directly in the engine, so the commit must know.
                 self.part_mut().has_streams = true;
                 self.write(key.as_ref(), Write::Put(Value::Held(staged), expiry))
             }
@@ -58,6 +64,8 @@ impl Transaction {
 
     /// Changes the deadline of `key` at the commit, if the key exists.
     pub fn set_expiry(&mut self, key: impl AsRef<[u8]>, expiry: Expiry) -> &mut Self {
+        // The new write replaces the transaction's earlier write of the key, so it must keep the effect of
+        // that write: a put is repeated with the new expiry, and a delete stays a delete.
         let write = match self.part_mut().draft().writes.get(key.as_ref()) {
             Some(Write::Put(value, _)) => {
                 let content = match value {
@@ -69,6 +77,8 @@ impl Transaction {
             Some(Write::Delete) => Write::Delete,
             Some(Write::SetExpiry(_)) | None => Write::SetExpiry(expiry),
         };
+        // A *renewal* changes only a deadline. The commit of an exclusive transaction treats renewals
+        // specially.
         self.has_renewals = true;
         self.write(key.as_ref(), write)
     }
@@ -78,8 +88,8 @@ impl Transaction {
         self.write(key.as_ref(), Write::Delete)
     }
 
-    /// Deletes the keys that `range` has at the commit, except those that the transaction puts after this call.
-    /// The commit does not depend on them.
+    /// Deletes the keys that `range` has at the commit, except those that the transaction puts after this
+    /// call. The commit does not depend on them.
     pub fn delete_range(&mut self, range: KeyRange) -> &mut Self {
         self.touch();
         self.part_mut().draft().delete_range(Cut::span(&range));
@@ -97,7 +107,10 @@ impl Transaction {
         self
     }
 
+    /// Buffers `write` in the draft of the selected namespace.
     fn write(&mut self, key: &[u8], write: Write<'_, Content, Expiry>) -> &mut Self {
+        // A write cannot fail, so the commit refuses a key that is too long. Its error names the key noted
+        // here.
         if key.len() > Capabilities::default().key_bytes_max {
             self.long_key = Some(escape_key(key));
         }
