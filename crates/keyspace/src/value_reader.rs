@@ -1,4 +1,10 @@
-//! `ValueReader`: reads and seeks in a value of any length.
+//! `ValueReader`: reads and seeks in a value of any length, in bounded memory.
+//!
+//! The value arrives as a stream of *pieces*. The reader keeps the last piece, and serves reads from it until
+//! the piece is used up. A seek only sets the position. If the next read finds that position outside of the
+//! piece, it asks a [`ValueSource`] for a new stream that begins there.
+//!
+//! The `poll_` methods do the work without blocking. [`Read`] and [`Seek`] block on them.
 //!
 //! Invariant: all bytes come from one version of the value, also after a seek.
 
@@ -18,21 +24,23 @@ use crate::view::{Items, Lookup, View};
 
 /// The [pieces](View::pieces) of a value as a reader that blocks. After a failed read, every read fails.
 ///
-/// It can [seek](Seek), and then fetches only the pieces from that position on. As in a file, a position after the
-/// end is allowed, and a read there returns no bytes.
+/// It can [seek](Seek), and then fetches only the pieces from that position on. As in a file, a position
+/// after the end is allowed, and a read there returns no bytes.
 pub struct ValueReader {
+    /// The offset in the value of the next byte to read.
     position: u64,
-    /// The last piece, and its position in the value.
+    /// The piece that arrived last.
     piece: Bytes,
+    /// The offset of `piece` in the value.
     piece_start: u64,
     /// The pieces after `piece`, or the error of a failed read.
-    rest: Result<Items<Bytes>>,
-    /// `None` if the reader cannot seek.
+    later_pieces: Result<Items<Bytes>>,
+    /// Supplies the pieces after a seek. `None` if the reader cannot seek.
     source: Option<Arc<dyn ValueSource>>,
     length: Length,
 }
 
-/// One version of a value, which a reader returns to after a seek.
+/// One version of a value. A reader gets its pieces from here after a seek.
 #[async_trait]
 pub trait ValueSource: Send + Sync {
     /// The length of the value.
@@ -42,6 +50,8 @@ pub trait ValueSource: Send + Sync {
     async fn pieces_from(self: Arc<Self>, start: u64) -> Result<Items<Bytes>>;
 }
 
+/// The source of [`ValueReader::open`]: the value of a key in a view. The key existed when the reader was
+/// opened, so an absent key means that the value is no longer retained.
 struct EntryInView {
     view: Arc<dyn View>,
     key: Bytes,
@@ -78,8 +88,15 @@ impl EntryInView {
 impl ValueReader {
     /// A reader of `pieces`. It cannot seek; [`ValueReader::open`] gives one that can.
     pub fn new(pieces: Items<Bytes>) -> Self {
-        let rest = Ok(pieces.fuse().boxed());
-        Self { position: 0, piece: Bytes::new(), piece_start: 0, rest, source: None, length: Length::Unknown }
+        let later_pieces = Ok(pieces.fuse().boxed());
+        Self {
+            position: 0,
+            piece: Bytes::new(),
+            piece_start: 0,
+            later_pieces,
+            source: None,
+            length: Length::Unknown,
+        }
     }
 
     /// A reader of the value of `key`; `None` if the key is absent. It holds `view` until it is dropped.
@@ -99,6 +116,7 @@ impl ValueReader {
         Self { source: Some(Arc::new(source)), ..Self::new(pieces) }
     }
 
+    /// The source for a seek. Fails if the reader cannot seek.
     fn source(&self) -> Result<Arc<dyn ValueSource>> {
         let text = "a reader that was made from pieces cannot seek";
         self.source.clone().ok_or_else(|| Error::new(ErrorKind::Unsupported, text))
@@ -110,28 +128,27 @@ impl ValueReader {
 
     /// The next bytes, at most `length` of them, without blocking. They are empty at the end of the value.
     pub fn poll_bytes(&mut self, context: &mut Context<'_>, length: usize) -> Poll<io::Result<Bytes>> {
-        if let Err(error) = &self.rest {
+        if let Err(error) = &self.later_pieces {
             return Poll::Ready(Err(error.clone().into()));
         }
-        // After a seek out of the last piece, the pieces begin again at the new position.
-        if !(self.piece_start..=self.piece_end()).contains(&self.position) {
-            let pieces = stream::once(self.source()?.pieces_from(self.position)).try_flatten();
-            self.rest = Ok(pieces.fuse().boxed());
-            self.piece = Bytes::new();
-            self.piece_start = self.position;
+        let has_left_piece = !(self.piece_start..=self.piece_end()).contains(&self.position);
+        if has_left_piece {
+            self.restart_at_position()?;
         }
+        // If the piece is used up, take the next piece that is not empty.
         while self.position == self.piece_end()
-            && let Ok(rest) = &mut self.rest
+            && let Ok(later_pieces) = &mut self.later_pieces
         {
-            match ready!(rest.poll_next_unpin(context)) {
+            match ready!(later_pieces.poll_next_unpin(context)) {
                 None => break,
                 Some(Ok(piece)) => {
                     self.piece = piece;
                     self.piece_start = self.position;
                 }
                 Some(Err(error)) => {
-                    // Without its kind, because `read_to_end` would repeat an interrupted read forever.
-                    self.rest = Err(error.clone().with_io_kind(None));
+                    // Later reads repeat the error without its I/O kind. Otherwise `read_to_end` would retry
+                    // an interrupted read forever.
+                    self.later_pieces = Err(error.clone().with_io_kind(None));
                     return Poll::Ready(Err(error.into()));
                 }
             }
@@ -143,9 +160,23 @@ impl ValueReader {
         Poll::Ready(Ok(bytes))
     }
 
-    /// [`Seek::seek`] without blocking. The position changes only when this returns it.
+    /// Replaces the pieces with a stream that begins at `position`. The first poll of that stream asks the
+    /// source.
+    fn restart_at_position(&mut self) -> Result<()> {
+        let pieces = stream::once(self.source()?.pieces_from(self.position)).try_flatten();
+        self.later_pieces = Ok(pieces.fuse().boxed());
+        self.piece = Bytes::new();
+        self.piece_start = self.position;
+        Ok(())
+    }
+
+    /// [`Seek::seek`] without blocking. The position changes only when this call returns the new position.
     pub fn poll_seek(&mut self, context: &mut Context<'_>, target: SeekFrom) -> Poll<io::Result<u64>> {
-        let length = if let SeekFrom::End(_) = target { ready!(self.poll_length(context))? } else { 0 };
+        let length = match target {
+            SeekFrom::End(_) => ready!(self.poll_length(context))?,
+            // These targets do not depend on the length.
+            SeekFrom::Start(_) | SeekFrom::Current(_) => 0,
+        };
         let position = seek_position(target, self.position, length)?;
         if position != self.position {
             // This fails if the reader cannot seek.
@@ -155,13 +186,17 @@ impl ValueReader {
         Poll::Ready(Ok(position))
     }
 
+    /// The length of the value. The source is asked once, and again only after a failure.
     fn poll_length(&mut self, context: &mut Context<'_>) -> Poll<Result<u64>> {
         loop {
             match &mut self.length {
                 Length::Unknown => self.length = Length::Requested(self.source()?.length()),
                 Length::Requested(request) => {
                     let answer = ready!(request.poll_unpin(context));
-                    self.length = answer.as_ref().map_or(Length::Unknown, |length| Length::Known(*length));
+                    self.length = match &answer {
+                        Ok(length) => Length::Known(*length),
+                        Err(_) => Length::Unknown,
+                    };
                     return Poll::Ready(answer);
                 }
                 Length::Known(length) => return Poll::Ready(Ok(*length)),
@@ -178,7 +213,8 @@ impl std::fmt::Debug for ValueReader {
 
 impl Read for ValueReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        wait(poll_fn(|context| self.poll_bytes(context, buffer.len())))?.as_ref().read(buffer)
+        let bytes = wait(poll_fn(|context| self.poll_bytes(context, buffer.len())))?;
+        bytes.as_ref().read(buffer)
     }
 }
 
@@ -201,10 +237,10 @@ pub fn seek_position(target: SeekFrom, current: u64, length: u64) -> io::Result<
 
 /// The pieces without their first `count` bytes.
 pub fn skip_bytes(pieces: Items<Bytes>, mut count: u64) -> Items<Bytes> {
-    let rest = pieces.map_ok(move |piece| {
+    let trimmed = pieces.map_ok(move |piece| {
         let skipped = piece.len().min(usize::try_from(count).unwrap_or(usize::MAX));
         count -= skipped as u64;
         piece.slice(skipped..)
     });
-    rest.boxed()
+    trimmed.boxed()
 }

@@ -1,5 +1,13 @@
 //! `View`: one state of a keyspace, and the reads on it.
 //!
+//! `Keyspace::view` returns a view, and each backend implements the trait. The file first declares the
+//! requests and the results of reads, and then the trait. Many methods have defaults that build on `get`,
+//! `info` and `scan`. A backend overrides a default if it has a faster way.
+//!
+//! An *entry* is a stored value with its metadata. Most entries have a key. A *prehashed* entry was stored
+//! under the 64-bit hash of a key alone, so scans by key do not list it. A *sequence* is the number of a
+//! commit. Times and deadlines are nanoseconds since 1970-01-01 UTC.
+//!
 //! Invariant: all reads of a view see the same commit, and evaluate deadlines at the same time.
 
 use std::fmt::Debug;
@@ -16,14 +24,16 @@ use crate::error::Result;
 use crate::extended::ExtendedScan;
 use crate::range::KeyRange;
 
-/// The longest value that [`Values::Short`] always lists.
+/// A listing with [`Values::Short`] always includes the values of up to this many bytes.
 pub const SHORT_BYTES_MAX: u64 = 1 << 20;
 
 /// The most reads that one call has in flight.
 pub(crate) const READS_AT_ONCE: usize = 32;
 
-/// A stream that holds its view. Further items may follow an error: those after a damaged entry, or all the
-/// rest once a cluster answers again. If the stream cannot go on, an error is its last item.
+/// A stream of results, which keeps its view alive.
+///
+/// An error need not end the stream. The stream may go on after a damaged entry, or when a cluster answers
+/// again. If the stream cannot go on, an error is its last item.
 pub type Items<T> = BoxStream<'static, Result<T>>;
 
 /// How a read finds its entry.
@@ -31,7 +41,7 @@ pub type Items<T> = BoxStream<'static, Result<T>>;
 pub enum Lookup<'k> {
     /// The entry of a key.
     Key(&'k [u8]),
-    /// The entry of a key or the entry that was stored under its hash without a key, whichever is newer.
+    /// The entry of a key, or the prehashed entry under the hash of that key, whichever is newer.
     KeyOrHash(&'k [u8]),
     /// The newest entry with this hash, with or without a key.
     Hash(u64),
@@ -40,17 +50,18 @@ pub enum Lookup<'k> {
 /// The metadata of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Info {
-    /// The commit that wrote it.
+    /// The commit that wrote the entry.
     pub sequence: u64,
-    /// The commit that created the key; `None` if an older version did not record it.
+    /// The commit that created the key; `None` if an older version of Pentad did not record that commit.
     pub created: Option<u64>,
-    /// The number of versions since then, this one included; `None` as for `created`.
+    /// The number of versions since the key was created, including this version; `None` if an older version
+    /// of Pentad did not record that number.
     pub versions: Option<u32>,
     /// The length of the value.
     pub length: u64,
     /// The CRC-32 of the value.
     pub checksum: u32,
-    /// When the entry expires.
+    /// When the entry expires, in nanoseconds since 1970-01-01 UTC; `None` if it never expires.
     pub deadline: Option<u64>,
     /// The log offset before the entry.
     pub offset: u64,
@@ -66,19 +77,20 @@ impl Info {
 /// Which values a listing has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Values {
-    /// All.
+    /// Every value.
     #[default]
     All,
-    /// At least the values of up to [`SHORT_BYTES_MAX`]. [`View::pieces`] reads longer values in bounded memory.
+    /// At least the values of up to [`SHORT_BYTES_MAX`]. [`View::pieces`] reads longer values in bounded
+    /// memory.
     Short,
-    /// None.
+    /// No values.
     None,
 }
 
 /// A request for rows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Scan {
-    /// The keys.
+    /// The keys to list.
     pub range: KeyRange,
     /// Whether the highest key comes first.
     pub reverse: bool,
@@ -107,7 +119,7 @@ impl Scan {
 pub struct Row {
     /// The key.
     pub key: Bytes,
-    /// `None` if [`Scan::values`] left it out.
+    /// The value; `None` if [`Scan::values`] left it out.
     pub value: Option<Bytes>,
     /// When the entry expires, if [`Scan::deadlines`] asked for it.
     pub deadline: Option<u64>,
@@ -120,14 +132,14 @@ impl Row {
     }
 }
 
-/// An entry in a listing by age.
+/// An entry in the listing of [`View::newest_first`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Aged {
-    /// `None` if the entry was stored by hash only.
+    /// The key; `None` for a prehashed entry, which was stored by hash only.
     pub key: Option<Bytes>,
     /// The hash of the key.
     pub hash: u64,
-    /// `None` if the listing left it out.
+    /// The value; `None` if the listing left it out.
     pub value: Option<Bytes>,
     /// The commit that wrote the entry.
     pub sequence: u64,
@@ -189,8 +201,8 @@ pub trait View: Debug + Send + Sync + 'static {
         Ok(self.get(lookup).await?.map(|value| stream::iter([Ok(value)]).boxed()))
     }
 
-    /// [`View::pieces`] from the byte `start` on, which may lie after the end. By default, this reads the earlier
-    /// pieces too.
+    /// [`View::pieces`] from the byte `start` on. `start` may lie after the end of the value. The default
+    /// implementation reads the earlier bytes too, and drops them.
     async fn pieces_from(&self, lookup: Lookup<'_>, start: u64) -> Result<Option<Items<Bytes>>> {
         Ok(self.pieces(lookup).await?.map(|pieces| crate::skip_bytes(pieces, start)))
     }
@@ -198,14 +210,18 @@ pub trait View: Debug + Send + Sync + 'static {
     /// Rows in the order of their keys. The backend reads them lazily.
     fn scan(&self, scan: Scan) -> Items<Row>;
 
-    /// [`View::scan`] with further options. An implementation serves a request itself only if the request equals
-    /// one that it builds from the options it knows. It passes all others to [`ExtendedScan::emulate`].
+    /// [`View::scan`] with further options.
+    ///
+    /// An implementation must not ignore an option that it does not know. So it rebuilds the request from the
+    /// options that it knows, and serves the request itself only if the two are equal. It passes every other
+    /// request to [`ExtendedScan::emulate`].
     fn scan_extended(&self, scan: ExtendedScan) -> Items<Row> {
         scan.emulate(self)
     }
 
     /// The number of keys in `range`.
     async fn count(&self, range: KeyRange) -> Result<u64> {
+        // A long count lets other tasks run now and then. The closure says that a row adds no extra work.
         let rows = yielding(self.scan(Scan::keys(range)), |_| 0);
         rows.try_fold(0, |count, _| std::future::ready(Ok(count + 1))).await
     }
@@ -216,7 +232,8 @@ pub trait View: Debug + Send + Sync + 'static {
     /// At most `limit` entries, newest first, prehashed ones included.
     fn newest_first(&self, values: Values, limit: usize) -> Items<Aged>;
 
-    /// False if the view knows, without a listing, that every entry has a key.
+    /// Whether the view may have entries without keys. It is false only if the view knows, without a listing,
+    /// that every entry has a key.
     fn may_have_prehashed(&self) -> bool {
         true
     }
@@ -239,19 +256,21 @@ pub trait View: Debug + Send + Sync + 'static {
         1
     }
 
-    /// The direct path of transactions, if the store is in this process. A wrapper must not forward this.
+    /// The reads without futures that transactions use if the store is in this process. A view that wraps
+    /// another view must not forward this call, because those reads would bypass the wrapper.
     #[doc(hidden)]
     fn direct(&self) -> Option<&dyn crate::direct::DirectView> {
         None
     }
 
-    /// The implementation, for callers that have a faster path to it. A wrapper must not forward this.
+    /// The concrete view, for callers that downcast it to take a faster path. A view that wraps another view
+    /// must not forward this call, because that path would bypass the wrapper.
     #[doc(hidden)]
     fn implementation(&self) -> Option<&dyn std::any::Any> {
         None
     }
 
-    /// This view of the namespace `name`, or of the main keyspace if the name is empty. `None` if there
-    /// is no such namespace. A later drop does not change the result.
+    /// A view of the namespace `name` at the same commit and time. The empty name means the main keyspace.
+    /// `None` if there is no such namespace. Dropping the namespace later does not change the result.
     async fn namespace(&self, name: &str) -> Result<Option<Arc<dyn View>>>;
 }

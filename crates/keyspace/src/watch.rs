@@ -1,5 +1,12 @@
 //! Watches: the changes of a keyspace as a stream.
 //!
+//! A caller passes a [`WatchRequest`] to `Keyspace::watch`, and gets a [`Watch`], which is a stream of
+//! [`Event`]s. Each backend implements that stream. Commits are named by their *sequences*, the numbers that
+//! give their order.
+//!
+//! A store *retains* only its recent commits, and prunes the older ones. A watch that begins too far back, or
+//! falls too far behind, therefore misses commits. [`WatchRequest::skip_lost`] decides what happens then.
+//!
 //! Invariant: a watch reports each commit once and in order, or says that commits were lost.
 
 use bytes::Bytes;
@@ -8,7 +15,7 @@ use futures_util::Stream;
 use crate::error::Result;
 use crate::range::KeyRange;
 
-/// The keys of a watch.
+/// Selects the keys that a watch reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum WatchFilter {
     /// All keys.
@@ -31,6 +38,7 @@ impl WatchFilter {
         Self::Prefix(Bytes::copy_from_slice(prefix.as_ref()))
     }
 
+    /// The watched keys as a range.
     pub(crate) fn range(&self) -> KeyRange {
         match self {
             Self::All => KeyRange::ALL,
@@ -52,9 +60,10 @@ impl WatchFilter {
 /// A request for changes. The default watches the new commits of all keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WatchRequest {
-    /// The keys.
+    /// The keys to watch.
     pub filter: WatchFilter,
-    /// The first commit; `None` for the next one. A later one than the next is refused as invalid input.
+    /// The sequence of the first commit to report; `None` starts at the store's next commit. A sequence
+    /// beyond that next commit is refused as invalid input.
     pub from: Option<u64>,
     /// Whether changes have their previous values.
     pub previous: bool,
@@ -74,12 +83,12 @@ pub enum Event {
         key: Bytes,
         /// The deadline of the key.
         deadline: u64,
-        /// The commit that this event follows.
+        /// The sequence of the last commit before the expiry.
         sequence: u64,
     },
-    /// The commits before this one were pruned before they were reported.
+    /// Commits were pruned before the watch could report them. The watch continues at this sequence.
     Lost(u64),
-    /// Every commit before this one was reported. A cluster says so every few seconds.
+    /// Every commit before this sequence was reported. A cluster sends this event every few seconds.
     Progress(u64),
 }
 
@@ -107,13 +116,16 @@ pub struct Change {
     pub previous: Option<Bytes>,
 }
 
-/// A stream of events. It ends after the last commit of a store that cannot change. If it ends for any other
-/// reason, an error is its last item: [`ErrorKind::KeyNotFound`](crate::ErrorKind) after the drop of its namespace.
+/// A stream of events.
+///
+/// The stream ends without an error only after the last commit of a store that cannot change. If it ends for
+/// any other reason, an error is its last item. For example, that error is
+/// [`ErrorKind::KeyNotFound`](crate::ErrorKind) after the watched namespace was dropped.
 pub trait Watch: Stream<Item = Result<Event>> + Send + Unpin {
-    /// The commit at which another watch can resume: every earlier one was reported.
+    /// The sequence at which another watch can resume. This watch has reported every earlier commit.
     fn resume_at(&self) -> u64;
 
-    /// Whether the next polls have too much to read for a thread that answers calls.
+    /// Whether the next polls have so much to read that they should not run on a thread that answers calls.
     #[doc(hidden)]
     fn is_far_behind(&mut self) -> bool {
         false
