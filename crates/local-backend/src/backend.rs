@@ -1,7 +1,11 @@
-//! `LocalBackend`: the type that implements the five interfaces.
+//! `LocalBackend`: a store of the engine behind Pentad's five interfaces.
 //!
-//! Invariant: none of its inherent methods has the name of a trait method, because the inherent method would
-//! win in every call. Features beyond the traits are left to [`Store`].
+//! The *five interfaces* are the traits `AsyncDataStoreReader`, `AsyncDataStoreWriter`, `StoreEngine`,
+//! `KvBackend` and `ClientApi`. Each is implemented in a file of its own. This file opens and closes the
+//! backend, and has the helpers that those implementations share.
+//!
+//! Invariant: no inherent method has the name of a trait method, because the inherent method would win in
+//! every call. Features beyond the traits are left to [`Store`].
 
 use std::path::Path;
 use std::sync::Arc;
@@ -12,7 +16,7 @@ use pentad_keyspace::{Bytes, Keyspace};
 use crate::keyspace::Directory;
 use crate::options::{Limits, LocalOptions};
 
-/// Copying borrowed values up to this length into a batch is faster than cloning their handles.
+/// A batch copies values of up to this length, because that is faster than cloning their `Bytes`.
 pub(crate) const COPIED_BYTES_MAX: usize = 512;
 
 /// A store on this machine, behind all five interfaces.
@@ -22,6 +26,7 @@ pub(crate) const COPIED_BYTES_MAX: usize = 512;
 #[derive(Clone, Debug)]
 pub struct LocalBackend {
     pub(crate) store: Store,
+    /// The limits that the interfaces check before they call the engine.
     pub(crate) limits: Limits,
 }
 
@@ -54,16 +59,16 @@ impl LocalBackend {
 
     /// Provides the five interfaces for an open store, or for one of its namespaces.
     ///
-    /// If the store was opened with limits below those of the contract, `KvBackend` reports a key or value
-    /// that exceeds them as `Storage`, with the engine's message. Open the store through [`LocalOptions`] to
-    /// get `InvalidKey` and `ValueTooLarge` instead.
+    /// The backend does not learn the limits with which `store` was opened. If they are lower than the
+    /// defaults, `KvBackend` reports a key or value that exceeds them as `Storage`, with the engine's
+    /// message. Open the store through [`LocalOptions`] to get `InvalidKey` and `ValueTooLarge` instead.
     pub fn from_store(store: Store) -> Self {
         Self { store, limits: Limits::default() }
     }
 
     /// The five interfaces for a namespace of the store, which is created if it does not exist. The namespace
     /// has its own keys. It shares everything else with the store: the sequence, the log and its retention,
-    /// durability, and closing. [`Store::drop_namespace`] of [`LocalBackend::store`] drops it.
+    /// durability, and closing. To drop it, call [`Store::drop_namespace`] on [`LocalBackend::store`].
     ///
     /// The limits of this backend apply to the namespace too, and the limit on the number of keys counts its
     /// keys alone. With that limit, each write through `KvBackend` takes time in proportion to the number of
@@ -98,6 +103,7 @@ impl LocalBackend {
         Arc::new(self.directory())
     }
 
+    /// The concrete keyspace behind [`LocalBackend::keyspace`].
     pub(crate) fn directory(&self) -> Directory {
         Directory::with_limits(self.store.clone(), self.limits)
     }
@@ -115,13 +121,14 @@ impl LocalBackend {
         self.store.close()
     }
 
-    /// Commits the batch that `fill` fills.
+    /// Lets `fill` add operations to an empty batch, and submits the batch without blocking. The batch may
+    /// have at most `BATCH_OPERATIONS_MAX` operations, which is less than the engine itself allows.
     pub(crate) fn commit(&self, fill: impl FnOnce(&mut pentad_engine::Batch)) -> CommitFuture {
         self.store.submit_with(|batch| fill(batch.limit_operations()))
     }
 }
 
-/// Adds a put for each pair. It copies the values if all of them are short.
+/// Adds a put for each pair. The batch copies the values if all of them are short, and otherwise shares them.
 pub(crate) fn put_pairs(batch: &mut pentad_engine::Batch, pairs: &[(Bytes, Bytes)]) {
     if pairs.iter().all(|(_, value)| value.len() <= COPIED_BYTES_MAX) {
         batch.put_all(pairs);

@@ -1,6 +1,9 @@
-//! `ClientApi` over the engine: the store acts as the leader and only member of its cluster.
+//! Implements `ClientApi`, the interface of a cluster's client, for a local store.
 //!
-//! Invariant: every read sees the latest commit, whatever consistency is requested, and every write is one
+//! The store acts as the leader and only member of its cluster. So all the reads with different consistency
+//! do the same, and the list of members is constant.
+//!
+//! Invariants: every read sees the latest commit, whatever consistency is requested. Every write is one
 //! batch. Returned values are `Bytes` that borrow from the store's memory map.
 
 use std::time::Duration;
@@ -20,7 +23,7 @@ const NODE_ID: u32 = 1;
 
 impl LocalBackend {
     #[inline]
-    fn latest(&self, key: &[u8]) -> ClientApiResult<Option<Bytes>> {
+    fn latest_value(&self, key: &[u8]) -> ClientApiResult<Option<Bytes>> {
         Ok(self.store.get(key).map_err(client_error)?.map(Bytes::from))
     }
 }
@@ -53,7 +56,7 @@ impl ClientApi for LocalBackend {
     }
 
     async fn get(&self, key: impl AsRef<[u8]> + Send) -> ClientApiResult<Option<Bytes>> {
-        self.latest(key.as_ref())
+        self.latest_value(key.as_ref())
     }
 
     async fn get_multi(&self, keys: &[Bytes]) -> ClientApiResult<Vec<Option<Bytes>>> {
@@ -70,8 +73,11 @@ impl ClientApi for LocalBackend {
     }
 
     async fn batch(&self, ops: Vec<BatchOp>) -> ClientApiResult<()> {
-        let key_bytes = |(BatchOp::Insert { key, .. } | BatchOp::Delete { key }): &BatchOp| key.len();
-        let mut batch = Batch::with_capacity(ops.len(), ops.iter().map(key_bytes).sum());
+        let key_length = |op: &BatchOp| match op {
+            BatchOp::Insert { key, .. } | BatchOp::Delete { key } => key.len(),
+        };
+        let key_bytes = ops.iter().map(key_length).sum();
+        let mut batch = Batch::with_capacity(ops.len(), key_bytes);
         for op in ops {
             match op {
                 BatchOp::Insert { key, value } => batch.put(key, value),
@@ -93,7 +99,8 @@ impl ClientApi for LocalBackend {
         let commit = self.commit(|batch| {
             batch.when(&key, expect).put(&key, new_value.as_ref());
         });
-        Ok(commit.await.map_err(client_error)?.applied)
+        let outcome = commit.await.map_err(client_error)?;
+        Ok(outcome.applied)
     }
 
     async fn list_members(&self) -> ClientApiResult<Vec<NodeMeta>> {
@@ -118,15 +125,15 @@ impl ClientApi for LocalBackend {
     }
 
     async fn get_linearizable(&self, key: impl AsRef<[u8]> + Send) -> ClientApiResult<Option<Bytes>> {
-        self.latest(key.as_ref())
+        self.latest_value(key.as_ref())
     }
 
     async fn get_lease(&self, key: impl AsRef<[u8]> + Send) -> ClientApiResult<Option<Bytes>> {
-        self.latest(key.as_ref())
+        self.latest_value(key.as_ref())
     }
 
     async fn get_eventual(&self, key: impl AsRef<[u8]> + Send) -> ClientApiResult<Option<Bytes>> {
-        self.latest(key.as_ref())
+        self.latest_value(key.as_ref())
     }
 
     async fn scan_prefix(&self, prefix: impl AsRef<[u8]> + Send) -> ClientApiResult<ScanResult> {
@@ -150,6 +157,8 @@ mod tests {
             block_on(backend.put(key, key.to_uppercase())).unwrap();
         }
         block_on(backend.delete("b/3")).unwrap();
+
+        // Five puts and one delete make revision 6, and leave four keys.
         let entries = vec![("b/1".into(), "B/1".into()), ("b/2".into(), "B/2".into())];
         assert_eq!(block_on(backend.scan_prefix("b/")), Ok(ScanResult { entries, revision: 6 }));
         assert_eq!(block_on(backend.scan_prefix("")).unwrap().entries.len(), 4);

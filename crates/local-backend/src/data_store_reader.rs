@@ -1,7 +1,11 @@
-//! `AsyncDataStoreReader` over the engine: values in place, by key or by hash.
+//! Implements `AsyncDataStoreReader` for a local store: reads of values in place, by key or by hash.
 //!
-//! Invariant: a lookup by key finds the entry of that key or the hash-only entry under its hash, whichever is newer,
-//! but never the entry of another key. No method waits for a commit or a sync.
+//! This interface can store a value under the hash of a key alone, as a *hash-only entry*. A read by key must
+//! find such an entry too, so it calls the engine's `_with_hashed` methods. A read by hash calls the
+//! `_hashed` methods. Each method makes one call of the engine, and adds to an error what was being read.
+//!
+//! Invariants: a lookup by key finds the entry of that key or the hash-only entry under its hash, whichever
+//! is newer, but never the entry of another key. No method waits for a commit or a sync.
 
 use std::fmt;
 use std::io::{self, ErrorKind};
@@ -13,8 +17,8 @@ use crate::backend::LocalBackend;
 use crate::errors::io_error;
 
 impl LocalBackend {
-    /// Adds to an engine error what was being read.
-    fn reading<'a>(&'a self, what: impl fmt::Display + 'a) -> impl FnOnce(Error) -> io::Error + 'a {
+    /// Returns a closure for `map_err`, which puts "cannot read `what` in PATH" before the engine's message.
+    fn read_error<'a>(&'a self, what: impl fmt::Display + 'a) -> impl FnOnce(Error) -> io::Error + 'a {
         move |error| io_error(format_args!("cannot read {what} in {}", self.store.path().display()), error)
     }
 }
@@ -26,27 +30,27 @@ impl AsyncDataStoreReader for LocalBackend {
     type EntryHandleType = Value;
 
     async fn exists(&self, key: &[u8]) -> io::Result<bool> {
-        self.store.contains_with_hashed(key).map_err(self.reading(key_text(key)))
+        self.store.contains_with_hashed(key).map_err(self.read_error(key_text(key)))
     }
 
     async fn exists_with_key_hash(&self, prehashed_key: u64) -> io::Result<bool> {
-        self.store.contains_hash(prehashed_key).map_err(self.reading(hash_text(prehashed_key)))
+        self.store.contains_hash(prehashed_key).map_err(self.read_error(hash_text(prehashed_key)))
     }
 
     async fn read(&self, key: &[u8]) -> io::Result<Option<Value>> {
-        self.store.get_with_hashed(key).map_err(self.reading(key_text(key)))
+        self.store.get_with_hashed(key).map_err(self.read_error(key_text(key)))
     }
 
     async fn read_with_key_hash(&self, prehashed_key: u64) -> io::Result<Option<Value>> {
-        self.store.get_hashed(prehashed_key).map_err(self.reading(hash_text(prehashed_key)))
+        self.store.get_hashed(prehashed_key).map_err(self.read_error(hash_text(prehashed_key)))
     }
 
     async fn read_last_entry(&self) -> io::Result<Option<Value>> {
-        self.store.last_entry().map_err(self.reading("the last entry"))
+        self.store.last_entry().map_err(self.read_error("the last entry"))
     }
 
     async fn batch_read(&self, keys: &[&[u8]]) -> io::Result<Vec<Option<Value>>> {
-        self.store.get_many_with_hashed(keys).map_err(self.reading(format_args!("{} keys", keys.len())))
+        self.store.get_many_with_hashed(keys).map_err(self.read_error(format_args!("{} keys", keys.len())))
     }
 
     async fn batch_read_hashed_keys(
@@ -58,7 +62,7 @@ impl AsyncDataStoreReader for LocalBackend {
             return self
                 .store
                 .get_many_hashed(prehashed_keys)
-                .map_err(self.reading(format_args!("{} key hashes", prehashed_keys.len())));
+                .map_err(self.read_error(format_args!("{} key hashes", prehashed_keys.len())));
         };
         if prehashed_keys.len() != keys.len() {
             let text = format!(
@@ -69,10 +73,12 @@ impl AsyncDataStoreReader for LocalBackend {
             );
             return Err(io::Error::new(ErrorKind::InvalidInput, text));
         }
+        // The caller has given both keys and hashes. Look up the keys, and then check each hash against its
+        // key.
         let read = self.store.get_many_with_hashed(keys);
-        let mut values = read.map_err(self.reading(format_args!("{} keys", keys.len())))?;
+        let mut values = read.map_err(self.read_error(format_args!("{} keys", keys.len())))?;
         for ((hash, key), value) in prehashed_keys.iter().zip(keys).zip(&mut values) {
-            // A value under a hash that is not the hash of the key does not belong to the key.
+            // A pair whose hash is not the hash of its key names no entry.
             if value.is_some() && key_hash(key) != *hash {
                 *value = None;
             }
@@ -81,7 +87,7 @@ impl AsyncDataStoreReader for LocalBackend {
     }
 
     async fn read_metadata(&self, key: &[u8]) -> io::Result<Option<EntryMetadata>> {
-        let info = self.store.entry_info_with_hashed(key).map_err(self.reading(key_text(key)))?;
+        let info = self.store.entry_info_with_hashed(key).map_err(self.read_error(key_text(key)))?;
         Ok(info.map(|info| EntryMetadata {
             key_hash: info.key_hash,
             prev_offset: info.log_offset.0,

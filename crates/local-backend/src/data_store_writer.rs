@@ -1,7 +1,14 @@
-//! `AsyncDataStoreWriter` over the engine: plain writes, renames and deletes.
+//! Implements `AsyncDataStoreWriter` for a local store: writes, renames, copies and deletes.
+//!
+//! A write checks its payloads, submits a batch to the engine, and returns the *tail*: the offset of the end
+//! of the log after the commit. Most methods first build a lazy description of their work (`attempted`),
+//! which is formatted only for an error.
+//!
+//! This interface can address an entry by its key or by the hash of its key. So its batches *merge hashes*: a
+//! key and its hash name one entry.
 //!
 //! Invariant: each call is one batch, and the call is refused before the batch is made if one of its values
-//! is empty. `streams` writes values from a reader.
+//! is empty.
 
 mod streams;
 
@@ -16,7 +23,9 @@ use crate::backend::LocalBackend;
 use crate::data_store_reader::hash_text;
 use crate::errors::io_error;
 
-/// The future of a trait method with an explicit signature.
+/// The future of the two stream methods, which cannot be `async fn`s. The caller's reader need not be `Send`,
+/// so they read it to its end before they create the future. Their signatures spell out what `async_trait`
+/// generates.
 type TailFuture<'a> = Pin<Box<dyn Future<Output = io::Result<u64>> + Send + 'a>>;
 
 /// Waits for a commit and returns the end of the log after it. An error names what was `attempted`.
@@ -27,6 +36,7 @@ async fn tail_after(commit: CommitFuture, attempted: impl fmt::Display) -> io::R
     }
 }
 
+/// Fails for an empty payload, which this interface does not store.
 fn refuse_empty(payload: &[u8], attempted: impl fmt::Display) -> io::Result<()> {
     if payload.is_empty() { Err(empty_payload(attempted)) } else { Ok(()) }
 }
@@ -39,10 +49,11 @@ fn empty_payload(attempted: impl fmt::Display) -> io::Error {
 }
 
 impl LocalBackend {
-    /// Refuses a batch that is too large before its values are copied into it. The values may all be the same
-    /// slice, so the copies could take far more memory than the caller has.
-    fn check_batch_size(&self, operations: usize, bytes: impl Iterator<Item = usize>) -> io::Result<()> {
-        let bytes: u64 = bytes.map(|length| length as u64).sum();
+    /// Refuses a batch that is too large, before its values are copied into it. The values may all be the
+    /// same slice, so the copies could take far more memory than the caller has. `lengths` has the bytes of
+    /// each operation. A single operation is exempt from the limit on bytes.
+    fn check_batch_size(&self, operations: usize, lengths: impl Iterator<Item = usize>) -> io::Result<()> {
+        let bytes: u64 = lengths.map(|length| length as u64).sum();
         let (what, actual, limit) = if operations > BATCH_OPERATIONS_MAX {
             ("number of entries", operations as u64, BATCH_OPERATIONS_MAX as u64)
         } else if operations > 1 && bytes > BATCH_BYTES_MAX {
@@ -52,7 +63,8 @@ impl LocalBackend {
         };
         let path = self.store.path().display();
         let text = format!(
-            "cannot write a batch to {path}: its {what} is {actual}, and the limit is {limit}; nothing was written"
+            "cannot write a batch to {path}: its {what} is {actual}, and the limit is {limit}; \
+             nothing was written"
         );
         Err(io::Error::new(ErrorKind::InvalidInput, text))
     }
@@ -62,10 +74,11 @@ impl LocalBackend {
         self.commit(|batch| fill(batch.merge_hashes()))
     }
 
-    /// Commits a batch of several entries. An error names the store.
+    /// Commits a batch of several entries, and returns the tail. An error reads "cannot `attempted` PATH".
     async fn commit_batch(&self, attempted: &str, fill: impl FnOnce(&mut Batch)) -> io::Result<u64> {
         let path = self.store.path().display();
-        tail_after(self.commit_merging(fill), fmt::from_fn(|f| write!(f, "cannot {attempted} {path}"))).await
+        let commit = self.commit_merging(fill);
+        tail_after(commit, fmt::from_fn(|f| write!(f, "cannot {attempted} {path}"))).await
     }
 }
 
@@ -139,10 +152,8 @@ impl AsyncDataStoreWriter for LocalBackend {
     async fn batch_write(&self, entries: &[(&[u8], &[u8])]) -> io::Result<u64> {
         self.check_batch_size(entries.len(), entries.iter().map(|(key, payload)| key.len() + payload.len()))?;
         for (key, payload) in entries {
-            refuse_empty(
-                payload,
-                fmt::from_fn(|f| write!(f, "cannot write a batch with {}", escape_key(key))),
-            )?;
+            let attempted = fmt::from_fn(|f| write!(f, "cannot write a batch with {}", escape_key(key)));
+            refuse_empty(payload, attempted)?;
         }
         self.commit_batch("write a batch to", |batch| {
             batch.put_all(entries);
@@ -161,7 +172,8 @@ impl AsyncDataStoreWriter for LocalBackend {
             refuse_empty(payload, &attempted)?;
             if !allow_null_bytes && *payload == b"\0" {
                 let text = format!(
-                    "{attempted}: the payload is one NUL byte, which the caller does not allow; nothing was written"
+                    "{attempted}: the payload is one NUL byte, which the caller does not allow; \
+                     nothing was written"
                 );
                 return Err(io::Error::new(ErrorKind::InvalidInput, text));
             }
@@ -178,7 +190,7 @@ impl AsyncDataStoreWriter for LocalBackend {
         });
         match commit.await {
             Ok(outcome) => Ok(outcome.tail.0),
-            // The message is complete and names the key already.
+            // In these two cases, the engine's message is complete and names the key already.
             Err(error) if error.kind() == pentad_engine::ErrorKind::KeyNotFound || old_key == new_key => {
                 Err(error.into())
             }
@@ -191,9 +203,10 @@ impl AsyncDataStoreWriter for LocalBackend {
     }
 
     async fn copy(&self, key: &[u8], target: &Self) -> io::Result<u64> {
+        // A short value that fits the target is copied with one read and one put.
         let fits = |(value, _): &(Value, Expiry)| value.len() as u64 <= target.limits.kv_value_bytes_max;
         let Some((value, expiry)) = self.store.short_entry_for(key, &target.store).filter(fits) else {
-            // This handles long values, and reports every reason not to copy.
+            // The general copy handles long values, and reports every reason not to copy.
             return Ok(Box::pin(pentad_keyspace::copy(&self.directory(), key, &target.directory())).await?);
         };
         let commit = target.commit_merging(|batch| {

@@ -1,7 +1,15 @@
-//! `Directory`: the keyspace of a store on this machine.
+//! `Directory`: implements `Keyspace`, the trait of all backends, for a store of the engine on this machine.
 //!
-//! Invariants: reads copy no value, and are ready at their first poll unless they replay the log for an old commit.
-//! Deadlines go in and come out on the wall clock, even if store time is ahead of it.
+//! Most methods make one call of the engine, and convert its result. The child modules convert batches, views
+//! and watches. Work that takes long, such as a replay of the log, runs on a temporary thread.
+//!
+//! A `Directory` is the main keyspace of its store, or one namespace. A namespace can be dropped while a
+//! handle to it lives, and a new namespace can then take its name. Reads of the current state go through
+//! `Directory::present`, which fails for such a stale handle.
+//!
+//! Invariants: reads copy no value, and are ready at their first poll unless they replay the log for an old
+//! commit. Deadlines go in and come out on the wall clock, even if *store time*, the engine's clock that
+//! never runs backwards, is ahead of it.
 
 mod batch;
 mod direct;
@@ -15,7 +23,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
-use pentad_engine::{Sequence, Store, StreamWriter};
+use pentad_engine::{Sequence, Snapshot, Store, StreamWriter};
 use pentad_keyspace::borrowed::BorrowedBatch;
 use pentad_keyspace::turns::Claim;
 use pentad_keyspace::{
@@ -32,6 +40,7 @@ use crate::options::Limits;
 #[derive(Clone, Debug)]
 pub struct Directory {
     store: Store,
+    /// The name of the namespace when this handle was made. It is empty for the main keyspace.
     name: String,
     limits: Limits,
 }
@@ -51,16 +60,17 @@ impl Directory {
         &self.store
     }
 
+    /// Whether this is the main keyspace, or a namespace that was not dropped.
     fn exists(&self) -> bool {
         self.name.is_empty() || self.store.namespace_name().is_some()
     }
 
-    /// The namespace that has taken the name of this one after a drop.
+    /// If this namespace was dropped: the new namespace that has its name, if there is one.
     fn successor(&self) -> Result<Option<Store>> {
         if self.exists() { Ok(None) } else { batch::find(&self.store, &self.name) }
     }
 
-    /// The store, for a read of the present. Fails after a drop of the namespace, as in every place.
+    /// The store, for a read of its current state. Fails if the namespace was dropped, as all backends do.
     #[doc(hidden)]
     pub fn present(&self) -> Result<&Store> {
         if self.exists() { Ok(&self.store) } else { Err(self.dropped()) }
@@ -77,10 +87,15 @@ impl Directory {
         }
     }
 
+    /// The result of a get that found no value, or failed with `error`. Only such a get pays for the check
+    /// whether the namespace was dropped.
     #[cold]
     fn no_value(&self, error: Option<pentad_engine::Error>) -> Result<Option<Bytes>> {
         self.present()?;
-        error.map_or(Ok(None), |error| Err(keyspace_error(error)))
+        match error {
+            Some(error) => Err(keyspace_error(error)),
+            None => Ok(None),
+        }
     }
 
     /// [`Keyspace::commit`] of one put, without a [`Batch`] in between.
@@ -108,6 +123,7 @@ impl Directory {
         }))
     }
 
+    /// The error for a handle whose namespace was dropped.
     fn dropped(&self) -> Error {
         let name = escape_key(self.name.as_bytes());
         let again = if matches!(self.successor(), Ok(Some(_))) { " and created again" } else { "" };
@@ -115,6 +131,16 @@ impl Directory {
             ErrorKind::KeyNotFound,
             format!("the namespace {name} was dropped{again}; take a new handle"),
         )
+    }
+
+    /// A snapshot of the commit `sequence`. Fails if this namespace was dropped and its successor can be read
+    /// at that commit, because the name then means the successor.
+    fn snapshot_at(&self, sequence: Sequence) -> Result<Snapshot> {
+        let belongs_to_successor = self.successor()?.is_some_and(|successor| successor.at(sequence).is_ok());
+        if belongs_to_successor {
+            return Err(self.dropped());
+        }
+        self.store.at(sequence).map_err(keyspace_error)
     }
 }
 
@@ -141,21 +167,17 @@ impl Keyspace for Directory {
         if let At::Commit(sequence) = at
             && self.store.needs_replay(Sequence(sequence))
         {
-            // Another thread replays the log. The calls of `at` below then find its result.
+            // A replay of the log blocks, so another thread does it. The engine caches the replayed state,
+            // and `snapshot_at` below finds it there.
             let store = self.store.own_keyspace();
             let replay = on_thread("pentad-replay", move |_| store.at(Sequence(sequence)))?;
             replay.await?.map_err(keyspace_error)?;
         }
         let snapshot = match at {
-            At::Now(_) => self.present()?.snapshot(),
-            At::Commit(sequence)
-                if self.successor()?.is_some_and(|new| new.at(Sequence(sequence)).is_ok()) =>
-            {
-                return Err(self.dropped());
-            }
-            At::Commit(sequence) => self.store.at(Sequence(sequence)),
+            At::Now(_) => self.present()?.snapshot().map_err(keyspace_error)?,
+            At::Commit(sequence) => self.snapshot_at(Sequence(sequence))?,
         };
-        Ok(Arc::new(DirectoryView(snapshot.map_err(keyspace_error)?)))
+        Ok(Arc::new(DirectoryView(snapshot)))
     }
 
     async fn get(&self, lookup: Lookup<'_>, _: Consistency) -> Result<Option<Bytes>> {
@@ -175,30 +197,38 @@ impl Keyspace for Directory {
     async fn commit(&self, batch: Batch) -> Result<Outcome> {
         let is_ensured = batch.is_ensured;
         let request = batch.request.clone();
-        let outcome = match batch::of_engine(&self.store, batch).map(|batch| self.store.submit(batch)) {
+        let submitted = batch::to_engine(&self.store, batch).map(|batch| self.store.submit(batch));
+        let result = match submitted {
             Ok(commit) => batch::outcome(commit.await),
             Err(error) => Err(error),
         };
-        outcome.or_else(|error| batch::first_outcome_or(error, &self.store, request))?.ensured(is_ensured)
+        // If this batch repeats a request that has been applied, the outcome of that request replaces an
+        // error.
+        let outcome = result.or_else(|error| batch::first_outcome_or(error, &self.store, request))?;
+        outcome.ensured(is_ensured)
     }
 
     fn commit_borrowed(&self, batch: BorrowedBatch<'_>) -> BoxFuture<'_, Result<Outcome>> {
-        self.store
-            .submit_with(|made| batch::add_borrowed(made, &self.store, batch))
-            .map(batch::outcome)
-            .boxed()
+        let commit =
+            self.store.submit_with(|engine_batch| batch::add_borrowed(engine_batch, &self.store, batch));
+        commit.map(batch::outcome).boxed()
     }
 
     fn commit_borrowed_blocking(&self, batch: BorrowedBatch<'_>) -> Result<Outcome> {
-        batch::outcome(self.store.commit_with(|made| batch::add_borrowed(made, &self.store, batch)))
+        let result =
+            self.store.commit_with(|engine_batch| batch::add_borrowed(engine_batch, &self.store, batch));
+        batch::outcome(result)
     }
 
     fn commit_blocking(&self, batch: Batch) -> Result<Outcome> {
         let is_ensured = batch.is_ensured;
         let request = batch.request.clone();
-        let outcome =
-            batch::of_engine(&self.store, batch).and_then(|batch| batch::outcome(self.store.commit(batch)));
-        outcome.or_else(|error| batch::first_outcome_or(error, &self.store, request))?.ensured(is_ensured)
+        let result =
+            batch::to_engine(&self.store, batch).and_then(|batch| batch::outcome(self.store.commit(batch)));
+        // If this batch repeats a request that has been applied, the outcome of that request replaces an
+        // error.
+        let outcome = result.or_else(|error| batch::first_outcome_or(error, &self.store, request))?;
+        outcome.ensured(is_ensured)
     }
 
     async fn claim(&self, claim: &Claim) -> Result<Option<(Turn, bool)>> {
@@ -207,7 +237,7 @@ impl Keyspace for Directory {
     }
 
     fn upload(&self) -> Result<Box<dyn Upload>> {
-        Ok(Box::new(Stream(self.store.stream().map_err(keyspace_error)?)))
+        Ok(Box::new(StreamUpload(self.store.stream().map_err(keyspace_error)?)))
     }
 
     async fn sync(&self) -> Result<()> {
@@ -221,8 +251,7 @@ impl Keyspace for Directory {
     async fn commits(&self, from: u64) -> Result<Items<Commit>> {
         let commits = self.present()?.commits(Sequence(from)).map_err(keyspace_error)?.map(|commit| {
             let commit = commit.map_err(keyspace_error)?;
-            let changes = commit.changes.into_iter();
-            let changes = changes.map(|(key, value)| Change {
+            let changes = commit.changes.into_iter().map(|(key, value)| Change {
                 key,
                 value: value.map(Bytes::from),
                 deadline: None,
@@ -262,6 +291,7 @@ impl Keyspace for Directory {
     async fn namespace(&self, name: &str, create: bool) -> Result<Option<Arc<dyn Keyspace>>> {
         let mut found = batch::find(&self.store, name)?;
         if found.is_none() && create {
+            // Creating a namespace blocks, so another thread does it.
             let store = self.store.clone();
             let name = name.to_owned();
             let created = on_thread("pentad-create", move |_| store.namespace(&name))?.await?;
@@ -275,8 +305,8 @@ impl Keyspace for Directory {
     }
 
     fn take_backup(&self, to: &std::path::Path) -> Result<Backup> {
-        let taken = self.store.backup(to, &mut |_| ()).map_err(keyspace_error)?.backup;
-        Ok(Backup::new(taken.number, taken.sequence.0, taken.bytes))
+        let backup = self.store.backup(to, &mut |_progress| ()).map_err(keyspace_error)?.backup;
+        Ok(Backup::new(backup.number, backup.sequence.0, backup.bytes))
     }
 
     fn applies_requests_once(&self) -> bool {
@@ -300,9 +330,10 @@ impl Keyspace for Directory {
     }
 }
 
-struct Stream(StreamWriter);
+/// The engine's writer of a long value, as the [`Upload`] of a keyspace.
+struct StreamUpload(StreamWriter);
 
-impl Upload for Stream {
+impl Upload for StreamUpload {
     fn stays_in_memory(&self, more_bytes: usize) -> bool {
         self.0.stays_in_memory(more_bytes)
     }

@@ -1,7 +1,10 @@
-//! `KvBackend` over the engine: text keys, deadlines, counters and compare-and-swap.
+//! Implements `KvBackend` for a local store: text keys, deadlines, counters and compare-and-swap.
 //!
-//! Invariant: each call is one batch with its conditions, which the engine checks atomically with the commit.
-//! Limits with an error variant of their own are checked here, before the engine is called.
+//! A write first checks the lengths of its key and value here, because `KvError` has variants of its own for
+//! them. It then submits one batch to the engine, and waits for the commit.
+//!
+//! Invariant: each write is one batch with its conditions, which the engine checks atomically with the
+//! commit. The limit on the number of keys is such a condition.
 
 use std::time::Duration;
 

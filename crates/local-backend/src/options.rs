@@ -1,7 +1,14 @@
-//! `LocalOptions`: the options of the engine together with the limits of the interfaces.
+//! `LocalOptions`: the options of the engine, together with limits on keys and values. It opens a
+//! `LocalBackend`.
 //!
-//! Invariant: a limit that is set here is known to the engine, which enforces it for all interfaces, and to
-//! the interfaces that have an error variant for it.
+//! An open passes the limits on in two ways:
+//!
+//! - The engine gets `key_bytes_max` and `value_bytes_max`, and enforces them for all interfaces.
+//! - The backend gets [`Limits`]. With them, `KvBackend` reports a long key or value by its own error
+//!   variants, and applies the two `kv_` limits, which hold for that interface alone.
+//!
+//! Invariant: a limit on the length of all keys or values that is set here reaches both the engine and the
+//! backend.
 
 use std::path::Path;
 
@@ -24,6 +31,7 @@ use crate::backend::LocalBackend;
 #[must_use = "options do nothing until a store is opened with them"]
 pub struct LocalOptions {
     engine: Options,
+    // Each limit is `None` until its setter is called.
     key_bytes_max: Option<usize>,
     value_bytes_max: Option<u64>,
     kv_value_bytes_max: Option<u64>,
@@ -35,7 +43,7 @@ pub struct LocalOptions {
 pub(crate) struct Limits {
     /// Longest key in bytes.
     pub(crate) key_bytes_max: usize,
-    /// Longest value that `KvBackend` accepts, in bytes; never above `value_bytes_max`.
+    /// Longest value that `KvBackend` accepts, in bytes. It is never above [`LocalOptions::value_bytes_max`].
     pub(crate) kv_value_bytes_max: u64,
     /// The most live keys that `KvBackend` may leave in the store.
     pub(crate) kv_keys_max: Option<u64>,
@@ -54,16 +62,17 @@ impl LocalOptions {
         &self.engine
     }
 
-    /// The engine's defaults, and no limits beyond those of the contract.
+    /// The engine's default options, without any further limit.
     pub fn new() -> Self {
         Self::default()
     }
 
     /// The options of the engine, such as durability, alignment, retention and segment size.
     ///
-    /// Set limits on keys and values with [`key_bytes_max`](Self::key_bytes_max) and
-    /// [`value_bytes_max`](Self::value_bytes_max) instead, which override those in `options`: `KvBackend`
-    /// then reports them with its own error variants.
+    /// Do not set limits on keys and values in `options`. Set them with
+    /// [`key_bytes_max`](Self::key_bytes_max) and [`value_bytes_max`](Self::value_bytes_max), so that
+    /// `KvBackend` reports a violation with its own error variants. These two setters override the limits in
+    /// `options`.
     pub fn engine(mut self, options: Options) -> Self {
         self.engine = options;
         self
@@ -144,6 +153,7 @@ impl LocalOptions {
         Ok(LocalBackend { store: self.engine_with_limits().open_damaged(path)?, limits: self.limits() })
     }
 
+    /// The options of the engine, with the limits that were set here in place of its own.
     fn engine_with_limits(&self) -> Options {
         let mut engine = self.engine.clone();
         if let Some(bytes) = self.key_bytes_max {
@@ -155,6 +165,7 @@ impl LocalOptions {
         engine
     }
 
+    /// The limits for the backend, with defaults for those that were not set.
     fn limits(&self) -> Limits {
         let value_bytes_max = self.value_bytes_max.unwrap_or(VALUE_BYTES_MAX);
         Limits {

@@ -1,7 +1,12 @@
-//! `StoreEngine` over the engine: synchronous methods that wait for the disk.
+//! Implements `StoreEngine` for a local store. This interface is synchronous, so a write blocks until its
+//! commit has finished.
 //!
-//! Invariant: every call is one commit or reads one consistent view. Returned values are `Bytes` that borrow
-//! from the store's memory map.
+//! A write returns the *sequence* of its commit. A caller can read that commit again by its sequence from the
+//! *batch log*, the recent commits that the store retains until they are pruned. Errors are plain messages:
+//! `text` converts an engine error.
+//!
+//! Invariant: every call is one commit, or reads one consistent view. A value that is returned as `Bytes`
+//! borrows from the store's memory map.
 
 use bytes::Bytes;
 use pentad_engine::{Batch, Sequence};
@@ -11,7 +16,7 @@ use crate::backend::{LocalBackend, put_pairs};
 use crate::errors::text;
 
 impl LocalBackend {
-    /// Commits `batch` with a sequence, even if it changes nothing, and returns the sequence.
+    /// Commits `batch`, and returns its sequence. The batch takes a sequence even if it changes nothing.
     fn commit_numbered(&self, mut batch: Batch) -> Result<u64, String> {
         batch.always().limit_operations();
         let outcome = self.store.commit(batch).map_err(text)?;
@@ -41,7 +46,8 @@ impl StoreEngine for LocalBackend {
         forward: bool,
     ) -> Result<Vec<(Bytes, Bytes)>, String> {
         let Some(bounds) = scan_bounds(start, end, limit) else { return Ok(Vec::new()) };
-        self.store.range::<&[u8]>(bounds).into_pairs(!forward, limit).map_err(text)
+        let from_back = !forward;
+        self.store.range::<&[u8]>(bounds).into_pairs(from_back, limit).map_err(text)
     }
 
     fn delete_batch(&self, keys: &[&[u8]]) -> Result<u64, String> {
@@ -73,8 +79,13 @@ impl StoreEngine for LocalBackend {
 
     fn get_many(&self, keys: &[&[u8]]) -> Result<Vec<(Vec<u8>, Option<Vec<u8>>)>, String> {
         let mut pairs = Vec::with_capacity(keys.len());
-        let copy = |value: Option<&[u8]>| pairs.push((keys[pairs.len()].to_vec(), value.map(<[u8]>::to_vec)));
-        self.store.with_values(keys, copy).map_err(text)?;
+        // The engine lends the values in the order of `keys`, so the number of pairs is the index of the next
+        // key.
+        let push_pair = |value: Option<&[u8]>| {
+            let key = keys[pairs.len()];
+            pairs.push((key.to_vec(), value.map(<[u8]>::to_vec)));
+        };
+        self.store.with_values(keys, push_pair).map_err(text)?;
         Ok(pairs)
     }
 }
