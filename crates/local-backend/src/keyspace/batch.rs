@@ -1,4 +1,9 @@
-//! Converts a keyspace batch to an engine batch, and the outcome back.
+//! Converts the batches of the keyspace to batches of the engine, and the engine's outcome back.
+//!
+//! `Directory` calls these functions for its commits. The two crates have types of the same names, so the
+//! engine's types carry the prefix `engine::` here. [`to_engine`] converts an owned batch step by step.
+//! [`add_borrowed`] converts a simpler batch that borrows its keys and values from the caller. [`outcome`]
+//! converts the result.
 
 use pentad_engine::{self as engine, Payload, Sequence, StagedStream, Store, Timestamp};
 use pentad_keyspace::borrowed::{BorrowedBatch, Writes};
@@ -10,7 +15,7 @@ use pentad_traits::BatchOp;
 use crate::backend::{COPIED_BYTES_MAX, put_pairs};
 use crate::errors::{keyspace_error, of_commit};
 
-/// The namespace `name` of the store. The empty name is the main keyspace.
+/// The namespace `name` of the store; `None` if it does not exist. The empty name is the main keyspace.
 pub(super) fn find(store: &Store, name: &str) -> Result<Option<Store>> {
     if name.is_empty() {
         Ok(Some(store.own_keyspace()))
@@ -20,32 +25,35 @@ pub(super) fn find(store: &Store, name: &str) -> Result<Option<Store>> {
 }
 
 /// Converts `batch` to a batch of the engine.
-pub(super) fn of_engine(store: &Store, batch: Batch) -> Result<engine::Batch> {
-    let key_bytes = |step: &Step| if let Step::Put { key, .. } = step { key.len() } else { 0 };
-    let mut made = engine::Batch::with_capacity(batch.steps.len(), batch.steps.iter().map(key_bytes).sum());
-    add_steps(&mut made, store, batch.steps, batch.is_ensured)?;
-    made.in_turn(batch.turn).as_request(batch.request);
-    made.set_impatient(batch.is_impatient);
+pub(super) fn to_engine(store: &Store, batch: Batch) -> Result<engine::Batch> {
+    let put_key_length = |step: &Step| if let Step::Put { key, .. } = step { key.len() } else { 0 };
+    let key_bytes = batch.steps.iter().map(put_key_length).sum();
+    let mut engine_batch = engine::Batch::with_capacity(batch.steps.len(), key_bytes);
+    add_steps(&mut engine_batch, store, batch.steps, batch.is_ensured)?;
+    engine_batch.in_turn(batch.turn).as_request(batch.request);
+    engine_batch.set_impatient(batch.is_impatient);
     if batch.previous {
-        made.with_previous();
+        engine_batch.with_previous();
     }
     if batch.merges_hashes {
-        made.merge_hashes();
+        engine_batch.merge_hashes();
     }
     if batch.always {
-        made.always();
+        engine_batch.always();
     }
     if let Some(keys) = batch.keys_max {
-        made.limit_keys(keys);
+        engine_batch.limit_keys(keys);
     }
     if let Some(durability) = durability_of(batch.durability) {
-        made.durability(durability);
+        engine_batch.durability(durability);
     }
-    Ok(made)
+    Ok(engine_batch)
 }
 
+/// Adds `steps` to `engine_batch`. With `is_ensured`, a failed condition on a key makes the commit fail with
+/// an error. Without it, the outcome only says that the batch was not applied.
 pub(super) fn add_steps(
-    made: &mut engine::Batch,
+    engine_batch: &mut engine::Batch,
     store: &Store,
     steps: Vec<Step>,
     is_ensured: bool,
@@ -54,79 +62,85 @@ pub(super) fn add_steps(
     for step in steps {
         match step {
             Step::InNamespace(name) => {
-                made.in_namespace(&find(store, &name)?.ok_or_else(|| absent(store, &name))?)
+                let namespace = find(store, &name)?.ok_or_else(|| no_such_namespace(store, &name))?;
+                engine_batch.in_namespace(&namespace)
             }
-            // The engine's error names the key.
-            Step::When { key, expect } if is_ensured => made.ensure(key, expect_of(expect)),
-            Step::When { key, expect } => made.when(key, expect_of(expect)),
-            Step::WhenRange { range, keys, since } => made.when_range(range, keys, Sequence(since)),
-            Step::Put { key, value, expiry } => made.put_expiring(key, payload(value)?, expiry_of(expiry)),
-            Step::PutHashed { hash, value } => made.put_hashed(hash, payload(value)?),
-            Step::Delete { key } => made.delete(key),
-            Step::DeleteWithHashed { key } => made.delete_with_hashed(key),
-            Step::DeleteHashed { hash } => made.delete_hashed(hash),
-            Step::DeleteRange { range } => made.delete_range(range),
-            Step::Increment { key, delta } => made.increment(key, delta),
-            Step::SetExpiry { key, expiry } => made.set_expiry(key, expiry_of(expiry)),
-            Step::Rename { from, to } => made.rename(from, to),
-            Step::DropNamespace(name) => made.drop_namespace(&name),
+            // The engine raises this error itself, because it can name the key that failed.
+            Step::When { key, expect } if is_ensured => engine_batch.ensure(key, expect_of(expect)),
+            Step::When { key, expect } => engine_batch.when(key, expect_of(expect)),
+            Step::WhenRange { range, keys, since } => engine_batch.when_range(range, keys, Sequence(since)),
+            Step::Put { key, value, expiry } => {
+                engine_batch.put_expiring(key, payload(value)?, expiry_of(expiry))
+            }
+            Step::PutHashed { hash, value } => engine_batch.put_hashed(hash, payload(value)?),
+            Step::Delete { key } => engine_batch.delete(key),
+            Step::DeleteWithHashed { key } => engine_batch.delete_with_hashed(key),
+            Step::DeleteHashed { hash } => engine_batch.delete_hashed(hash),
+            Step::DeleteRange { range } => engine_batch.delete_range(range),
+            Step::Increment { key, delta } => engine_batch.increment(key, delta),
+            Step::SetExpiry { key, expiry } => engine_batch.set_expiry(key, expiry_of(expiry)),
+            Step::Rename { from, to } => engine_batch.rename(from, to),
+            Step::DropNamespace(name) => engine_batch.drop_namespace(&name),
         };
     }
     Ok(())
 }
 
-pub(super) fn add_borrowed(made: &mut engine::Batch, store: &Store, batch: BorrowedBatch<'_>) {
-    // The engine always reports the tail.
+/// Adds the writes and the options of `batch` to `engine_batch`.
+pub(super) fn add_borrowed(engine_batch: &mut engine::Batch, store: &Store, batch: BorrowedBatch<'_>) {
+    // `tail` asks for the end of the log in the outcome. The engine always reports it.
     let BorrowedBatch { writes, tail: _, always, keys_max, merges_hashes } = batch;
     match writes {
         Writes::Put { key, value, expiry } => {
-            made.put_expiring(key, value, expiry_of(store, expiry));
+            engine_batch.put_expiring(key, value, expiry_of(store, expiry));
         }
         Writes::PutSlices(rows) => {
-            made.put_all(rows);
+            engine_batch.put_all(rows);
         }
-        Writes::PutBytes(rows) => put_pairs(made, rows),
+        Writes::PutBytes(rows) => put_pairs(engine_batch, rows),
         Writes::PutHashed(rows) => {
-            made.put_all_hashed(rows);
+            engine_batch.put_all_hashed(rows);
         }
         Writes::Delete(keys) => {
             for key in keys {
-                made.delete(key);
+                engine_batch.delete(key);
             }
         }
         Writes::DeleteWithHashed(keys) => {
             for key in keys {
-                made.delete_with_hashed(key);
+                engine_batch.delete_with_hashed(key);
             }
         }
         Writes::DeleteHashed(hashes) => {
             for hash in hashes {
-                made.delete_hashed(*hash);
+                engine_batch.delete_hashed(*hash);
             }
         }
         Writes::Mixed(operations) => {
             for operation in operations {
                 match operation {
+                    // Copying a short value is faster than cloning its `Bytes`.
                     BatchOp::Insert { key, value } if value.len() <= COPIED_BYTES_MAX => {
-                        made.put(key, &value[..])
+                        engine_batch.put(key, &value[..])
                     }
-                    BatchOp::Insert { key, value } => made.put(key, value.clone()),
-                    BatchOp::Delete { key } => made.delete(key),
+                    BatchOp::Insert { key, value } => engine_batch.put(key, value.clone()),
+                    BatchOp::Delete { key } => engine_batch.delete(key),
                 };
             }
         }
     }
     if merges_hashes {
-        made.merge_hashes();
+        engine_batch.merge_hashes();
     }
     if always {
-        made.always();
+        engine_batch.always();
     }
     if let Some(keys) = keys_max {
-        made.limit_keys(keys);
+        engine_batch.limit_keys(keys);
     }
 }
 
+/// The engine's durability; `None` leaves the choice to the options of the store.
 pub(super) fn durability_of(durability: Durability) -> Option<engine::Durability> {
     match durability {
         Durability::Default => None,
@@ -135,6 +149,7 @@ pub(super) fn durability_of(durability: Durability) -> Option<engine::Durability
     }
 }
 
+/// The engine's expiry. A deadline moves from the wall clock to the store's own clock, which may be ahead.
 #[inline]
 pub(super) fn expiry_of(store: &Store, expiry: Expiry) -> engine::Expiry {
     match expiry {
@@ -144,7 +159,7 @@ pub(super) fn expiry_of(store: &Store, expiry: Expiry) -> engine::Expiry {
     }
 }
 
-fn absent(store: &Store, name: &str) -> Error {
+fn no_such_namespace(store: &Store, name: &str) -> Error {
     let name = escape_key(name.as_bytes());
     let path = store.path().display();
     Error::new(ErrorKind::KeyNotFound, format!("there is no namespace {name} in {path}; nothing was written"))
@@ -159,6 +174,7 @@ fn expect_of(expect: Expect) -> engine::Expect {
     }
 }
 
+/// The engine's value for a put. Fails for a staged upload that another kind of backend has made.
 fn payload(value: Content) -> Result<Payload<'static>> {
     Ok(match value {
         Content::Bytes(bytes) => bytes.into(),
@@ -166,9 +182,10 @@ fn payload(value: Content) -> Result<Payload<'static>> {
     })
 }
 
-pub(super) fn outcome(outcome: engine::Result<engine::Outcome>) -> Result<Outcome> {
+/// Converts the result of an engine commit.
+pub(super) fn outcome(result: engine::Result<engine::Outcome>) -> Result<Outcome> {
     let engine::Outcome { applied, sequence, tail, deleted, counter, renewed, previous, .. } =
-        outcome.map_err(of_commit)?;
+        result.map_err(of_commit)?;
     Ok(Outcome {
         applied,
         sequence: sequence.map(u64::from),
@@ -180,9 +197,12 @@ pub(super) fn outcome(outcome: engine::Result<engine::Outcome>) -> Result<Outcom
     })
 }
 
-/// The answer to a failed commit: the first outcome of its request if there is one, and otherwise `error`. A repeat can
-/// fail before the engine has seen its id, or with its group, because the first attempt may have dropped its namespace
-/// or filled the disk.
+/// The answer to a commit that has failed with `error`.
+///
+/// A client may repeat a batch under the same `request` id, and must then get the outcome of the first
+/// attempt. But a repeat can fail before the engine looks at its id, or together with its commit group: the
+/// first attempt may have dropped the namespace, or filled the disk. So this returns the recorded outcome of
+/// the request if there is one, and otherwise `error`.
 pub(super) fn first_outcome_or(error: Error, store: &Store, request: Option<Bytes>) -> Result<Outcome> {
     match request.and_then(|id| store.result_of_request(id)) {
         Some(first) => outcome(first),

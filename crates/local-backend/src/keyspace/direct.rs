@@ -1,4 +1,11 @@
-//! The direct path of a transaction: the engine reads for it, and validates and commits its drafts.
+//! The *direct path*: how a transaction of `pentad-keyspace` uses an engine in the same process.
+//!
+//! The transaction reads its snapshot without futures ([`DirectView`], [`DirectRows`]). It collects its reads
+//! and its buffered writes in one *draft* for each namespace. The commit then has two steps:
+//!
+//! 1. The transaction asks `can_validate` whether each of its views is a snapshot of this store.
+//! 2. It hands over the drafts, and `add_drafts` turns them into one batch. The engine commits that batch
+//!    only if the reads still hold.
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
@@ -13,16 +20,19 @@ use crate::errors::keyspace_error;
 
 impl DirectView for DirectoryView {
     fn value(&self, key: &[u8]) -> Result<Option<Bytes>> {
-        Ok(self.0.get(key).map_err(keyspace_error)?.map(Bytes::from))
+        let Self(snapshot) = self;
+        Ok(snapshot.get(key).map_err(keyspace_error)?.map(Bytes::from))
     }
 
     fn deadline(&self, key: &[u8]) -> Result<Option<u64>> {
-        let deadline = self.0.deadline(key).map_err(keyspace_error)?;
-        Ok(deadline.map(|deadline| self.0.to_wall_time(deadline).0))
+        let Self(snapshot) = self;
+        let deadline = snapshot.deadline(key).map_err(keyspace_error)?;
+        Ok(deadline.map(|deadline| snapshot.to_wall_time(deadline).0))
     }
 
     fn range(&self, span: &Span) -> Box<dyn DirectRows> {
-        Box::new(EngineRows(self.0.rows_of_transaction(span)))
+        let Self(snapshot) = self;
+        Box::new(EngineRows { range: snapshot.rows_of_transaction(span) })
     }
 
     fn memory(&self) -> Memory {
@@ -30,59 +40,74 @@ impl DirectView for DirectoryView {
     }
 }
 
-struct EngineRows(Range);
+/// A range of the engine as the stored rows of a transaction.
+struct EngineRows {
+    range: Range,
+}
 
 impl DirectRows for EngineRows {
     fn next_from(&mut self, end: End) -> Option<Result<Row>> {
-        let row = self.0.next_bytes(end == End::Back, keyspace_error)?;
+        let row = self.range.next_bytes(end == End::Back, keyspace_error)?;
         Some(row.map(|(key, value)| Row { key, value: Some(value), deadline: None }))
     }
 
     fn seek_past(&mut self, gap: &Span, end: End) {
-        self.0.seek_past(gap, end);
+        self.range.seek_past(gap, end);
     }
 
     fn restart(&mut self, span: &Span) {
-        self.0.restart_in(span);
+        self.range.restart_in(span);
     }
 }
 
 impl DirectKeyspace for Directory {
     fn can_validate(&self, name: &str, view: &dyn View) -> bool {
         let Some(snapshot) = snapshot_of(view) else { return false };
-        // The names are usually empty, and `memcmp` is slow on their dangling pointers.
-        if name.bytes().eq(self.name.bytes()) {
+        // This avoids `==`: the names are usually empty, and `memcmp` is slow on their dangling pointers.
+        let is_own_name = name.bytes().eq(self.name.bytes());
+        if is_own_name {
             return self.store.is_source_of(snapshot);
         }
-        matches!(batch::find(&self.store, name), Ok(Some(namespace)) if namespace.is_source_of(snapshot))
+        match batch::find(&self.store, name) {
+            Ok(Some(namespace)) => namespace.is_source_of(snapshot),
+            Ok(None) | Err(_) => false,
+        }
     }
 
     fn submit_drafts(&self, drafts: Drafts<'_>) -> Result<BoxFuture<'static, Result<Outcome>>> {
-        let mut made = Batch::new();
-        add_drafts(&mut made, &self.store, drafts)?;
-        Ok(self.store.submit(made).map(batch::outcome).boxed())
+        let mut engine_batch = Batch::new();
+        add_drafts(&mut engine_batch, &self.store, drafts)?;
+        Ok(self.store.submit(engine_batch).map(batch::outcome).boxed())
     }
 
     fn commit_drafts(&self, drafts: Drafts<'_>) -> Result<Outcome> {
-        batch::outcome(self.store.try_commit_with(|made| add_drafts(made, &self.store, drafts))?)
+        // The `?` returns an error of `add_drafts`. No commit was tried then.
+        let committed =
+            self.store.try_commit_with(|engine_batch| add_drafts(engine_batch, &self.store, drafts))?;
+        batch::outcome(committed)
     }
 }
 
+/// The engine's snapshot behind `view`; `None` if `view` is not a [`DirectoryView`].
 fn snapshot_of(view: &dyn View) -> Option<&Snapshot> {
-    Some(&view.implementation()?.downcast_ref::<DirectoryView>()?.0)
+    let DirectoryView(snapshot) = view.implementation()?.downcast_ref::<DirectoryView>()?;
+    Some(snapshot)
 }
 
-fn add_drafts(made: &mut Batch, store: &Store, drafts: Drafts<'_>) -> Result<()> {
-    store.prepare_for_transaction(made, batch::durability_of(drafts.durability), drafts.turn);
-    made.set_exclusive(drafts.is_exclusive);
-    made.set_impatient(drafts.is_impatient);
+/// Fills the empty `engine_batch` with the options of the commit, the draft of each namespace, and the
+/// further puts in `drafts.steps`.
+fn add_drafts(engine_batch: &mut Batch, store: &Store, drafts: Drafts<'_>) -> Result<()> {
+    store.prepare_for_transaction(engine_batch, batch::durability_of(drafts.durability), drafts.turn);
+    engine_batch.set_exclusive(drafts.is_exclusive);
+    engine_batch.set_impatient(drafts.is_impatient);
     for NamespaceDraft { view, reads, writes } in drafts.namespaces {
         let snapshot = snapshot_of(view).expect("the directory can validate the view");
         let expiry_of = |expiry| batch::expiry_of(store, expiry);
-        store.add_draft(made, snapshot, reads, writes, expiry_of).map_err(keyspace_error)?;
+        store.add_draft(engine_batch, snapshot, reads, writes, expiry_of).map_err(keyspace_error)?;
     }
     if !drafts.steps.is_empty() {
-        batch::add_steps(made, store, drafts.steps, false)?;
+        let is_ensured = false;
+        batch::add_steps(engine_batch, store, drafts.steps, is_ensured)?;
     }
     Ok(())
 }

@@ -1,4 +1,9 @@
-//! The figures, the maintenance and the backups of a directory, for its server.
+//! Implements `Files` for `Directory`: the statistics, the maintenance and the backups that a server offers
+//! to its operators.
+//!
+//! Most methods call the engine, and copy its answer into a type of `pentad-keyspace`. `metrics` names the
+//! figures that a server exports. `lend_backup` starts a thread that keeps the files of a backup while the
+//! server sends them.
 //!
 //! Invariant: the name of a metric never changes its meaning, because dashboards and alerts depend on it.
 
@@ -86,11 +91,17 @@ impl Files for Directory {
 
     fn report(&self) -> Report {
         let stats = self.store.stats();
-        let checkpoint =
-            stats.checkpoint_failure.iter().map(|why| format!("No checkpoint could be written: {why}"));
-        let poisoned =
-            stats.poisoned.then(|| "The disk has failed, and the store accepts no writes.".to_owned());
-        let overridden = self.check_options().err().map(|why| format!("A setting may not hold: {why}"));
+        let mut warnings = Vec::new();
+        if let Some(why) = &stats.checkpoint_failure {
+            warnings.push(format!("No checkpoint could be written: {why}"));
+        }
+        warnings.extend(stats.upkeep_failures);
+        if stats.poisoned {
+            warnings.push("The disk has failed, and the store accepts no writes.".to_owned());
+        }
+        if let Err(why) = self.check_options() {
+            warnings.push(format!("A setting may not hold: {why}"));
+        }
         Report {
             keys: stats.keys,
             disk_bytes: stats.disk_bytes,
@@ -100,12 +111,14 @@ impl Files for Directory {
             segments: stats.segments,
             compactions: stats.compactions,
             namespaces_fault: stats.namespaces_fault,
-            warnings: checkpoint.chain(stats.upkeep_failures).chain(poisoned).chain(overridden).collect(),
+            warnings,
         }
     }
 
     fn metrics(&self, add: &mut dyn FnMut(&'static str, &str, &dyn Display)) {
         let stats = self.store.stats();
+
+        // Gauges: the current state of the store.
         for (name, help, value) in [
             ("pentad_store_keys", "Live keys.", stats.keys),
             ("pentad_store_sequence", "Sequence number of the last commit.", stats.sequence.0),
@@ -138,6 +151,7 @@ impl Files for Directory {
         ] {
             add(name, help, &value);
         }
+        // Only a store with a size bound has these metrics.
         if let Some(size) = self.size() {
             add(
                 "pentad_store_size_bytes",
@@ -153,6 +167,8 @@ impl Files for Directory {
         }
         let age = stats.oldest_snapshot_age.unwrap_or_default().as_secs_f64();
         add("pentad_store_oldest_snapshot_seconds", "Age of the oldest open snapshot.", &age);
+
+        // Counters: the work that the store has done.
         for (name, help, value) in [
             ("pentad_store_commits_total", "Commits since the store was opened.", stats.commits),
             ("pentad_store_syncs_total", "Syncs of the log of the store.", stats.syncs),
@@ -176,7 +192,7 @@ impl Files for Directory {
     fn compact(&self, observer: Observer<'_>) -> Result<Compacted> {
         let report = self
             .store
-            .compact_with(&mut |it: Progress| observer(it.done_bytes, it.total_bytes))
+            .compact_with(&mut |progress: Progress| observer(progress.done_bytes, progress.total_bytes))
             .map_err(keyspace_error)?;
         Ok(Compacted {
             segments_before: report.segments_before,
@@ -190,7 +206,8 @@ impl Files for Directory {
     }
 
     fn verify(&self, observer: Observer<'_>) -> Result<Verified> {
-        let report = self.store.verify(&mut |it: Progress| observer(it.done_bytes, it.total_bytes));
+        let report =
+            self.store.verify(&mut |progress: Progress| observer(progress.done_bytes, progress.total_bytes));
         let VerifyReport { segments, frames, entries, bytes, damage, .. } = report.map_err(keyspace_error)?;
         let damage = damage.into_iter().map(|engine::Damage { file, offset, sequence, key, what }| Damage {
             file: file.display().to_string(),
@@ -204,21 +221,23 @@ impl Files for Directory {
 
     fn lend_backup(&self) -> Result<Arc<dyn BackupFiles>> {
         let store = self.store.clone();
-        let (lend, lent) = mpsc::channel();
-        let (release, released) = mpsc::channel();
-        // This thread keeps the files until `release` is dropped with the backup.
+        let (backup_sender, backup_receiver) = mpsc::channel();
+        let (release_sender, release_receiver) = mpsc::channel();
+        // The engine keeps the files of a backup only until the closure returns. So this thread hands the
+        // backup over, and then waits in the closure until `release_sender` is dropped.
         let keeper = on_thread("pentad-backup", move |_| {
             store.lend_backup(|backup| {
-                let sent = lend.send(backup);
-                let _disconnected = released.recv();
+                let sent = backup_sender.send(backup);
+                let _disconnected = release_receiver.recv();
                 drop(sent);
             })
         })?;
-        let Ok(backup) = lent.recv() else {
+        let Ok(backup) = backup_receiver.recv() else {
+            // The thread has ended without a backup. Its result has the reason.
             wait(keeper)?.map_err(keyspace_error)?;
             return Err(Error::new(ErrorKind::Other, "the store has lent no backup"));
         };
-        Ok(Arc::new(Lent { backup, _release: release }))
+        Ok(Arc::new(PinnedBackup { backup, _release: release_sender }))
     }
 
     fn hold_log(&self, backup: &str, copied: u64) -> bool {
@@ -226,13 +245,14 @@ impl Files for Directory {
     }
 }
 
-struct Lent {
+/// A backup whose files stay readable, and hold up compaction, until this value is dropped.
+struct PinnedBackup {
     backup: LentBackup,
     /// Dropping this sender ends the thread that keeps the files.
     _release: mpsc::Sender<()>,
 }
 
-impl BackupFiles for Lent {
+impl BackupFiles for PinnedBackup {
     fn record(&self) -> &[u8] {
         self.backup.record()
     }

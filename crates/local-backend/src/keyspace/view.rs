@@ -1,4 +1,11 @@
-//! `DirectoryView`: a snapshot of the engine as a view.
+//! `DirectoryView`: implements the keyspace's `View` for a snapshot of the engine.
+//!
+//! `Directory::view` creates it. Each read calls the snapshot, and converts the result. Values stay in the
+//! store's memory map, and are not copied. The engine keeps times on its own clock, which never runs
+//! backwards, so deadlines and the time of the view are converted to the wall clock.
+//!
+//! A `Lookup` names a key, a hash, or both. The engine has a method for each kind: `get`, `get_hashed` and
+//! `get_with_hashed`.
 
 use std::sync::Arc;
 
@@ -16,25 +23,31 @@ use crate::errors::keyspace_error;
 pub struct DirectoryView(pub Snapshot);
 
 impl DirectoryView {
+    #[inline]
+    fn snapshot(&self) -> &Snapshot {
+        &self.0
+    }
+
     /// Applies the direction and the limit of `scan` to `rows`, and adds their deadlines if it asks for them.
     fn rows(
         &self,
         scan: &Scan,
         rows: impl DoubleEndedIterator<Item = pentad_engine::Result<Row>> + Send + 'static,
     ) -> Items<Row> {
-        let snapshot = scan.deadlines.then(|| self.0.clone());
-        let row = move |row: pentad_engine::Result<Row>| {
+        // The rows of the engine have no deadlines, so each deadline costs a lookup.
+        let deadline_source = scan.deadlines.then(|| self.snapshot().clone());
+        let finish_row = move |row: pentad_engine::Result<Row>| {
             let mut row = row.map_err(keyspace_error)?;
-            if let Some(snapshot) = &snapshot {
+            if let Some(snapshot) = &deadline_source {
                 let info = snapshot.entry_info(&row.key).map_err(keyspace_error)?;
                 row.deadline = on_the_wall_clock(snapshot, info.and_then(|info| info.deadline));
             }
             Ok(row)
         };
         if scan.reverse {
-            stream::iter(rows.rev().take(scan.limit).map(row)).boxed()
+            stream::iter(rows.rev().take(scan.limit).map(finish_row)).boxed()
         } else {
-            stream::iter(rows.take(scan.limit).map(row)).boxed()
+            stream::iter(rows.take(scan.limit).map(finish_row)).boxed()
         }
     }
 }
@@ -42,38 +55,43 @@ impl DirectoryView {
 #[async_trait]
 impl View for DirectoryView {
     fn sequence(&self) -> u64 {
-        self.0.sequence().0
+        self.snapshot().sequence().0
     }
 
     fn time(&self) -> u64 {
-        self.0.to_wall_time(self.0.time()).0
+        self.snapshot().to_wall_time(self.snapshot().time()).0
     }
 
     fn alignment_bytes(&self) -> usize {
-        self.0.alignment_bytes()
+        self.snapshot().alignment_bytes()
     }
 
     fn restored_at(&self) -> Option<u64> {
-        self.0.restored_at().map(|time| time.0)
+        self.snapshot().restored_at().map(|time| time.0)
     }
 
     async fn get(&self, lookup: Lookup<'_>) -> Result<Option<Bytes>> {
         let value = match lookup {
-            Lookup::Key(key) => self.0.get(key),
-            Lookup::KeyOrHash(key) => self.0.get_with_hashed(key),
-            Lookup::Hash(hash) => self.0.get_hashed(hash),
+            Lookup::Key(key) => self.snapshot().get(key),
+            Lookup::KeyOrHash(key) => self.snapshot().get_with_hashed(key),
+            Lookup::Hash(hash) => self.snapshot().get_hashed(hash),
         };
         Ok(value.map_err(keyspace_error)?.map(Bytes::from))
     }
 
     async fn get_many(&self, lookups: &[Lookup<'_>]) -> Result<Vec<Option<Bytes>>> {
-        // A batched lookup of keys is much faster than single lookups. It serves one kind of lookup: `KeyOrHash` if
-        // there is any, and otherwise `Key`.
+        // A batched lookup is much faster than single lookups, but serves only one kind of lookup. The batch
+        // takes the `KeyOrHash` lookups if there are any, and otherwise the `Key` lookups.
         let has_hashed = lookups.iter().any(|lookup| matches!(lookup, Lookup::KeyOrHash(_)));
         let batched = |lookup| batched_key(lookup, has_hashed);
         let keys: Vec<&[u8]> = lookups.iter().filter_map(batched).collect();
-        let found = if has_hashed { self.0.get_many_with_hashed(&keys) } else { self.0.get_many(&keys) };
+        let found = if has_hashed {
+            self.snapshot().get_many_with_hashed(&keys)
+        } else {
+            self.snapshot().get_many(&keys)
+        };
         let mut found = found.map_err(keyspace_error)?.into_iter();
+        // Restore the order of `lookups`. Each lookup outside of the batch is read alone.
         let mut values = Vec::with_capacity(lookups.len());
         for lookup in lookups {
             values.push(match batched(lookup) {
@@ -86,9 +104,9 @@ impl View for DirectoryView {
 
     async fn info(&self, lookup: Lookup<'_>) -> Result<Option<Info>> {
         let info = match lookup {
-            Lookup::Key(key) => self.0.entry_info(key),
-            Lookup::KeyOrHash(key) => self.0.entry_info_with_hashed(key),
-            Lookup::Hash(hash) => self.0.entry_info_hashed(hash),
+            Lookup::Key(key) => self.snapshot().entry_info(key),
+            Lookup::KeyOrHash(key) => self.snapshot().entry_info_with_hashed(key),
+            Lookup::Hash(hash) => self.snapshot().entry_info_hashed(hash),
         };
         Ok(info.map_err(keyspace_error)?.map(|info| Info {
             sequence: info.sequence.0,
@@ -96,7 +114,7 @@ impl View for DirectoryView {
             versions: info.versions,
             length: info.length,
             checksum: u32::from_le_bytes(info.checksum),
-            deadline: on_the_wall_clock(&self.0, info.deadline),
+            deadline: on_the_wall_clock(self.snapshot(), info.deadline),
             offset: info.log_offset.0,
         }))
     }
@@ -106,6 +124,8 @@ impl View for DirectoryView {
     }
 
     async fn pieces_from(&self, lookup: Lookup<'_>, start: u64) -> Result<Option<Items<Bytes>>> {
+        // The engine reads in pieces only by key. That serves `KeyOrHash` too if both lookups find the same
+        // entry. Otherwise the whole value becomes one piece.
         let key = match lookup {
             Lookup::Key(key) => key,
             Lookup::KeyOrHash(key) if self.info(Lookup::Key(key)).await? == self.info(lookup).await? => key,
@@ -114,35 +134,38 @@ impl View for DirectoryView {
                 return Ok(value.map(|value| skip_bytes(stream::iter([Ok(value)]).boxed(), start)));
             }
         };
-        // A reader verifies piece by piece, so the first byte does not wait for the checksum of the last.
-        let Some(reader) = self.0.reader(key).map_err(keyspace_error)? else { return Ok(None) };
+        // The engine's reader verifies piece by piece, so the first byte does not wait for the checksum of
+        // the whole value.
+        let Some(reader) = self.snapshot().reader(key).map_err(keyspace_error)? else { return Ok(None) };
         super::pieces::read_from(reader, start).map(Some)
     }
 
     fn scan(&self, scan: Scan) -> Items<Row> {
-        let range = self.0.range(scan.range.clone());
-        let row = |key, value: Option<Value>| Row { key, value: value.map(Bytes::from), deadline: None };
+        let range = self.snapshot().range(scan.range.clone());
+        let to_row = |key, value: Option<Value>| Row { key, value: value.map(Bytes::from), deadline: None };
         match scan.values {
-            Values::None => self.rows(&scan, range.keys().map(move |key| Ok(row(key?, None)))),
-            // A value in place takes no memory, however long it is.
+            Values::None => self.rows(&scan, range.keys().map(move |key| Ok(to_row(key?, None)))),
+            // `Short` gets long values too, because a value in the memory map takes no memory.
             Values::All | Values::Short => {
-                self.rows(&scan, range.map(move |pair| pair.map(|(key, value)| row(key, Some(value)))))
+                let rows = range.map(move |pair| pair.map(|(key, value)| to_row(key, Some(value))));
+                self.rows(&scan, rows)
             }
         }
     }
 
     async fn count(&self, range: KeyRange) -> Result<u64> {
-        self.0.count(range).map_err(keyspace_error)
+        self.snapshot().count(range).map_err(keyspace_error)
     }
 
     async fn estimate(&self, range: KeyRange) -> Result<Estimate> {
-        let estimate = self.0.estimate(range).map_err(keyspace_error)?;
+        let estimate = self.snapshot().estimate(range).map_err(keyspace_error)?;
         Ok(Estimate { keys: estimate.keys, bytes: estimate.bytes })
     }
 
     fn newest_first(&self, values: Values, limit: usize) -> Items<Aged> {
-        let snapshot = self.0.clone();
-        // The engine sorts all entries first, and may have to wait for a compaction.
+        let snapshot = self.snapshot().clone();
+        // The engine sorts all entries first, and may have to wait for a compaction. So another thread does
+        // that, from the first poll of the stream on.
         let sorted = async move {
             let entries =
                 pentad_keyspace::on_thread("pentad-list", move |_| snapshot.newest_first())?.await?;
@@ -157,8 +180,10 @@ impl View for DirectoryView {
     }
 
     fn later(&self, time: u64) -> Option<Arc<dyn View>> {
-        let store_time = self.0.time().0.saturating_add(time.saturating_sub(self.time()));
-        Some(Arc::new(Self(self.0.later(Timestamp(store_time)))))
+        // `time` is on the wall clock. Advance the time of the snapshot by the same amount.
+        let advance = time.saturating_sub(self.time());
+        let store_time = self.snapshot().time().0.saturating_add(advance);
+        Some(Arc::new(Self(self.snapshot().later(Timestamp(store_time)))))
     }
 
     fn direct(&self) -> Option<&dyn pentad_keyspace::direct::DirectView> {
@@ -170,11 +195,13 @@ impl View for DirectoryView {
     }
 
     async fn namespace(&self, name: &str) -> Result<Option<Arc<dyn View>>> {
-        Ok(self.0.in_namespace(name).map_err(keyspace_error)?.map(|snapshot| Arc::new(Self(snapshot)) as _))
+        let found = self.snapshot().in_namespace(name).map_err(keyspace_error)?;
+        Ok(found.map(|snapshot| Arc::new(Self(snapshot)) as _))
     }
 }
 
-/// The key of `lookup`, if it has the kind of the batch: `KeyOrHash` in a batch `with_hashed`, and otherwise `Key`.
+/// The key of `lookup`, if the batched read of `get_many` serves it. That read serves the `KeyOrHash` lookups
+/// if `with_hashed` is set, and otherwise the `Key` lookups.
 fn batched_key<'k>(lookup: &Lookup<'k>, with_hashed: bool) -> Option<&'k [u8]> {
     match lookup {
         Lookup::Key(key) if !with_hashed => Some(key),
@@ -183,6 +210,7 @@ fn batched_key<'k>(lookup: &Lookup<'k>, with_hashed: bool) -> Option<&'k [u8]> {
     }
 }
 
+/// Converts a deadline from the clock of the store to the wall clock.
 fn on_the_wall_clock(snapshot: &Snapshot, deadline: Option<Timestamp>) -> Option<u64> {
     deadline.map(|deadline| snapshot.to_wall_time(deadline).0)
 }

@@ -1,4 +1,10 @@
-//! Adapts an engine watch to the keyspace's watch.
+//! `DirectoryWatch`: implements the keyspace's `Watch` with a watch of the engine.
+//!
+//! It converts each event of the engine, and moves deadlines from the store's clock to the wall clock.
+//!
+//! It also implements `skip_lost`. The engine fails with `NotRetained` if a watch needs a commit that has
+//! been pruned, either at the open or later. With `skip_lost`, the watch instead continues at the oldest
+//! retained commit, and reports the gap as `Event::Lost`.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -12,6 +18,7 @@ use crate::errors::keyspace_error;
 pub(super) struct DirectoryWatch {
     store: Store,
     watch: engine::Watch,
+    /// Whether pruned commits cause an `Event::Lost` instead of an error.
     skip_lost: bool,
     /// Whether the first requested commit is no longer retained, and the watch has not reported that yet.
     began_late: bool,
@@ -26,16 +33,19 @@ impl DirectoryWatch {
             WatchFilter::Prefix(prefix) => engine::WatchFilter::Prefix(prefix),
         };
         // The first commit has the sequence 1.
-        let from = from.map(|from| from.max(1));
-        let mut first = from.map(Sequence);
+        let requested = from.map(|from| Sequence(from.max(1)));
+        let mut first = requested;
+        // The store may prune more commits between two attempts, so this is a loop.
         let mut watch = loop {
             match store.watch(filter.clone(), first) {
                 Err(error) if skip_lost && error.kind() == ErrorKind::NotRetained => {
-                    let oldest = Some(store.oldest_batch().unwrap_or(Sequence(store.sequence().0 + 1)));
-                    if oldest <= first {
+                    // If no commit is retained, the watch begins at the next commit.
+                    let oldest = store.oldest_batch().unwrap_or(Sequence(store.sequence().0 + 1));
+                    let can_skip_forward = first.is_none_or(|first| first < oldest);
+                    if !can_skip_forward {
                         return Err(error);
                     }
-                    first = oldest;
+                    first = Some(oldest);
                 }
                 watch => break watch?,
             }
@@ -43,14 +53,17 @@ impl DirectoryWatch {
         if previous {
             watch = watch.with_previous();
         }
-        Ok(Self { store: store.clone(), watch, skip_lost, began_late: first != from.map(Sequence) })
+        Ok(Self { store: store.clone(), watch, skip_lost, began_late: first != requested })
     }
 
+    /// Prepares the watch for a server: it reports only the keys in `range`, and a poll yields after a short
+    /// time. With `in_parts`, a large commit may come in several events.
     pub(super) fn served(self, range: KeyRange, in_parts: bool) -> Self {
         Self { watch: self.watch.served(range, in_parts), ..self }
     }
 
-    fn event(&self, event: WatchEvent) -> Option<Event> {
+    /// Converts an event of the engine; `None` for a kind of event that the keyspace does not have.
+    fn convert_event(&self, event: WatchEvent) -> Option<Event> {
         let on_the_wall_clock = |deadline: Timestamp| self.store.to_wall_time(deadline).0;
         match event {
             WatchEvent::Commit(commit) => {
@@ -80,17 +93,19 @@ impl Stream for DirectoryWatch {
             return Poll::Ready(Some(Ok(Event::Lost(self.resume_at()))));
         }
         loop {
-            let event = match ready!(self.watch.poll_next(context)) {
+            let item = match ready!(self.watch.poll_next(context)) {
                 None => return Poll::Ready(None),
-                Some(Ok(event)) => self.event(event).map(Ok),
+                Some(Ok(event)) => match self.convert_event(event) {
+                    Some(event) => Ok(event),
+                    None => continue,
+                },
                 Some(Err(error)) if self.skip_lost && error.kind() == ErrorKind::NotRetained => {
-                    Some(Ok(Event::Lost(self.watch.skip_lost().0)))
+                    let resumed_at = self.watch.skip_lost();
+                    Ok(Event::Lost(resumed_at.0))
                 }
-                Some(Err(error)) => Some(Err(keyspace_error(error))),
+                Some(Err(error)) => Err(keyspace_error(error)),
             };
-            if event.is_some() {
-                return Poll::Ready(event);
-            }
+            return Poll::Ready(Some(item));
         }
     }
 }
