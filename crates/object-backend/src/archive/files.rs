@@ -1,7 +1,17 @@
-//! `Archive` and `ArchiveFile`: the interface to the files of an archive.
+//! `Archive` and `ArchiveFile`: files that are kept in an object store. Backups are stored this way.
 //!
-//! Invariant: other programs see no change before `publish`. An open file holds two chunks in memory
-//! at most, and a continuous archive has a bounded cache.
+//! An object cannot grow, so a file is a list of *chunks*, each in an object of its own. The *index* lists
+//! the names and the chunks of all files. A writer works in three steps:
+//!
+//! 1. [`ArchiveFile::append`] collects bytes in memory, in the *tail* of the file.
+//! 2. [`ArchiveFile::flush`] uploads the tail as a chunk, and adds the chunk to the index in memory.
+//! 3. [`Archive::publish`] stores that index as a new object. Only this makes the changes visible.
+//!
+//! A *continuous* archive serves a backup that appends a little at a time. It merges short chunks, and caches
+//! the recent chunks. `Objects` sends all requests to the object store.
+//!
+//! Invariants: other programs see no change before `publish`. An open file holds two chunks in memory at
+//! most, and a continuous archive has a bounded cache.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -16,6 +26,7 @@ use crate::encryption::stored_length;
 use crate::error::{Error, ErrorKind, Result};
 use crate::location::Location;
 
+/// The greatest length of a chunk.
 const CHUNK_BYTES: usize = 8 << 20;
 /// A continuous archive keeps unused objects for this long, because a restore may be reading them.
 const UNUSED_AGE: Duration = Duration::from_secs(3_600);
@@ -23,19 +34,23 @@ const UNUSED_AGE: Duration = Duration::from_secs(3_600);
 /// Files in an object store. They grow at their end, and only the new bytes are uploaded.
 ///
 /// [`Archive::publish`] makes all changes visible and durable at once. The archive checks the lengths
-/// of its objects, but their contents only if it is encrypted. Clones share the archive, and all methods block.
+/// of its objects, but their contents only if it is encrypted. Clones share the archive, and all methods
+/// block.
 #[derive(Clone, Debug)]
 pub struct Archive(Arc<Mutex<State>>);
 
+/// The state that an archive shares with its clones and its open files.
 #[derive(Debug)]
 struct State {
     objects: Objects,
+    /// The files as this program sees them, including the changes that are not published yet.
     index: Index,
-    /// Set in a continuous archive.
+    /// The recent chunks. Only a continuous archive has this cache.
     cache: Option<ChunkCache>,
 }
 
 impl State {
+    /// The bytes of `chunk`, from the cache or from the object store.
     fn chunk(&mut self, chunk: &Chunk) -> Result<Bytes> {
         let Some(cache) = &mut self.cache else { return self.objects.get_chunk(chunk) };
         if let Some(bytes) = cache.get(&chunk.name) {
@@ -46,37 +61,27 @@ impl State {
         Ok(bytes)
     }
 
-    /// Uploads the next bytes of a file.
-    ///
-    /// A continuous archive merges the last chunks of the file into the new object, from the back. It stops at a chunk
-    /// that is more than twice as long as the bytes gathered so far. So the number of chunks follows the length of the
-    /// file, and not the number of flushes. For example, a tail of 1 byte turns chunks of 100, 4 and 2 bytes into
-    /// chunks of 100 and 7 bytes.
+    /// Uploads `tail` as the new last chunk of the file with the number `file`. In a continuous archive, the
+    /// new chunk may also take in the last chunks of the file, and replace them.
     fn append(&mut self, file: usize, tail: &[u8]) -> Result<()> {
         let chunks = &self.index.files[file];
-        let mut kept = chunks.len();
-        let mut length = tail.len() as u64;
-        if self.cache.is_some() {
-            for chunk in chunks.iter().rev() {
-                let more = chunk.length();
-                if more > 2 * length || length + more > CHUNK_BYTES as u64 {
-                    break;
-                }
-                kept -= 1;
-                length += more;
-            }
-        }
+        let is_continuous = self.cache.is_some();
+        let kept = if is_continuous { count_unmerged(chunks, tail.len() as u64) } else { chunks.len() };
         let start = length_of(&chunks[..kept]);
+        let length = length_of(chunks) - start + tail.len() as u64;
         let merged = chunks[kept..].to_vec();
-        // With room for its tags, an encrypted chunk does not have to move.
+
+        // The buffer has room for the header and the tags of encryption, so encrypting does not reallocate
+        // it.
         let mut bytes = Vec::with_capacity(usize::try_from(stored_length(length)).unwrap_or_default());
         for chunk in &merged {
             bytes.extend_from_slice(&self.chunk(chunk)?);
         }
         bytes.extend_from_slice(tail);
         let bytes = Bytes::from(bytes);
+
         let chunk = match &mut self.cache {
-            // Bytes without another owner are encrypted in place.
+            // This keeps no clone, because bytes without another owner are encrypted in place.
             None => self.objects.put_chunk(start, bytes)?,
             Some(cache) => {
                 let chunk = self.objects.put_chunk(start, bytes.clone())?;
@@ -90,14 +95,36 @@ impl State {
     }
 }
 
+/// The number of leading `chunks` that stay as they are when a continuous archive appends `tail_length`
+/// bytes.
+///
+/// The other chunks are merged into the new chunk, from the back. The merge stops at a chunk that is more
+/// than twice as long as the bytes gathered so far, or that no longer fits. So the number of chunks follows
+/// the length of the file, and not the number of flushes. For example, a tail of 1 byte turns chunks of 100,
+/// 4 and 2 bytes into chunks of 100 and 7 bytes.
+fn count_unmerged(chunks: &[Chunk], tail_length: u64) -> usize {
+    let mut kept = chunks.len();
+    let mut gathered = tail_length;
+    for chunk in chunks.iter().rev() {
+        let length = chunk.length();
+        if length > 2 * gathered || gathered + length > CHUNK_BYTES as u64 {
+            break;
+        }
+        kept -= 1;
+        gathered += length;
+    }
+    kept
+}
+
 /// An open file of an [`Archive`].
 #[derive(Debug)]
 pub struct ArchiveFile {
     archive: Archive,
+    /// The position of the file in the `files` of the index.
     number: usize,
     /// Appended bytes that are not uploaded yet.
     tail: Vec<u8>,
-    /// The chunk that was read last.
+    /// The chunk that was read last, and its bytes.
     cached: Option<(Chunk, Bytes)>,
 }
 
@@ -107,8 +134,9 @@ impl Archive {
         Ok(Self(Arc::new(Mutex::new(State { objects, index, cache: None }))))
     }
 
-    /// Prepares for many short appends. The archive then merges short chunks, so a file can no longer be truncated to
-    /// every earlier length. [`Archive::remove_unused`] spares the objects that were in use during the last hour.
+    /// Prepares for many short appends. The archive then merges short chunks, so a file can no longer be
+    /// truncated to every earlier length. [`Archive::remove_unused`] spares the objects that were in use
+    /// during the last hour.
     #[doc(hidden)]
     pub fn make_continuous(&self) {
         self.state().cache.get_or_insert_default();
@@ -120,7 +148,8 @@ impl Archive {
         self.state().objects.salvages = true;
     }
 
-    /// Every change is one step, so a panic cannot leave the state inconsistent.
+    /// Locks the state. A poisoned lock is harmless: every change is one step, so a panic cannot leave the
+    /// state inconsistent.
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -139,12 +168,13 @@ impl Archive {
         self.state().index.names.get(name).map(|number| self.handle(*number))
     }
 
-    /// Creates an empty file, in place of another one with this name.
+    /// Creates an empty file. It replaces any file with this name.
     ///
     /// # Errors
     ///
     /// As [`ArchiveFile::link`].
     pub fn create(&self, name: &str) -> Result<ArchiveFile> {
+        // This block releases the lock, which `link` takes again.
         let file = {
             let files = &mut self.state().index.files;
             files.push(Vec::new());
@@ -171,14 +201,14 @@ impl Archive {
         objects.publish(index)
     }
 
-    /// [`Archive::publish`] after nothing but removals. It also works on a full disk.
+    /// [`Archive::publish`] for a caller that has only removed files. It also works on a full disk.
     #[doc(hidden)]
     pub fn publish_removal(&self) -> Result<()> {
         let State { objects, index, .. } = &mut *self.state();
         objects.publish_removal(index)
     }
 
-    /// [`Archive::publish`] without a listing, so it does not notice a missing object.
+    /// [`Archive::publish`] without listing the objects. It is cheaper, but does not notice a missing object.
     #[doc(hidden)]
     pub fn publish_unlisted(&self) -> Result<()> {
         let State { objects, index, .. } = &mut *self.state();
@@ -200,12 +230,16 @@ impl Archive {
 
 /// The calls with which backups survive lost objects and failed uploads.
 ///
-/// After a check, a file seems to end before its first lost chunk, so that its writer copies the rest again. The index
-/// still names all chunks, because an operator may bring the lost one back.
+/// A *check* lists the objects to find *lost* chunks, whose objects are missing or have changed. After a
+/// check, a file seems to end before its first lost chunk, so that its writer copies the rest again. The
+/// index still names all chunks, because an operator may bring the lost chunk back.
+///
+/// *Leftovers* are chunks that a failed attempt has uploaded but not published. The next attempt reuses a
+/// leftover if it needs a chunk with the same bytes.
 #[doc(hidden)]
 impl Archive {
-    /// Drops the unpublished changes, and checks the newest state with one listing. Returns the newly found losses.
-    /// No file may be open.
+    /// Drops the unpublished changes, and checks the newest state with one listing. Returns the newly found
+    /// losses. No file may be open.
     pub fn reload(&self) -> Result<Vec<Error>> {
         let State { objects, index, cache } = &mut *self.state();
         if let Some(cache) = cache {
@@ -225,7 +259,7 @@ impl Archive {
         self.state().objects.check_writable()
     }
 
-    /// Whether failed attempts have left more useless bytes than useful bytes.
+    /// Whether the unused leftovers have more bytes than the current attempt has uploaded and reused.
     pub fn are_leftovers_piling_up(&self) -> bool {
         self.state().objects.are_leftovers_piling_up()
     }
@@ -236,6 +270,7 @@ impl Archive {
         objects.remove_leftovers(index)
     }
 
+    /// Stops reusing leftovers, because they may be damaged.
     pub(crate) fn forget_leftovers(&self) {
         self.state().objects.forget_leftovers();
     }
@@ -266,11 +301,12 @@ impl ArchiveFile {
         Ok(())
     }
 
-    /// The length in bytes.
+    /// The length in bytes. If a chunk is known to be lost, the file ends before that chunk.
     pub fn length(&self) -> u64 {
         self.first_loss().unwrap_or_else(|| self.written_length())
     }
 
+    /// The length of all chunks, lost or not, and of the tail.
     fn written_length(&self) -> u64 {
         length_of(&self.archive.state().index.files[self.number]) + self.tail.len() as u64
     }
@@ -284,13 +320,12 @@ impl ArchiveFile {
     /// The offset of the first chunk that is known to be lost.
     pub(crate) fn first_loss(&self) -> Option<u64> {
         let state = self.archive.state();
-        state.index.files[self.number]
-            .iter()
-            .find(|chunk| state.objects.is_lost(chunk))
-            .map(|chunk| chunk.start)
+        let chunks = &state.index.files[self.number];
+        let first_lost = chunks.iter().find(|chunk| state.objects.is_lost(chunk))?;
+        Some(first_lost.start)
     }
 
-    /// Appends at `offset`, in place of any further bytes.
+    /// [`ArchiveFile::append`] at `offset`. If the file does not end there, this first truncates it.
     #[doc(hidden)]
     pub fn append_at(&mut self, bytes: &[u8], offset: u64) -> Result<usize> {
         if offset != self.written_length() {
@@ -307,26 +342,30 @@ impl ArchiveFile {
     pub fn read_at(&mut self, buffer: &mut [u8], offset: u64) -> Result<usize> {
         let mut state = self.archive.state();
         let chunks = &state.index.files[self.number];
-        let found = chunks.get(chunks.partition_point(|chunk| chunk.end <= offset)).cloned();
-        // The bytes around `offset`, and their position in the file.
-        let (start, bytes) = match found {
+        let chunk_index = chunks.partition_point(|chunk| chunk.end <= offset);
+        // `source` is the chunk that contains `offset`, or the tail if `offset` lies after all chunks.
+        let (source_start, source) = match chunks.get(chunk_index).cloned() {
             None => (length_of(chunks), &self.tail[..]),
             Some(chunk) => {
-                let cached = match self.cached.take().filter(|(cached, _)| *cached == chunk) {
+                let cached = self.cached.take().filter(|(cached_chunk, _)| *cached_chunk == chunk);
+                let loaded = match cached {
                     Some(cached) => cached,
                     None => match state.chunk(&chunk) {
+                        Ok(bytes) => (chunk.clone(), bytes),
                         // A file seems to end before a lost chunk.
                         Err(_) if state.objects.is_lost(&chunk) => return Ok(0),
-                        bytes => (chunk.clone(), bytes?),
+                        Err(error) => return Err(error),
                     },
                 };
-                let (_, bytes) = self.cached.insert(cached);
+                let (_, bytes) = self.cached.insert(loaded);
                 (chunk.start, &bytes[..])
             }
         };
-        let rest = usize::try_from(offset - start).ok().and_then(|at| bytes.get(at..)).unwrap_or_default();
-        let length = rest.len().min(buffer.len());
-        buffer[..length].copy_from_slice(&rest[..length]);
+        // No bytes are available if `offset` lies after the end of the file.
+        let offset_in_source = usize::try_from(offset - source_start).ok();
+        let available = offset_in_source.and_then(|at| source.get(at..)).unwrap_or_default();
+        let length = available.len().min(buffer.len());
+        buffer[..length].copy_from_slice(&available[..length]);
         Ok(length)
     }
 

@@ -1,6 +1,8 @@
-//! `Folder`: presents files of an archive as read-only objects.
+//! `Folder`: presents files of an archive as a read-only object store.
 //!
-//! SlateDB can then verify the backup of a store in its place, without a restore.
+//! SlateDB can then verify the backup of a store where it lies, without a restore. Each file becomes one
+//! object. An archive keeps a file in *chunks*, each in an object of its own, so a get reads the chunks that
+//! overlap the requested range. Only gets and plain listings are supported.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -22,7 +24,9 @@ use crate::location::Location;
 
 #[derive(Debug)]
 pub(super) struct Folder {
+    /// The object store that holds the chunks.
     objects: Arc<dyn ObjectStore>,
+    /// The chunks of each file in order, by the path under which the file is presented.
     files: BTreeMap<Path, Vec<Part>>,
 }
 
@@ -34,14 +38,14 @@ struct Part {
 }
 
 impl Folder {
-    /// The location of the files whose names begin with `prefix`.
+    /// A location whose objects are the files with names that begin with `prefix`. The paths omit the prefix.
     pub(super) fn locate(objects: &Objects, index: &Index, prefix: &str) -> Location {
         let mut files = BTreeMap::new();
-        for (name, file) in &index.names {
-            let Some(name) = name.strip_prefix(prefix) else { continue };
-            let chunks = index.files[*file].iter();
-            let parts =
-                chunks.map(|it| Part { object: objects.chunk_path(&it.name), range: it.start..it.end });
+        for (full_name, file) in &index.names {
+            let Some(name) = full_name.strip_prefix(prefix) else { continue };
+            let parts = index.files[*file]
+                .iter()
+                .map(|chunk| Part { object: objects.chunk_path(&chunk.name), range: chunk.start..chunk.end });
             files.insert(name.into(), parts.collect());
         }
         let folder = Self { objects: Arc::clone(&objects.location.objects), files };
@@ -49,6 +53,7 @@ impl Folder {
     }
 }
 
+/// The metadata of the file with these `parts`.
 fn describe(path: &Path, parts: &[Part]) -> ObjectMeta {
     let size = parts.last().map_or(0, |part| part.range.end);
     ObjectMeta { location: path.clone(), last_modified: Default::default(), size, e_tag: None, version: None }
@@ -71,17 +76,19 @@ impl ObjectStore for Folder {
         let parts = self.files.get(path).ok_or_else(|| missing("the backup lacks it".into()))?;
         let meta = describe(path, parts);
         let range = match options.range {
+            // A request for the metadata reads no bytes.
             _ if options.head => 0..0,
             Some(range) => range.as_range(meta.size).map_err(|error| missing(error.into()))?,
             None => 0..meta.size,
         };
         let mut pieces = Vec::new();
         for part in parts {
+            // Read the overlap of the requested range and this chunk.
             let start = range.start.max(part.range.start);
             let end = range.end.min(part.range.end);
             if start < end {
-                let within = start - part.range.start..end - part.range.start;
-                pieces.push(Ok(self.objects.get_range(&part.object, within).await?));
+                let range_in_chunk = start - part.range.start..end - part.range.start;
+                pieces.push(Ok(self.objects.get_range(&part.object, range_in_chunk).await?));
             }
         }
         let payload = GetResultPayload::Stream(stream::iter(pieces).boxed());
@@ -89,9 +96,13 @@ impl ObjectStore for Folder {
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
-        let files =
-            self.files.iter().filter(|(path, _)| prefix.is_none_or(|prefix| path.prefix_matches(prefix)));
-        stream::iter(Vec::from_iter(files.map(|(path, parts)| Ok(describe(path, parts))))).boxed()
+        let mut listed = Vec::new();
+        for (path, parts) in &self.files {
+            if prefix.is_none_or(|prefix| path.prefix_matches(prefix)) {
+                listed.push(Ok(describe(path, parts)));
+            }
+        }
+        stream::iter(listed).boxed()
     }
 
     async fn list_with_delimiter(&self, _: Option<&Path>) -> Result<ListResult> {

@@ -1,11 +1,20 @@
-//! `Objects`: reads and writes the objects of an archive.
+//! `Objects`: reads and writes the objects of an archive, for `Archive` and its files.
 //!
-//! Invariants: a writer that has read generation n names its chunks with n + 1, and creates the index
-//! n + 1 last, only if it does not exist. So one of several writers wins. The winner removes only
-//! unused chunks up to its own generation, and never those of a writer that can still win.
+//! An archive has two kinds of objects. `chunks/GENERATION-HASH` holds a part of a file. `index/GENERATION`
+//! lists the chunks of all files, and the index with the highest *generation* is valid. Nobody holds a lock.
+//! A writer makes an *attempt* at the next generation:
 //!
-//! A chunk is named by its hash. So a writer reuses the *leftovers* of a failed attempt at the same generation, and a
-//! check notices a chunk that has changed.
+//! 1. It reads the newest index, whose generation is n.
+//! 2. It uploads new chunks, and names them with n + 1.
+//! 3. It creates the index n + 1 by a conditional put, which fails if that index exists. So only one of
+//!    several writers wins. The others are *fenced*: they fail, and must begin again.
+//!
+//! A chunk is named by its hash. So a writer can reuse the *leftovers*, the chunks of a failed attempt at the
+//! same generation. The hash also lets a *check* notice a chunk that has changed. A chunk that is missing or
+//! has changed is *lost*.
+//!
+//! Invariant: the winner removes only unused chunks up to its own generation, and never those of a writer
+//! that can still win.
 
 mod cleanup;
 
@@ -26,6 +35,14 @@ use crate::location::Location;
 /// The chunk that tests conditional puts. No index has generation 0, so every cleanup removes it.
 const PROBE: &str = "000000000000-00000000000000000000000000000000";
 
+/// How often the probe is put before the service counts as ignoring conditional puts. The second put should
+/// fail, but the cleanup of another writer may remove the probe between two puts.
+const PROBE_PUTS_MAX: u32 = 3;
+/// The name of an index or a chunk begins with its generation, in this many digits.
+const GENERATION_DIGITS: usize = 12;
+/// The name of a chunk is its generation, a dash, and 32 hexadecimal digits.
+const CHUNK_NAME_LENGTH: usize = GENERATION_DIGITS + 1 + 32;
+
 /// The objects of an archive. All methods block.
 #[derive(Debug)]
 pub(super) struct Objects {
@@ -36,19 +53,20 @@ pub(super) struct Objects {
     /// The length of the index of that generation.
     index_bytes: u64,
     attempt: Attempt,
-    /// `None` before the first check.
+    /// `None` before the first check. Until then, no loss is recorded.
     losses: Option<Losses>,
-    /// See [`Archive::salvage`](super::Archive::salvage).
+    /// Whether reads return zeros for the damaged parts of encrypted objects, instead of failing.
     pub(super) salvages: bool,
-    /// In an encrypted archive: the objects that are known to belong to its data key. A cleanup reads any other object
-    /// before it deletes it.
+    /// In an encrypted archive: the objects that are known to belong to its data key. A cleanup reads any
+    /// other object before it deletes it.
     own_objects: BTreeSet<Path>,
 }
 
 /// The work on the next generation.
 #[derive(Debug, Default)]
 struct Attempt {
-    /// The lengths of the chunks that earlier attempts have uploaded, and that this one has not used.
+    /// The names and lengths of the chunks that earlier attempts have uploaded, and that this attempt has not
+    /// reused.
     leftovers: BTreeMap<String, u64>,
     reused_bytes: u64,
     uploaded_bytes: u64,
@@ -58,7 +76,8 @@ struct Attempt {
 #[derive(Debug, Default)]
 struct Losses {
     names: BTreeSet<String>,
-    /// The first loss since the last check. The writer may have built on that chunk.
+    /// The first loss that a read has found since the last check. The writer may have built on that chunk, so
+    /// no index is published until the next check.
     unchecked: Option<Error>,
 }
 
@@ -68,6 +87,7 @@ struct CreatedIndex {
     bytes: u64,
 }
 
+/// The object of a chunk, as a listing describes it.
 struct ListedChunk {
     generation: u64,
     length: u64,
@@ -90,26 +110,30 @@ impl Listing {
         self.indexes.last_key_value().map_or(0, |(generation, _)| *generation)
     }
 
+    /// Whether the object of `chunk` exists, and has the right length.
     fn has(&self, chunk: &Chunk) -> bool {
         self.chunks.get(&chunk.name).is_some_and(|listed| listed.length == chunk.length())
     }
 
-    /// Whether somebody has written the chunk after an index that names it.
+    /// Whether the object of `chunk` is newer than the first listed index that can name it. A writer uploads
+    /// its chunks before its index, so somebody has then overwritten the chunk.
     fn is_overwritten(&self, chunk: &Chunk) -> bool {
         let Some(listed) = self.chunks.get(&chunk.name) else { return false };
         let first_index = self.indexes.range(listed.generation..).next();
         first_index.is_some_and(|(_, published)| listed.modified > *published)
     }
 
-    /// The generation that was the newest at the time `age` before the generation `own` appeared.
-    fn newest_before(&self, own: u64, age: Duration) -> Option<u64> {
-        let limit = self.indexes.get(&own)?.checked_sub(age)?;
-        self.indexes.range(..=own).rev().find(|(_, time)| **time <= limit).map(|(generation, _)| *generation)
+    /// The newest generation that was published at least `age` before the generation `current`.
+    fn newest_before(&self, current: u64, age: Duration) -> Option<u64> {
+        let cutoff = self.indexes.get(&current)?.checked_sub(age)?;
+        let mut newest_first = self.indexes.range(..=current).rev();
+        let (generation, _) = newest_first.find(|(_, published)| **published <= cutoff)?;
+        Some(*generation)
     }
 }
 
 impl Objects {
-    /// Reads the newest index.
+    /// Unlocks the location if it is encrypted, and reads the newest index.
     pub(super) fn open(location: Location, may_create: bool) -> Result<(Self, Index)> {
         let threads = Threads::start(&location.name)?;
         threads.background.wait(location.unlock(may_create))?;
@@ -127,11 +151,13 @@ impl Objects {
         Ok((objects, index))
     }
 
-    /// Replaces `index` with the newest one, and checks it.
+    /// Replaces `index` with the newest index, and checks its chunks. Returns the newly found losses. A key
+    /// object that had to be put back counts as a loss too.
     pub(super) fn reload(&mut self, index: &mut Index) -> Result<Vec<Error>> {
         let mut losses = Vec::new();
         if let Some(encrypted) = &self.location.encrypted {
-            losses.extend(self.threads.background.wait(encrypted.unlock(true))?);
+            let may_write = true;
+            losses.extend(self.threads.background.wait(encrypted.unlock(may_write))?);
         }
         let listing = self.list()?;
         *index = self.load(&listing)?;
@@ -139,37 +165,17 @@ impl Objects {
         Ok(losses)
     }
 
-    /// Reads the newest index of `listing`, and notes the leftovers of failed attempts at the next generation.
+    /// Reads the newest index of `listing`, and notes the leftovers of failed attempts at the next
+    /// generation.
     fn load(&mut self, listing: &Listing) -> Result<Index> {
-        let mut index_bytes = 0;
-        let index = match (listing.newest(), &listing.foreign) {
-            (0, None) => {
-                // An operator may have moved away the indexes, because the key object of another place did not open them.
-                if let Some(encrypted) = &self.location.encrypted
-                    && !listing.chunks.is_empty()
-                {
-                    self.threads.background.wait(encrypted.check_key_fits())?;
-                }
-                Index::default()
-            }
-            (0, Some(other)) => {
-                let text = format!(
-                    "{} contains other objects, such as {other}; nothing was changed",
-                    self.location.name
-                );
-                return Err(Error::new(ErrorKind::NotAStore, text));
-            }
-            (generation, _) => {
-                let path = self.index_path(generation);
-                let explain = |error| self.threads.background.wait(refuse_encrypted(&self.location, error));
-                let text = self.get(&path).map_err(explain)?;
-                refuse_ciphertext(&self.location, &text)?;
-                index_bytes = text.len() as u64;
-                Index::decode(&text)
-                    .ok_or_else(|| self.damaged(&path, "fails its checksum, or has a newer format"))?
-            }
+        let generation = listing.newest();
+        let (index, index_bytes) = if generation == 0 {
+            self.check_may_start_empty(listing)?;
+            (Index::default(), 0)
+        } else {
+            self.read_index(generation)?
         };
-        self.advance_to(listing.newest(), index_bytes);
+        self.advance_to(generation, index_bytes);
         for chunk in index.chunks() {
             self.note_own(self.chunk_path(&chunk.name));
         }
@@ -181,6 +187,38 @@ impl Objects {
         Ok(index)
     }
 
+    /// For a location without an index: fails unless it can be taken for a new, empty archive.
+    fn check_may_start_empty(&self, listing: &Listing) -> Result<()> {
+        if let Some(other) = &listing.foreign {
+            let text = format!(
+                "{} contains other objects, such as {other}; nothing was changed",
+                self.location.name
+            );
+            return Err(Error::new(ErrorKind::NotAStore, text));
+        }
+        // Chunks without an index may be intact data under another data key: an operator may have moved the
+        // indexes away, because a key object from another place did not open them.
+        if let Some(encrypted) = &self.location.encrypted
+            && !listing.chunks.is_empty()
+        {
+            self.threads.background.wait(encrypted.check_key_fits())?;
+        }
+        Ok(())
+    }
+
+    /// The index of `generation`, and its length in bytes. If a missing or foreign key explains a failure,
+    /// the error says so.
+    fn read_index(&self, generation: u64) -> Result<(Index, u64)> {
+        let path = self.index_path(generation);
+        let explain = |error| self.threads.background.wait(refuse_encrypted(&self.location, error));
+        let text = self.get(&path).map_err(explain)?;
+        refuse_ciphertext(&self.location, &text)?;
+        let index = Index::decode(&text)
+            .ok_or_else(|| self.damaged(&path, "fails its checksum, or has a newer format"))?;
+        Ok((index, text.len() as u64))
+    }
+
+    /// Makes `generation` the current one, and begins an attempt at the next generation.
     fn advance_to(&mut self, generation: u64, index_bytes: u64) {
         self.index_bytes = index_bytes;
         self.generation = generation;
@@ -188,45 +226,52 @@ impl Objects {
         self.note_own(self.index_path(generation));
     }
 
+    /// Records that the object at `path` is encrypted with the data key of this archive.
     fn note_own(&mut self, path: Path) {
         if self.location.encrypted.is_some() {
             self.own_objects.insert(path);
         }
     }
 
-    /// Finds the chunks that are missing or overwritten, and returns the new findings.
+    /// Finds the chunks of `index` that are missing or overwritten, and returns the newly found losses.
     pub(super) fn check(&mut self, index: &Index) -> Result<Vec<Error>> {
         self.find_losses(index, &self.list()?)
     }
 
+    /// [`Self::check`] with a given listing. It reads only the chunks for which the listing suggests a
+    /// change.
     fn find_losses(&mut self, index: &Index, listing: &Listing) -> Result<Vec<Error>> {
-        let mut found = Vec::from_iter(self.losses.get_or_insert_default().unchecked.clone());
+        let mut new_losses = Vec::from_iter(self.losses.get_or_insert_default().unchecked.clone());
         for chunk in index.chunks() {
             let was_lost = self.is_lost(chunk);
-            // An operator may have brought a lost chunk back.
-            let is_in_doubt =
-                if listing.has(chunk) { was_lost || listing.is_overwritten(chunk) } else { !was_lost };
+            let is_in_doubt = if listing.has(chunk) {
+                // An operator may have brought a lost chunk back.
+                was_lost || listing.is_overwritten(chunk)
+            } else {
+                !was_lost
+            };
             if !is_in_doubt {
                 continue;
             }
-            // A listing is no snapshot, so only a read proves the loss.
+            // A listing is no snapshot, so only a read proves a loss. `get_chunk` records the loss.
             match self.get_chunk(chunk) {
                 Ok(_) => {
                     self.losses.get_or_insert_default().names.remove(&chunk.name);
                 }
                 Err(error) if error.kind() != ErrorKind::Damaged => return Err(error),
                 Err(_) if was_lost => {}
-                Err(error) => found.push(error),
+                Err(error) => new_losses.push(error),
             }
         }
         self.losses.get_or_insert_default().unchecked = None;
-        Ok(found)
+        Ok(new_losses)
     }
 
     pub(super) fn is_lost(&self, chunk: &Chunk) -> bool {
         self.losses.as_ref().is_some_and(|losses| losses.names.contains(&chunk.name))
     }
 
+    /// Fails if `chunk` is known to be lost.
     pub(super) fn refuse_lost(&self, chunk: &Chunk) -> Result<()> {
         if self.is_lost(chunk) {
             return Err(self.damaged(&self.chunk_path(&chunk.name), "is missing, or fails its checksum"));
@@ -234,13 +279,12 @@ impl Objects {
         Ok(())
     }
 
-    /// Fails unless this program may write, and the service refuses to create an object twice. It first removes the
-    /// temporary files of killed programs, which may fill the disk.
+    /// Fails unless this program may write, and the service refuses to create an object twice. It first
+    /// removes the temporary files of killed programs, which may fill the disk.
     pub(super) fn check_writable(&self) -> Result<()> {
         self.remove_temporary_files()?;
         let path = self.chunk_path(PROBE);
-        // The cleanup of another writer may remove the object between two puts.
-        for _ in 0..3 {
+        for _ in 0..PROBE_PUTS_MAX {
             let put = self.location.objects.put_opts(&path, "probe".into(), PutMode::Create.into());
             match self.threads.background.wait(put) {
                 Ok(_) => {}
@@ -249,14 +293,15 @@ impl Objects {
             }
         }
         let text = format!(
-            "cannot write to {}: the service ignores conditional puts (If-None-Match), so two runs could destroy \
-             each other's backups; use another service",
+            "cannot write to {}: the service ignores conditional puts (If-None-Match), so two runs \
+             could destroy each other's backups; use another service",
             self.location.name
         );
         Err(Error::new(ErrorKind::InvalidInput, text))
     }
 
-    /// Whether this attempt has uploaded chunks, although most leftovers of earlier attempts were of no use to it.
+    /// Whether this attempt had to upload chunks, and the unused leftovers still outweigh all the chunks that
+    /// it has uploaded or reused.
     pub(super) fn are_leftovers_piling_up(&self) -> bool {
         let Attempt { leftovers, reused_bytes, uploaded_bytes } = &self.attempt;
         *uploaded_bytes > 0 && leftovers.values().sum::<u64>() > reused_bytes + uploaded_bytes
@@ -267,15 +312,17 @@ impl Objects {
         self.attempt.leftovers.clear();
     }
 
-    /// Stores the bytes of a file from `start` on.
+    /// Stores `bytes` as the chunk at the offset `start` of a file. It uploads nothing if a leftover has
+    /// these bytes.
     pub(super) fn put_chunk(&mut self, start: u64, bytes: Bytes) -> Result<Chunk> {
         let generation = self.generation + 1;
         let mut chunk = Chunk::of(generation, start, &bytes);
         if let Some(encrypted) = &self.location.encrypted {
+            // A plain hash in the name would let an outsider confirm a guess of the contents.
             chunk.name = format!("{generation:012}-{:032x}", encrypted.disguise(&chunk.name)?);
         }
-        let leftover = self.attempt.leftovers.remove(&chunk.name);
-        if leftover == Some(chunk.length()) && !self.is_lost(&chunk) {
+        let leftover_length = self.attempt.leftovers.remove(&chunk.name);
+        if leftover_length == Some(chunk.length()) && !self.is_lost(&chunk) {
             self.attempt.reused_bytes += chunk.length();
             return Ok(chunk);
         }
@@ -288,29 +335,27 @@ impl Objects {
         Ok(chunk)
     }
 
-    /// Reads a chunk. Once the archive has been checked, this also compares the hash and records a loss. Before that,
-    /// a salvage gets the changed bytes. An encrypted chunk needs no hash, because each read authenticates it.
+    /// Reads a chunk. Once the archive has been checked, a damaged chunk is recorded as lost.
     pub(super) fn get_chunk(&mut self, chunk: &Chunk) -> Result<Bytes> {
         let path = self.chunk_path(&chunk.name);
+        let was_checked = self.losses.is_some();
+        // Before a check the hash is ignored, so that a salvage gets the changed bytes. An encrypted chunk
+        // needs no hash, because each read authenticates it.
+        let compares_hash = was_checked && self.location.encrypted.is_none();
         let error = match self.get(&path) {
             Ok(bytes) if bytes.len() as u64 != chunk.length() => {
                 self.damaged(&path, "does not have the length in the index")
             }
-            Ok(bytes)
-                if self.losses.is_some()
-                    && self.location.encrypted.is_none()
-                    && chunk.contradicts(&bytes) =>
-            {
+            Ok(bytes) if compares_hash && chunk.contradicts(&bytes) => {
                 self.damaged(&path, "fails its checksum")
             }
+            Ok(bytes) => return Ok(bytes),
             Err(error) if error.kind() == ErrorKind::Damaged => error,
-            answer => return answer,
+            Err(error) => return Err(error),
         };
-        if self.losses.is_none()
-            && self.list().is_ok_and(|now| now.newest() > self.generation && !now.has(chunk))
-        {
-            return Err(self
-                .damaged(&path, "is missing; another program has removed backups meanwhile, so try again"));
+        if !was_checked && self.is_removed_by_later_generation(chunk) {
+            let what = "is missing; another program has removed backups meanwhile, so try again";
+            return Err(self.damaged(&path, what));
         }
         if let Some(losses) = &mut self.losses {
             let is_new = losses.names.insert(chunk.name.clone());
@@ -321,11 +366,18 @@ impl Objects {
         Err(error)
     }
 
-    /// Makes `index` the next generation.
+    /// Whether a fresh listing shows that another writer has published, and that `chunk` is gone.
+    fn is_removed_by_later_generation(&self, chunk: &Chunk) -> bool {
+        self.list().is_ok_and(|listing| listing.newest() > self.generation && !listing.has(chunk))
+    }
+
+    /// Makes `index` the next generation. A listing before the put checks that its chunks exist, apart from
+    /// the known losses. A listing after the put checks that it is the newest index.
     pub(super) fn publish(&mut self, index: &Index) -> Result<()> {
         let listing = self.list()?;
         if let Some(chunk) = index.chunks().find(|chunk| !listing.has(chunk) && !self.is_lost(chunk)) {
-            // The winner of this generation may have removed it.
+            // If another writer has won, its cleanup may have removed the chunk. That is a lost race, not
+            // damage.
             self.check_newest(self.generation)?;
             return Err(self.damaged(&self.chunk_path(&chunk.name), "is missing or truncated"));
         }
@@ -333,7 +385,8 @@ impl Objects {
             return Err(self.fenced());
         }
         let created = self.create_index(index)?;
-        // Others may have created this generation and removed it again since the listing.
+        // The put also succeeds if other writers have created this generation and removed it again since the
+        // first listing. A later index then exists.
         self.check_newest(created.generation)?;
         self.advance_to(created.generation, created.bytes);
         Ok(())
@@ -346,16 +399,20 @@ impl Objects {
             return self.publish(index);
         }
         let CreatedIndex { generation, bytes } = self.create_index(index)?;
-        // Others may have created this generation and removed it again. They would have removed its predecessor too.
+        // The put also succeeds if other writers have created this generation and removed it again. But they
+        // would have removed its predecessor too, so an unchanged predecessor shows that this writer has won.
         match self.threads.background.wait(self.location.objects.head(&self.index_path(self.generation))) {
-            Ok(found) if found.size == self.index_bytes => self.advance_to(generation, bytes),
+            Ok(predecessor) if predecessor.size == self.index_bytes => self.advance_to(generation, bytes),
             Ok(_) | Err(object_store::Error::NotFound { .. }) => {
                 match self.list() {
-                    // Somebody has emptied the place, and encrypted it. This plain index would hide theirs.
+                    Ok(_) => {}
+                    // The listing has met a key object, so somebody has emptied the location and begun an
+                    // encrypted archive. The plain index that was just created would hide the index of that
+                    // archive.
                     Err(error) if error.kind() == ErrorKind::InvalidInput => {
                         self.withdraw(index, generation)?
                     }
-                    listed => drop(listed?),
+                    Err(error) => return Err(error),
                 }
                 return Err(self.fenced());
             }
@@ -366,18 +423,20 @@ impl Objects {
 
     /// Deletes the index of `generation`, and the chunks that it has added.
     fn withdraw(&self, index: &Index, generation: u64) -> Result<()> {
-        let start = format!("{generation:012}-");
-        let added = index.chunks().filter(|chunk| chunk.name.starts_with(&start));
+        let name_prefix = format!("{generation:012}-");
+        let added = index.chunks().filter(|chunk| chunk.name.starts_with(&name_prefix));
         let paths = added.map(|chunk| self.chunk_path(&chunk.name));
         self.delete(paths.chain([self.index_path(generation)]))
     }
 
     /// Stores `index` as the next generation, unless another writer has created that generation.
     fn create_index(&self, index: &Index) -> Result<CreatedIndex> {
+        // The writer may have built on a chunk that has since turned out to be lost.
         if let Some(loss) = self.losses.as_ref().and_then(|losses| losses.unchecked.clone()) {
             return Err(loss);
         }
-        // An index under a lost or replaced data key would hide all others.
+        // If the data key was lost or replaced, nobody could read this index, and it would hide all older
+        // ones.
         if let Some(encrypted) = &self.location.encrypted {
             self.threads.background.wait(encrypted.check_key())?;
         }
@@ -395,6 +454,7 @@ impl Objects {
         Ok(CreatedIndex { generation, bytes: text.len() as u64 })
     }
 
+    /// Deletes objects. An object that is gone already is no error.
     fn delete(&self, paths: impl Iterator<Item = Path>) -> Result<()> {
         let paths = Vec::from_iter(paths.map(Ok));
         let deleting =
@@ -409,21 +469,27 @@ impl Objects {
         Ok(())
     }
 
+    /// Fails as fenced unless a fresh listing has `generation` as its newest index.
     fn check_newest(&self, generation: u64) -> Result<()> {
         if self.list()?.newest() == generation { Ok(()) } else { Err(self.fenced()) }
     }
 
+    /// Lists the location, and sorts its objects into indexes, chunks and others. Fails with `InvalidInput`
+    /// if the location is encrypted, but this program has no key.
     fn list(&self) -> Result<Listing> {
         let found: Vec<_> = self.request("list", async { self.location.list().try_collect().await })?;
         let mut listing = Listing::default();
         for object in found {
             refuse_key_object(&self.location, &object.location)?;
             let name = object.location.filename().unwrap_or_default();
-            match name.get(..12).and_then(|digits| digits.parse().ok()) {
+            let generation_in_name = name.get(..GENERATION_DIGITS).and_then(|digits| digits.parse().ok());
+            match generation_in_name {
                 Some(generation) if object.location == self.index_path(generation) => {
                     listing.indexes.insert(generation, object.last_modified.into());
                 }
-                Some(generation) if name.len() == 12 + 1 + 32 && object.location == self.chunk_path(name) => {
+                Some(generation)
+                    if name.len() == CHUNK_NAME_LENGTH && object.location == self.chunk_path(name) =>
+                {
                     let listed = ListedChunk {
                         generation,
                         length: object.size,
@@ -437,6 +503,7 @@ impl Objects {
         Ok(listing)
     }
 
+    /// Reads a whole object. A missing object counts as damage.
     fn get(&self, path: &Path) -> Result<Bytes> {
         let mut options = GetOptions::new();
         if self.salvages {
@@ -449,6 +516,7 @@ impl Objects {
         }
     }
 
+    /// Blocks until `request` has ended. An error reads "cannot `verb` LOCATION".
     fn request<T>(&self, verb: &str, request: impl Future<Output = object_store::Result<T>>) -> Result<T> {
         self.threads.background.wait(request).map_err(|error| self.failed(verb, &error))
     }
