@@ -1,7 +1,15 @@
 //! Removes the objects that an archive no longer needs.
 //!
-//! Invariant: an encrypted archive deletes only objects of its own data key. Any other object may be intact, and wait
-//! for its key object to come back.
+//! An archive consists of *chunks*, which hold the parts of its files, and of *indexes*, which list the
+//! chunks. Each publication creates an index with the next *generation*, and each chunk carries the
+//! generation that uploaded it. There are three kinds of cleanup:
+//!
+//! - `remove_unused` deletes old indexes, and the chunks of removed files.
+//! - `remove_leftovers` deletes the chunks that failed attempts have uploaded for the next generation.
+//! - `publish_removal` deletes chunks early, if a full disk has no space for the index that drops them.
+//!
+//! Invariant: an encrypted archive deletes only objects that its own data key opens. Any other object may be
+//! intact, and become readable again when the key object of its data key is put back.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,47 +22,55 @@ use crate::archive::index::Index;
 use crate::encryption::stored_length;
 use crate::error::{Error, ErrorKind, Result};
 
-/// Most file systems give a file its space in such blocks.
+/// Most file systems allocate space in blocks of this size.
 const BLOCK_BYTES: u64 = 4 << 10;
 
 impl Objects {
     /// Removes the objects that no index has needed during the last `age`.
     ///
-    /// It finds the index that was the newest at the time `age` before the published index. It then removes the chunks
-    /// that neither this index nor a later index names, and the indexes before its predecessor.
+    /// The *oldest needed* index is the newest one that was published at least `age` before the current
+    /// index. A chunk up to that generation is unused if that index does not name it, because no later index
+    /// names it either.
     pub(in crate::archive) fn remove_unused(&mut self, age: Duration) -> Result<()> {
         self.remove_temporary_files()?;
         if self.generation == 0 {
             return Ok(());
         }
         let listing = self.list()?;
-        let Some(oldest) = listing.newest_before(self.generation, age) else { return Ok(()) };
-        let path = self.index_path(oldest);
+        let Some(oldest_needed) = listing.newest_before(self.generation, age) else { return Ok(()) };
+        let path = self.index_path(oldest_needed);
         let index =
             Index::decode(&self.get(&path)?).ok_or_else(|| self.damaged(&path, "fails its checksum"))?;
-        let mut chunks = listing.chunks;
-        chunks.retain(|_, listed| listed.generation <= oldest);
+
+        let mut unused_chunks = listing.chunks;
+        unused_chunks.retain(|_, listed| listed.generation <= oldest_needed);
         for chunk in index.files.iter().flatten() {
-            chunks.remove(&chunk.name);
+            unused_chunks.remove(&chunk.name);
         }
+
+        // The predecessor of the oldest needed index stays, because `publish_unlisted` looks for the
+        // predecessor of the index that it has just created.
         let old_indexes =
-            listing.indexes.range(..oldest - 1).map(|(generation, _)| self.index_path(*generation));
-        let unused = old_indexes.chain(chunks.keys().map(|name| self.chunk_path(name))).collect();
+            listing.indexes.range(..oldest_needed - 1).map(|(generation, _)| self.index_path(*generation));
+        let unused = old_indexes.chain(unused_chunks.keys().map(|name| self.chunk_path(name))).collect();
         self.delete_own(unused)
     }
 
-    /// Publishes the unchanged `index` again, so that no writer can use the leftovers. Then removes them.
+    /// Removes the chunks of failed attempts. It first publishes the unchanged `index` again. That uses up
+    /// their generation, so no other writer can still publish an index that names them.
     pub(in crate::archive) fn remove_leftovers(&mut self, index: &Index) -> Result<()> {
         let leftovers = self.attempt.leftovers.keys().map(|name| self.chunk_path(name)).collect();
         self.publish(index)?;
         self.delete_own(leftovers)
     }
 
-    /// Publishes an `index` that only lacks some files. A full disk first gets the space for it from these files.
+    /// Publishes an `index` that differs from the current index only by removed files. If the disk is full,
+    /// this deletes older indexes and chunks of the removed files, and then tries again.
     ///
-    /// A crash between the two steps leaves the removed files damaged, and all others whole.
+    /// A crash between the deletion and the second try leaves the removed files damaged, and all others
+    /// whole.
     pub(in crate::archive) fn publish_removal(&mut self, index: &Index) -> Result<()> {
-        let full = match self.publish(index) {
+        let disk_full = match self.publish(index) {
             Err(error) if self.location.directory.is_some() && error.is_full_disk() => error,
             published => return published,
         };
@@ -62,33 +78,40 @@ impl Objects {
         if listing.newest() != self.generation {
             return Err(self.fenced());
         }
+
         let needed = BTreeSet::from_iter(index.chunks().map(|chunk| &chunk.name));
-        let mut removed = Vec::from_iter(&listing.chunks);
+        let mut deletable = Vec::from_iter(&listing.chunks);
         // The chunks of a later generation belong to a writer that can still win.
-        removed.retain(|(name, listed)| listed.generation <= self.generation && !needed.contains(name));
-        // The longest chunks go first, so that the records of the backups stay readable.
-        removed.sort_by_key(|(_, listed)| listed.length);
+        deletable.retain(|(name, listed)| listed.generation <= self.generation && !needed.contains(name));
+        // `pop` takes the longest chunks first. So the short files that describe the backups stay readable.
+        deletable.sort_by_key(|(_, listed)| listed.length);
+
+        // All older indexes go. Each frees at least one block.
         let older_indexes = listing.indexes.range(..self.generation);
         let mut paths = Vec::from_iter(older_indexes.map(|(generation, _)| self.index_path(*generation)));
-        let index_blocks = stored_length(self.index_bytes).div_ceil(BLOCK_BYTES);
         let mut freed_blocks = paths.len() as u64;
-        while freed_blocks < 2 * index_blocks + 2
-            && let Some((name, listed)) = removed.pop()
+
+        // The new index is at most as long as the current index. Try to free that much, with a margin.
+        let index_blocks = stored_length(self.index_bytes).div_ceil(BLOCK_BYTES);
+        let wanted_blocks = 2 * index_blocks + 2;
+        while freed_blocks < wanted_blocks
+            && let Some((name, listed)) = deletable.pop()
         {
             freed_blocks += listed.length.div_ceil(BLOCK_BYTES);
             paths.push(self.chunk_path(name));
         }
         if freed_blocks < index_blocks {
             let text = format!(
-                "{full}; these backups free too little to record their removal, so remove more at once"
+                "{disk_full}; these backups free too little to record their removal, so remove more at once"
             );
-            return Err(Error::new(full.kind(), text));
+            return Err(Error::new(disk_full.kind(), text));
         }
         self.delete_own(paths)?;
         self.publish(index)
     }
 
-    /// Removes the files that killed programs have left in a directory.
+    /// If the archive is in a local directory, removes the temporary files that killed programs have left
+    /// there.
     pub(super) fn remove_temporary_files(&self) -> Result<()> {
         let Some(directory) = &self.location.directory else { return Ok(()) };
         for folder in ["chunks", "index", "keys"] {
@@ -101,26 +124,29 @@ impl Objects {
     fn delete_own(&mut self, paths: Vec<Path>) -> Result<()> {
         let mut own = Vec::new();
         for path in paths {
-            let is_known = self.own_objects.remove(&path);
-            if is_known || self.has_own_key(&path)? {
+            // An object that is not known to belong to the data key needs a read to find that out.
+            let is_known_own = self.own_objects.remove(&path);
+            if is_known_own || self.has_own_key(&path)? {
                 own.push(path);
             }
         }
         self.delete(own.into_iter())
     }
 
-    /// Whether the data key opens the beginning of an object. A plain archive has only objects of its own.
+    /// Whether the data key opens the beginning of an object. Every object of a plain archive counts as its
+    /// own, and so does the probe, which only tests conditional puts.
     fn has_own_key(&self, path: &Path) -> Result<bool> {
         if self.location.encrypted.is_none() || *path == self.chunk_path(PROBE) {
             return Ok(true);
         }
+        // Reading one byte authenticates the first segment of the object.
         match self.threads.background.wait(self.location.objects.get_range(path, 0..1)) {
             Ok(_) => Ok(true),
             Err(object_store::Error::NotFound { .. }) => Ok(false),
-            Err(error) => match self.failed("read", &error) {
-                error if error.kind() == ErrorKind::Damaged => Ok(false),
-                error => Err(error),
-            },
+            Err(cause) => {
+                let error = self.failed("read", &cause);
+                if error.kind() == ErrorKind::Damaged { Ok(false) } else { Err(error) }
+            }
         }
     }
 }
