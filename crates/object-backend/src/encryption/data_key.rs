@@ -1,7 +1,17 @@
-//! `DataKey`: the random key that encrypts the objects of one location. `KeyObject` holds it under the user's key.
+//! `DataKey`, the random key that encrypts the objects of one location, and `KeyObject`, which stores it.
 //!
-//! A key object has a checksum, which tells damage from a wrong key. It also has an HMAC under the data key, so that a
-//! running program can check an object that was made for a later key of the user.
+//! The user's key encrypts only the data key. So a change of the user's key writes one new key object, and no
+//! data. Key objects are numbered, are named `keys/NUMBER`, and have four parts:
+//!
+//! | part | purpose |
+//! | --- | --- |
+//! | the line `HEAD` | names the format |
+//! | the data key, encrypted with the user's key | this is called *wrapping* the data key |
+//! | an HMAC under the data key | lets a program recognise its data key without the user's key |
+//! | a CRC-32 | tells damage from a wrong key |
+//!
+//! The HMAC and the CRC-32 each cover the name of the object and all bytes before them. A running program
+//! needs the HMAC after the user's key has changed, because it cannot decrypt the new key object.
 
 use std::sync::Arc;
 
@@ -13,6 +23,7 @@ use super::cipher::{self, Sealer, fill_random};
 use super::key::{EncryptionKey, KEY_BYTES};
 use crate::error::Result;
 
+/// The folder of the key objects.
 pub(super) const FOLDER: &str = "keys";
 const HEAD: &[u8] = b"Pentad key, format 1\n";
 const MAC_BYTES: usize = 32;
@@ -22,29 +33,33 @@ const MAC_BYTES: usize = 32;
 pub(super) struct DataKey(Arc<Zeroizing<Vec<u8>>>);
 
 impl DataKey {
+    /// Creates a random data key.
     pub(super) fn draw() -> Result<Self> {
         let mut bytes = Zeroizing::new(vec![0; 2 * KEY_BYTES]);
         fill_random(&mut bytes)?;
         Ok(Self(Arc::new(bytes)))
     }
 
+    /// The key that encrypts objects.
     pub(super) fn for_objects(&self) -> &[u8] {
         &self.0[..KEY_BYTES]
     }
 
-    /// Each message must begin with the folder of its object.
+    /// The key of HMACs. Key objects and the names of chunks share it. So each message must begin with the
+    /// folder of its object, which keeps the two uses apart.
     pub(super) fn for_macs(&self) -> hmac::Key {
         hmac::Key::new(hmac::HMAC_SHA256, &self.0[KEY_BYTES..])
     }
 }
 
-/// A data key, and the last object that was seen to hold it.
+/// A data key, and the last key object that was seen to hold it.
 #[derive(Clone)]
 pub(super) struct Unlocked {
     pub(super) data_key: DataKey,
     pub(super) object: KeyObject,
 }
 
+/// The stored bytes of a key object, and the number in its name. The bytes may be damaged.
 #[derive(Clone)]
 pub(super) struct KeyObject {
     pub(super) number: u64,
@@ -61,10 +76,12 @@ fn checksum_of(number: u64, bytes: &[u8]) -> [u8; 4] {
 }
 
 impl KeyObject {
+    /// The key object `number`, which wraps `data_key` with the user's `key`.
     pub(super) fn new(number: u64, data_key: &DataKey, key: &EncryptionKey) -> Result<Self> {
         let name = name_of(number);
         let sealer = Sealer::new(key.bytes(), &name)?;
-        // The buffer does not move while it holds the plain key.
+        // The spare capacity lets the encryption work in place. A reallocation would leave a copy of the
+        // plain key in freed memory.
         let mut plain = Vec::with_capacity(cipher::SEGMENT_BYTES);
         plain.extend_from_slice(&data_key.0);
         let mut bytes = [HEAD, &sealer.finish(plain)].concat();
@@ -74,15 +91,16 @@ impl KeyObject {
         Ok(Self { number, bytes: bytes.into() })
     }
 
-    /// The signed bytes and their HMAC; `None` if the checksum fails.
+    /// The bytes that the HMAC covers, and the HMAC; `None` if the checksum fails.
     fn parts(&self) -> Option<(&[u8], &[u8; MAC_BYTES])> {
-        let (rest, checksum) = self.bytes.split_last_chunk()?;
-        if checksum_of(self.number, rest) != *checksum {
+        let (checksummed, checksum) = self.bytes.split_last_chunk()?;
+        if checksum_of(self.number, checksummed) != *checksum {
             return None;
         }
-        rest.split_last_chunk()
+        checksummed.split_last_chunk()
     }
 
+    /// Whether the checksum is right.
     pub(super) fn is_intact(&self) -> bool {
         self.parts().is_some()
     }
@@ -91,17 +109,19 @@ impl KeyObject {
         self.bytes.starts_with(HEAD)
     }
 
-    /// Decrypts the data key. Returns `None` for a wrong `key`.
+    /// Decrypts the data key. Returns `None` for a wrong `key`, a damaged object or an unknown format.
     pub(super) fn unwrap_with(&self, key: &EncryptionKey) -> Option<DataKey> {
         let (signed, _) = self.parts()?;
         let wrapped = signed.strip_prefix(HEAD)?;
-        let bytes = Zeroizing::new(cipher::open_whole(key.bytes(), &name_of(self.number), wrapped.to_vec())?);
+        let name = name_of(self.number);
+        let bytes = Zeroizing::new(cipher::open_whole(key.bytes(), &name, wrapped.to_vec())?);
         (bytes.len() == 2 * KEY_BYTES).then(|| DataKey(Arc::new(bytes)))
     }
 
     /// Whether the object is intact, and its HMAC was made with `data_key`.
     pub(super) fn holds(&self, data_key: &DataKey) -> bool {
         let Some((signed, mac)) = self.parts() else { return false };
-        hmac::verify(&data_key.for_macs(), &[name_of(self.number).as_bytes(), signed].concat(), mac).is_ok()
+        let message = [name_of(self.number).as_bytes(), signed].concat();
+        hmac::verify(&data_key.for_macs(), &message, mac).is_ok()
     }
 }

@@ -1,5 +1,11 @@
 //! `EncryptionKey`: the key of the user, and its file.
 //!
+//! A key has 32 random bytes. Its file is one line: `pentad_key_` and 64 hexadecimal digits.
+//!
+//! The key does not encrypt data itself. Each location has a random *data key* for that, which is stored in a
+//! *key object*, encrypted with the user's key. An `EncryptionKey` remembers the data keys that it has
+//! unlocked. Buffers with key bytes are zeroed when they are dropped.
+//!
 //! Invariant: no message and no `Debug` shows a key, even if it was given in place of a path.
 
 use std::collections::HashMap;
@@ -18,8 +24,10 @@ use crate::error::{Error, ErrorKind, Result};
 pub(super) const KEY_BYTES: usize = 32;
 /// Precedes the hexadecimal digits in a key file.
 const LABEL: &str = "pentad_key_";
-/// No more is read of a file.
+/// At most this many bytes of a key file are read.
 const FILE_BYTES_MAX: usize = 1024;
+/// A path with this many hexadecimal digits in a row, half of a key, may be a key that was given as a path.
+const KEY_LIKE_DIGITS_MIN: usize = KEY_BYTES;
 
 /// The secret that encrypts backups, and stores in buckets. **If you lose it, you lose the data.**
 ///
@@ -35,7 +43,8 @@ const FILE_BYTES_MAX: usize = 1024;
 /// ```
 ///
 /// This value and its clones remember the places that they have opened. So a running program goes on after
-/// [a change of the key](crate::ObjectOptions::change_encryption_key), and needs the new one at its next start.
+/// [a change of the key](crate::ObjectOptions::change_encryption_key), and needs the new one at its next
+/// start.
 #[derive(Clone)]
 pub struct EncryptionKey(Arc<Secrets>);
 
@@ -62,14 +71,16 @@ impl EncryptionKey {
         let mut text = Zeroizing::new(Vec::with_capacity(2 * FILE_BYTES_MAX));
         let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX as u64).read_to_end(&mut text));
         read.map_err(|error| failure("read", path, error))?;
+        // These are the byte order marks of UTF-16.
         if text.starts_with(b"\xff\xfe") || text.starts_with(b"\xfe\xff") {
             return Err(failure("read", path, "it is saved as UTF-16; save it as UTF-8"));
         }
-        let form =
+        let expected_form =
             "it must be one line with `pentad_key_` and 64 hexadecimal digits, as `pentad key new` writes it";
-        Self::parse(&text).ok_or_else(|| failure("read", path, form))
+        Self::parse(&text).ok_or_else(|| failure("read", path, expected_form))
     }
 
+    /// Parses the contents of a key file. It ignores a byte order mark, and white space around the line.
     fn parse(text: &[u8]) -> Option<Self> {
         let line = str::from_utf8(text).ok()?.trim_start_matches('\u{feff}').trim();
         let digits = line.strip_prefix(LABEL)?;
@@ -83,8 +94,8 @@ impl EncryptionKey {
         Some(Self::from_bytes(&bytes))
     }
 
-    /// Draws a key, and writes it durably to a new file. On Unix only its owner can read that file. On Windows it
-    /// gets the permissions of its folder.
+    /// Draws a key, and writes it durably to a new file. On Unix only its owner can read that file. On
+    /// Windows it gets the permissions of its folder.
     ///
     /// # Errors
     ///
@@ -112,6 +123,7 @@ impl EncryptionKey {
         &*self.0.bytes
     }
 
+    /// Locks the map of the data keys that this key has unlocked.
     pub(super) fn opened(&self) -> MutexGuard<'_, HashMap<String, Unlocked>> {
         self.0.opened.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -123,6 +135,7 @@ impl fmt::Debug for EncryptionKey {
     }
 }
 
+/// Creates a file that on Unix only its owner can read, and makes it durable. Fails if the file exists.
 fn write_private(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut options = OpenOptions::new();
     options.write(true).create_new(true);
@@ -131,12 +144,13 @@ fn write_private(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut file = options.open(path)?;
     let written = file.write_all(bytes).and_then(|()| file.sync_all()).and_then(|()| sync_parent(path));
     if written.is_err() {
-        // Nobody may use a key that a power cut can take away.
+        // The file may not be durable. Nobody may use a key that a power cut can take away.
         fs::remove_file(path)?;
     }
     written
 }
 
+/// On Unix, makes the directory entry of `path` durable.
 fn sync_parent(path: &Path) -> io::Result<()> {
     match std::path::absolute(path)?.parent() {
         Some(parent) if cfg!(unix) => File::open(parent)?.sync_all(),
@@ -144,10 +158,15 @@ fn sync_parent(path: &Path) -> io::Result<()> {
     }
 }
 
+/// The error for a key file. It hides a path that looks like a key, unless such a file exists.
 fn failure(verb: &str, path: &Path, cause: impl fmt::Display) -> Error {
-    let shown = path.to_string_lossy();
-    let has_key = shown.split(|it: char| !it.is_ascii_hexdigit()).any(|digits| digits.len() >= KEY_BYTES);
-    let shown =
-        if has_key && !path.exists() { "(its path looks like a key, and is not shown)" } else { &*shown };
+    let path_text = path.to_string_lossy();
+    let mut digit_runs = path_text.split(|character: char| !character.is_ascii_hexdigit());
+    let looks_like_key = digit_runs.any(|digits| digits.len() >= KEY_LIKE_DIGITS_MIN);
+    let shown = if looks_like_key && !path.exists() {
+        "(its path looks like a key, and is not shown)"
+    } else {
+        &*path_text
+    };
     Error::new(ErrorKind::InvalidInput, format!("cannot {verb} the encryption key file {shown}: {cause}"))
 }

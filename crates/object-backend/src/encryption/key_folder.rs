@@ -1,7 +1,20 @@
 //! `KeyFolder`: finds, creates and changes the key objects of a location.
 //!
-//! Invariants: the newest intact key object counts. The first one is created only in an empty location, and before any
-//! other object. An old one is deleted only after its successor was read back. So a crash leaves a key that works.
+//! A random *data key* encrypts the objects of a location. A *key object*, `keys/NUMBER`, holds the data key,
+//! *wrapped* (encrypted) with the user's key. The user's `EncryptionKey` *remembers* the data key and the key
+//! object of each location that it has opened. `KeyFolder` has four jobs:
+//!
+//! - `unlock` finds the data key when a location is opened, or creates one in an empty location.
+//! - `check` confirms that the location still has the key object for the data key in use.
+//! - `mend` puts a lost key object back from memory.
+//! - `change` wraps the data key with a new key of the user.
+//!
+//! Key objects can be lost, or be copied in from another place. In such doubt, the code reads *samples*, the
+//! beginnings of a few other objects, and tests which data key opens them.
+//!
+//! Invariants: the newest intact key object is the valid one. The first key object is created only in an
+//! empty location, and before any other object. An old key object is deleted only after its successor was
+//! read back. So a crash leaves a key that works.
 
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use object_store::path::Path;
@@ -15,24 +28,26 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::location::Location;
 use crate::options::ObjectOptions;
 
-/// So many objects show whether a location without a key object is encrypted.
+/// The most objects that are sampled.
 const SAMPLES: usize = 8;
-/// How often a read starts again because a change of the key has deleted its object.
+/// The most attempts to read the key objects. An attempt fails if a change of the key deletes a listed key
+/// object.
 const ATTEMPTS_MAX: usize = 5;
 
 impl ObjectOptions {
-    /// Replaces the [key](Self::encryption_key) of the store or the backups at `url` with `new`. No data is rewritten,
-    /// and running programs go on.
+    /// Replaces the [key](Self::encryption_key) of the store or the backups at `url` with `new`. No data is
+    /// rewritten, and running programs go on.
     ///
-    /// The data key stays the same, so a former holder of the old key may still read the objects. After a leak, copy the
-    /// data to a new place instead.
+    /// The data key stays the same, so a former holder of the old key may still read the objects. After a
+    /// leak, copy the data to a new place instead.
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::InvalidInput`] if neither key fits. After any other error or a crash, one of the two keys works.
-    /// Keep both, and repeat the call.
+    /// [`ErrorKind::InvalidInput`] if neither key fits. After any other error or a crash, one of the two keys
+    /// works. Keep both, and repeat the call.
     pub fn change_encryption_key(&self, url: impl AsRef<str>, new: &EncryptionKey) -> Result<()> {
-        let location = Location::of_url(url.as_ref(), self, false)?;
+        let create = false;
+        let location = Location::of_url(url.as_ref(), self, create)?;
         let Some(encrypted) = &location.encrypted else {
             return Err(Error::new(
                 ErrorKind::InvalidInput,
@@ -43,8 +58,9 @@ impl ObjectOptions {
     }
 }
 
-/// Explains why a location is unreadable: returns another error in place of `error` if it needs a key, or if it has
-/// the key object of another place.
+/// Returns a better explanation than `error` for an unreadable location, if encryption is the cause: the
+/// location has the key object of another place, or it needs a key and none was given. Otherwise returns
+/// `error`.
 pub(crate) async fn refuse_encrypted(location: &Location, error: Error) -> Error {
     if let Some(encrypted) = &location.encrypted
         && error.kind() == ErrorKind::Damaged
@@ -52,21 +68,23 @@ pub(crate) async fn refuse_encrypted(location: &Location, error: Error) -> Error
         return encrypted.check_key_fits().await.err().unwrap_or(error);
     }
     let is_unreadable = matches!(error.kind(), ErrorKind::NotAStore | ErrorKind::Damaged);
-    if is_unreadable
-        && location.encrypted.is_none()
-        && numbers(location).await.is_ok_and(|all| !all.is_empty())
-    {
-        return missing_key(location);
+    if is_unreadable && location.encrypted.is_none() {
+        let has_key_objects = key_numbers(location).await.is_ok_and(|numbers| !numbers.is_empty());
+        if has_key_objects {
+            return missing_key(location);
+        }
     }
     error
 }
 
-/// Fails if `path` is a key object. A location with a key lists none.
+/// Fails if the listed `path` is a key object. The encryption layer hides key objects from listings, so
+/// seeing one means that the location is encrypted, but was opened without a key.
 pub(crate) fn refuse_key_object(location: &Location, path: &Path) -> Result<()> {
     if number_of(location, path).is_some() { Err(missing_key(location)) } else { Ok(()) }
 }
 
-/// Fails if a location without a key has an encrypted object, which shows that its key object is lost.
+/// Fails if `object` looks encrypted, although the location was opened without a key. The caller has seen no
+/// key object, so the key object must be lost.
 pub(crate) fn refuse_ciphertext(location: &Location, object: &[u8]) -> Result<()> {
     let is_ciphertext = location.encrypted.is_none() && object.first() == Some(&cipher::FIRST_BYTE);
     if is_ciphertext { Err(lost_key_object(location)) } else { Ok(()) }
@@ -91,17 +109,19 @@ fn missing_key(location: &Location) -> Error {
     Error::new(ErrorKind::InvalidInput, text)
 }
 
+/// The path of the key object `number`.
 fn path_of(location: &Location, number: u64) -> Path {
     name_of(number).split('/').fold(location.prefix.clone(), Path::join)
 }
 
+/// The number of the key object at `path`; `None` for any other object.
 fn number_of(location: &Location, path: &Path) -> Option<u64> {
     let number = path.filename()?.parse().ok()?;
     (*path == path_of(location, number)).then_some(number)
 }
 
 /// The numbers of the key objects, ascending.
-async fn numbers(location: &Location) -> object_store::Result<Vec<u64>> {
+async fn key_numbers(location: &Location) -> object_store::Result<Vec<u64>> {
     let listed: Vec<_> =
         location.objects.list(Some(&location.prefix.clone().join(FOLDER))).try_collect().await?;
     let mut numbers =
@@ -110,69 +130,85 @@ async fn numbers(location: &Location) -> object_store::Result<Vec<u64>> {
     Ok(numbers)
 }
 
+/// The folder `keys/` of one location.
 #[derive(Debug)]
 pub(super) struct KeyFolder {
-    /// The objects as they are stored.
+    /// The location without the encryption layer, which shows the objects as they are stored.
     pub(super) stored: Location,
+    /// The user's key.
     pub(super) key: EncryptionKey,
-    /// The name under which the key remembers this location.
+    /// The name under which `key` remembers this location.
     pub(super) id: String,
 }
 
 /// The key objects at one moment.
-struct Found {
+struct KeyListing {
+    /// The numbers of all key objects, intact or not, ascending.
     numbers: Vec<u64>,
-    /// The newest intact key object.
-    object: Option<KeyObject>,
+    /// The newest key object whose checksum is right.
+    newest_intact: Option<KeyObject>,
 }
 
-/// The first segment of an object.
+/// An object that is not a key object.
 struct Sample {
     meta: ObjectMeta,
-    start: Vec<u8>,
+    /// The stored bytes of its first segment. Empty if the object is empty, or has vanished since the
+    /// listing.
+    first_segment: Vec<u8>,
 }
 
 impl KeyFolder {
+    /// Whether `path` is a key object of this location.
     pub(super) fn contains(&self, path: &Path) -> bool {
         number_of(&self.stored, path).is_some()
     }
 
-    /// Finds the data key. A writer creates a new one in an empty location. It also puts back a lost key object that it
-    /// remembers, and then returns that loss.
+    /// Finds the data key.
+    ///
+    /// If there is no intact key object, `may_write` allows two remedies. An empty location gets a new data
+    /// key. Any other location gets its remembered key object back, and the second result is then the warning
+    /// about that loss.
     pub(super) async fn unlock(&self, may_write: bool) -> Result<(DataKey, Option<Error>)> {
-        let found = self.read().await?;
-        if found.object.is_some() {
-            return Ok((self.open(found).await?, None));
+        let listing = self.list_keys().await?;
+        if listing.newest_intact.is_some() {
+            return Ok((self.data_key_in(listing).await?, None));
         }
+
+        // Another program may be creating the location, and the samples may be its objects. That program
+        // writes its key object first, so a second look after the samples finds the key object.
         let samples = self.samples().await?;
-        // The samples may come from a program that has created the location meanwhile.
-        let found = self.read().await?;
-        if found.object.is_some() {
-            return Ok((self.open(found).await?, None));
+        let listing = self.list_keys().await?;
+        if listing.newest_intact.is_some() {
+            return Ok((self.data_key_in(listing).await?, None));
         }
+
         if !may_write {
-            return Err(self.explain_absence(&found, &samples));
+            return Err(self.explain_absence(&listing, &samples));
         }
-        let mut loss = None;
-        if samples.is_empty() && found.numbers.is_empty() {
+        let is_empty_location = samples.is_empty() && listing.numbers.is_empty();
+        let loss = if is_empty_location {
             self.create().await?;
+            None
         } else {
-            loss = Some(self.put_back(&found, &samples).await?);
-        }
-        Ok((self.open(self.read().await?).await?, loss))
+            Some(self.put_back(&listing, &samples).await?)
+        };
+        // Read the key object back, because another program may have stored its own first.
+        let listing = self.list_keys().await?;
+        Ok((self.data_key_in(listing).await?, loss))
     }
 
-    /// Fails unless the location still has `data_key`. This usually takes one get.
+    /// Fails unless the location still has a key object for `data_key`. This usually takes one get.
     pub(super) async fn check(&self, data_key: &DataKey) -> Result<()> {
-        if let Some(known) = self.remembered() {
-            match self.get(known.object.number).await {
+        if let Some(remembered) = self.remembered() {
+            match self.get(remembered.object.number).await {
                 Ok(object) if object.holds(data_key) => return Ok(()),
                 Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
                 Err(error) => return Err(self.failed("read the key object of", &error)),
             }
         }
-        let newest = self.read().await?.object;
-        let object = newest.filter(|object| object.holds(data_key)).ok_or_else(|| self.lost())?;
+        // The remembered key object is gone or has changed, perhaps through a change of the user's key.
+        let newest = self.list_keys().await?.newest_intact;
+        let object = newest.filter(|object| object.holds(data_key)).ok_or_else(|| self.lost_error())?;
         self.remember(data_key, object);
         Ok(())
     }
@@ -180,53 +216,66 @@ impl KeyFolder {
     /// Fails if the location has encrypted objects, and `data_key` opens none of the samples.
     pub(super) async fn check_fits(&self, data_key: &DataKey) -> Result<()> {
         let mut samples = self.samples().await?;
-        samples.retain(|sample| sample.start.first() == Some(&cipher::FIRST_BYTE));
-        // A single object may as well be damaged.
-        if samples.len() < 2 || self.fits(data_key, &samples) {
+        samples.retain(|sample| sample.first_segment.first() == Some(&cipher::FIRST_BYTE));
+        // One encrypted object proves nothing, because that object may be damaged.
+        if samples.len() < 2 || self.opens_any(data_key, &samples) {
             return Ok(());
         }
-        let text = "has the key object of another place in keys/, which opens none of its objects. Put back the \
-                    keys/ of this place, and leave the other objects as they are; nothing was changed";
+        let text = "has the key object of another place in keys/, which opens none of its objects. \
+                    Put back the keys/ of this place, and leave the other objects as they are; \
+                    nothing was changed";
         Err(self.error(ErrorKind::Damaged, text))
     }
 
-    /// Like [`Self::check`], but puts a lost key object back, and then returns that loss.
+    /// Like [`Self::check`], but puts a lost key object back. It then returns the warning about that loss.
     pub(super) async fn mend(&self, data_key: &DataKey) -> Result<Option<Error>> {
         match self.check(data_key).await {
             Err(error) if error.kind() == ErrorKind::Damaged => {}
             checked => return checked.map(|()| None),
         }
         let samples = self.samples().await?;
-        let found = self.read().await?;
+        let listing = self.list_keys().await?;
         let mut loss = None;
-        if found.object.is_none() {
-            loss = Some(self.put_back(&found, &samples).await?);
+        if listing.newest_intact.is_none() {
+            loss = Some(self.put_back(&listing, &samples).await?);
         }
         self.check(data_key).await.map(|()| loss)
     }
 
+    /// Draws a data key, and stores it in the first key object.
     async fn create(&self) -> Result<()> {
-        // The user will destroy a replaced key, and would not know that this location needs it.
-        if self.key.opened().values().any(|known| known.object.unwrap_with(&self.key).is_none()) {
-            let text = "is empty, and the encryption key of this program has been replaced; start it again with the new key";
+        // If the user's key no longer opens a key object that it remembers, the user has replaced that key.
+        // The user will destroy it, and would not know that this location needs it.
+        let is_key_replaced =
+            self.key.opened().values().any(|remembered| remembered.object.unwrap_with(&self.key).is_none());
+        if is_key_replaced {
+            let text = "is empty, and the encryption key of this program has been replaced; start \
+                        it again with the new key";
             return Err(self.error(ErrorKind::InvalidInput, text));
         }
-        self.put(&KeyObject::new(1, &DataKey::draw()?, &self.key)?, PutMode::Create).await
+        let first_number = 1;
+        self.put(&KeyObject::new(first_number, &DataKey::draw()?, &self.key)?, PutMode::Create).await
     }
 
-    /// Stores the remembered key object again, if it fits the samples. Returns the warning for the user.
-    async fn put_back(&self, found: &Found, samples: &[Sample]) -> Result<Error> {
-        let Some(known) = self.remembered().filter(|known| self.fits(&known.data_key, samples)) else {
-            return Err(self.explain_absence(found, samples));
+    /// Stores the remembered key object again, if its data key opens the samples. Returns the warning for the
+    /// user.
+    async fn put_back(&self, listing: &KeyListing, samples: &[Sample]) -> Result<Error> {
+        let Some(remembered) =
+            self.remembered().filter(|remembered| self.opens_any(&remembered.data_key, samples))
+        else {
+            return Err(self.explain_absence(listing, samples));
         };
-        let is_damaged = found.numbers.contains(&known.object.number);
-        self.put(&known.object, if is_damaged { PutMode::Overwrite } else { PutMode::Create }).await?;
-        let text = "had lost its key object, so the last known one was put back. If you have changed the key since this \
-                    program started, the earlier key may apply again: repeat the change";
+        let is_damaged = listing.numbers.contains(&remembered.object.number);
+        let mode = if is_damaged { PutMode::Overwrite } else { PutMode::Create };
+        self.put(&remembered.object, mode).await?;
+        let text = "had lost its key object, so the last known one was put back. If you have \
+                    changed the key since this program started, the earlier key may apply again: \
+                    repeat the change";
         Ok(self.error(ErrorKind::Damaged, text))
     }
 
-    /// Wraps the data key with `new` in a further key object, reads that object back, and deletes the older objects.
+    /// Wraps the data key with `new` in a further key object, reads that object back, and deletes the older
+    /// objects.
     async fn change(&self, new: &EncryptionKey) -> Result<()> {
         if self.key.bytes() == new.bytes() {
             return Err(Error::new(
@@ -234,31 +283,39 @@ impl KeyFolder {
                 "the new encryption key is the same as the old one",
             ));
         }
-        let found = self.read().await?;
-        let Some(current) = &found.object else {
-            return Err(self.explain_absence(&found, &self.samples().await?));
+        let listing = self.list_keys().await?;
+        let Some(current) = &listing.newest_intact else {
+            return Err(self.explain_absence(&listing, &self.samples().await?));
         };
+
+        // 1. Store the data key under the new key.
         let data_key = match current.unwrap_with(new) {
-            // An earlier call has come this far.
+            // An earlier, interrupted call has stored the new key object already.
             Some(data_key) => data_key,
             None => {
-                let data_key =
-                    current.unwrap_with(&self.key).ok_or_else(|| self.refusal(current, &found.numbers))?;
-                // The user would destroy the old key, which the right key object still needs.
+                let data_key = current
+                    .unwrap_with(&self.key)
+                    .ok_or_else(|| self.unwrap_error(current, &listing.numbers))?;
+                // Refuse a key object from another place. After the change the user would destroy the old
+                // key, which the right key object still needs.
                 self.check_fits(&data_key).await?;
-                let number = found.numbers.last().map_or(1, |last| last.saturating_add(1));
+                let number = listing.numbers.last().map_or(1, |last| last.saturating_add(1));
                 self.put(&KeyObject::new(number, &data_key, new)?, PutMode::Create).await?;
                 data_key
             }
         };
-        let Found { numbers, object } = self.read().await?;
+
+        // 2. Read the newest key object back.
+        let KeyListing { numbers, newest_intact } = self.list_keys().await?;
         let Some(object) =
-            object.filter(|object| object.holds(&data_key) && object.unwrap_with(new).is_some())
+            newest_intact.filter(|object| object.holds(&data_key) && object.unwrap_with(new).is_some())
         else {
             let text =
                 "did not take the new encryption key; another program may have changed the key meanwhile";
             return Err(self.error(ErrorKind::Unavailable, text));
         };
+
+        // 3. Delete the older key objects, so that the old key no longer opens the location.
         for old in numbers.into_iter().filter(|number| *number < object.number) {
             match self.stored.objects.delete(&path_of(&self.stored, old)).await {
                 Ok(()) | Err(object_store::Error::NotFound { .. }) => {}
@@ -277,20 +334,22 @@ impl KeyFolder {
         self.key.opened().insert(self.id.clone(), Unlocked { data_key: data_key.clone(), object });
     }
 
-    /// The data key in the newest intact key object of `found`.
-    async fn open(&self, found: Found) -> Result<DataKey> {
-        let object = found.object.ok_or_else(|| self.lost())?;
+    /// Returns and remembers the data key in the newest intact key object of `listing`.
+    async fn data_key_in(&self, listing: KeyListing) -> Result<DataKey> {
+        let object = listing.newest_intact.ok_or_else(|| self.lost_error())?;
         let data_key = match self.remembered() {
-            Some(known) if object.holds(&known.data_key) => known.data_key,
-            _ => object.unwrap_with(&self.key).ok_or_else(|| self.refusal(&object, &found.numbers))?,
+            // This needs no key of the user, so it also works after that key was changed.
+            Some(remembered) if object.holds(&remembered.data_key) => remembered.data_key,
+            _ => object.unwrap_with(&self.key).ok_or_else(|| self.unwrap_error(&object, &listing.numbers))?,
         };
         if !object.holds(&data_key) {
-            return Err(self.lost());
+            return Err(self.lost_error());
         }
-        // This process may hold the last copy of the right data key.
-        if let Some(known) = self.remembered().filter(|known| !object.holds(&known.data_key)) {
+        // The key object may have replaced another one with a different data key. This process may hold the
+        // last copy of that earlier data key, so it must not forget it if only that key opens the objects.
+        if let Some(remembered) = self.remembered().filter(|remembered| !object.holds(&remembered.data_key)) {
             let samples = self.samples().await?;
-            if self.fits(&known.data_key, &samples) && !self.fits(&data_key, &samples) {
+            if self.opens_any(&remembered.data_key, &samples) && !self.opens_any(&data_key, &samples) {
                 let text =
                     "has the key object of another place in keys/; move it away while this program runs";
                 return Err(self.error(ErrorKind::Damaged, text));
@@ -300,25 +359,27 @@ impl KeyFolder {
         Ok(data_key)
     }
 
-    async fn read(&self) -> Result<Found> {
+    /// Lists the key objects, and reads the newest intact one. It starts again if a listed object has
+    /// vanished.
+    async fn list_keys(&self) -> Result<KeyListing> {
         let mut attempts = 1;
         loop {
-            match self.try_read().await {
+            match self.try_list_keys().await {
                 Err(object_store::Error::NotFound { .. }) if attempts < ATTEMPTS_MAX => attempts += 1,
-                found => return found.map_err(|error| self.failed("read the key object of", &error)),
+                listing => return listing.map_err(|error| self.failed("read the key object of", &error)),
             }
         }
     }
 
-    async fn try_read(&self) -> object_store::Result<Found> {
-        let numbers = numbers(&self.stored).await?;
+    async fn try_list_keys(&self) -> object_store::Result<KeyListing> {
+        let numbers = key_numbers(&self.stored).await?;
         for &number in numbers.iter().rev() {
             let object = self.get(number).await?;
             if object.is_intact() {
-                return Ok(Found { numbers, object: Some(object) });
+                return Ok(KeyListing { numbers, newest_intact: Some(object) });
             }
         }
-        Ok(Found { numbers, object: None })
+        Ok(KeyListing { numbers, newest_intact: None })
     }
 
     async fn get(&self, number: u64) -> object_store::Result<KeyObject> {
@@ -343,40 +404,47 @@ impl KeyFolder {
         let listed: Vec<_> = others.take(SAMPLES).try_collect().await.map_err(failed)?;
         let mut samples = Vec::new();
         for meta in listed {
-            let mut start = Vec::new();
+            let mut first_segment = Vec::new();
             if meta.size > 0 {
-                let first_segment = 0..meta.size.min(SEGMENT_BYTES as u64);
-                match self.stored.objects.get_range(&meta.location, first_segment).await {
+                let range = 0..meta.size.min(SEGMENT_BYTES as u64);
+                match self.stored.objects.get_range(&meta.location, range).await {
+                    Ok(bytes) => first_segment = bytes.into(),
                     Err(object_store::Error::NotFound { .. }) => {}
-                    bytes => start = bytes.map_err(failed)?.into(),
+                    Err(error) => return Err(failed(error)),
                 }
             }
-            samples.push(Sample { meta, start });
+            samples.push(Sample { meta, first_segment });
         }
         Ok(samples)
     }
 
-    /// Whether the objects were encrypted with `data_key`.
-    fn fits(&self, data_key: &DataKey, samples: &[Sample]) -> bool {
-        let decrypt = |Sample { meta, start }: &Sample| {
-            let cipher = Cipher::new(data_key.for_objects(), &self.stored.name_of(&meta.location), start)?;
-            cipher.open(start.clone(), 0..meta.size, OnDamage::Fail)
+    /// Whether `data_key` decrypts at least one of the samples.
+    fn opens_any(&self, data_key: &DataKey, samples: &[Sample]) -> bool {
+        let decrypt = |Sample { meta, first_segment }: &Sample| {
+            let name = self.stored.name_of(&meta.location);
+            let cipher = Cipher::new(data_key.for_objects(), &name, first_segment)?;
+            cipher.open(first_segment.clone(), 0..meta.size, OnDamage::Fail)
         };
         samples.iter().any(|sample| decrypt(sample).is_some())
     }
 
-    /// The error for a location without an intact key object.
-    fn explain_absence(&self, found: &Found, samples: &[Sample]) -> Error {
-        let looks_plain = |sample: &&Sample| sample.start.first() != Some(&cipher::FIRST_BYTE);
+    /// The error for a location without an intact key object: it has lost that object, is not encrypted, or
+    /// is empty.
+    fn explain_absence(&self, listing: &KeyListing, samples: &[Sample]) -> Error {
+        let looks_plain = |sample: &&Sample| sample.first_segment.first() != Some(&cipher::FIRST_BYTE);
         let plain = Vec::from_iter(samples.iter().filter(looks_plain));
+        // The majority decides, because a few objects of an encrypted location may be damaged or foreign.
+        let is_mostly_encrypted = 2 * plain.len() < samples.len();
+        if !listing.numbers.is_empty() || is_mostly_encrypted {
+            return self.lost_error();
+        }
         match plain.first() {
-            // A few objects of an encrypted location may be damaged or foreign.
-            _ if !found.numbers.is_empty() || 2 * plain.len() < samples.len() => self.lost(),
-            Some(plain) => {
+            Some(example) => {
                 let text = format!(
-                    "has data that is not encrypted, such as {}, but an encryption key was given; nothing was changed. \
-                     Only a new place can be encrypted: take new backups there, or move a store with `pentad copy`",
-                    plain.meta.location
+                    "has data that is not encrypted, such as {}, but an encryption key was given; \
+                     nothing was changed. Only a new place can be encrypted: take new backups \
+                     there, or move a store with `pentad copy`",
+                    example.meta.location
                 );
                 self.error(ErrorKind::InvalidInput, &text)
             }
@@ -386,8 +454,8 @@ impl KeyFolder {
         }
     }
 
-    /// The error for a key that does not open `object`, the newest intact one among `numbers`.
-    fn refusal(&self, object: &KeyObject, numbers: &[u64]) -> Error {
+    /// The error for a user's key that does not open `object`, the newest intact key object among `numbers`.
+    fn unwrap_error(&self, object: &KeyObject, numbers: &[u64]) -> Error {
         if numbers.last() != Some(&object.number) {
             let text =
                 "has a damaged object in keys/, so only its previous encryption key works; repeat the change";
@@ -400,7 +468,7 @@ impl KeyFolder {
         Error::new(ErrorKind::InvalidInput, text)
     }
 
-    fn lost(&self) -> Error {
+    fn lost_error(&self) -> Error {
         lost_key_object(&self.stored)
     }
 

@@ -1,9 +1,19 @@
-//! `EncryptedObjects`: an object store that encrypts every put, and authenticates every get.
+//! `EncryptedObjects`: a layer over an object store that encrypts every put, and authenticates every get.
 //!
-//! Its callers see plain bytes and plain lengths, and no key objects.
+//! Its callers, SlateDB and the archive, see *plain* bytes and lengths. Below it, a *stored* object is a
+//! header and a row of *segments* of 4 KiB, each of which can be decrypted alone. All objects of a location
+//! use one *data key*. It is kept in a *key object*, which this layer hides from listings.
 //!
-//! Invariants: nothing is read or written before [`EncryptedObjects::unlock`]. An empty object is the fence of a writer,
-//! so even a request for its length authenticates it.
+//! A put encrypts the whole object. A get of a range has three steps:
+//!
+//! 1. It widens the plain range to whole segments, and fetches them.
+//! 2. It derives the *cipher* of the object from the header. If the range does not include the header, the
+//!    cipher comes from a cache, or the header costs a second request.
+//! 3. It decrypts the segments, and trims the result to the plain range.
+//!
+//! Invariants: nothing is read or written before [`EncryptedObjects::unlock`]. A new writer of a store stops
+//! the previous writer with an empty object, so even a request for the length of an empty object
+//! authenticates it.
 
 use std::fmt;
 use std::num::NonZeroUsize;
@@ -31,35 +41,48 @@ use super::upload::Upload;
 use crate::location::Location;
 use crate::warning::warning;
 
-/// The number of objects whose ciphers stay in memory, at about 700 bytes each. A range of such an object needs no
-/// second request for the header.
+/// The number of objects whose ciphers stay in memory, at about 700 bytes each. A range of such an object
+/// needs no second request for the header.
 const CIPHERS_MAX: NonZeroUsize = NonZeroUsize::new(4096).unwrap();
 
-/// Ends the message for a changed object. SlateDB keeps only the text of some errors, so this text marks the damage.
+/// Ends the message for a changed object. SlateDB keeps only the text of some errors, so this text marks the
+/// damage.
 pub(crate) const UNAUTHENTIC: &str = "fails its authentication: it was changed, cut or swapped";
 
-/// An extension of a get: damaged segments come back as zeros.
+/// A marker in the `extensions` of a get's options. With it, damaged segments come back as zeros.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Salvage;
 
 pub(crate) struct EncryptedObjects {
+    /// The key objects. `keys.stored` is the location below this layer.
     pub(super) keys: Arc<KeyFolder>,
     state: Mutex<State>,
 }
 
 struct State {
+    /// `None` until the unlock.
     data_key: Option<DataKey>,
+    /// The ciphers of the objects of which a part was read recently.
     ciphers: LruCache<Path, Arc<Cipher>>,
+}
+
+/// The answer to a get of stored bytes.
+struct Fetched {
+    /// The metadata. Its payload has moved to `bytes`.
+    response: GetResult,
+    bytes: Bytes,
 }
 
 impl EncryptedObjects {
     pub(crate) fn new(stored: Location, endpoint: Option<&str>, key: EncryptionKey) -> Self {
+        // The user's key remembers the data key of this location under this id.
         let id = format!("{} {endpoint:?} {}", stored.objects, stored.prefix);
         let state = State { data_key: None, ciphers: LruCache::new(CIPHERS_MAX) };
         Self { keys: Arc::new(KeyFolder { stored, key, id }), state: Mutex::new(state) }
     }
 
-    /// Reads the data key, also if it is known already. See [`KeyFolder::unlock`].
+    /// Reads the data key, even if it is known already. With `may_write`, this creates a data key in an empty
+    /// location, and puts back a lost key object. It returns the warning about such a loss.
     pub(crate) async fn unlock(&self, may_write: bool) -> crate::Result<Option<crate::Error>> {
         let (data_key, loss) = self.keys.unlock(may_write).await?;
         let mut state = self.state();
@@ -72,12 +95,13 @@ impl EncryptedObjects {
         self.state().data_key.is_some()
     }
 
-    /// Fails unless another program could still find the data key.
+    /// Fails unless the location still has a key object for the data key, so that other programs can find
+    /// that key.
     pub(crate) async fn check_key(&self) -> crate::Result<()> {
         self.keys.check(&self.data_key()?).await
     }
 
-    /// Fails if the data key is that of another place.
+    /// Fails if the data key opens none of the sampled objects, which shows that it belongs to another place.
     pub(crate) async fn check_key_fits(&self) -> crate::Result<()> {
         self.keys.check_fits(&self.data_key()?).await
     }
@@ -90,7 +114,8 @@ impl EncryptedObjects {
         Ok(())
     }
 
-    /// A name for a chunk, in place of one that would confirm a guess of its contents.
+    /// A keyed hash to use in place of `chunk_name`. The plain name has the hash of the chunk, and would let
+    /// an outsider confirm a guess of the contents.
     pub(crate) fn disguise(&self, chunk_name: &str) -> crate::Result<u128> {
         let mac = ring::hmac::sign(&self.data_key()?.for_macs(), format!("chunks/{chunk_name}").as_bytes());
         Ok(u128::from_be_bytes(*mac.as_ref().first_chunk().expect("an HMAC has 32 bytes")))
@@ -115,9 +140,11 @@ impl EncryptedObjects {
         self.data_key().and_then(|key| Sealer::new(key.for_objects(), &name)).map_err(permanent)
     }
 
-    fn cipher(&self, path: &Path, start: &[u8]) -> Result<Option<Arc<Cipher>>> {
+    /// The cipher of the object at `path`; `None` if its `first_bytes` have no header.
+    fn cipher(&self, path: &Path, first_bytes: &[u8]) -> Result<Option<Arc<Cipher>>> {
         let data_key = self.data_key().map_err(permanent)?;
-        Ok(Cipher::new(data_key.for_objects(), &self.keys.stored.name_of(path), start).map(Arc::new))
+        let name = self.keys.stored.name_of(path);
+        Ok(Cipher::new(data_key.for_objects(), &name, first_bytes).map(Arc::new))
     }
 
     /// Answers a request for the metadata of an object, with its plain length.
@@ -125,57 +152,69 @@ impl EncryptedObjects {
         let mut found = self.stored().get_opts(path, GetOptions { range: None, ..options }).await?;
         found.meta.size = cipher::plain_length(found.meta.size).ok_or_else(|| unauthentic(path))?;
         if found.meta.size == 0 {
+            // An object counts as empty only after a read has authenticated it.
             return self.read(path, &GetOptions::default(), None).await?.ok_or_else(|| unauthentic(path));
         }
         let payload = GetResultPayload::Stream(stream::empty().boxed());
         Ok(GetResult { payload, range: 0..found.meta.size, ..found })
     }
 
-    /// Gets and decrypts the segments that `options` ask for. Without a `cached` cipher, it also gets the header.
-    /// Returns `None` if the object fails its authentication.
+    /// Gets and decrypts the segments that `options` ask for. Without a `cached` cipher, it also gets the
+    /// header. Returns `None` if the object fails its authentication.
     async fn read(
         &self,
         path: &Path,
         options: &GetOptions,
         cached: Option<Arc<Cipher>>,
     ) -> Result<Option<GetResult>> {
-        let (start, range) = match &options.range {
+        let (stored_start, stored_range) = match &options.range {
             None => (0, None),
-            Some(range) => self.segments_of(path, range).await.map(|(start, range)| (start, Some(range)))?,
-        };
-        let of_segments = GetOptions { range, ..options.clone() };
-        let is_new = cached.is_none() || start == 0;
-        let (cipher, (found, bytes)) = match cached {
-            // The first segment contains the header.
-            _ if start == 0 => {
-                let (found, bytes) = self.fetch(path, of_segments).await?;
-                (self.cipher(path, &bytes)?, (found, bytes))
+            Some(plain_range) => {
+                let (start, range) = self.segments_of(path, plain_range).await?;
+                (start, Some(range))
             }
-            Some(cipher) => (Some(cipher), self.fetch(path, of_segments).await?),
+        };
+        let segment_options = GetOptions { range: stored_range, ..options.clone() };
+
+        let is_new_cipher = cached.is_none() || stored_start == 0;
+        let (cipher, segments) = match cached {
+            // The first segment contains the header.
+            _ if stored_start == 0 => {
+                let segments = self.fetch(path, segment_options).await?;
+                (self.cipher(path, &segments.bytes)?, segments)
+            }
+            Some(cipher) => (Some(cipher), self.fetch(path, segment_options).await?),
+            // Fetch the header and the segments at the same time.
             None => {
                 let range = Some((0..HEADER_BYTES as u64).into());
                 let header = self.fetch(path, GetOptions { range, ..options.clone() });
-                let both = Box::pin(future::try_join(header, self.fetch(path, of_segments)));
-                let ((_, header), segments) = both.await?;
-                (self.cipher(path, &header)?, segments)
+                let both = Box::pin(future::try_join(header, self.fetch(path, segment_options)));
+                let (header, segments) = both.await?;
+                (self.cipher(path, &header.bytes)?, segments)
             }
         };
         let Some(cipher) = cipher else { return Ok(None) };
-        let Some(found) = decrypt(&cipher, found, bytes, start, options) else { return Ok(None) };
-        if is_new && options.range.is_some() && found.range != (0..found.meta.size) {
+        let Some(plain) = decrypt(&cipher, segments, stored_start, options) else { return Ok(None) };
+
+        // Only the cipher of a partly read object is cached, for reads of its other ranges.
+        let is_partial_read = options.range.is_some() && plain.range != (0..plain.meta.size);
+        if is_new_cipher && is_partial_read {
             self.state().ciphers.put(path.clone(), cipher);
         }
-        Ok(Some(found))
+        Ok(Some(plain))
     }
 
-    /// The offset of the first segment that holds a part of the plain `range`, and the stored range of all of them.
+    /// Finds the segments that hold the plain `range`. Returns the stored offset of the first segment, and
+    /// the stored range of all of them.
     async fn segments_of(&self, path: &Path, range: &GetRange) -> Result<(u64, GetRange)> {
         range.is_valid().map_err(permanent)?;
         let plain_start = match range {
             GetRange::Bounded(Range { start, .. }) | GetRange::Offset(start) => *start,
             GetRange::Suffix(length) => {
-                let size = cipher::plain_length(self.stored().head(path).await?.size);
-                size.ok_or_else(|| unauthentic(path))?.saturating_sub(*length.max(&1))
+                let stored_size = self.stored().head(path).await?.size;
+                let plain_size = cipher::plain_length(stored_size).ok_or_else(|| unauthentic(path))?;
+                // Even an empty suffix fetches the last segment, instead of a range after the end.
+                plain_size.saturating_sub(*length.max(&1))
             }
         };
         let start = cipher::segment_start(plain_start);
@@ -184,12 +223,13 @@ impl EncryptedObjects {
         Ok((start, GetRange::Bounded(start..end)))
     }
 
-    /// Gets stored bytes. The answer has no payload.
-    async fn fetch(&self, path: &Path, options: GetOptions) -> Result<(GetResult, Bytes)> {
+    /// Gets stored bytes, and collects them in memory.
+    async fn fetch(&self, path: &Path, options: GetOptions) -> Result<Fetched> {
         let range = options.range.clone();
         let mut found = match self.stored().get_opts(path, options).await {
             Ok(found) => found,
-            // No kind of error stands for a range behind the end, which means that the object was cut.
+            // A range after the end means that the object was cut. `object_store` has no kind of error for
+            // such a range, so this looks at the message, and confirms the cut by the length of the object.
             Err(error @ Error::Generic { .. }) if error.to_string().to_lowercase().contains("range") => {
                 let size = self.stored().head(path).await?.size;
                 let is_cut = range.is_some_and(|range| range.as_range(size).is_err());
@@ -197,7 +237,8 @@ impl EncryptedObjects {
             }
             Err(error) => return Err(error),
         };
-        // Only a whole `GetResult` can collect its payload. This stand-in costs no copies of the metadata.
+        // Collecting a payload consumes its `GetResult`, but the caller needs the metadata. So the payload
+        // moves to a stand-in, which copies none of the strings in the metadata.
         let body = GetResult {
             payload: std::mem::replace(&mut found.payload, GetResultPayload::Stream(stream::empty().boxed())),
             meta: ObjectMeta { location: Path::default(), e_tag: None, version: None, ..found.meta },
@@ -205,59 +246,65 @@ impl EncryptedObjects {
             attributes: Attributes::new(),
             extensions: Extensions::new(),
         };
-        Ok((found, body.bytes().await?))
+        let bytes = body.bytes().await?;
+        Ok(Fetched { response: found, bytes })
     }
 
-    fn show_all(
+    /// Converts a listing of stored objects to the listing that the callers see.
+    fn plain_listing(
         &self,
         listed: BoxStream<'static, Result<ObjectMeta>>,
     ) -> BoxStream<'static, Result<ObjectMeta>> {
         let keys = Arc::clone(&self.keys);
-        listed.try_filter_map(move |object| future::ok(show(&keys, object))).boxed()
+        listed.try_filter_map(move |object| future::ok(plain_meta(&keys, object))).boxed()
     }
 }
 
-/// Turns the segments from `start` on into the answer for `options`.
-fn decrypt(
-    cipher: &Cipher,
-    mut found: GetResult,
-    bytes: Bytes,
-    start: u64,
-    options: &GetOptions,
-) -> Option<GetResult> {
-    let size = cipher::plain_length(found.meta.size)?;
+/// Decrypts `segments`, which begin at the offset `stored_start`, and returns the plain range that `options`
+/// ask for. `None` if they fail their authentication, or do not contain that range.
+fn decrypt(cipher: &Cipher, segments: Fetched, stored_start: u64, options: &GetOptions) -> Option<GetResult> {
+    let Fetched { mut response, bytes } = segments;
+    let stored_size = response.meta.size;
+    let plain_size = cipher::plain_length(stored_size)?;
     let range = match &options.range {
-        Some(range) => range.as_range(size).ok()?,
-        None => 0..size,
+        Some(range) => range.as_range(plain_size).ok()?,
+        None => 0..plain_size,
     };
     let is_salvage = options.extensions.get::<Salvage>().is_some();
     let on_damage = if is_salvage { OnDamage::FillWithZeros } else { OnDamage::Fail };
-    // A service that sends more than the length that it states must not evade the mark of the last segment.
-    if bytes.len() as u64 > found.meta.size.checked_sub(start)? {
+    // The stated size decides which segment must carry the mark of the last segment. A service could evade
+    // that check by sending more bytes than it states.
+    if bytes.len() as u64 > stored_size.checked_sub(stored_start)? {
         return None;
     }
-    let mut plain = cipher.open(bytes.into(), start..found.meta.size, on_damage)?;
-    let position = |offset: u64| usize::try_from(offset.checked_sub(cipher::plain_before(start))?).ok();
-    let plain_end = position(range.end).filter(|end| *end <= plain.len())?;
-    plain.truncate(plain_end);
-    plain.drain(..position(range.start)?);
-    // A cache counts only the length of a block, so a block must not keep much more alive.
+    let mut plain = cipher.open(bytes.into(), stored_start..stored_size, on_damage)?;
+
+    // `plain` has whole segments. Trim both of its ends to `range`.
+    let plain_start = cipher::plain_before(stored_start);
+    let index_of = |offset: u64| usize::try_from(offset.checked_sub(plain_start)?).ok();
+    let end_index = index_of(range.end).filter(|end| *end <= plain.len())?;
+    plain.truncate(end_index);
+    plain.drain(..index_of(range.start)?);
+    // A block cache counts only the length of these bytes, so their spare capacity must stay below a
+    // sixteenth of that length.
     if plain.capacity() - plain.len() > plain.len() / 16 {
         plain.shrink_to_fit();
     }
-    let wanted = Bytes::from(plain);
-    found.meta.size = size;
-    Some(GetResult { payload: GetResultPayload::Stream(stream::iter([Ok(wanted)]).boxed()), range, ..found })
+
+    let payload = GetResultPayload::Stream(stream::iter([Ok(Bytes::from(plain))]).boxed());
+    response.meta.size = plain_size;
+    Some(GetResult { payload, range, ..response })
 }
 
-/// An object of a listing as the callers see it.
-fn show(keys: &KeyFolder, object: ObjectMeta) -> Option<ObjectMeta> {
+/// A listed object with its plain length; `None` if the callers must not see it.
+fn plain_meta(keys: &KeyFolder, object: ObjectMeta) -> Option<ObjectMeta> {
     // The console of a service makes an empty object for a folder.
     let is_folder = object.size == 0 && object.location == keys.stored.prefix;
     if is_folder || keys.contains(&object.location) {
         return None;
     }
-    // A damaged object must not pass for an empty one. Its read will fail.
+    // An object with an impossible length is damaged. It gets the length 1, so that it does not pass for an
+    // empty object. Its read will fail.
     Some(ObjectMeta { size: cipher::plain_length(object.size).unwrap_or(1), ..object })
 }
 
@@ -266,6 +313,7 @@ pub(super) fn permanent(cause: impl Into<Box<dyn std::error::Error + Send + Sync
     Error::Generic { store: "encryption", source: Box::new(NonRetryable(cause.into())) }
 }
 
+/// The error for an object that fails its authentication.
 fn unauthentic(path: &Path) -> Error {
     permanent(format!("the object {path} {UNAUTHENTIC}"))
 }
@@ -307,7 +355,8 @@ impl ObjectStore for EncryptedObjects {
         let cached = self.state().ciphers.get(path).cloned();
         let mut found = self.read(path, &options, cached).await?;
         if found.is_none() && options.range.is_some() {
-            // The object may have been written again since its header was read.
+            // The cached cipher may be stale, because the object may have been overwritten. Try a fresh
+            // header.
             found = Box::pin(self.read(path, &options, None)).await?;
         }
         found.ok_or_else(|| unauthentic(path))
@@ -318,7 +367,7 @@ impl ObjectStore for EncryptedObjects {
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
-        self.show_all(self.stored().list(prefix))
+        self.plain_listing(self.stored().list(prefix))
     }
 
     fn list_with_offset(
@@ -326,12 +375,13 @@ impl ObjectStore for EncryptedObjects {
         prefix: Option<&Path>,
         offset: &Path,
     ) -> BoxStream<'static, Result<ObjectMeta>> {
-        self.show_all(self.stored().list_with_offset(prefix, offset))
+        self.plain_listing(self.stored().list_with_offset(prefix, offset))
     }
 
     async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
         let mut listed = self.stored().list_with_delimiter(prefix).await?;
-        listed.objects = listed.objects.into_iter().filter_map(|object| show(&self.keys, object)).collect();
+        listed.objects =
+            listed.objects.into_iter().filter_map(|object| plain_meta(&self.keys, object)).collect();
         Ok(listed)
     }
 

@@ -1,6 +1,10 @@
-//! `Upload`: encrypts an object that arrives in parts.
+//! `Upload`: encrypts an object that arrives in parts, and passes it on to a multipart upload.
 //!
-//! Invariant: all stored parts but the last have one length, because some services demand that.
+//! The format encrypts whole segments of 4 KiB, and marks the last segment of an object. So the caller's
+//! parts cannot be encrypted one by one. `put_part` collects the plain bytes, and uploads a stored part
+//! whenever more than a full part is pending. `complete` encrypts the remaining bytes as the last part.
+//!
+//! Invariant: all stored parts but the last have the same length, because some services demand that.
 
 use std::fmt;
 
@@ -15,13 +19,15 @@ use super::objects::permanent;
 const PART_BYTES_MIN: usize = 5 << 20;
 
 pub(super) struct Upload {
+    /// The upload to the underlying object store.
     parts: Box<dyn MultipartUpload>,
-    /// `None` once the last part was encrypted.
+    /// Encrypts the segments in order. `None` once the last part was encrypted.
     sealer: Option<Sealer>,
     /// The plain bytes that fill no part yet.
     pending: Vec<u8>,
-    /// The length of the caller's first part decides this number.
+    /// The number of segments in a stored part. The length of the caller's first part decides it.
     segments_per_part: Option<usize>,
+    /// Whether the upload of the last part has succeeded.
     has_last_part: bool,
 }
 
@@ -64,9 +70,12 @@ impl MultipartUpload for Upload {
 
     async fn complete(&mut self) -> Result<PutResult> {
         if let Some(sealer) = self.sealer.take() {
-            self.parts.put_part(sealer.finish(std::mem::take(&mut self.pending)).into()).await?;
+            let last_part = sealer.finish(std::mem::take(&mut self.pending));
+            self.parts.put_part(last_part.into()).await?;
             self.has_last_part = true;
         }
+        // An earlier call has encrypted the last part, but did not finish its upload. Those bytes are gone,
+        // and the object would be incomplete.
         if !self.has_last_part {
             return Err(permanent("the last part of the upload has failed"));
         }
