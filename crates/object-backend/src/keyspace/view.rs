@@ -1,6 +1,11 @@
-//! `BucketView`: a view of the store as a view of the keyspace.
+//! `BucketView`: implements the keyspace's `View` trait with a [`View`] of the store.
 //!
-//! Invariant: a view and its streams keep the store open. After an error a stream repeats the failed read.
+//! Each read calls the store's view through `Store::around`, which enters the store's runtime, so that any
+//! executor can poll the read. Scans and listings by age become streams through [`listing`], which applies
+//! their limit.
+//!
+//! Invariants: a view and its streams keep the store open. After an error, a stream tries the failed read
+//! again when it is polled, until [`ERRORS_MAX`] errors in a row end a listing.
 
 use std::sync::Arc;
 
@@ -21,41 +26,61 @@ pub(super) struct BucketView {
     pub(super) store: Store,
 }
 
-/// A stream of `store` that any executor can poll.
-fn items<T: 'static>(
+/// Wraps a stream that reads `store`, so that any executor can poll it.
+fn with_runtime<T: 'static>(
     store: &Store,
-    items: impl Stream<Item = crate::Result<T>> + Send + 'static,
+    source: impl Stream<Item = crate::Result<T>> + Send + 'static,
 ) -> Items<T> {
-    let held = store.clone();
-    let items = store.around(items.fuse()).map(move |item| {
-        // The threads of the store end with its last handle.
-        let _open = &held;
+    let store_handle = store.clone();
+    let items = store.around(source.fuse()).map(move |item| {
+        // The closure owns a handle, because the threads of the store end with its last handle.
+        let _keeps_open = &store_handle;
         Ok(item?)
     });
     items.boxed()
 }
 
-/// A stream of `store` that any executor can poll, with at most `limit` items. Errors do not count toward the limit,
-/// but [`ERRORS_MAX`] of them in a row end the stream.
+/// Like [`with_runtime`], with at most `limit` items. Errors do not count toward the limit, but
+/// [`ERRORS_MAX`] of them in a row end the stream.
 pub(super) fn listing<T: Send + 'static>(
     store: &Store,
     limit: usize,
-    all: impl Stream<Item = crate::Result<T>> + Send + 'static,
+    source: impl Stream<Item = crate::Result<T>> + Send + 'static,
 ) -> Items<T> {
-    let limited = stream::unfold((all.boxed(), limit, 0), |(mut all, left, errors)| async move {
-        if left == 0 {
+    let start = (source.boxed(), Countdown { items_left: limit, errors_in_a_row: 0 });
+    let limited = stream::unfold(start, |(mut source, mut countdown)| async move {
+        if countdown.items_left == 0 {
             return None;
         }
-        Some(match all.next().await? {
-            Ok(item) => (Ok(item), (all, left - 1, 0)),
-            Err(error) if errors + 1 < ERRORS_MAX => (Err(error), (all, left, errors + 1)),
-            Err(error) => {
-                let text = format!("{error}; the listing ends here, and is incomplete");
-                (Err(crate::Error::new(error.kind(), text)), (all, 0, errors))
-            }
-        })
+        let item = source.next().await?;
+        let item = countdown.count(item);
+        Some((item, (source, countdown)))
     });
-    items(store, limited)
+    with_runtime(store, limited)
+}
+
+/// Decides when a listing ends.
+struct Countdown {
+    items_left: usize,
+    errors_in_a_row: u32,
+}
+
+impl Countdown {
+    /// Counts `item`, and returns it. An error that ends the listing says so in its message.
+    fn count<T>(&mut self, item: crate::Result<T>) -> crate::Result<T> {
+        let Err(error) = &item else {
+            self.items_left -= 1;
+            self.errors_in_a_row = 0;
+            return item;
+        };
+        self.errors_in_a_row += 1;
+        if self.errors_in_a_row < ERRORS_MAX {
+            return item;
+        }
+        self.items_left = 0;
+        let text = format!("{error}; the listing ends here, and is incomplete");
+        Err(crate::Error::new(error.kind(), text))
+    }
 }
 
 fn info_of(entry: &Entry) -> Info {
@@ -94,7 +119,8 @@ impl pentad_keyspace::View for BucketView {
 
     async fn entry(&self, lookup: Lookup<'_>) -> Result<Option<(Bytes, Info)>> {
         let Some(entry) = self.store.around(self.view.find(lookup)).await? else { return Ok(None) };
-        Ok(Some((self.store.around(self.view.value(&entry)).await?, info_of(&entry))))
+        let value = self.store.around(self.view.value(&entry)).await?;
+        Ok(Some((value, info_of(&entry))))
     }
 
     async fn pieces(&self, lookup: Lookup<'_>) -> Result<Option<Items<Bytes>>> {
@@ -103,25 +129,27 @@ impl pentad_keyspace::View for BucketView {
 
     async fn pieces_from(&self, lookup: Lookup<'_>, start: u64) -> Result<Option<Items<Bytes>>> {
         let Some(entry) = self.store.around(self.view.find(lookup)).await? else { return Ok(None) };
-        let pieces = self.store.around(self.view.pieces(&entry.value, start)).await?;
-        let pieces = stream::unfold((pieces, self.view.clone()), |(mut pieces, view)| async move {
-            Some((pieces.next().await.transpose()?, (pieces, view)))
+        let reader = self.store.around(self.view.pieces(&entry.value, start)).await?;
+        // The stream carries the view only to keep it alive.
+        let pieces = stream::unfold((reader, self.view.clone()), |(mut reader, view)| async move {
+            let piece = reader.next().await.transpose()?;
+            Some((piece, (reader, view)))
         });
-        Ok(Some(items(&self.store, pieces)))
+        Ok(Some(with_runtime(&self.store, pieces)))
     }
 
     fn scan(&self, scan: Scan) -> Items<Row> {
         let Scan { range, reverse, values, deadlines, limit } = scan;
         let view = self.view.clone();
-        let rows = Range::new(&view, &range, reverse, limit);
-        let rows = stream::unfold((rows, view), move |(mut rows, view)| async move {
-            let row = rows.next(&view, values).await.transpose()?;
-            let row = row.map(|(key, entry, value)| Row {
+        let cursor = Range::new(&view, &range, reverse, limit);
+        let rows = stream::unfold((cursor, view), move |(mut cursor, view)| async move {
+            let found = cursor.next(&view, values).await.transpose()?;
+            let row = found.map(|(key, entry, value)| Row {
                 key,
                 value,
                 deadline: if deadlines { entry.deadline() } else { None },
             });
-            Some((row, (rows, view)))
+            Some((row, (cursor, view)))
         });
         listing(&self.store, limit, rows)
     }
@@ -132,13 +160,14 @@ impl pentad_keyspace::View for BucketView {
 
     fn newest_first(&self, values: Values, limit: usize) -> Items<Aged> {
         let start = (Newest::default(), self.view.clone());
-        let entries = stream::unfold(start, move |(mut entries, view)| async move {
-            let aged = entries.next(&view, values).await.transpose()?.map(|(entry_key, entry, value)| {
+        let entries = stream::unfold(start, move |(mut cursor, view)| async move {
+            let found = cursor.next(&view, values).await.transpose()?;
+            let aged = found.map(|(entry_key, entry, value)| {
                 let hash = entry_key.key_hash();
                 let key = if let EntryKey::Key(_, key) = entry_key { Some(key) } else { None };
                 Aged { key, hash, value, sequence: entry.position.sequence }
             });
-            Some((aged, (entries, view)))
+            Some((aged, (cursor, view)))
         });
         listing(&self.store, limit, entries)
     }

@@ -1,10 +1,16 @@
-//! Watches of a bucket. A watch reads the batch log, and waits for the next visible state at its end.
+//! The watch of a bucket: reports commits and expiries in order.
 //!
-//! A watch keeps the deadlines of its keys in memory. Unless it watches one key, it reads all deadlines of the store
-//! when it opens.
+//! A watch reads the commits one by one from the *batch log*, the recent commits that the store retains. At
+//! the end of the log, it waits for the store to change.
 //!
-//! Invariants: a watch holds no view between two events. It keeps the deadlines of its keys itself, because the writer
-//! removes expired entries without a commit. It reports an expiry before the first commit at or after the deadline.
+//! The log has no expiries, because the writer removes expired entries without a commit. So a watch keeps the
+//! deadlines of its keys in memory. It reads them from the store when it opens, which takes a scan of all
+//! deadlines unless it watches a single key. It then updates them from each commit. When the next commit, or
+//! the clock at the end of the log, has reached a deadline, the watch marks that time as *due*, and reports
+//! the keys that have expired by then.
+//!
+//! Invariants: a watch holds no view between two events. It reports an expiry before the first commit at or
+//! after the deadline.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -33,15 +39,16 @@ pub(super) async fn open(bucket: Bucket, request: WatchRequest) -> Result<Box<dy
     if previous {
         return Err(unsupported(&bucket.store, "previous values for watches"));
     }
-    let view = bucket.now(Consistency::Linearizable).await?;
-    let coming = view.state.sequence + 1;
-    let first = from.unwrap_or(coming).max(1);
-    if first > coming {
-        let text = format!("commit {first} does not exist yet; the next one will be {coming}");
+    let view = bucket.current_view(Consistency::Linearizable).await?;
+    let next_commit = view.state.sequence + 1;
+    // The first commit of a store has the sequence 1.
+    let first = from.unwrap_or(next_commit).max(1);
+    if first > next_commit {
+        let text = format!("commit {first} does not exist yet; the next one will be {next_commit}");
         return Err(Error::new(ErrorKind::InvalidInput, text));
     }
     if first < view.state.oldest && !skip_lost {
-        return Err(lost(first, &view));
+        return Err(not_retained(first, &view));
     }
     let store = bucket.store.clone();
     let next = Arc::new(AtomicU64::new(first));
@@ -56,26 +63,36 @@ pub(super) async fn open(bucket: Bucket, request: WatchRequest) -> Result<Box<dy
         log: LogReader::default(),
     };
     watcher.load_deadlines(&view).await?;
-    let events = stream::unfold(Some((watcher, 0)), |state| async move {
+    let events = event_stream(watcher);
+    Ok(Box::new(BucketWatch { events: store.around(events.fuse()).boxed(), next }))
+}
+
+/// The events of `watcher`. The stream survives an outage of the object store, up to [`ERRORS_MAX`] errors in
+/// a row. Any other error is its last item.
+fn event_stream(watcher: Watcher) -> impl Stream<Item = Result<Event>> + Send {
+    // The state is the watcher and its number of errors in a row, or `None` after the last item.
+    stream::unfold(Some((watcher, 0)), |state| async move {
         let (mut watcher, errors) = state?;
-        let event = watcher.event().await.transpose()?;
+        let event = watcher.next_event().await.transpose()?;
         let errors = match &event {
             Ok(_) => 0,
             Err(error) if error.kind() == ErrorKind::Unavailable => errors + 1,
             Err(_) => ERRORS_MAX,
         };
-        Some((event, (errors < ERRORS_MAX).then_some((watcher, errors))))
-    });
-    Ok(Box::new(BucketWatch { events: store.around(events.fuse()).boxed(), next }))
+        let next_state = (errors < ERRORS_MAX).then_some((watcher, errors));
+        Some((event, next_state))
+    })
 }
 
-fn lost(sequence: u64, view: &View) -> Error {
+fn not_retained(sequence: u64, view: &View) -> Error {
     let text = format!("commit {sequence} is no longer retained; a watch can begin at {}", view.state.oldest);
     Error::new(ErrorKind::NotRetained, text)
 }
 
+/// The watch that the caller holds.
 struct BucketWatch {
     events: Items<Event>,
+    /// The first commit that was not reported. The [`Watcher`] inside `events` advances it.
     next: Arc<AtomicU64>,
 }
 
@@ -93,37 +110,47 @@ impl Watch for BucketWatch {
     }
 }
 
+/// Produces the events of one watch.
 struct Watcher {
     bucket: Bucket,
     filter: WatchFilter,
+    /// Whether pruned commits cause an `Event::Lost` instead of an error.
     skip_lost: bool,
     /// The first commit that was not reported.
     next: Arc<AtomicU64>,
+    /// The deadlines of the watched keys whose expiry was not reported yet.
     deadlines: Deadlines,
-    /// The commit whose state the deadlines were read from. Only later commits change them.
+    /// The commit at which `deadlines` was read from the store. Only later commits update `deadlines`.
     loaded_at: u64,
-    /// The time up to which keys have expired before the next commit.
+    /// The keys with deadlines up to this time must be reported as expired before the next commit.
     due_ns: Option<u64>,
     log: LogReader,
 }
 
 impl Watcher {
     /// The next event; `None` after the last commit of a snapshot. A failed call can be repeated.
-    async fn event(&mut self) -> Result<Option<Event>> {
+    async fn next_event(&mut self) -> Result<Option<Event>> {
         let mut budget = Budget::default();
         loop {
-            // Cached commits are always ready.
+            // Yield to other tasks now and then, because reading a cached commit never waits.
             poll_fn(|context| budget.spend(context)).await;
             let next = self.next.load(Ordering::Relaxed);
-            if let Some((deadline, key)) = self.due_ns.and_then(|time| self.deadlines.pop_due(time)) {
+
+            // 1. Report the expiries that are due.
+            if let Some(due_ns) = self.due_ns
+                && let Some((deadline, key)) = self.deadlines.pop_due(due_ns)
+            {
                 return Ok(Some(Event::Expired { key, deadline, sequence: next - 1 }));
             }
-            let view = self.bucket.root(Consistency::Eventual).await?;
+
+            // 2. Read the next commit, or wait for it.
+            let view = self.bucket.main_view(Consistency::Eventual).await?;
             let oldest = view.state.oldest;
             if next < oldest {
                 if !self.skip_lost {
-                    return Err(lost(next, &view));
+                    return Err(not_retained(next, &view));
                 }
+                // The skipped commits may have changed deadlines.
                 self.load_deadlines(&view.enter(self.bucket.space).await?).await?;
                 self.next.store(oldest, Ordering::Relaxed);
                 return Ok(Some(Event::Lost(oldest)));
@@ -137,16 +164,21 @@ impl Watcher {
                 self.wait(view).await?;
                 continue;
             };
+
+            // 3. If keys have expired by the time of this commit, report them first, and read the commit
+            //    again. The deadlines describe the state at `loaded_at`, so they say nothing about the
+            //    commits up to it.
             let time = logged.time_ns;
-            // The deadlines already include the commits up to `loaded_at`.
-            let is_new = next > self.loaded_at;
-            if is_new && self.deadlines.first().is_some_and(|deadline| deadline <= time) {
-                self.expire(view, time).await?;
+            let is_after_load = next > self.loaded_at;
+            if is_after_load && self.deadlines.first().is_some_and(|deadline| deadline <= time) {
+                self.mark_due(view, time).await?;
                 continue;
             }
+
+            // 4. Update the deadlines from the commit, and report it if it changes a watched key.
             budget.spend_polls(logged.changes.len());
             let changes = view.changes(logged, self.bucket.space, |key| self.filter.matches(key)).await?;
-            if is_new {
+            if is_after_load {
                 self.due_ns = None;
                 for change in &changes {
                     self.deadlines.set(&change.key, change.deadline);
@@ -159,7 +191,9 @@ impl Watcher {
         }
     }
 
-    /// Waits for the state after `view`, or for the first deadline.
+    /// At the end of the log: waits until the store has a newer state than `view`, or until the first
+    /// deadline. If that deadline has passed already, this marks it as due. It may return early, so the
+    /// caller looks again.
     async fn wait(&mut self, view: View) -> Result<()> {
         let seen = view.state;
         let now_ns = view.now_ns;
@@ -168,14 +202,16 @@ impl Watcher {
         match self.deadlines.first() {
             None => store.changed(seen).await?,
             Some(deadline) if deadline > now_ns => {
-                let left = Duration::from_nanos(deadline - now_ns).min(SLEEP_MAX);
-                tokio::time::timeout(left, store.changed(seen)).await.unwrap_or(Ok(()))?;
+                let sleep = Duration::from_nanos(deadline - now_ns).min(SLEEP_MAX);
+                // A timeout is no error.
+                tokio::time::timeout(sleep, store.changed(seen)).await.unwrap_or(Ok(()))?;
             }
             Some(_) => {
-                // A commit that a reader has not seen yet may have renewed the key.
-                let view = self.bucket.root(Consistency::Linearizable).await?;
+                // The deadline has passed, but a commit that is not visible yet may have renewed the key. So
+                // catch up, and let the key expire only if there is no new commit.
+                let view = self.bucket.main_view(Consistency::Linearizable).await?;
                 if view.state.sequence == seen.sequence {
-                    self.expire(view, now_ns).await?;
+                    self.mark_due(view, now_ns).await?;
                 }
             }
         }
@@ -183,9 +219,10 @@ impl Watcher {
     }
 
     /// Makes the deadlines up to `time_ns` due. The keys of a dropped namespace do not expire.
-    async fn expire(&mut self, view: View, time_ns: u64) -> Result<()> {
+    async fn mark_due(&mut self, view: View, time_ns: u64) -> Result<()> {
         if view.enter(self.bucket.space).await?.is_dropped() {
             self.deadlines = Deadlines::default();
+            // No further commit adds a deadline.
             self.loaded_at = u64::MAX;
         }
         self.due_ns = Some(time_ns);
@@ -196,18 +233,19 @@ impl Watcher {
     async fn load_deadlines(&mut self, view: &View) -> Result<()> {
         let mut deadlines = Deadlines::default();
         match &self.filter {
-            // The time of a snapshot stands still.
+            // The time of a snapshot stands still, so none of its keys expires.
             _ if self.bucket.is_fixed() => {}
             WatchFilter::Key(key) => {
-                deadlines.set(key, view.find(Lookup::Key(key)).await?.and_then(|entry| entry.deadline()));
+                let deadline = view.find(Lookup::Key(key)).await?.and_then(|entry| entry.deadline());
+                deadlines.set(key, deadline);
             }
             WatchFilter::All | WatchFilter::Prefix(_) => {
-                let each = |key: &[u8], deadline| {
+                let add_if_watched = |key: &[u8], deadline| {
                     if self.filter.matches(key) {
                         deadlines.set(key, Some(deadline));
                     }
                 };
-                view.deadlines(each).await?;
+                view.deadlines(add_if_watched).await?;
             }
         }
         self.deadlines = deadlines;
