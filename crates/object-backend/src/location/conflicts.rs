@@ -1,7 +1,16 @@
-//! `RetryConflicts`: an object store that repeats a put after the answer 409.
+//! `RetryConflicts`: a layer over an object store that repeats a put after the HTTP status 409, Conflict.
 //!
-//! S3 answers 409 if a put overlaps another request for its object, and stores nothing. `object_store` reports that
-//! as `AlreadyExists`. Azure answers 409 for an existing object, so only a lookup tells the two apart.
+//! `object_store` reports three different answers as `AlreadyExists`:
+//!
+//! | answer | meaning |
+//! | --- | --- |
+//! | 412 | The object exists. |
+//! | 409 from Azure | The object exists. |
+//! | 409 from S3 | The put overlapped another request for its object, and stored nothing. |
+//!
+//! The callers take `AlreadyExists` as proof that another writer was first. So after a 409 for a conditional
+//! create, this layer looks the object up. If the object does not exist, or the put was of another kind, the
+//! layer repeats the put with a growing delay. All other requests pass through unchanged.
 //!
 //! Invariant: a put fails with `AlreadyExists` only if the object has existed during the call.
 
@@ -17,6 +26,7 @@ use object_store::{
     ObjectStoreExt as _, PutMode, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
 };
 
+/// The delay before the first retry. It doubles with each retry, up to `DELAY_MAX`.
 const DELAY_MIN: Duration = Duration::from_millis(10);
 const DELAY_MAX: Duration = Duration::from_secs(1);
 
@@ -30,8 +40,9 @@ pub(super) struct RetryConflicts {
 impl RetryConflicts {
     async fn exists(&self, path: &Path) -> Result<bool> {
         match self.objects.head(path).await {
+            Ok(_) => Ok(true),
             Err(Error::NotFound { .. }) => Ok(false),
-            found => found.map(|_| true),
+            Err(error) => Err(error),
         }
     }
 }
@@ -45,23 +56,23 @@ impl fmt::Display for RetryConflicts {
 #[async_trait]
 impl ObjectStore for RetryConflicts {
     async fn put_opts(&self, path: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
-        let mut first_conflict = None;
+        let mut first_conflict_at = None;
         let mut delay = DELAY_MIN;
         loop {
             let source = match self.objects.put_opts(path, payload.clone(), options.clone()).await {
                 Err(Error::AlreadyExists { source, .. }) => source,
                 result => return result,
             };
-            // The answer 412 needs no lookup.
-            let is_certain = matches!(source.downcast_ref(), Some(Error::Precondition { .. }));
-            if options.mode == PutMode::Create && (is_certain || self.exists(path).await?) {
+            // A failed precondition is the answer 412. It proves without a lookup that the object exists.
+            let is_precondition_failure = matches!(source.downcast_ref(), Some(Error::Precondition { .. }));
+            if options.mode == PutMode::Create && (is_precondition_failure || self.exists(path).await?) {
                 return Err(Error::AlreadyExists { path: path.to_string(), source });
             }
-            if first_conflict.is_some_and(|first: Instant| first.elapsed() >= self.patience) {
+            if first_conflict_at.is_some_and(|first: Instant| first.elapsed() >= self.patience) {
                 let text = format!("every put of {path} meets a conflict: {source}");
                 return Err(Error::Generic { store: "object store", source: text.into() });
             }
-            first_conflict.get_or_insert_with(Instant::now);
+            first_conflict_at.get_or_insert_with(Instant::now);
             tokio::time::sleep(delay).await;
             delay = DELAY_MAX.min(2 * delay);
         }

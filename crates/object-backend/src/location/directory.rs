@@ -1,10 +1,18 @@
-//! `DirectoryObjects`: the objects in a local directory.
+//! `DirectoryObjects`: the object store for `file:` URLs. Each object is a file in a local directory.
 //!
-//! `object_store` reads and lists the files. This layer adds what a directory of plain backups can do: it ignores the
-//! entries that systems leave in a directory, needs no hard links, and gives new files to the owner of the directory.
+//! The `LocalFileSystem` of `object_store` does the reads, the listings and the deletes. This layer adds
+//! three things, which a directory of backups needs:
 //!
-//! Invariant: an object appears whole and durable, or not at all. A put first writes a *temporary file*, whose name ends
-//! in `#` and digits. Listings omit such names.
+//! - Listings omit *incidental* entries, which systems leave in a directory, such as `lost+found` or `.git`.
+//! - Puts work on a disk without hard links.
+//! - New files belong to the owner of their folder, even if root has written them.
+//!
+//! A put writes a *temporary file*, whose name ends in `#` and digits, and syncs it. Listings omit such
+//! names. The put then gives the file its real name, and syncs the folder. An overwriting put does that by a
+//! rename. A conditional put uses a hard link, which fails if the name is taken. Without hard links, it
+//! checks the name and renames under a file lock.
+//!
+//! Invariant: an object appears whole and durable, or not at all.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write as _};
@@ -26,11 +34,14 @@ use object_store::{
 
 use crate::error::NO_SPACE;
 
-/// Without hard links, a lock on this file makes the creation of an object atomic.
+/// Without hard links, a lock on this file makes the creation of an object atomic. Its name looks temporary,
+/// so that listings omit it.
 const LOCK: &str = "lock#0";
+/// The pause between two attempts to take the lock.
 const LOCK_PAUSE: Duration = Duration::from_millis(5);
+/// With these pauses, a put waits about ten seconds for the lock.
 const LOCK_ATTEMPTS_MAX: u32 = 2_000;
-/// A put begins again if another program has taken its temporary file for a leftover.
+/// The most attempts of a put. An attempt fails if the cleanup of another program removes its temporary file.
 const PUT_ATTEMPTS_MAX: u32 = 5;
 
 #[derive(Clone, Debug)]
@@ -65,7 +76,27 @@ impl DirectoryObjects {
         ignore_absence(remove_all()).map_err(|error| failed("clean", &folder, &error))
     }
 
-    /// Writes a temporary file, syncs it, and gives it the name `path`.
+    /// Stores an object in the file `path`, and blocks. It begins again if its temporary file disappears.
+    fn put_blocking(&self, path: &FilePath, payload: &PutPayload, may_replace: bool) -> Result<PutResult> {
+        let mut attempts = 1;
+        loop {
+            let Err(error) = self.write(path, payload, may_replace) else {
+                return Ok(PutResult { e_tag: None, version: None, extensions: Default::default() });
+            };
+            match error.kind() {
+                io::ErrorKind::NotFound if attempts < PUT_ATTEMPTS_MAX => attempts += 1,
+                io::ErrorKind::AlreadyExists => {
+                    return Err(Error::AlreadyExists {
+                        path: path.display().to_string(),
+                        source: error.into(),
+                    });
+                }
+                _ => return Err(failed("write", path, &error)),
+            }
+        }
+    }
+
+    /// One attempt of a put: writes a temporary file, syncs it, and gives it the name `path`.
     fn write(&self, path: &FilePath, payload: &PutPayload, may_replace: bool) -> io::Result<()> {
         let folder = path.parent().unwrap_or(&self.root);
         let temporary = temporary_name(path)?;
@@ -83,13 +114,15 @@ impl DirectoryObjects {
         let named = written.and_then(|()| {
             if may_replace { fs::rename(&temporary, path) } else { self.name_unless_taken(&temporary, path) }
         });
-        // After a rename the file is gone. The next backup removes one that stays.
+        // The temporary name is still there after a hard link or a failure, and gone after a rename. If this
+        // removal fails, the next backup removes the file.
         drop(fs::remove_file(&temporary));
         named?;
         sync_directory(folder)
     }
 
-    /// Creates a folder with its parents, up to the root. The parent of the root may be a disk that is not mounted.
+    /// Creates a folder and its missing parents, but nothing above the root. A missing parent of the root may
+    /// be a disk that is not mounted.
     fn create_folder(&self, folder: &FilePath) -> io::Result<()> {
         let Some(parent) = folder.parent() else { return Ok(()) };
         if folder != self.root && !parent.is_dir() {
@@ -109,14 +142,17 @@ impl DirectoryObjects {
     fn name_unless_taken(&self, temporary: &FilePath, path: &FilePath) -> io::Result<()> {
         use io::ErrorKind::{AlreadyExists, NotFound};
         match fs::hard_link(temporary, path) {
-            // File systems without links have no common error for that.
-            Err(error) if !matches!(error.kind(), AlreadyExists | NotFound) => {}
-            linked => return linked,
+            Ok(()) => return Ok(()),
+            Err(error) if matches!(error.kind(), AlreadyExists | NotFound) => return Err(error),
+            // File systems without hard links report that in different ways, so any other error leads to the
+            // lock.
+            Err(_) => {}
         }
         let _lock = self.lock()?;
         if path.try_exists()? { Err(AlreadyExists.into()) } else { fs::rename(temporary, path) }
     }
 
+    /// Takes the lock that all programs share for their conditional puts in this directory.
     fn lock(&self) -> io::Result<Lock> {
         let path = self.root.join(LOCK);
         let file = File::options().write(true).create(true).truncate(false).open(&path)?;
@@ -135,7 +171,8 @@ impl DirectoryObjects {
         Err(io::Error::other(format!("another program keeps {} locked", path.display())))
     }
 
-    /// Lists all objects, and enters no incidental folder: only root may read `lost+found`.
+    /// Lists all objects. It lists the top level first, so that it never enters an incidental folder there:
+    /// only root may read `lost+found`.
     fn list_root(&self) -> BoxStream<'static, Result<ObjectMeta>> {
         let this = self.clone();
         let listing = async move {
@@ -147,7 +184,8 @@ impl DirectoryObjects {
     }
 }
 
-/// A held lock. A forked child shares the open file, so closing it would not be enough.
+/// A held file lock. The drop unlocks explicitly: a forked child shares the open file, so closing the file
+/// would not release the lock.
 struct Lock(File);
 
 impl Drop for Lock {
@@ -157,11 +195,12 @@ impl Drop for Lock {
     }
 }
 
-/// Whether a file system, a desktop or version control has left a part of this path. No object has such a name.
+/// Whether a file system, a desktop or version control has created a part of this path: a hidden name, or one
+/// of a few well-known names. No object has such a name.
 fn is_incidental(path: &Path) -> bool {
-    const VISIBLE: [&str; 5] =
+    const SYSTEM_NAMES: [&str; 5] =
         ["lost+found", "$RECYCLE.BIN", "System Volume Information", "Thumbs.db", "desktop.ini"];
-    path.parts().any(|part| part.as_ref().starts_with('.') || VISIBLE.contains(&part.as_ref()))
+    path.parts().any(|part| part.as_ref().starts_with('.') || SYSTEM_NAMES.contains(&part.as_ref()))
 }
 
 fn without_incidental(
@@ -174,7 +213,8 @@ fn is_temporary(name: &str) -> bool {
     name.split_once('#').is_some_and(|(_, number)| number.parse::<u64>().is_ok())
 }
 
-/// A temporary name beside `path`. Its number is random, so a put never takes the file of another put for its own.
+/// A temporary name beside `path`. Its number is random, so a put never takes the file of another put for its
+/// own.
 fn temporary_name(path: &FilePath) -> io::Result<PathBuf> {
     let random = ring::rand::generate(&ring::rand::SystemRandom::new());
     let random = random.map_err(|_| io::Error::other("the system has no random numbers"))?;
@@ -183,17 +223,18 @@ fn temporary_name(path: &FilePath) -> io::Result<PathBuf> {
     Ok(name.into())
 }
 
-/// Gives a new file to the owner of its folder, who must still be able to use the folder after a run with `sudo`.
+/// If root has created `new` in the folder of another user, this gives `new` to that user. The user must
+/// still be able to use the folder after a run with `sudo`.
 fn give_to_owner(new: &FilePath, folder: &FilePath) {
     cfg_select! {
         unix => {
             use std::os::unix::fs::{MetadataExt as _, lchown};
-            if let (Ok(model), Ok(found)) = (folder.metadata(), new.symlink_metadata())
-                && found.uid() == 0
-                && model.uid() != 0
+            if let (Ok(of_folder), Ok(of_new)) = (folder.metadata(), new.symlink_metadata())
+                && of_new.uid() == 0
+                && of_folder.uid() != 0
             {
-                // Some file systems have no owners.
-                drop(lchown(new, Some(model.uid()), Some(model.gid())));
+                // An error is ignored, because some file systems have no owners.
+                drop(lchown(new, Some(of_folder.uid()), Some(of_folder.gid())));
             }
         }
         _ => {
@@ -214,6 +255,8 @@ fn ignore_absence(result: io::Result<()>) -> io::Result<()> {
     }
 }
 
+/// The error for a failed file operation. Only its text reaches the callers, so a full disk or quota is
+/// marked there with `NO_SPACE`.
 fn failed(verb: &str, path: &FilePath, error: &io::Error) -> Error {
     let mut text = format!("cannot {verb} {}: {error}", path.display());
     let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
@@ -233,32 +276,13 @@ impl fmt::Display for DirectoryObjects {
 impl ObjectStore for DirectoryObjects {
     async fn put_opts(&self, location: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
         if matches!(options.mode, PutMode::Update(_)) || !options.attributes.is_empty() {
-            // That store refuses both, with the errors that SlateDB expects.
+            // `LocalFileSystem` refuses both kinds of put, with the errors that SlateDB expects.
             return self.files.put_opts(location, payload, options).await;
         }
         let path = self.files.path_to_filesystem(location)?;
         let this = self.clone();
-        let put = move || {
-            let mut attempts = 1;
-            loop {
-                match this.write(&path, &payload, options.mode == PutMode::Overwrite) {
-                    Ok(()) => {
-                        return Ok(PutResult { e_tag: None, version: None, extensions: Default::default() });
-                    }
-                    Err(error) if error.kind() == io::ErrorKind::NotFound && attempts < PUT_ATTEMPTS_MAX => {
-                        attempts += 1;
-                    }
-                    Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-                        return Err(Error::AlreadyExists {
-                            path: path.display().to_string(),
-                            source: error.into(),
-                        });
-                    }
-                    Err(error) => return Err(failed("write", &path, &error)),
-                }
-            }
-        };
-        tokio::task::spawn_blocking(put).await?
+        let may_replace = options.mode == PutMode::Overwrite;
+        tokio::task::spawn_blocking(move || this.put_blocking(&path, &payload, may_replace)).await?
     }
 
     async fn put_multipart_opts(
@@ -314,7 +338,8 @@ mod tests {
 
     use super::*;
 
-    /// No file system links a directory, so renaming one takes the way of a disk without links.
+    /// Four writers race for each of 50 names. Their temporary files are directories, because no file system
+    /// makes a hard link to a directory. So they take the path for a disk without hard links.
     #[test]
     fn without_links_only_one_of_several_writers_gets_a_name() {
         let root = tempfile::tempdir().unwrap();
