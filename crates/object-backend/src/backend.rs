@@ -1,6 +1,10 @@
-//! `ObjectBackend`: the type that implements the five interfaces.
+//! `ObjectBackend`: a store on object storage behind Pentad's five interfaces.
 //!
-//! Invariant: no inherent method has the name of a trait method, because it would shadow it.
+//! The *five interfaces* are the traits `AsyncDataStoreReader`, `AsyncDataStoreWriter`, `StoreEngine`,
+//! `KvBackend` and `ClientApi`. `pentad-keyspace` implements them over any keyspace. So the backend holds two
+//! keyspaces of its store, which differ in how fresh their reads are, and each trait forwards to one of them.
+//!
+//! Invariant: no inherent method has the name of a trait method, because it would shadow the trait method.
 
 use std::sync::Arc;
 
@@ -13,12 +17,15 @@ use crate::store::Store;
 
 /// A store on object storage, behind all five interfaces.
 ///
-/// Clones share the store, also between threads. [`ObjectBackend::close`] closes it and reports errors. Otherwise it
-/// closes when the last clone is dropped.
+/// Clones share the store, also between threads. [`ObjectBackend::close`] closes it and reports errors.
+/// Otherwise it closes when the last clone is dropped.
 #[derive(Clone, Debug)]
 pub struct ObjectBackend {
     pub(crate) store: Store,
+    /// Serves `ClientApi`. Before a linearizable read, a reader of the store catches up with the object
+    /// store.
     pub(crate) as_requested: Interfaces,
+    /// Serves the other four traits. Reads use the state that the store has, and never catch up.
     pub(crate) eventual: Interfaces,
 }
 
@@ -28,8 +35,8 @@ impl ObjectBackend {
         Self { as_requested: interfaces(Reads::AsRequested), eventual: interfaces(Reads::Eventual), store }
     }
 
-    /// Opens the store at `url` with default options, as its only writer: `s3://bucket/prefix`, `file:///directory` or
-    /// `memory:///`. Creates a missing store.
+    /// Opens the store at `url` with default options, as its only writer: `s3://bucket/prefix`,
+    /// `file:///directory` or `memory:///`. Creates a missing store.
     ///
     /// # Errors
     ///

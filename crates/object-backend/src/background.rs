@@ -1,7 +1,12 @@
-//! `Background`: the runtime of a store. The futures of SlateDB need it.
+//! The Tokio runtime of a store or an archive. The futures of SlateDB and of the object stores need a runtime
+//! for their timers, sockets and tasks, but the callers of this crate need not have one.
 //!
-//! Invariant: a future is polled on its caller's thread, inside the context of this runtime. So callers need no runtime,
-//! can use any other one, and can make blocking calls inside it.
+//! [`Threads`] owns the runtime, and [`Background`] is a handle to it. [`Background::around`] wraps a future
+//! or a stream, so that each poll first enters the context of the runtime. [`Background::wait`] blocks on
+//! such a future.
+//!
+//! Invariant: a wrapped future is polled on its caller's thread, inside the context of this runtime. So
+//! callers need no runtime, can use any other runtime, and can make blocking calls from within that runtime.
 
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
@@ -11,7 +16,8 @@ use tokio::runtime::{Builder, Handle, Runtime};
 
 use crate::error::{Error, ErrorKind, Result};
 
-/// The owner of a runtime. Unlike the runtime itself, it can be dropped inside another one.
+/// The owner of a runtime. Its drop does not wait for the threads. So it can be dropped inside another
+/// runtime, where dropping a `Runtime` would panic.
 #[derive(Debug)]
 pub(crate) struct Threads {
     pub(crate) background: Background,
@@ -20,11 +26,11 @@ pub(crate) struct Threads {
 }
 
 impl Threads {
-    /// Starts the threads for the place `name`.
+    /// Starts a runtime with two worker threads. `name` names the store or the archive in an error.
     pub(crate) fn start(name: &str) -> Result<Self> {
-        let runtime =
+        let built =
             Builder::new_multi_thread().worker_threads(2).thread_name("pentad-object").enable_all().build();
-        let runtime = runtime.map_err(|error| {
+        let runtime = built.map_err(|error| {
             Error::new(ErrorKind::Internal, format!("cannot start threads for {name}: {error}"))
         })?;
         Ok(Self { background: Background(runtime.handle().clone()), runtime: Some(runtime) })
@@ -56,8 +62,9 @@ impl Background {
 
     /// Polls `future` once, inside the context of the runtime.
     fn poll<F: Future>(&self, future: F, context: &mut Context<'_>) -> Poll<F::Output> {
-        let _around = self.0.enter();
-        // A task of Tokio gets a new budget only when it yields, and a caller that blocks does not yield.
+        let _runtime_context = self.0.enter();
+        // Tokio makes a task yield when it has used up its budget, and renews the budget only after the
+        // yield. A caller that blocks inside a task never yields, so the future is exempt from that budget.
         pin!(tokio::task::unconstrained(future)).poll(context)
     }
 

@@ -1,7 +1,14 @@
-//! The error type of this crate.
+//! The error type of this crate, and its conversions.
 //!
-//! Invariants: a message names the store by its URL and never contains credentials. A write with an unknown outcome
-//! is never reported as refused.
+//! An [`Error`] is a kind and a message. It is made from an error of SlateDB or of the object store, and
+//! becomes an `io::Error` or an error of the keyspace on its way out.
+//!
+//! SlateDB and the object store keep only the text of some errors that pass through them. So this crate
+//! recognises its own causes by fixed phrases in the message: `UNAUTHENTIC`, `BEHIND_BOUNDARY` and
+//! `NO_SPACE`.
+//!
+//! Invariants: a message names the store by its URL and never contains credentials. A write with an unknown
+//! outcome is never reported as refused.
 
 use std::fmt::{self, Write as _};
 use std::io;
@@ -11,8 +18,13 @@ use slatedb::CloseReason;
 
 use crate::encryption::UNAUTHENTIC;
 
-/// Part of the message for a folder without an object above its boundary. It marks the damage in an error of SlateDB.
+/// Marks the message for a folder of SlateDB that has lost its newest objects. Such a folder has no object
+/// above its *boundary*, the highest id that garbage collection may delete. An error with this phrase is
+/// damage.
 pub(crate) const BEHIND_BOUNDARY: &str = "are missing, according to";
+
+/// Marks the message for a write that a local disk had no space for.
+pub(crate) const NO_SPACE: &str = "No space left";
 
 /// A result of this crate.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -35,8 +47,8 @@ pub enum ErrorKind {
     Closed,
     /// Another writer has opened the store. Open it again to take over.
     Fenced,
-    /// The object store did not answer, or refused the request. The outcome of a pending write is unknown until the store
-    /// is opened again.
+    /// The object store did not answer, or refused the request. The outcome of a pending write is unknown
+    /// until the store is opened again.
     Unavailable,
     /// Stored bytes fail their checksum or are missing.
     Damaged,
@@ -97,7 +109,7 @@ impl Error {
         Self::caused(ErrorKind::Unavailable, doing, error)
     }
 
-    /// Converts the error of a read of an object that the store needs.
+    /// Converts the error of a read of an object that the store needs. A missing object is damage.
     pub(crate) fn needed(path: impl fmt::Display, error: &object_store::Error) -> Self {
         match error {
             object_store::Error::NotFound { .. } => {
@@ -107,12 +119,15 @@ impl Error {
         }
     }
 
-    /// The failure of `doing`, with the messages of `cause`.
+    /// An error of `kind` for the failed action `doing`, with the messages of `cause`. If those messages show
+    /// damage, the kind is `Damaged` instead.
     pub(crate) fn caused(kind: ErrorKind, doing: impl fmt::Display, cause: &dyn std::error::Error) -> Self {
         let text = without_xml(with_sources(cause));
         if let Some((before, _)) = text.split_once(UNAUTHENTIC) {
-            // The layers around this message call it an outage.
-            let object = &before[before.rfind("the object ").unwrap_or(0)..];
+            // An encrypted object has failed its authentication. The layers above the encryption wrap that
+            // message in words about an outage, so keep only "the object PATH" and the phrase.
+            let object_start = before.rfind("the object ").unwrap_or(0);
+            let object = &before[object_start..];
             return Self::new(ErrorKind::Damaged, format!("{doing}: {object}{UNAUTHENTIC}"));
         }
         let kind = if text.contains(BEHIND_BOUNDARY) { ErrorKind::Damaged } else { kind };
@@ -130,34 +145,39 @@ impl Error {
     }
 }
 
-/// Marks the message for a write that a local disk had no space for.
-pub(crate) const NO_SPACE: &str = "No space left";
-
 /// The message of an error, followed by those messages of its sources that add something.
 fn with_sources(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut next = error.source();
     while let Some(source) = next {
-        let said = source.to_string();
-        if !text.contains(&said) {
-            write!(text, ": {said}").expect("writing to a string");
+        let source_text = source.to_string();
+        if !text.contains(&source_text) {
+            write!(text, ": {source_text}").expect("writing to a string");
         }
         next = source.source();
     }
     text
 }
 
-/// Replaces each error document of a service with its code and its message.
+/// Replaces each XML error document of a service with its code and its message. For example,
+/// `<Error><Code>SlowDown</Code><Message>Wait</Message></Error>` becomes `SlowDown: Wait`.
 fn without_xml(mut text: String) -> String {
     while let Some((before, rest)) = text.split_once("<Error>")
         && let Some((document, after)) = rest.split_once("</Error>")
     {
-        let field = |tag| document.split_once(tag)?.1.split(['<', '\n']).next();
-        let words: Vec<_> = ["<Code>", "<Message>"].into_iter().filter_map(field).collect();
+        let fields: Vec<_> =
+            ["<Code>", "<Message>"].into_iter().filter_map(|tag| xml_field(document, tag)).collect();
+        // The XML declaration before the document goes too.
         let before = before.split_once("<?xml").map_or(before, |(before, _)| before);
-        text = format!("{before}{}{after}", words.join(": "));
+        text = format!("{before}{}{after}", fields.join(": "));
     }
     text
+}
+
+/// The text after `opening_tag`, up to the next tag or the end of the line.
+fn xml_field<'d>(document: &'d str, opening_tag: &str) -> Option<&'d str> {
+    let (_, after_tag) = document.split_once(opening_tag)?;
+    after_tag.split(['<', '\n']).next()
 }
 
 impl fmt::Display for Error {
@@ -221,11 +241,13 @@ impl From<Error> for pentad_keyspace::Error {
 }
 
 impl Error {
-    /// The error for `ClientApi`, where it differs from the error for the same kind in other backends.
+    /// The error that `ClientApi` reports for this error. `None` leaves the choice to the keyspace, which
+    /// maps the kinds alike for all backends.
     fn for_client_api(&self) -> Option<ClientApiError> {
         match self.kind {
             _ if self.is_outcome_unknown => None,
-            // A client retries after a network error, but a retry cannot help here.
+            // This must not look like a network error. A client would retry, and a retry cannot help a fenced
+            // writer.
             ErrorKind::Fenced => Some(ClientApiError::General {
                 code: ErrorCode::General,
                 message: self.to_string(),

@@ -1,7 +1,17 @@
-//! `Bucket`: the keyspace of a store on object storage.
+//! `Bucket`: implements `Keyspace`, the trait of all backends, for a store on object storage.
 //!
-//! Invariant: every future and stream that reaches SlateDB or Tokio is polled through [`Store::around`], so callers need
-//! no runtime.
+//! A `Bucket` is the main keyspace of its store, or one namespace. A read takes three steps:
+//!
+//! 1. The store *catches up*, if the read asks for that consistency: it makes every commit visible that is in
+//!    the object store now. [`Reads`] can turn this off.
+//! 2. The read takes a [`View`] of the main keyspace, which is the store at one moment.
+//! 3. The view *enters* the namespace of this `Bucket`. That fails if the namespace was dropped.
+//!
+//! Writes go to the store, and fail unless this program is its one writer. A bucket keeps no older states. It
+//! only keeps its recent commits, in the *batch log*.
+//!
+//! Invariant: every future and stream that reaches SlateDB or Tokio is polled through [`Store::around`],
+//! which enters the store's own runtime. So callers need no runtime.
 
 mod view;
 mod watch;
@@ -37,7 +47,9 @@ pub(crate) enum Reads {
 pub(crate) struct Bucket {
     store: Store,
     reads: Reads,
+    /// The name of the namespace. It is empty for the main keyspace.
     name: String,
+    /// The number of the namespace. Unlike a name, a number is never used again after a drop.
     space: Space,
 }
 
@@ -47,14 +59,22 @@ impl Bucket {
     }
 
     /// A view of the main keyspace.
-    async fn root(&self, consistency: Consistency) -> crate::Result<View> {
-        self.root_for(None, consistency).await
+    async fn main_view(&self, consistency: Consistency) -> crate::Result<View> {
+        self.main_view_for(None, consistency).await
     }
 
-    /// A view of the main keyspace. With `only`, the consistency holds just for the namespaces and for these entries.
-    async fn root_for(&self, only: Option<&[Lookup<'_>]>, consistency: Consistency) -> crate::Result<View> {
+    /// A view of the main keyspace. If `only` lists lookups, the store may skip catching up for all other
+    /// entries. The set of namespaces still has the requested consistency.
+    async fn main_view_for(
+        &self,
+        only: Option<&[Lookup<'_>]>,
+        consistency: Consistency,
+    ) -> crate::Result<View> {
         match (&self.reads, consistency) {
-            (Reads::Fixed(view), _) => return self.store.check_open().map(|()| view.clone()),
+            (Reads::Fixed(view), _) => {
+                self.store.check_open()?;
+                return Ok(view.clone());
+            }
             (Reads::AsRequested, Consistency::Linearizable | Consistency::Lease) => {
                 self.store.catch_up(only).await?
             }
@@ -64,11 +84,12 @@ impl Bucket {
     }
 
     /// A view of this keyspace.
-    async fn now(&self, consistency: Consistency) -> Result<View> {
-        self.enter(self.root(consistency).await?).await
+    async fn current_view(&self, consistency: Consistency) -> Result<View> {
+        self.enter(self.main_view(consistency).await?).await
     }
 
-    /// Moves `view` to this keyspace. Fails after the drop of the namespace, because a new namespace may have its name.
+    /// Moves `view` to this keyspace. Fails if the namespace was dropped, even if a new namespace has its
+    /// name.
     async fn enter(&self, view: View) -> Result<View> {
         let view = self.store.around(view.enter(self.space)).await?;
         if view.is_dropped() {
@@ -79,16 +100,17 @@ impl Bucket {
     }
 
     /// A view of this keyspace that serves only `lookups`.
-    async fn now_for(&self, lookups: &[Lookup<'_>], consistency: Consistency) -> Result<BucketView> {
-        let root = self.root_for(Some(lookups), consistency).await?;
-        Ok(BucketView { view: self.enter(root).await?, store: self.store.clone() })
+    async fn view_for(&self, lookups: &[Lookup<'_>], consistency: Consistency) -> Result<BucketView> {
+        let main_view = self.main_view_for(Some(lookups), consistency).await?;
+        Ok(BucketView { view: self.enter(main_view).await?, store: self.store.clone() })
     }
 
-    /// A view of the newest commit at its own time, if `sequence` is that commit.
-    async fn at(&self, sequence: u64) -> Result<View> {
-        let mut view = self.now(Consistency::Eventual).await?;
+    /// A view of the commit `sequence`, at the time of that commit. Fails unless it is the newest commit.
+    async fn view_of_commit(&self, sequence: u64) -> Result<View> {
+        let mut view = self.current_view(Consistency::Eventual).await?;
+        // Catch up only if the commit is not visible yet.
         if sequence > view.state.sequence {
-            view = self.now(Consistency::Linearizable).await?;
+            view = self.current_view(Consistency::Linearizable).await?;
         }
         let newest = view.state.sequence;
         if sequence > newest {
@@ -98,11 +120,14 @@ impl Bucket {
         if sequence < newest {
             return Err(unsupported(&self.store, format_args!("states before its newest commit, {newest}")));
         }
+        // Deadlines are evaluated at the time of the commit. If the batch log no longer has the commit, the
+        // latest time that the store has recorded stands in.
         let logged = self.store.around(view.commit(sequence)).await?;
         view.now_ns = logged.map_or(view.state.time_ns, |logged| logged.time_ns);
         Ok(view)
     }
 
+    /// Whether this is the keyspace of a snapshot.
     fn is_fixed(&self) -> bool {
         matches!(self.reads, Reads::Fixed(_))
     }
@@ -111,7 +136,7 @@ impl Bucket {
         self.store.is_writer() && !self.is_fixed()
     }
 
-    /// The store, for a write.
+    /// The store, for a write. Fails in a reader, and in a snapshot.
     fn writer(&self) -> Result<&Store> {
         if self.is_writer() { Ok(&self.store) } else { Err(self.store.read_only().into()) }
     }
@@ -130,7 +155,8 @@ pub(crate) async fn commit_in(
 ) -> crate::Result<Option<Commit>> {
     let Some(logged) = view.commit_from(log, sequence).await? else { return Ok(None) };
     let time = logged.time_ns;
-    Ok(Some(Commit { sequence, time, changes: view.changes(logged, space, |_| true).await? }))
+    let changes = view.changes(logged, space, |_key| true).await?;
+    Ok(Some(Commit { sequence, time, changes }))
 }
 
 #[async_trait]
@@ -160,35 +186,38 @@ impl Keyspace for Bucket {
 
     async fn view(&self, at: At) -> Result<Arc<dyn pentad_keyspace::View>> {
         let view = match at {
-            At::Now(consistency) => self.now(consistency).await?,
-            At::Commit(sequence) => self.at(sequence).await?,
+            At::Now(consistency) => self.current_view(consistency).await?,
+            At::Commit(sequence) => self.view_of_commit(sequence).await?,
         };
         Ok(Arc::new(BucketView { view, store: self.store.clone() }))
     }
 
     async fn get(&self, lookup: Lookup<'_>, consistency: Consistency) -> Result<Option<Bytes>> {
-        self.now_for(&[lookup], consistency).await?.get(lookup).await
+        self.view_for(&[lookup], consistency).await?.get(lookup).await
     }
 
     async fn get_many(&self, lookups: &[Lookup<'_>], consistency: Consistency) -> Result<Vec<Option<Bytes>>> {
-        self.now_for(lookups, consistency).await?.get_many(lookups).await
+        self.view_for(lookups, consistency).await?.get_many(lookups).await
     }
 
     async fn info(&self, lookup: Lookup<'_>, consistency: Consistency) -> Result<Option<Info>> {
-        self.now_for(&[lookup], consistency).await?.info(lookup).await
+        self.view_for(&[lookup], consistency).await?.info(lookup).await
     }
 
     async fn last_value(&self) -> Result<Option<Bytes>> {
-        let last = self.view(At::NOW).await?.newest_first(Values::All, 1).try_next().await?;
-        Ok(last.and_then(|last| last.value))
+        let limit = 1;
+        let newest = self.view(At::NOW).await?.newest_first(Values::All, limit).try_next().await?;
+        Ok(newest.and_then(|entry| entry.value))
     }
 
     async fn commit(&self, batch: Batch) -> Result<Outcome> {
         let is_ensured = batch.is_ensured;
-        self.writer()?.commit_in(self.space, self.name(), batch).await?.ensured(is_ensured)
+        let outcome = self.writer()?.commit_in(self.space, self.name(), batch).await?;
+        outcome.ensured(is_ensured)
     }
 
     async fn claim(&self, claim: &Claim) -> Result<Option<(Turn, bool)>> {
+        // Only the writer can run an exclusive transaction. Elsewhere, other transactions just get no turn.
         if claim.is_exclusive() {
             self.writer()?;
         }
@@ -205,13 +234,13 @@ impl Keyspace for Bucket {
     fn compact_online(&self, _: Observer<'_>) -> Result<Compacted> {
         let store =
             self.writer().map_err(|error| error.context("only the writer of a bucket compacts it"))?;
-        let done = store.compact_tables(ReplacedTables::Keep)?;
+        let compacted = store.compact_tables(ReplacedTables::Keep)?;
         let entries = wait(all_entries(self))?;
         Ok(Compacted {
-            segments_before: done.tables_before,
-            segments_after: done.tables_after,
-            bytes_before: done.bytes_before,
-            bytes_after: done.bytes_after,
+            segments_before: compacted.tables_before,
+            segments_after: compacted.tables_after,
+            bytes_before: compacted.bytes_before,
+            bytes_after: compacted.bytes_after,
             entries,
             damaged_segments: 0,
             held_back_segments: 0,
@@ -223,7 +252,13 @@ impl Keyspace for Bucket {
     }
 
     async fn sync(&self) -> Result<()> {
-        Ok(if self.is_writer() { self.store.submit_sync().await } else { self.store.check_open() }?)
+        if self.is_writer() {
+            self.store.submit_sync().await?;
+        } else {
+            // A reader or a snapshot has nothing to sync.
+            self.store.check_open()?;
+        }
+        Ok(())
     }
 
     async fn watch(&self, request: WatchRequest) -> Result<Box<dyn Watch>> {
@@ -231,27 +266,33 @@ impl Keyspace for Bucket {
     }
 
     async fn commits(&self, from: u64) -> Result<Items<Commit>> {
-        let view = self.now(Consistency::Linearizable).await?;
+        let view = self.current_view(Consistency::Linearizable).await?;
         let space = self.space;
-        let start = (from.max(view.state.oldest), view, LogReader::default());
-        let commits = stream::unfold(start, move |(next, view, mut log)| async move {
-            let commit = commit_in(&view, &mut log, space, next).await.transpose()?;
-            // After an error the stream tries the same commit again, unless that commit is damaged.
-            let is_repeated = commit.as_ref().is_err_and(|error| error.kind() != crate::ErrorKind::Damaged);
-            let next = if is_repeated { next } else { next + 1 };
-            Some((commit, (next, view, log)))
-        });
+        // The stream begins at the first retained commit from `from` on, and ends after the last commit of
+        // the view.
+        let first = from.max(view.state.oldest);
+        let commits = stream::unfold(
+            (first, view, LogReader::default()),
+            move |(sequence, view, mut log)| async move {
+                let commit = commit_in(&view, &mut log, space, sequence).await.transpose()?;
+                // After an error the stream tries the same commit again, unless that commit is damaged.
+                let should_retry =
+                    commit.as_ref().is_err_and(|error| error.kind() != crate::ErrorKind::Damaged);
+                let next = if should_retry { sequence } else { sequence + 1 };
+                Some((commit, (next, view, log)))
+            },
+        );
         Ok(view::listing(&self.store, usize::MAX, commits))
     }
 
     async fn pairs(&self, sequence: u64) -> Result<Option<Vec<(Bytes, Bytes)>>> {
-        let view = self.now(Consistency::Linearizable).await?;
+        let view = self.current_view(Consistency::Linearizable).await?;
         let commit =
             self.store.around(commit_in(&view, &mut LogReader::default(), self.space, sequence)).await?;
-        let puts = |commit: Commit| {
-            commit.changes.into_iter().filter_map(|put| Some((put.key, put.value?))).collect()
-        };
-        Ok(commit.map(puts))
+        let Some(commit) = commit else { return Ok(None) };
+        // A delete has no value, and is left out.
+        let puts = commit.changes.into_iter().filter_map(|change| Some((change.key, change.value?)));
+        Ok(Some(puts.collect()))
     }
 
     async fn prune(&self, before: u64) -> Result<u64> {
@@ -259,7 +300,7 @@ impl Keyspace for Bucket {
     }
 
     async fn status(&self, consistency: Consistency) -> Result<Status> {
-        let view = self.now(consistency).await?;
+        let view = self.current_view(consistency).await?;
         let sequence = view.state.sequence;
         let entries = self.store.around(view.len()).await?;
         Ok(Status { sequence, oldest_commit: view.oldest_commit(), oldest_view: Some(sequence), entries })
@@ -277,7 +318,8 @@ impl Keyspace for Bucket {
     }
 
     async fn namespace(&self, name: &str, create: bool) -> Result<Option<Arc<dyn Keyspace>>> {
-        let view = self.root_for(Some(&[]), Consistency::Linearizable).await?;
+        // The empty list of lookups asks only for an up-to-date set of namespaces.
+        let view = self.main_view_for(Some(&[]), Consistency::Linearizable).await?;
         let mut found = self.store.around(view.namespace(name)).await?;
         if found.is_none() && create {
             found = Some(self.writer()?.create_namespace(name.to_owned()).await?);
@@ -290,12 +332,12 @@ impl Keyspace for Bucket {
         name: &str,
         consistency: Consistency,
     ) -> Result<Option<Arc<dyn Keyspace>>> {
-        let found = self.store.around(self.root(consistency).await?.namespace(name)).await?;
+        let found = self.store.around(self.main_view(consistency).await?.namespace(name)).await?;
         Ok(found.map(|space| Arc::new(Self { name: name.to_owned(), space, ..self.clone() }) as _))
     }
 
     async fn namespaces(&self, consistency: Consistency) -> Result<Namespaces> {
-        let view = self.root(consistency).await?;
+        let view = self.main_view(consistency).await?;
         Ok(Namespaces { names: self.store.around(view.namespaces()).await?, fault: None })
     }
 
@@ -304,7 +346,7 @@ impl Keyspace for Bucket {
         if self.is_writer() {
             return Ok(Members::default());
         }
-        // A reader does not know whether a writer runs.
+        // A reader lists only itself, because it does not know whether a writer runs.
         let role = NodeRole::Learner.into();
         let status = NodeStatus::ReadOnly.into();
         Ok(Members { nodes: vec![NodeMeta { id: 1, address: String::new(), role, status }], leader: None })

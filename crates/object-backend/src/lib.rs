@@ -15,8 +15,9 @@
 
 #![forbid(unsafe_code)]
 #![cfg(feature = "base")]
-//! [`ObjectBackend`] implements the traits of `pentad-traits` on [SlateDB](https://slatedb.io), an LSM tree whose
-//! files are objects. A program for `LocalBackend` runs on a bucket after one changed line:
+//! [`ObjectBackend`] implements the five interfaces, the traits of `pentad-traits`, on
+//! [SlateDB](https://slatedb.io), an LSM tree whose files are objects. A program for `LocalBackend` runs on a
+//! bucket after one changed line:
 //!
 //! ```
 //! use pentad_object_backend::{KvBackend, ObjectBackend};
@@ -31,21 +32,25 @@
 //! # runtime.block_on(example()).unwrap();
 //! ```
 //!
-//! [`ObjectBackend::store`] has more than the traits: conditional batches, snapshots, entries by age.
-//! [`ObjectBackend::keyspace`] has the API that all backends share: namespaces, transactions, watches.
-//! [`Archive`] keeps files in a bucket; the command stores backups with it.
-//! [`EncryptionKey`] encrypts both stores and archives.
+//! Beyond the traits:
+//!
+//! - [`ObjectBackend::store`] offers conditional batches, snapshots, and entries by age.
+//! - [`ObjectBackend::keyspace`] has the API that all backends share: namespaces, transactions, watches.
+//! - [`Archive`] keeps files in a bucket. The command `pentad` stores backups with it.
+//! - [`EncryptionKey`] encrypts both stores and archives.
 //!
 //! # One writer, any number of readers
 //!
 //! A store has one writer: the program that opened it last. Writes of the previous writer fail with
-//! [`ErrorKind::Fenced`]. Readers ([`ObjectBackend::open_reader`]) run on any machine and are about a second behind.
-//! Before a linearizable read of [`ClientApi`] or of the keyspace, a reader catches up with the object store.
+//! [`ErrorKind::Fenced`]. Readers ([`ObjectBackend::open_reader`]) run on any machine and are about a second
+//! behind. Before a linearizable read of [`ClientApi`] or of the keyspace, a reader catches up with the
+//! object store.
 //!
 //! # Limits
 //!
-//! A durable write takes as long as the object store takes to store an object. Writes that wait at the same time share
-//! one object. The traits return a value as a whole, in memory; [`Snapshot::reader`] reads it piece by piece.
+//! A durable write takes as long as the object store takes to store an object. Writes that wait at the same
+//! time share one object. The traits return a value as a whole, in memory; [`Snapshot::reader`] reads it
+//! piece by piece.
 //!
 //! # Threads
 //!

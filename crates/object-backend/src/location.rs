@@ -1,7 +1,14 @@
-//! `Location`: resolves a URL to an object store and a prefix in it.
+//! `Location`: where a store or an archive keeps its objects. It is an object store and a prefix in it.
 //!
-//! Invariants: names in messages contain no secret. Only servers that the URL, the options or the environment name are
-//! contacted. The metadata service of the machine is contacted only if an option asks for it.
+//! Every open begins here. A location is built in two steps:
+//!
+//! 1. The scheme of the URL selects the object store: memory, a local directory, or the client of a cloud
+//!    service. A caller can also bring its own object store.
+//! 2. If the options have an encryption key, an encrypting layer goes on top. [`Location::unlock`] must then
+//!    run before the first read or write.
+//!
+//! Invariants: names in messages contain no secret. Only servers that the URL, the options or the environment
+//! name are contacted. The metadata service of the machine is contacted only if an option asks for it.
 
 #[cfg(feature = "azure")]
 mod azure;
@@ -33,12 +40,17 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::options::ObjectOptions;
 use crate::warning::warning;
 
-/// The schemes of buckets, and the features that they need.
+/// Each scheme of a cloud service, and the Cargo feature that it needs.
 const FEATURES: [(&str, &str); 3] = [("s3", "s3"), ("gs", "gcs"), ("az", "azure")];
 
-/// The location of a store.
+/// The advice in an error about a URL.
+const URL_FORMS: &str =
+    "use s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///DIRECTORY";
+
+/// The location of a store or an archive.
 #[derive(Clone, Debug)]
 pub(crate) struct Location {
+    /// The object store with all its layers.
     pub(crate) objects: Arc<dyn ObjectStore>,
     /// The prefix of all its objects.
     pub(crate) prefix: Path,
@@ -51,7 +63,7 @@ pub(crate) struct Location {
 }
 
 impl Location {
-    /// The location below `prefix` of an object store.
+    /// The location below `prefix` in the caller's own object store.
     pub(crate) fn on(objects: Arc<dyn ObjectStore>, prefix: &str, options: &ObjectOptions) -> Result<Self> {
         let name = format!("{prefix:?} of {objects}").into();
         let prefix = Path::parse(prefix)
@@ -74,11 +86,11 @@ impl Location {
         Ok(location.with_key_of(options))
     }
 
+    /// The location that the URL `text` names, without the encrypting layer.
     fn without_key(text: &str, options: &ObjectOptions, create: bool) -> Result<Self> {
-        let known = "use s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///DIRECTORY";
         // Do not show the text before it is known to contain no secret.
         let url = Url::parse(text)
-            .map_err(|error| invalid(&format!("the location is not a URL ({error}); {known}")))?;
+            .map_err(|error| invalid(&format!("the location is not a URL ({error}); {URL_FORMS}")))?;
         check_no_secret(&url)?;
         Ok(match url.scheme() {
             "memory" => Self {
@@ -96,38 +108,43 @@ impl Location {
             #[cfg(feature = "azure")]
             "az" => cloud::locate(text, &url, options, azure::connect)?,
             scheme => {
-                let why = match FEATURES.iter().find(|(known, _)| *known == scheme) {
+                let why = match FEATURES.iter().find(|(cloud_scheme, _)| *cloud_scheme == scheme) {
                     Some((_, feature)) => format!("this program was built without the feature `{feature}`"),
-                    None => format!("{scheme}: is not a supported scheme; {known}"),
+                    None => format!("{scheme}: is not a supported scheme; {URL_FORMS}"),
                 };
                 return Err(invalid(&format!("cannot open {text}: {why}")));
             }
         })
     }
 
+    /// Adds the encrypting layer, if `options` have a key.
     fn with_key_of(self, options: &ObjectOptions) -> Self {
         let Some(key) = options.key() else { return self };
         let encrypted = Arc::new(EncryptedObjects::new(self.clone(), options.endpoint.as_deref(), key));
         Self { objects: encrypted.clone(), encrypted: Some(encrypted), ..self }
     }
 
-    /// Checks the encryption key once, if there is one. Until then no object can be read or written.
+    /// Lets the encrypting layer find the key of its data, unless it has done so before. A plain location
+    /// needs no unlock. With `may_create`, an empty location gets a new key, and a lost key object is put
+    /// back with a warning.
     pub(crate) async fn unlock(&self, may_create: bool) -> Result<()> {
-        if let Some(encrypted) = &self.encrypted
-            && !encrypted.is_unlocked()
-            && let Some(loss) = encrypted.unlock(may_create).await?
-        {
+        let Some(encrypted) = &self.encrypted else { return Ok(()) };
+        if encrypted.is_unlocked() {
+            return Ok(());
+        }
+        if let Some(loss) = encrypted.unlock(may_create).await? {
             warning!("{loss}");
         }
         Ok(())
     }
 
-    /// The name of an object below the prefix.
+    /// The path of an object without the prefix of the location. A path outside of the prefix stays whole.
     pub(crate) fn name_of(&self, path: &Path) -> String {
         path.prefix_match(&self.prefix).map_or_else(|| path.clone(), Path::from_iter).into()
     }
 
-    /// All objects, without the empty object that stands for the folder in the console of a service.
+    /// Lists all objects. It omits the empty object that the web console of a service creates for the folder
+    /// itself.
     pub(crate) fn list(&self) -> BoxStream<'_, object_store::Result<ObjectMeta>> {
         let listed = self.objects.list(Some(&self.prefix));
         listed
@@ -135,6 +152,7 @@ impl Location {
             .boxed()
     }
 
+    /// The location of a `file:` URL. Creates a missing directory if `create` is set.
     fn of_directory(text: &str, url: &Url, create: bool) -> Result<Self> {
         let directory = url.to_file_path().map_err(|()| {
             invalid(&format!("{text:?} is not a local directory; use file:/// and an absolute path"))
@@ -161,8 +179,11 @@ impl Location {
     }
 }
 
+/// Refuses a URL with a part that could hold a secret, because messages show the URL.
 fn check_no_secret(url: &Url) -> Result<()> {
-    if url.username().is_empty() && url.password().is_none() && url.query().or(url.fragment()).is_none() {
+    let has_credentials = !url.username().is_empty() || url.password().is_some();
+    let has_parameters = url.query().is_some() || url.fragment().is_some();
+    if !has_credentials && !has_parameters {
         return Ok(());
     }
     Err(invalid(
@@ -180,8 +201,10 @@ mod tests {
     use crate::error::ErrorKind;
     use crate::options::ObjectOptions;
 
+    /// The message with which `url` is refused.
     fn refused(url: &str) -> String {
-        let error = Location::of_url(url, &ObjectOptions::new(), false).unwrap_err();
+        let create = false;
+        let error = Location::of_url(url, &ObjectOptions::new(), create).unwrap_err();
         assert!(matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::StoreNotFound), "{error:?}");
         error.to_string()
     }
@@ -203,6 +226,7 @@ mod tests {
             let text = refused(url);
             assert!(!text.contains("secret") && text.contains("options"), "{text}");
         }
+        // The slash in the secret makes this URL unparsable. That error must not show the secret either.
         assert!(!refused("s3://id:secret/x@bucket/orders").contains("secret"));
     }
 }
