@@ -15,10 +15,20 @@
 //! # }
 //! ```
 //!
-//! A write is on the disks of a majority of the nodes when it is answered. `docs/guide/redis.md` lists the commands, and where they differ.
+//! The node answers a write once the write is on the disks of a majority of the nodes.
+//! `docs/guide/redis.md` lists the commands, and says where they differ from Redis.
 //! `EVAL` needs the Cargo feature `scripts`.
 //!
+//! A Redis *database* is a namespace of the store, and database 0 is the main keyspace. The other
+//! *interfaces* are the other ways to reach the same keys, such as Pentad's own protocol and that of etcd.
+//!
+//! The rest of this page is a reference for the details. To follow a command through the code, start with
+//! `session.rs`.
+//!
 //! # The rights of tokens
+//!
+//! A client sends its *token* as the password of `AUTH`. A token has *scopes* (`read`, `write`, `admin`), and
+//! may be limited to one namespace or to a prefix of keys.
 //!
 //! A token with the scope `write` alone can use these commands:
 //!
@@ -37,11 +47,14 @@
 //!
 //! # Concurrent writes
 //!
-//! A node runs the waiting writes of its clients as one transaction. After a conflict with another node, it
-//! queues at the leader and runs them again. So the clients of all nodes get similar shares of a hot key. If
-//! one write waits for a turn (`docs/guide/transactions.md`), its batch waits too; later writes go on after
-//! half a second. The batch log and the watches of other interfaces show only the last value of a key in such a
-//! transaction.
+//! A node runs the waiting writes of its clients as one transaction, called a *batch*. If the batch conflicts
+//! with a write of another node, the node queues at the leader for a *turn* on the keys, and runs the batch
+//! again (`docs/guide/transactions.md`). So the clients of all nodes get similar shares of a hot key.
+//!
+//! If one write waits for a turn, its whole batch waits too. Later writes go on after half a second.
+//!
+//! If a batch writes a key several times, the batch log and the watches of other interfaces show only the
+//! last value.
 //!
 //! # Scripts
 //!
@@ -60,8 +73,9 @@
 //! - `pcall` catches neither an error of the store nor a limit. The script fails and writes nothing.
 //! - A script has 1 MiB of source, 64 MiB of memory and 5 seconds. At a limit it fails and writes nothing, so
 //!   there is no `SCRIPT KILL`.
-//! - A script that runs for 50 ms, or 1 s on a bucket, starts again on a second thread and commits alone. There
-//!   it delays only the slow scripts of its token and database. The scripts of a pipeline share this time.
+//! - A script that has run for 50 ms, or 1 s on a bucket, counts as slow. The scripts of a pipeline share
+//!   this time. A slow script starts again on a second thread and commits alone. There it delays only the
+//!   other slow scripts of its token and database.
 //! - After a conflict the script runs again, and only the last run has an effect.
 //! - `PUBLISH` in a script sends after the commit. It returns the subscribers of that channel on this node.
 //! - A node keeps 10,000 scripts or 32 MiB in memory, and asks the other nodes before it answers `NOSCRIPT`.
@@ -73,11 +87,12 @@
 //! - `FLUSHDB` sends a `del` for each key. The events `new` and `keymiss` do not exist.
 //!
 //! A node disconnects a subscriber rather than skip a message. That happens if the subscriber lags by 32 MiB,
-//! its node was unreachable for a publisher, or its namespace is dropped. Two losses stay unreported:
+//! if a publisher could not reach the subscriber's node, or if the subscriber's namespace is dropped. In two
+//! cases a subscriber loses messages and stays connected:
 //!
-//! - A node crashes while it has not reached another node with a message.
-//! - A node finds the namespaces of other interfaces only every 200 ms. It misses the expiries before that, and
-//!   a namespace that is created and dropped within that time.
+//! - The publisher's node could not reach the subscriber's node, and crashes before it can report the loss.
+//! - Another interface creates a namespace. A node looks for such namespaces only every 200 ms. Until then it
+//!   misses the expiries there, and it never sees a namespace that is dropped again within that time.
 //!
 //! An unreachable member delays `PUBLISH` once, by at most 5 seconds.
 //!
@@ -93,7 +108,7 @@
 //! | --- | --- |
 //! | pipelines | The pipelined writes of a connection share one commit, if they arrive together. |
 //! | | While a client reads no replies, its requests wait in a file in `TMPDIR`. |
-//! | | When these files reach 4 GiB together, or half of their available space, the node disconnects the client with the longest. |
+//! | | When these files reach 4 GiB together, or half of their available space, the node disconnects the client with the longest file. |
 //! | `MULTI` | A refused `SELECT` discards the block. Commands without keys, such as `PUBLISH`, `INFO` and `AUTH`, run after the commit. |
 //! | | With a node before 0.1.1 in the cluster, a block or script cannot both list keys and write. |
 //! | `SCAN` | Keys come in order. One call examines at most 10,000 keys, whatever its `COUNT`. |

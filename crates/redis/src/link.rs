@@ -1,4 +1,17 @@
-//! The two directions of a connection, their buffers, and their part of the memory budget.
+//! `Link`: the socket of one Redis client, its buffers, and their part of the server's memory budget.
+//!
+//! A session calls these methods in a loop:
+//!
+//! 1. `Link::reserve` waits until the budget covers the unfinished request.
+//! 2. `Link::receive` adds bytes to `received`, from which the session parses requests.
+//! 3. `Link::send` encodes the replies into a buffer, and [`Link::flush`] writes that buffer to the socket.
+//!
+//! Many clients write a whole pipeline before they read a reply. If the link only waited to write, both sides
+//! would wait for ever. So `flush` keeps reading into the *backlog*, a queue of unparsed bytes that overflows
+//! into a temporary file. `receive` empties the backlog before it reads from the socket again.
+//!
+//! A reservation is marked as *awaiting the client* while only the client can free it, by sending or reading.
+//! When memory is short, the server disconnects clients that stall in this state.
 //!
 //! Invariants:
 //! - While a write to an authenticated client waits, the link keeps reading into its backlog.
@@ -26,7 +39,7 @@ use crate::reply::{Encoder, Reply, Version};
 const READ_BYTES: usize = 16 << 10;
 /// Buffered replies are flushed at this many bytes.
 const OUT_BYTES_MAX: usize = 64 << 10;
-/// A larger buffer is freed after its use.
+/// A buffer of up to this size is kept for reuse. A larger buffer is freed after its use.
 const KEPT_BYTES_MAX: usize = 48 << 10;
 
 pub(crate) struct Link {
@@ -35,13 +48,17 @@ pub(crate) struct Link {
     pub(crate) received: BytesMut,
     /// The size of the allocation that `received` is a part of.
     allocated_bytes: usize,
+    /// The bytes that follow `received`. `backlog.tail` is its newest part, which is in memory.
     backlog: Backlog,
+    /// The encoded replies that wait for a flush.
     out: Vec<u8>,
+    /// The session keeps this flag current. Only an authenticated client may fill the backlog.
     pub(crate) is_authenticated: bool,
     /// Covers the requests, the state of the session, and `prepaid_bytes` of the next replies.
     memory: Reservation,
+    /// The part of `memory` that `Link::prepay` has reserved for the next replies.
     prepaid_bytes: usize,
-    /// Covers the rest of the next replies.
+    /// Covers the next replies beyond `prepaid_bytes`.
     pub(crate) reply_memory: Reservation,
 }
 
@@ -68,15 +85,17 @@ impl Link {
         Box::pin(self.memory.resize(bytes)).await
     }
 
-    /// Waits until the budget also covers this much of the next replies.
+    /// Waits until the budget also covers `bytes` of the next replies. The amount replaces any earlier
+    /// prepayment.
     pub(crate) async fn prepay(&mut self, bytes: usize) -> Result<(), Failure> {
-        self.memory.resize(self.memory.bytes() - self.prepaid_bytes + bytes).await?;
+        let session_bytes = self.memory.bytes() - self.prepaid_bytes;
+        self.memory.resize(session_bytes + bytes).await?;
         self.prepaid_bytes = bytes;
         Ok(())
     }
 
-    /// Waits for more bytes, or for a message in `mailbox`. The parser needs `wanted_bytes` in one piece. Returns
-    /// false at the end of the input.
+    /// Waits for more bytes, or for a message in `mailbox`. The parser needs `wanted_bytes` in one piece.
+    /// Returns false at the end of the input.
     pub(crate) async fn receive(
         &mut self,
         wanted_bytes: usize,
@@ -90,17 +109,18 @@ impl Link {
         }
         // One read has to bring a whole pipeline, or each of its commands would wait for a sync of its own.
         self.fit_input(wanted_bytes, READ_BYTES);
+        // The connection may be idle for long, so it frees a large output buffer and the empty backlog.
         if self.out.capacity() > KEPT_BYTES_MAX {
             self.out = Vec::new();
         }
         self.backlog.tail = BytesMut::new();
         self.memory.set_awaits_client(true);
-        let read = self.connection.read_buf(&mut self.received);
+        let reading = self.connection.read_buf(&mut self.received);
         let is_open = match mailbox {
-            None => read.await? > 0,
+            None => reading.await? > 0,
             Some(mailbox) => tokio::select! {
                 biased;
-                read = read => read? > 0,
+                read_bytes = reading => read_bytes? > 0,
                 () = mailbox.filled.notified() => true,
             },
         };
@@ -108,37 +128,46 @@ impl Link {
         Ok(is_open)
     }
 
-    /// Whether the client has closed its side. This reads a little ahead, and does not wait.
+    /// Whether the client has closed its side. To find out, this reads a little ahead into the backlog. It
+    /// never waits.
     pub(crate) fn has_input_ended(&mut self) -> bool {
         while self.backlog.tail.len() < KEPT_BYTES_MAX {
-            match read(&mut self.connection, &mut self.backlog.tail).now_or_never() {
-                Some(Ok(true)) => {}
-                Some(Ok(false) | Err(_)) => return true,
-                None => break,
+            let Some(read) = read_more(&mut self.connection, &mut self.backlog.tail).now_or_never() else {
+                break;
+            };
+            let is_open = read.unwrap_or(false);
+            if !is_open {
+                return true;
             }
         }
         false
     }
 
-    /// Makes room for `wanted_bytes` in all, and `free_bytes` more. Replaces a buffer that is far too large.
+    /// Makes `received` large enough for its contents or `wanted_bytes`, whichever is more, plus
+    /// `free_bytes`. It reuses the allocation if possible, but replaces an allocation that is far too large.
     fn fit_input(&mut self, wanted_bytes: usize, free_bytes: usize) {
-        let bytes = wanted_bytes.max(self.received.len()) + free_bytes;
+        let needed_bytes = wanted_bytes.max(self.received.len()) + free_bytes;
         if self.received.is_empty() {
             // Each request then arrives at the start of the buffer, which is still in the processor's cache.
             _ = self.received.try_reclaim(self.allocated_bytes);
         }
-        let is_oversized = self.allocated_bytes > KEPT_BYTES_MAX.max(2 * bytes);
-        if is_oversized || !self.received.try_reclaim(bytes - self.received.len()) {
-            self.allocated_bytes = bytes + READ_BYTES;
-            let old = std::mem::replace(&mut self.received, BytesMut::with_capacity(self.allocated_bytes));
-            self.received.extend_from_slice(&old);
+        let is_oversized = self.allocated_bytes > KEPT_BYTES_MAX.max(2 * needed_bytes);
+        if !is_oversized {
+            let has_room = self.received.try_reclaim(needed_bytes - self.received.len());
+            if has_room {
+                return;
+            }
         }
+        self.allocated_bytes = needed_bytes + READ_BYTES;
+        let unparsed = std::mem::replace(&mut self.received, BytesMut::with_capacity(self.allocated_bytes));
+        self.received.extend_from_slice(&unparsed);
     }
 
-    /// Sends replies, and releases their memory.
+    /// Encodes replies into the output buffer, and releases their memory. The last bytes wait for a flush.
     pub(crate) async fn send(&mut self, replies: &[Reply], version: Version) -> io::Result<()> {
         let prepaid_bytes = std::mem::take(&mut self.prepaid_bytes);
-        self.reply_memory.set(replies.iter().map(Reply::bytes).sum::<usize>().saturating_sub(prepaid_bytes));
+        let reply_bytes: usize = replies.iter().map(Reply::bytes).sum();
+        self.reply_memory.set(reply_bytes.saturating_sub(prepaid_bytes));
         self.reply_memory.set_awaits_client(true);
         self.write(replies, version).await?;
         self.reply_memory.set(0);
@@ -146,12 +175,13 @@ impl Link {
         Ok(())
     }
 
-    /// Sends the messages that wait in a mailbox.
+    /// Encodes the messages that wait in a subscriber's mailbox into the output buffer.
     pub(crate) async fn deliver(&mut self, mailbox: &Mailbox, version: Version) -> io::Result<()> {
         let Some(unread) = mailbox.take() else { return Ok(()) };
         self.write(&unread.messages, version).await
     }
 
+    /// Encodes replies into `out`, and flushes each time `out` is full.
     async fn write(&mut self, replies: &[Reply], version: Version) -> io::Result<()> {
         let mut encoder = Encoder::new(replies, version);
         while encoder.fill(&mut self.out, OUT_BYTES_MAX) {
@@ -160,28 +190,31 @@ impl Link {
         Ok(())
     }
 
+    /// Writes all buffered replies to the socket. While the socket takes no more, this reads into the
+    /// backlog.
     pub(crate) async fn flush(&mut self) -> io::Result<()> {
         if self.out.is_empty() {
             return Ok(());
         }
         let mut sent_bytes = 0;
-        let mut reads = self.is_authenticated;
+        let mut keeps_reading = self.is_authenticated;
         self.memory.set_awaits_client(true);
         loop {
             let event = poll_fn(|context| {
                 if self.poll_write(context, &mut sent_bytes)?.is_ready() {
-                    return Poll::Ready(Ok(Flush::Done));
+                    return Poll::Ready(Ok(FlushEvent::Done));
                 }
-                if !reads {
+                if !keeps_reading {
                     return Poll::Pending;
                 }
-                let read = pin!(read(&mut self.connection, &mut self.backlog.tail));
-                read.poll(context).map_ok(|is_open| Flush::Received { is_open })
+                let reading = pin!(read_more(&mut self.connection, &mut self.backlog.tail));
+                reading.poll(context).map_ok(|is_open| FlushEvent::Received { is_open })
             });
             match event.await? {
-                Flush::Done => break,
-                Flush::Received { is_open } => reads = is_open,
+                FlushEvent::Done => break,
+                FlushEvent::Received { is_open } => keeps_reading = is_open,
             }
+            // Move whole chunks of the backlog from memory into its file.
             Box::pin(self.backlog.spill()).await.inspect_err(warn_of_backlog_failure)?;
         }
         self.out.clear();
@@ -202,13 +235,15 @@ impl Link {
 }
 
 /// What ends a wait of [`Link::flush`].
-enum Flush {
+enum FlushEvent {
+    /// All replies are written.
     Done,
+    /// A read into the backlog has finished. `is_open` is false at the end of the input.
     Received { is_open: bool },
 }
 
 /// Reads more bytes into `buffer`. Returns false at the end of the input.
-async fn read(connection: &mut Connection, buffer: &mut BytesMut) -> io::Result<bool> {
+async fn read_more(connection: &mut Connection, buffer: &mut BytesMut) -> io::Result<bool> {
     buffer.reserve(READ_BYTES);
     Ok(connection.read_buf(buffer).await? > 0)
 }

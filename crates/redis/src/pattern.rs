@@ -1,15 +1,17 @@
-//! Glob patterns for keys: `*`, `?`, `[a-z]`, `[^a]`, and `\` as the escape character.
+//! Glob patterns for keys and channels, as in KEYS, SCAN and PSUBSCRIBE: `*`, `?`, `[a-z]`, `[^a]`, and `\`
+//! as the escape character.
 //!
-//! The matcher is greedy and backtracks only to the last star: after a mismatch, that star takes one more byte of the
-//! text. For `*ab` and `aab`, the star first takes nothing, `b` fails against the second `a`, and the star then takes
-//! the first `a`.
+//! The matcher is greedy and backtracks only to the last star: after a mismatch, that star takes one more
+//! byte of the text. For `*ab` and `aab`, the star first takes nothing, `b` fails against the second `a`, and
+//! the star then takes the first `a`.
 
 use bytes::Bytes;
 
-/// Matching that may take more comparisons leaves the workers of the runtime.
+/// A match that may need more comparisons than this counts as long.
 const STEPS_MAX: usize = 1 << 18;
 
-/// Runs `work`, which matches patterns and texts of these total lengths.
+/// Runs `work`, which matches patterns and texts of these total lengths. If the work may be long, the runtime
+/// first hands the other tasks of this worker thread to another thread.
 pub(crate) fn matching<T>(pattern_bytes: usize, text_bytes: usize, work: impl FnOnce() -> T) -> T {
     if pattern_bytes.saturating_mul(text_bytes) > STEPS_MAX {
         tokio::task::block_in_place(work)
@@ -37,12 +39,14 @@ fn compare(pattern: &[u8], text: &[u8]) -> bool {
     let mut last_star = None;
     while text_at < text.len() {
         if pattern.get(pattern_at) == Some(&b'*') {
+            // A star first takes no byte.
             pattern_at += 1;
             last_star = Some(LastStar { pattern_at, text_at });
         } else if let Some(length) = match_byte(&pattern[pattern_at..], text[text_at]) {
             pattern_at += length;
             text_at += 1;
         } else if let Some(star) = &mut last_star {
+            // A mismatch: the last star takes one more byte, and matching resumes after it.
             star.text_at += 1;
             pattern_at = star.pattern_at;
             text_at = star.text_at;
@@ -50,6 +54,7 @@ fn compare(pattern: &[u8], text: &[u8]) -> bool {
             return false;
         }
     }
+    // The text is used up, so only stars may remain of the pattern.
     pattern[pattern_at..].iter().all(|byte| *byte == b'*')
 }
 
@@ -60,37 +65,40 @@ fn match_byte(pattern: &[u8], byte: u8) -> Option<usize> {
         [b'?', ..] => Some(1),
         [b'\\', plain, ..] => (*plain == byte).then_some(2),
         [b'[', set @ ..] => {
-            let (is_negated, mut rest) = match set {
-                [b'^', rest @ ..] => (true, rest),
-                rest => (false, rest),
-            };
-            let mut is_member = false;
-            loop {
-                rest = match rest {
-                    // An unclosed set extends to the end of the pattern.
-                    [] => break,
-                    [b']', rest @ ..] => {
-                        let length = pattern.len() - rest.len();
-                        return (is_member != is_negated).then_some(length);
-                    }
-                    [b'\\', plain, rest @ ..] => {
-                        is_member |= *plain == byte;
-                        rest
-                    }
-                    [first, b'-', last, rest @ ..] if *last != b']' => {
-                        is_member |= (first.min(last)..=first.max(last)).contains(&&byte);
-                        rest
-                    }
-                    [plain, rest @ ..] => {
-                        is_member |= *plain == byte;
-                        rest
-                    }
-                };
-            }
-            (is_member != is_negated).then_some(pattern.len())
+            let (is_match, after_set) = match_set(set, byte);
+            is_match.then_some(pattern.len() - after_set.len())
         }
         [plain, ..] => (*plain == byte).then_some(1),
     }
+}
+
+/// Matches `byte` against a set such as `[^a-z]`. `set` is the pattern after the opening bracket. Returns
+/// whether the byte matches, and the pattern after the closing bracket.
+fn match_set(set: &[u8], byte: u8) -> (bool, &[u8]) {
+    let is_negated = set.first() == Some(&b'^');
+    let mut unread = if is_negated { &set[1..] } else { set };
+    let mut is_member = false;
+    let after_set = loop {
+        match unread {
+            // An unclosed set extends to the end of the pattern.
+            [] => break unread,
+            [b']', tail @ ..] => break tail,
+            [b'\\', plain, tail @ ..] => {
+                is_member |= *plain == byte;
+                unread = tail;
+            }
+            // The ends of a range may come in either order.
+            [first, b'-', last, tail @ ..] if *last != b']' => {
+                is_member |= (first.min(last)..=first.max(last)).contains(&&byte);
+                unread = tail;
+            }
+            [plain, tail @ ..] => {
+                is_member |= *plain == byte;
+                unread = tail;
+            }
+        }
+    };
+    (is_member != is_negated, after_set)
 }
 
 /// The literal prefix of every text that matches the pattern.
@@ -105,6 +113,7 @@ mod tests {
 
     #[test]
     fn patterns_match_as_in_redis() {
+        // Each of these texts matches its pattern.
         for (pattern, text) in [
             ("h?llo", "hello"),
             ("h*llo", "heeeello"),
@@ -119,6 +128,8 @@ mod tests {
         ] {
             assert!(matches(pattern.as_bytes(), text.as_bytes()), "{pattern} {text}");
         }
+
+        // None of these texts matches.
         for (pattern, text) in [
             ("h?llo", "hllo"),
             ("h*llo", "hell"),
@@ -134,6 +145,8 @@ mod tests {
         assert_eq!(prefix(b"user:*:x"), "user:");
     }
 
+    /// A matcher that backtracked to every star would try each way of spreading the text over 1,000 stars,
+    /// and never finish.
     #[test]
     fn f24_a_hostile_pattern_takes_no_time() {
         let pattern = "*a".repeat(1_000) + "b";

@@ -1,11 +1,21 @@
-//! Requests between the Redis servers of the nodes: messages, cursors, scripts and event names.
+//! Requests between the Redis servers of the nodes.
 //!
-//! The call `Peer.Relay` passes a message to the Redis server of another member, without the leader or the
-//! log. Adjacent `PUBLISH` commands of up to 8 KiB share one call, unless the receiver takes only one at a
-//! time. A node of version 0.1.0 does not know `Peer.Relay`, and counts as a node without Redis clients.
+//! Subscriptions, SCAN cursors, scripts and event names live in the memory of one node. A node that needs
+//! those of the whole cluster sends a `Request` with `Shared::ask_all` or `Shared::ask_others`. Each
+//! member replies with an `Answer`, and the sender adds the answers up.
 //!
-//! Invariants: a member that fails a request is skipped until it answers again, so it delays clients only once.
-//! If it has missed a published message, it then disconnects its subscribers. Field numbers never change.
+//! A request travels in the call `Peer.Relay`, directly to the other member, without the leader or the log. A
+//! node of version 0.1.0 does not know that call, and counts as a node without Redis clients.
+//!
+//! A member that fails a request goes through these steps, so that it delays clients only once:
+//!
+//! 1. The sender marks the member as unreachable, and leaves it out of further requests.
+//! 2. A background task probes the member with empty requests until it answers, and then removes the mark.
+//! 3. If the member has missed a published message meanwhile, the task sends `Request::Missed`. The member
+//!    then disconnects its subscribers, so that they notice the loss.
+//!
+//! Invariant: the field numbers of the messages never change, because nodes of different versions exchange
+//! them.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -24,7 +34,7 @@ use crate::server::{Shared, locked};
 /// The name under which the nodes relay these requests.
 pub(crate) const PROTOCOL: &str = "redis";
 /// How long a member may take to answer.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
 /// The pause between two probes of an unreachable member.
 const PROBE_PAUSE: Duration = Duration::from_millis(200);
 
@@ -58,15 +68,17 @@ pub(crate) enum Request {
     /// Finds the source of a script by its digest.
     #[prost(string, tag = "7")]
     Script(String),
+    /// Empties the script cache.
     #[prost(message, tag = "8")]
     FlushScripts(()),
-    /// Finds the events of commits.
+    /// Finds the event names of commits, for keyspace notifications.
     #[prost(message, tag = "9")]
     Events(EventsQuery),
-    /// Reports a new namespace before its first write.
+    /// Reports a new namespace before its first write, so that the receiver can begin to watch it.
     #[prost(message, tag = "10")]
     NewNamespace(()),
-    /// Delivers messages in order, and counts the receivers of each.
+    /// Delivers messages in order, and counts the receivers of each. Adjacent PUBLISH commands of up to 8 KiB
+    /// share one such request.
     #[prost(message, tag = "11")]
     PublishAll(Messages),
 }
@@ -77,23 +89,28 @@ pub(crate) struct Messages {
     pub(crate) messages: Vec<Message>,
 }
 
-/// The answer of one node, or the sum of several.
+/// The answer of one node, or the sum of several answers. Each kind of request fills only its own fields.
 #[derive(Clone, prost::Message)]
 pub(crate) struct Answer {
+    /// The receivers of `Publish`, or the subscribers for `Subscribers`.
     #[prost(uint64, tag = "1")]
     pub(crate) count: u64,
+    /// The names for `Channels` and `Patterns`, the key for `Cursor`, or the source for `Script`.
     #[prost(bytes = "bytes", repeated, tag = "2")]
     pub(crate) found: Vec<Bytes>,
+    /// The records for `Events`.
     #[prost(message, repeated, tag = "3")]
     pub(crate) records: Vec<Record>,
     /// Whether a node has evicted records that may be wanted, or has just failed.
     #[prost(bool, tag = "4")]
     pub(crate) is_partial: bool,
+    /// The receivers of each message of `PublishAll`.
     #[prost(uint64, repeated, tag = "5")]
     pub(crate) counts: Vec<u64>,
 }
 
 impl Answer {
+    /// Adds the answer of another node to this sum.
     pub(crate) fn add(&mut self, other: Self) {
         self.count += other.count;
         self.found.extend(other.found);
@@ -106,7 +123,8 @@ impl Answer {
     }
 }
 
-/// The members that do not answer, and for each whether it has missed a message.
+/// The ids of the members that do not answer. The value says whether the member has missed a published
+/// message.
 pub(crate) type Unreachable = Mutex<HashMap<u32, bool>>;
 
 impl Shared {
@@ -119,46 +137,60 @@ impl Shared {
 
     /// Asks all other nodes that are reachable.
     pub(crate) async fn ask_others(self: &Arc<Self>, request: Request) -> Result<Answer> {
-        let is_message = matches!(request, Request::Publish(_) | Request::PublishAll(_));
-        let request = &request;
-        let ask = |member| async move {
-            if let Some(has_missed) = locked(&self.unreachable).get_mut(&member) {
-                *has_missed |= is_message;
-                return Answer::default();
-            }
-            self.send(member, Some(request.clone())).await.unwrap_or_else(|failure| {
-                self.skip(member, is_message, &failure);
-                Answer { is_partial: true, ..Answer::default() }
-            })
-        };
+        let members = self.gateway.other_members()?;
+        let answers = join_all(members.into_iter().map(|member| self.ask_member(member, &request))).await;
         let mut sum = Answer::default();
-        for answer in join_all(self.gateway.other_members()?.into_iter().map(ask)).await {
+        for answer in answers {
             sum.add(answer);
         }
         Ok(sum)
     }
 
+    /// Asks one member. The answer is empty if the member is marked as unreachable, or fails this request.
+    async fn ask_member(self: &Arc<Self>, member: u32, request: &Request) -> Answer {
+        let is_publish = matches!(request, Request::Publish(_) | Request::PublishAll(_));
+        if let Some(has_missed) = locked(&self.unreachable).get_mut(&member) {
+            *has_missed |= is_publish;
+            return Answer::default();
+        }
+        match self.send(member, Some(request.clone())).await {
+            Ok(answer) => answer,
+            Err(failure) => {
+                self.mark_unreachable(member, is_publish, &failure);
+                Answer { is_partial: true, ..Answer::default() }
+            }
+        }
+    }
+
+    /// Sends a request to a member, and waits for its answer. Without a request, the call is a probe.
     async fn send(&self, member: u32, request: Option<Request>) -> Result<Answer, Failure> {
         let envelope = Envelope { request };
         let relayed = Box::pin(self.gateway.relay(member, PROTOCOL, envelope.encode_to_vec().into()));
         let late = |_| Failure::new(FailureKind::TimedOut, format!("node {member} does not answer in time"));
-        let Some(answer) = tokio::time::timeout(ANSWER_MAX, relayed).await.map_err(late)?? else {
+        let relay_result = tokio::time::timeout(ANSWER_TIME_MAX, relayed).await.map_err(late)?;
+        let Some(encoded) = relay_result? else {
+            // The node is no member any more, runs no Redis server, or is too old.
             return Ok(Answer::default());
         };
-        let mut answer = Answer::decode(answer).map_err(|error| Failure::invalid(error.to_string()))?;
-        if let (Some(Request::PublishAll(all)), []) = (envelope.request, &answer.counts[..]) {
-            // An older node takes one message at a time.
-            for message in all.messages {
-                answer.counts.push(Box::pin(self.send(member, Some(Request::Publish(message)))).await?.count);
+        let mut answer = Answer::decode(encoded).map_err(|error| Failure::invalid(error.to_string()))?;
+        if let Some(Request::PublishAll(Messages { messages })) = envelope.request
+            && answer.counts.is_empty()
+        {
+            // An older node does not know `PublishAll`, and takes one message at a time.
+            for message in messages {
+                let single = Box::pin(self.send(member, Some(Request::Publish(message)))).await?;
+                answer.counts.push(single.count);
             }
         }
         Ok(answer)
     }
 
-    /// Skips a member until it answers a probe. `has_missed` says whether the failed request was a published message.
-    fn skip(self: &Arc<Self>, member: u32, has_missed: bool, failure: &Failure) {
+    /// Leaves a member out of all requests until it answers a probe. `has_missed` says whether the failed
+    /// request was a published message.
+    fn mark_unreachable(self: &Arc<Self>, member: u32, has_missed: bool, failure: &Failure) {
         let mut unreachable = locked(&self.unreachable);
         if let Some(has_missed_earlier) = unreachable.get_mut(&member) {
+            // A task is probing the member already.
             *has_missed_earlier |= has_missed;
             return;
         }
@@ -172,20 +204,21 @@ impl Shared {
                     break;
                 }
             }
-            // In this order, no skipped message follows the report.
+            // The mark is removed before the report is sent, so that no skipped message follows the report.
             let has_missed = locked(&shared.unreachable).remove(&member) == Some(true);
             if has_missed && let Err(failure) = shared.send(member, Some(Request::Missed(()))).await {
-                shared.skip(member, true, &failure);
+                shared.mark_unreachable(member, has_missed, &failure);
             }
         });
     }
 
+    /// Answers a request from the state of this node.
     async fn answer_here(self: &Arc<Self>, request: Request) -> Result<Answer> {
         let mut answer = Answer::default();
         match request {
             Request::Publish(message) => answer.count = self.channels.publish(&message),
-            Request::PublishAll(all) => {
-                for message in &all.messages {
+            Request::PublishAll(Messages { messages }) => {
+                for message in &messages {
                     answer.counts.push(self.channels.publish(message));
                     tokio::task::coop::consume_budget().await;
                 }
@@ -207,6 +240,7 @@ impl Shared {
 }
 
 impl Relay for Shared {
+    /// Answers a request that another node has relayed to this node.
     fn answer(self: Arc<Self>, message: Bytes) -> BoxFuture<'static, Result<Bytes, Failure>> {
         Box::pin(async move {
             let envelope = Envelope::decode(message).map_err(|error| Failure::invalid(error.to_string()))?;

@@ -1,4 +1,9 @@
-//! Replies, and their encoding in RESP2 and RESP3.
+//! Replies, and their encoding in RESP2 and RESP3, the two versions of the Redis protocol.
+//!
+//! A command returns a `Reply`, and the connection encodes it with an `Encoder`. Each encoded reply
+//! begins with a line whose first byte gives its type. A string or a list has its length in that line, and
+//! its contents follow. For example, an array of the string `hi` and the integer 7 is
+//! `*2\r\n$2\r\nhi\r\n:7\r\n`.
 //!
 //! Invariant: text that came from a client stays text; it cannot end a line of the protocol.
 
@@ -20,12 +25,15 @@ pub(crate) enum Version {
 /// A reply, or a part of one.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Reply {
+    /// A status of one line, such as `OK`.
     Simple(Cow<'static, str>),
+    /// An error of one line. It begins with a code such as `ERR`.
     Error(String),
     Integer(i64),
     /// A double or a big number, with its type byte; RESP2 encodes it as a bulk string.
     #[cfg_attr(not(feature = "scripts"), expect(dead_code, reason = "only scripts return it"))]
     Number(u8, String),
+    /// A *bulk string*: any bytes, after their length.
     Bulk(Bytes),
     Null,
     /// The null array of RESP2, which is a plain null in RESP3.
@@ -49,7 +57,7 @@ impl Reply {
         Self::Error(format!("ERR {}", text.as_ref()))
     }
 
-    /// Text as bytes.
+    /// A bulk string with this text.
     pub(crate) fn text(text: impl Into<String>) -> Self {
         Self::Bulk(text.into().into())
     }
@@ -72,60 +80,70 @@ impl Reply {
         value.map_or(Self::Null, Self::Bulk)
     }
 
-    /// A count.
+    /// An integer. A count that does not fit becomes `i64::MAX`.
     pub(crate) fn count(count: impl TryInto<i64>) -> Self {
         Self::Integer(count.try_into().unwrap_or(i64::MAX))
     }
 
     /// A boolean as 1 or 0.
-    pub(crate) fn yes(is: bool) -> Self {
-        Self::Integer(i64::from(is))
+    pub(crate) fn yes(is_yes: bool) -> Self {
+        Self::Integer(i64::from(is_yes))
     }
 }
 
-/// Encodes replies piece by piece.
+/// Encodes replies piece by piece, so that a large reply needs no large buffer.
+///
+/// It walks the nested replies depth first. It keeps its own stack of unwritten parts, so it can stop
+/// anywhere, even inside a string, and go on in the next call.
 pub(crate) struct Encoder<'r> {
     is_resp3: bool,
-    next: Option<Rest<'r>>,
-    /// The parts after `next`, last first.
-    later: Vec<Rest<'r>>,
+    /// The top of the stack. It is kept apart, so that a single flat reply needs no allocation.
+    next: Option<Unwritten<'r>>,
+    /// The remainder of the stack: the parts that follow `next`, last first.
+    later: Vec<Unwritten<'r>>,
 }
 
 /// A part that is not encoded yet.
-enum Rest<'r> {
+enum Unwritten<'r> {
     Replies(&'r [Reply]),
     Pairs(&'r [(Reply, Reply)]),
-    /// The contents of a string, without the end of its line.
+    /// The contents of a string, which the closing `\r\n` still has to follow.
     Text(&'r [u8]),
 }
 
 impl<'r> Encoder<'r> {
     pub(crate) fn new(replies: &'r [Reply], version: Version) -> Self {
-        Self { is_resp3: version == Version::Resp3, next: Some(Rest::Replies(replies)), later: Vec::new() }
+        Self {
+            is_resp3: version == Version::Resp3,
+            next: Some(Unwritten::Replies(replies)),
+            later: Vec::new(),
+        }
     }
 
     /// Adds to `out` until it has about `bytes_max` bytes. Returns false if the replies end before that.
     pub(crate) fn fill(&mut self, out: &mut Vec<u8>, bytes_max: usize) -> bool {
         while out.len() < bytes_max {
-            let Some(rest) = self.next.take().or_else(|| self.later.pop()) else { return false };
-            self.next = match rest {
-                Rest::Replies([]) | Rest::Pairs([]) => None,
-                Rest::Replies([only]) => self.begin(only, out),
-                Rest::Replies([first, others @ ..]) => {
-                    self.later.push(Rest::Replies(others));
+            let Some(part) = self.next.take().or_else(|| self.later.pop()) else { return false };
+            self.next = match part {
+                Unwritten::Replies([]) | Unwritten::Pairs([]) => None,
+                Unwritten::Replies([only]) => self.begin(only, out),
+                Unwritten::Replies([first, others @ ..]) => {
+                    self.later.push(Unwritten::Replies(others));
                     self.begin(first, out)
                 }
-                Rest::Pairs([(name, value), others @ ..]) => {
-                    self.later.extend([Rest::Pairs(others), Rest::Replies(std::slice::from_ref(value))]);
+                Unwritten::Pairs([(name, value), others @ ..]) => {
+                    self.later
+                        .extend([Unwritten::Pairs(others), Unwritten::Replies(std::slice::from_ref(value))]);
                     self.begin(name, out)
                 }
-                Rest::Text(text)
-                    if let Some((piece, rest)) = text.split_at_checked(bytes_max - out.len()) =>
+                // The text fills the buffer. Its remainder and the line break wait for the next call.
+                Unwritten::Text(text)
+                    if let Some((piece, remainder)) = text.split_at_checked(bytes_max - out.len()) =>
                 {
                     out.put_slice(piece);
-                    Some(Rest::Text(rest))
+                    Some(Unwritten::Text(remainder))
                 }
-                Rest::Text(text) => {
+                Unwritten::Text(text) => {
                     out.put_slice(text);
                     out.put_slice(b"\r\n");
                     None
@@ -135,62 +153,70 @@ impl<'r> Encoder<'r> {
         true
     }
 
-    /// Writes the first line of a reply, and returns its contents.
-    fn begin(&self, reply: &'r Reply, out: &mut Vec<u8>) -> Option<Rest<'r>> {
+    /// Writes the first line of a reply. Returns the contents that have to follow, or `None` if that line is
+    /// the whole reply.
+    fn begin(&self, reply: &'r Reply, out: &mut Vec<u8>) -> Option<Unwritten<'r>> {
         let is_resp3 = self.is_resp3;
         match reply {
-            Reply::Simple(text) => line(out, b'+', text),
-            Reply::Error(text) => line(out, b'-', text),
-            Reply::Integer(integer) => integer_line(out, b':', *integer),
-            Reply::Number(mark, text) if is_resp3 => line(out, *mark, text),
+            Reply::Simple(text) => write_line(out, b'+', text),
+            Reply::Error(text) => write_line(out, b'-', text),
+            Reply::Integer(integer) => write_integer(out, b':', *integer),
+            Reply::Number(type_byte, text) if is_resp3 => write_line(out, *type_byte, text),
             Reply::Null | Reply::NullArray if is_resp3 => out.put_slice(b"_\r\n"),
             Reply::Null => out.put_slice(b"$-1\r\n"),
             Reply::NullArray => out.put_slice(b"*-1\r\n"),
-            Reply::Bulk(bytes) => return Some(string(out, b'$', b"", bytes)),
-            Reply::Verbatim(text) if is_resp3 => return Some(string(out, b'=', b"txt:", text.as_bytes())),
-            Reply::Verbatim(text) | Reply::Number(_, text) => {
-                return Some(string(out, b'$', b"", text.as_bytes()));
+            Reply::Bulk(bytes) => return Some(begin_string(out, b'$', b"", bytes)),
+            Reply::Verbatim(text) if is_resp3 => {
+                return Some(begin_string(out, b'=', b"txt:", text.as_bytes()));
             }
-            Reply::Set(parts) if is_resp3 => return Some(list(out, b'~', parts)),
-            Reply::Push(parts) if is_resp3 => return Some(list(out, b'>', parts)),
+            Reply::Verbatim(text) | Reply::Number(_, text) => {
+                return Some(begin_string(out, b'$', b"", text.as_bytes()));
+            }
+            Reply::Set(parts) if is_resp3 => return Some(begin_list(out, b'~', parts)),
+            Reply::Push(parts) if is_resp3 => return Some(begin_list(out, b'>', parts)),
             Reply::Array(parts) | Reply::Set(parts) | Reply::Push(parts) => {
-                return Some(list(out, b'*', parts));
+                return Some(begin_list(out, b'*', parts));
             }
             Reply::Map(pairs) => {
-                let (mark, count) = if is_resp3 { (b'%', pairs.len()) } else { (b'*', pairs.len() * 2) };
-                number(out, mark, count);
-                return Some(Rest::Pairs(pairs));
+                if is_resp3 {
+                    write_length(out, b'%', pairs.len());
+                } else {
+                    write_length(out, b'*', pairs.len() * 2);
+                }
+                return Some(Unwritten::Pairs(pairs));
             }
         }
         None
     }
 }
 
-fn line(out: &mut Vec<u8>, mark: u8, text: &str) {
-    out.put_u8(mark);
+/// Writes a line of text. Line breaks in the text become spaces, so that they cannot start another reply.
+fn write_line(out: &mut Vec<u8>, type_byte: u8, text: &str) {
+    out.put_u8(type_byte);
     out.extend(text.bytes().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { byte }));
     out.put_slice(b"\r\n");
 }
 
-fn number(out: &mut Vec<u8>, mark: u8, number: usize) {
-    integer_line(out, mark, i64::try_from(number).unwrap_or(i64::MAX));
+fn write_length(out: &mut Vec<u8>, type_byte: u8, length: usize) {
+    write_integer(out, type_byte, i64::try_from(length).unwrap_or(i64::MAX));
 }
 
-fn integer_line(out: &mut Vec<u8>, mark: u8, integer: i64) {
-    out.push(mark);
+fn write_integer(out: &mut Vec<u8>, type_byte: u8, integer: i64) {
+    out.push(type_byte);
     out.extend_from_slice(decimal(integer, &mut [0; INTEGER_BYTES_MAX]));
     out.extend_from_slice(b"\r\n");
 }
 
-/// The text of an integer, at the end of `buffer`. Nearly every reply has one, and `write!` takes several times as long.
+/// Writes the decimal text of an integer at the end of `buffer`, and returns it. Nearly every reply has an
+/// integer, and `write!` takes several times as long.
 pub(crate) fn decimal(integer: i64, buffer: &mut [u8; INTEGER_BYTES_MAX]) -> &[u8] {
-    let mut rest = integer.unsigned_abs();
+    let mut magnitude = integer.unsigned_abs();
     let mut start = buffer.len();
     loop {
         start -= 1;
-        buffer[start] = b'0' + (rest % 10) as u8;
-        rest /= 10;
-        if rest == 0 {
+        buffer[start] = b'0' + (magnitude % 10) as u8;
+        magnitude /= 10;
+        if magnitude == 0 {
             break;
         }
     }
@@ -201,15 +227,18 @@ pub(crate) fn decimal(integer: i64, buffer: &mut [u8; INTEGER_BYTES_MAX]) -> &[u
     &buffer[start..]
 }
 
-fn string<'r>(out: &mut Vec<u8>, mark: u8, format: &[u8], text: &'r [u8]) -> Rest<'r> {
-    number(out, mark, format.len() + text.len());
+/// Writes the length of a string, and the `format` that precedes verbatim text, such as `txt:`. Returns the
+/// text itself.
+fn begin_string<'r>(out: &mut Vec<u8>, type_byte: u8, format: &[u8], text: &'r [u8]) -> Unwritten<'r> {
+    write_length(out, type_byte, format.len() + text.len());
     out.put_slice(format);
-    Rest::Text(text)
+    Unwritten::Text(text)
 }
 
-fn list<'r>(out: &mut Vec<u8>, mark: u8, parts: &'r [Reply]) -> Rest<'r> {
-    number(out, mark, parts.len());
-    Rest::Replies(parts)
+/// Writes the length of a list, and returns its elements.
+fn begin_list<'r>(out: &mut Vec<u8>, type_byte: u8, parts: &'r [Reply]) -> Unwritten<'r> {
+    write_length(out, type_byte, parts.len());
+    Unwritten::Replies(parts)
 }
 
 #[cfg(test)]
@@ -227,6 +256,7 @@ mod tests {
             Reply::NullArray,
             Reply::Map(vec![(Reply::text("k"), Reply::Push(vec![]))]),
         ]);
+        // Pieces of about three bytes make the encoder stop and resume many times, also inside a string.
         let written = |version| {
             let mut encoder = Encoder::new(std::slice::from_ref(&reply), version);
             let mut piece = Vec::new();
@@ -236,8 +266,10 @@ mod tests {
             }
             String::from_utf8([all, piece].concat()).unwrap()
         };
-        let same = "+OK\r\n-ERR bad  +OK\r\n:-9223372036854775808\r\n$4\r\na\r\nb\r\n";
-        assert_eq!(written(Version::Resp2), format!("*7\r\n{same}$-1\r\n*-1\r\n*2\r\n$1\r\nk\r\n*0\r\n"));
-        assert_eq!(written(Version::Resp3), format!("*7\r\n{same}_\r\n_\r\n%1\r\n$1\r\nk\r\n>0\r\n"));
+
+        // The first four elements are alike in both versions.
+        let common = "+OK\r\n-ERR bad  +OK\r\n:-9223372036854775808\r\n$4\r\na\r\nb\r\n";
+        assert_eq!(written(Version::Resp2), format!("*7\r\n{common}$-1\r\n*-1\r\n*2\r\n$1\r\nk\r\n*0\r\n"));
+        assert_eq!(written(Version::Resp3), format!("*7\r\n{common}_\r\n_\r\n%1\r\n$1\r\nk\r\n>0\r\n"));
     }
 }

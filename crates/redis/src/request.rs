@@ -1,7 +1,14 @@
 //! Parses requests incrementally from the bytes of a connection.
 //!
-//! A request is either an array of bulk strings, such as `*2\r\n$3\r\nGET\r\n$1\r\nk\r\n`, or an inline command: one line
-//! of words, such as `GET k\r\n`.
+//! A request is either an array of bulk strings, such as `*2\r\n$3\r\nGET\r\n$1\r\nk\r\n`, or an inline
+//! command: one line of words, such as `GET k\r\n`.
+//!
+//! A session appends the received bytes to a buffer, and calls `RequestParser::next` until it returns `None`.
+//! The parser removes each part that it has parsed from the buffer, and remembers its place in an array:
+//!
+//! 1. Between requests it expects a line: the `*COUNT` of an array, or a whole inline command.
+//! 2. For each word of an array it expects the line `$LENGTH`.
+//! 3. It then waits for that many bytes and a line break. The first word is the name of the command.
 //!
 //! Invariants: no byte is examined twice, however slowly a request arrives. A request has a limited number of
 //! arguments and bytes, and memory is allocated for arguments only when they have arrived.
@@ -15,7 +22,7 @@ use crate::words::Words;
 /// The most arguments in a request.
 const ARGUMENTS_MAX: usize = 1 << 20;
 /// The memory for an argument until its command has committed, beside its bytes.
-const ARGUMENT_BYTES: usize = 384;
+const ARGUMENT_OVERHEAD_BYTES: usize = 384;
 /// The most bytes in the arguments of a request, without framing.
 const BYTES_MAX: usize = MESSAGE_BYTES_MAX;
 /// The most bytes in a line: a length, or an inline command.
@@ -24,6 +31,11 @@ const LINE_BYTES_MAX: usize = 64 << 10;
 const UNAUTHENTICATED_ARGUMENTS_MAX: usize = 10;
 /// The most bytes in the arguments of a request of an unauthenticated client.
 const UNAUTHENTICATED_BYTES_MAX: usize = 16 << 10;
+
+/// Ends each line, and each word of an array.
+const LINE_BREAK: &[u8] = b"\r\n";
+/// The most characters in a count or a length. Every valid number has fewer.
+const DIGITS_MAX: usize = 9;
 
 /// An error quotes at most this many bytes of the name, and of the arguments.
 pub(crate) const QUOTED_BYTES_MAX: usize = 128;
@@ -42,6 +54,7 @@ pub(crate) struct Request {
 /// The first word of a request.
 #[derive(Debug, Default)]
 pub(crate) enum Name {
+    /// The request has no word, or its first word has not arrived yet.
     #[default]
     Missing,
     Known(&'static Command),
@@ -72,27 +85,32 @@ impl From<Vec<Bytes>> for Request {
 
 /// The request parser. It holds a partly received request.
 #[derive(Debug, Default)]
-pub(crate) struct Requests {
+pub(crate) struct RequestParser {
+    /// The words of the current array that have arrived.
     request: Request,
-    /// How many arguments are still to come.
-    missing: usize,
-    /// Length of the next argument, once it is known.
-    length: Option<usize>,
-    /// Bytes of the arguments so far.
-    bytes: usize,
-    /// How much of the buffer was searched for the end of a line.
-    searched: usize,
+    /// How many words of the current array are still to come; 0 between requests.
+    missing_words: usize,
+    /// The length of the next word, once its `$LENGTH` line has arrived.
+    announced_length: Option<usize>,
+    /// The sum of the lengths that the current array has announced.
+    announced_bytes: usize,
+    /// How much of the buffer was searched in vain for the end of a line.
+    searched_bytes: usize,
 }
 
-impl Requests {
+impl RequestParser {
     /// The memory of the unfinished request, including the announced argument.
     pub(crate) fn bytes(&self) -> usize {
-        if self.missing == 0 { 0 } else { self.bytes + self.request.arguments.len() * ARGUMENT_BYTES }
+        if self.missing_words == 0 {
+            0
+        } else {
+            self.announced_bytes + self.request.arguments.len() * ARGUMENT_OVERHEAD_BYTES
+        }
     }
 
     /// The bytes that the buffer needs for the announced argument.
     pub(crate) fn wanted_bytes(&self) -> usize {
-        self.length.map_or(0, |length| length + 2)
+        self.announced_length.map_or(0, |length| length + LINE_BREAK.len())
     }
 
     /// Takes the next whole request out of `buffer`; `None` if there is none yet.
@@ -106,97 +124,125 @@ impl Requests {
         is_unauthenticated: bool,
     ) -> Result<Option<Request>, String> {
         loop {
-            if self.missing == 0 {
-                let Some((line, end)) = self.line(buffer)? else { return Ok(None) };
-                let Some(count) = line.strip_prefix(b"*") else {
-                    if is_http(line) {
-                        return Err(HTTP_REFUSAL.to_owned());
-                    }
-                    let arguments = words(line)?;
-                    buffer.advance(end);
-                    if arguments.is_empty() {
+            if self.missing_words == 0 {
+                let Some((line, line_end)) = self.first_line(buffer)? else { return Ok(None) };
+                let Some(digits) = line.strip_prefix(b"*") else {
+                    let words = inline_words(line)?;
+                    buffer.advance(line_end);
+                    if words.is_empty() {
                         continue;
                     }
-                    return Ok(Some(arguments.into()));
+                    return Ok(Some(words.into()));
                 };
-                let count = number(count).ok_or("Protocol error: invalid multibulk length")?;
-                if is_unauthenticated && count > UNAUTHENTICATED_ARGUMENTS_MAX {
-                    return Err("Protocol error: unauthenticated multibulk length".to_owned());
-                }
-                if count > ARGUMENTS_MAX {
-                    return Err("Protocol error: invalid multibulk length".to_owned());
-                }
-                buffer.advance(end);
-                self.missing = count;
-                self.bytes = 0;
+                let count = array_length(digits, is_unauthenticated)?;
+                buffer.advance(line_end);
+                self.missing_words = count;
+                self.announced_bytes = 0;
                 continue;
             }
-            let length = match self.length {
+
+            let length = match self.announced_length {
                 Some(length) => length,
                 None => {
-                    let Some((line, end)) = self.line(buffer)? else { return Ok(None) };
-                    let Some(length) = line.strip_prefix(b"$") else {
-                        let found = line.first().map_or('\r', |byte| char::from(*byte));
-                        return Err(format!(
-                            "Protocol error: expected '$', got '{}'",
-                            found.escape_default()
-                        ));
-                    };
-                    let length = number(length).ok_or("Protocol error: invalid bulk length")?;
-                    self.bytes += length;
-                    if is_unauthenticated && self.bytes > UNAUTHENTICATED_BYTES_MAX {
-                        return Err("Protocol error: unauthenticated bulk length".to_owned());
-                    }
-                    if self.bytes > BYTES_MAX {
-                        return Err("Protocol error: invalid bulk length".to_owned());
-                    }
-                    buffer.advance(end);
-                    *self.length.insert(length)
+                    let Some((line, line_end)) = self.first_line(buffer)? else { return Ok(None) };
+                    let length = self.announce_word(line, is_unauthenticated)?;
+                    buffer.advance(line_end);
+                    length
                 }
             };
-            if buffer.len() < length + 2 {
+            if buffer.len() < length + LINE_BREAK.len() {
                 return Ok(None);
             }
-            if matches!(self.request.name, Name::Missing) {
-                self.request.name = Name::of(&buffer[..length]);
-                buffer.advance(length);
-            } else {
-                self.request.arguments.push(buffer.split_to(length).freeze());
-            }
-            if !buffer.starts_with(b"\r\n") {
-                return Err("Protocol error: an argument is longer than its length says".to_owned());
-            }
-            buffer.advance(2);
-            self.length = None;
-            self.missing -= 1;
-            if self.missing == 0 {
+            self.take_word(buffer, length)?;
+            if self.missing_words == 0 {
                 return Ok(Some(std::mem::take(&mut self.request)));
             }
         }
     }
 
-    /// The first line of `buffer` without its line break, and the position after that break.
+    /// Parses the line `$LENGTH`, checks the limits, and returns the length.
+    #[inline(always)]
+    fn announce_word(&mut self, line: &[u8], is_unauthenticated: bool) -> Result<usize, String> {
+        let Some(digits) = line.strip_prefix(b"$") else {
+            let found = line.first().map_or('\r', |byte| char::from(*byte));
+            return Err(format!("Protocol error: expected '$', got '{}'", found.escape_default()));
+        };
+        let length = parse_number(digits).ok_or("Protocol error: invalid bulk length")?;
+        self.announced_bytes += length;
+        if is_unauthenticated && self.announced_bytes > UNAUTHENTICATED_BYTES_MAX {
+            return Err("Protocol error: unauthenticated bulk length".to_owned());
+        }
+        if self.announced_bytes > BYTES_MAX {
+            return Err("Protocol error: invalid bulk length".to_owned());
+        }
+        self.announced_length = Some(length);
+        Ok(length)
+    }
+
+    /// Moves the announced word from `buffer` into the request, and removes its line break.
+    #[inline(always)]
+    fn take_word(&mut self, buffer: &mut BytesMut, length: usize) -> Result<(), String> {
+        if matches!(self.request.name, Name::Missing) {
+            self.request.name = Name::of(&buffer[..length]);
+            buffer.advance(length);
+        } else {
+            self.request.arguments.push(buffer.split_to(length).freeze());
+        }
+        if !buffer.starts_with(LINE_BREAK) {
+            return Err("Protocol error: an argument is longer than its length says".to_owned());
+        }
+        buffer.advance(LINE_BREAK.len());
+        self.announced_length = None;
+        self.missing_words -= 1;
+        Ok(())
+    }
+
+    /// The first line of `buffer` without its line break, and the position after that break. Returns `None`
+    /// if the line is not complete yet. A bare `\n` ends a line too.
     #[inline]
-    fn line<'b>(&mut self, buffer: &'b [u8]) -> Result<Option<(&'b [u8], usize)>, String> {
-        let found = buffer[self.searched..].iter().position(|byte| *byte == b'\n');
-        let Some(found) = found else {
-            self.searched = buffer.len();
+    fn first_line<'b>(&mut self, buffer: &'b [u8]) -> Result<Option<(&'b [u8], usize)>, String> {
+        let Some(offset) = buffer[self.searched_bytes..].iter().position(|byte| *byte == b'\n') else {
+            self.searched_bytes = buffer.len();
             if buffer.len() > LINE_BYTES_MAX {
                 return Err("Protocol error: too big inline request".to_owned());
             }
             return Ok(None);
         };
-        let line = &buffer[..std::mem::take(&mut self.searched) + found];
-        Ok(Some((line.strip_suffix(b"\r").unwrap_or(line), line.len() + 1)))
+        let newline_at = self.searched_bytes + offset;
+        self.searched_bytes = 0;
+        let line = &buffer[..newline_at];
+        Ok(Some((line.strip_suffix(b"\r").unwrap_or(line), newline_at + 1)))
     }
 }
 
-/// Whether a line is the first one of an HTTP request, or the header that every such request has.
+/// Parses the count after `*`, and checks the limits.
+#[inline(always)]
+fn array_length(digits: &[u8], is_unauthenticated: bool) -> Result<usize, String> {
+    let count = parse_number(digits).ok_or("Protocol error: invalid multibulk length")?;
+    if is_unauthenticated && count > UNAUTHENTICATED_ARGUMENTS_MAX {
+        return Err("Protocol error: unauthenticated multibulk length".to_owned());
+    }
+    if count > ARGUMENTS_MAX {
+        return Err("Protocol error: invalid multibulk length".to_owned());
+    }
+    Ok(count)
+}
+
+/// The words of an inline command. Refuses a line of HTTP.
+fn inline_words(line: &[u8]) -> Result<Vec<Bytes>, String> {
+    if is_http(line) {
+        return Err(HTTP_REFUSAL.to_owned());
+    }
+    split_words(line)
+}
+
+/// Whether a line is the first line of an HTTP request, or the `Host:` header that every such request has.
 fn is_http(line: &[u8]) -> bool {
     let mut words = line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
     match (words.next(), words.next(), words.next(), words.next()) {
         (Some(first), ..) if first.get(..5).is_some_and(|name| name.eq_ignore_ascii_case(b"host:")) => true,
         (Some(method), ..) if method.eq_ignore_ascii_case(b"post") => true,
+        // A line such as `GET /path HTTP/1.1`. GET is a Redis command too, so the method alone says nothing.
         (_, Some(target), Some(version), None) => {
             version.starts_with(b"HTTP/") && (target == b"*" || target.contains(&b'/'))
         }
@@ -205,33 +251,34 @@ fn is_http(line: &[u8]) -> bool {
 }
 
 /// Parses the count after `*`, or the length after `$`.
-fn number(digits: &[u8]) -> Option<usize> {
+fn parse_number(digits: &[u8]) -> Option<usize> {
     match digits {
+        // Numbers of one or two digits take a fast path.
         [ones @ b'0'..=b'9'] => Some(usize::from(ones - b'0')),
         [tens @ b'0'..=b'9', ones @ b'0'..=b'9'] => Some(usize::from((tens - b'0') * 10 + (ones - b'0'))),
         // An empty request is ignored; clients send it to keep a connection open.
         b"-1" => Some(0),
-        digits if digits.len() <= 9 => std::str::from_utf8(digits).ok()?.parse().ok(),
+        digits if digits.len() <= DIGITS_MAX => std::str::from_utf8(digits).ok()?.parse().ok(),
         _ => None,
     }
 }
 
 /// Splits an inline command into words, which are separated by spaces or quoted.
-fn words(line: &[u8]) -> Result<Vec<Bytes>, String> {
+fn split_words(line: &[u8]) -> Result<Vec<Bytes>, String> {
     let mut words = Vec::new();
-    let mut rest = line;
+    let mut unread = line;
     loop {
-        rest = rest.trim_ascii_start();
-        let word = match *rest {
+        unread = unread.trim_ascii_start();
+        let word = match *unread {
             [] => return Ok(words),
             [quote @ (b'"' | b'\''), ..] => {
-                rest = &rest[1..];
-                take_quoted(&mut rest, quote).ok_or("Protocol error: unbalanced quotes in request")?
+                unread = &unread[1..];
+                take_quoted(&mut unread, quote).ok_or("Protocol error: unbalanced quotes in request")?
             }
             _ => {
-                let end = rest.iter().position(u8::is_ascii_whitespace).unwrap_or(rest.len());
-                let word = rest[..end].to_vec();
-                rest = &rest[end..];
+                let end = unread.iter().position(u8::is_ascii_whitespace).unwrap_or(unread.len());
+                let word = unread[..end].to_vec();
+                unread = &unread[end..];
                 word
             }
         };
@@ -239,16 +286,18 @@ fn words(line: &[u8]) -> Result<Vec<Bytes>, String> {
     }
 }
 
-/// Takes a word up to its closing `quote` from the start of `rest`, and resolves its escapes. Within single quotes, only
-/// `\'` is an escape. Returns `None` if the closing quote is missing, or if more text follows it without a space.
-fn take_quoted(rest: &mut &[u8], quote: u8) -> Option<Vec<u8>> {
+/// Takes a word up to its closing `quote` from the start of `unread`, and resolves its escapes. Within single
+/// quotes, only `\'` is an escape. Returns `None` if the closing quote is missing, or if more text follows it
+/// without a space.
+fn take_quoted(unread: &mut &[u8], quote: u8) -> Option<Vec<u8>> {
     let mut word = Vec::new();
     loop {
-        let (byte, length) = match **rest {
+        // The next byte of the word, and the length of its spelling in the line.
+        let (byte, length) = match **unread {
             [] => return None,
             [b'\\', b'x', high, low, ..]
                 if quote == b'"'
-                    && let Some(byte) = hex(high, low) =>
+                    && let Some(byte) = hex_byte(high, low) =>
             {
                 (byte, 4)
             }
@@ -260,13 +309,15 @@ fn take_quoted(rest: &mut &[u8], quote: u8) -> Option<Vec<u8>> {
             [byte, ..] => (byte, 1),
         };
         word.push(byte);
-        *rest = &rest[length..];
+        *unread = &unread[length..];
     }
-    *rest = &rest[1..];
-    rest.first().is_none_or(u8::is_ascii_whitespace).then_some(word)
+    // Skip the closing quote.
+    *unread = &unread[1..];
+    unread.first().is_none_or(u8::is_ascii_whitespace).then_some(word)
 }
 
-fn hex(high: u8, low: u8) -> Option<u8> {
+/// The byte that two hexadecimal digits spell.
+fn hex_byte(high: u8, low: u8) -> Option<u8> {
     let digit = |byte: u8| char::from(byte).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
     Some(digit(high)? * 16 + digit(low)?)
 }
@@ -275,13 +326,15 @@ fn hex(high: u8, low: u8) -> Option<u8> {
 mod tests {
     use super::*;
 
-    fn all(bytes: &[u8], step: usize) -> Result<Vec<Vec<String>>, String> {
-        let mut requests = Requests::default();
+    /// Feeds `bytes` to a parser in pieces of `step` bytes, and returns the words of each request.
+    fn parse_all(bytes: &[u8], step: usize) -> Result<Vec<Vec<String>>, String> {
+        let mut parser = RequestParser::default();
         let mut buffer = BytesMut::new();
         let mut found = Vec::new();
+        let is_unauthenticated = false;
         for part in bytes.chunks(step) {
             buffer.extend_from_slice(part);
-            while let Some(request) = requests.next(&mut buffer, false)? {
+            while let Some(request) = parser.next(&mut buffer, is_unauthenticated)? {
                 let text = |word: &[u8]| String::from_utf8_lossy(word).into_owned();
                 let mut words = vec![match &request.name {
                     Name::Known(command) => command.name.to_uppercase(),
@@ -297,31 +350,40 @@ mod tests {
 
     #[test]
     fn requests_are_found_however_they_arrive() {
+        // An array, an empty line, an empty array, an inline command, and a SET whose key is a line break.
         let bytes =
             b"*2\r\n$3\r\nGET\r\n$1\r\nk\r\n\r\n*0\r\nPING\r\n*3\r\n$3\r\nSET\r\n$2\r\n\r\n\r\n$0\r\n\r\n";
         for step in 1..=bytes.len() {
-            let found = all(bytes, step).unwrap();
+            let found = parse_all(bytes, step).unwrap();
             assert_eq!(
                 found,
                 [vec!["GET", "k"], vec!["PING"], vec!["SET", "\r\n", ""]],
                 "in steps of {step}"
             );
         }
-        assert_eq!(all(b"SET 'it\\'s' \"a\\x41\\n b\" c\n", 5).unwrap(), [["SET", "it's", "aA\n b", "c"]]);
+
+        // An inline command with both kinds of quotes.
+        assert_eq!(
+            parse_all(b"SET 'it\\'s' \"a\\x41\\n b\" c\n", 5).unwrap(),
+            [["SET", "it's", "aA\n b", "c"]]
+        );
     }
 
     #[test]
     fn a_request_keeps_any_number_of_arguments_and_an_unknown_name() {
         let words = ["nosuch", "get", "b", "c", "d", "e", "f"];
         for count in 1..=words.len() {
+            // Each request comes twice, so the second shows that the parser keeps nothing of the first.
             let parts = words[..count].iter().map(|word| format!("${}\r\n{word}\r\n", word.len()));
             let bytes = format!("*{count}\r\n{}", String::from_iter(parts)).repeat(2);
-            assert_eq!(all(bytes.as_bytes(), 3).unwrap(), [&words[..count]; 2]);
+            assert_eq!(parse_all(bytes.as_bytes(), 3).unwrap(), [&words[..count]; 2]);
         }
     }
 
     #[test]
     fn f24_a_request_beyond_a_limit_is_refused_before_it_arrives() {
+        // Each input comes with a part of its error. 1048577 is `ARGUMENTS_MAX + 1`, and 67108865 is 64 MiB +
+        // 1.
         for (bytes, word) in [
             (&b"*1048577\r\n"[..], "multibulk"),
             (b"*99999999999999999999\r\n", "multibulk"),
@@ -331,11 +393,17 @@ mod tests {
             (b"*1\r\n$1\r\nabc\r\n", "longer than its length"),
             (b"SET \"a\r\n", "unbalanced"),
         ] {
-            let error = all(bytes, bytes.len()).unwrap_err();
+            let error = parse_all(bytes, bytes.len()).unwrap_err();
             assert!(error.contains(word), "{error}");
         }
-        assert!(all(&vec![b'a'; LINE_BYTES_MAX + 2], 1_000).is_err());
+
+        // A line that never ends.
+        assert!(parse_all(&vec![b'a'; LINE_BYTES_MAX + 2], 1_000).is_err());
+
+        // One word more than an unauthenticated client may send.
         let mut buffer = BytesMut::from(&b"*11\r\n"[..]);
-        assert!(Requests::default().next(&mut buffer, true).unwrap_err().contains("unauthenticated"));
+        let is_unauthenticated = true;
+        let error = RequestParser::default().next(&mut buffer, is_unauthenticated).unwrap_err();
+        assert!(error.contains("unauthenticated"));
     }
 }
