@@ -1,4 +1,8 @@
-//! Commands about the connection and the server, not about keys.
+//! The *connection commands*: those that concern the connection, the server or the channels, and so need no
+//! transaction.
+//!
+//! The session calls `Session::connection_command` for each of them, also for those inside a MULTI block.
+//! That function dispatches all of them. This file implements SELECT, AUTH, HELLO, COMMAND and CONFIG.
 
 use std::sync::Arc;
 
@@ -12,39 +16,38 @@ use crate::arguments::{integer, is, shown};
 use crate::commands::{Access, COMMANDS, Command, find, perform_stateless};
 use crate::databases::namespace_of;
 use crate::invocation::Invocation;
+use crate::pattern::matches;
 use crate::pubsub::SubscriptionKind;
 use crate::refusal::{Outcome, Refusal, text_of};
 use crate::reply::{Reply, Version};
 
 /// The most names in COMMAND INFO, whose reply is fifty times as large as its request.
-const DESCRIBED_MAX: usize = 1_024;
+const COMMAND_INFO_NAMES_MAX: usize = 1_024;
 
 impl Session {
-    /// Executes a command. Subscriptions have a reply for each channel.
+    /// Runs a connection command. It has one reply, except that SUBSCRIBE, UNSUBSCRIBE and their variants
+    /// have a reply for each channel.
     pub(super) async fn connection_command(&mut self, invocation: &Invocation) -> Vec<Reply> {
         let arguments = &invocation.arguments[..];
         let name = invocation.command.name;
         let outcome = match name {
-            "subscribe" | "psubscribe" => {
-                let kind =
-                    if name == "psubscribe" { SubscriptionKind::Pattern } else { SubscriptionKind::Channel };
-                let replies = self.subscribe(arguments, kind).await;
-                return replies.unwrap_or_else(|error| vec![Reply::Error(text_of(&error))]);
-            }
+            "subscribe" => return self.subscribe_or_fail(arguments, SubscriptionKind::Channel).await,
+            "psubscribe" => return self.subscribe_or_fail(arguments, SubscriptionKind::Pattern).await,
             "unsubscribe" => return self.unsubscribe(arguments, SubscriptionKind::Channel),
             "punsubscribe" => return self.unsubscribe(arguments, SubscriptionKind::Pattern),
-            "publish" => match self.message(invocation) {
+            "publish" => match self.message_of(invocation) {
                 Ok(message) => return self.publish(vec![message]).await,
                 Err(refusal) => Err(refusal),
             },
             "pubsub" => self.describe_channels(&arguments[0], &arguments[1..]).await,
-            "ping" if self.only_listens() && arguments.len() < 2 => {
+            // A subscriber in RESP2 expects the reply in the form of a message.
+            "ping" if self.is_resp2_subscriber() && arguments.len() < 2 => {
                 Ok(Reply::Array(vec![Reply::text("pong"), Reply::Bulk(arguments.concat().into())]))
             }
             "hello" => Ok(self.hello(arguments).await),
             "auth" => Ok(self.auth(arguments).await),
             "select" => self.select(&arguments[0]).await,
-            "multi" => self.begin(),
+            "multi" => self.begin_block(),
             "discard" => self.discard(),
             "watch" => self.watch(arguments).await,
             "unwatch" => {
@@ -56,22 +59,32 @@ impl Session {
                 Ok(Reply::OK)
             }
             "reset" => {
+                // Dropping the old session ends its subscriptions. The mailbox stays, because its last
+                // messages still have to be sent.
                 let shared = Arc::clone(&self.shared);
                 let mailbox = Arc::clone(&self.mailbox);
                 *self = Self::new(shared, self.gateway.clone(), mailbox).await;
                 Ok(Reply::Simple("RESET".into()))
             }
             "client" => self.client(arguments),
-            "command" => Ok(command(arguments)),
-            "config" => Ok(config(arguments, self.caller().size().unwrap_or_default())),
+            "command" => Ok(command_reply(arguments)),
+            "config" => Ok(config_reply(arguments, self.caller().size().unwrap_or_default())),
             "info" => self.info(arguments).await,
+            // PING, ECHO and TIME.
             _ => perform_stateless(invocation),
         };
         vec![outcome.unwrap_or_else(Reply::from)]
     }
 
+    /// Runs SUBSCRIBE or PSUBSCRIBE. After a failure, the error is the only reply.
+    async fn subscribe_or_fail(&mut self, names: &[Bytes], kind: SubscriptionKind) -> Vec<Reply> {
+        let replies = self.subscribe(names, kind).await;
+        replies.unwrap_or_else(|error| vec![Reply::Error(text_of(&error))])
+    }
+
     async fn select(&mut self, database: &[u8]) -> Outcome {
         self.namespace = self.selectable(database).await?;
+        // A batcher belongs to one token and one database.
         self.batcher = None;
         Ok(Reply::OK)
     }
@@ -80,12 +93,13 @@ impl Session {
     pub(super) async fn selectable(&self, database: &[u8]) -> Result<Arc<str>, Refusal> {
         let namespace = namespace_of(database)?;
         if !namespace.is_empty() {
+            // The view is not needed. Opening it checks the token.
             self.caller().view(Consistency::Eventual).await?.namespace(&namespace).await?;
         }
         Ok(namespace)
     }
 
-    /// Authenticates the client with a token.
+    /// Authenticates the client with a token. The error is the reply for the client.
     async fn log_in(&mut self, token: &[u8]) -> Result<(), Reply> {
         let text = String::from_utf8_lossy(token);
         match self.gateway.admit(Some(&text)).await {
@@ -98,48 +112,35 @@ impl Session {
         }
     }
 
+    /// Runs `AUTH [user] token`.
     async fn auth(&mut self, arguments: &[Bytes]) -> Reply {
-        // The user name before the password is ignored.
-        let [.., token] = arguments else { return Reply::error("syntax error") };
-        if arguments.len() > 2 {
-            return Reply::error("syntax error");
-        }
+        // The user name is ignored.
+        let ([token] | [_, token]) = arguments else { return Reply::error("syntax error") };
         if !self.gateway.needs_token() {
             return Reply::error("this node requires no token; connect without a password");
         }
-        self.log_in(token).await.err().unwrap_or(Reply::OK)
+        match self.log_in(token).await {
+            Ok(()) => Reply::OK,
+            Err(refusal) => refusal,
+        }
     }
 
+    /// Runs `HELLO [version [AUTH user token] [SETNAME name]]`. The version changes only if all else
+    /// succeeds.
     async fn hello(&mut self, arguments: &[Bytes]) -> Reply {
-        let (version, mut options) = match arguments {
+        let (version, options) = match arguments {
             [] => (self.version, arguments),
-            [version, options @ ..] => match &version[..] {
+            [number, options @ ..] => match &number[..] {
                 b"2" => (Version::Resp2, options),
                 b"3" => (Version::Resp3, options),
-                other if integer(other).is_err() => {
+                text if integer(text).is_err() => {
                     return Reply::error("Protocol version is not an integer or out of range");
                 }
                 _ => return Reply::Error("NOPROTO unsupported protocol version".to_owned()),
             },
         };
-        while let [option, rest @ ..] = options {
-            options = match rest {
-                [_, token, rest @ ..] if is(option, "AUTH") => {
-                    if self.gateway.needs_token()
-                        && let Err(refusal) = self.log_in(token).await
-                    {
-                        return refusal;
-                    }
-                    rest
-                }
-                [name, rest @ ..] if is(option, "SETNAME") => {
-                    if let Err(refusal) = self.set_name(name) {
-                        return refusal;
-                    }
-                    rest
-                }
-                _ => return Reply::error(format!("Syntax error in HELLO option '{}'", shown(option))),
-            };
+        if let Err(refusal) = self.apply_hello_options(options).await {
+            return refusal;
         }
         if self.caller.is_none() {
             self.gateway.report_missing_token();
@@ -163,6 +164,28 @@ impl Session {
         ])
     }
 
+    /// Applies the options of HELLO in their order, until one fails. The error is the reply for the client.
+    async fn apply_hello_options(&mut self, mut options: &[Bytes]) -> Result<(), Reply> {
+        while let [option, after_option @ ..] = options {
+            match after_option {
+                [_user, token, later_options @ ..] if is(option, "AUTH") => {
+                    // Unlike the command AUTH, this option is ignored on a node without tokens.
+                    if self.gateway.needs_token() {
+                        self.log_in(token).await?;
+                    }
+                    options = later_options;
+                }
+                [name, later_options @ ..] if is(option, "SETNAME") => {
+                    self.set_name(name)?;
+                    options = later_options;
+                }
+                _ => return Err(Reply::error(format!("Syntax error in HELLO option '{}'", shown(option)))),
+            }
+        }
+        Ok(())
+    }
+
+    /// Names the connection. The error is the reply for the client.
     pub(super) fn set_name(&mut self, name: &[u8]) -> Result<(), Reply> {
         if !name.iter().all(u8::is_ascii_graphic) {
             return Err(Reply::error("Client names cannot contain spaces, newlines or special characters."));
@@ -173,24 +196,25 @@ impl Session {
 }
 
 /// Answers COMMAND and its subcommands.
-fn command(arguments: &[Bytes]) -> Reply {
+fn command_reply(arguments: &[Bytes]) -> Reply {
     match arguments {
-        [] => Reply::Array(COMMANDS.iter().map(description).collect()),
-        [verb] if is(verb, "COUNT") => Reply::count(COMMANDS.len()),
-        [verb] if is(verb, "LIST") => {
+        [] => Reply::Array(COMMANDS.iter().map(describe_command).collect()),
+        [subcommand] if is(subcommand, "COUNT") => Reply::count(COMMANDS.len()),
+        [subcommand] if is(subcommand, "LIST") => {
             Reply::Array(COMMANDS.iter().map(|command| Reply::text(command.name)).collect())
         }
-        [verb] if is(verb, "INFO") => command(&[]),
-        [_, names @ ..] if names.len() > DESCRIBED_MAX => Reply::error("too many command names"),
-        [verb, names @ ..] if is(verb, "INFO") => {
-            Reply::Array(names.iter().map(|name| find(name).map_or(Reply::Null, description)).collect())
+        [subcommand] if is(subcommand, "INFO") => command_reply(&[]),
+        [_, names @ ..] if names.len() > COMMAND_INFO_NAMES_MAX => Reply::error("too many command names"),
+        [subcommand, names @ ..] if is(subcommand, "INFO") => {
+            Reply::Array(names.iter().map(|name| find(name).map_or(Reply::Null, describe_command)).collect())
         }
         // DOCS: the documentation of the commands is in the manual, not here.
         _ => Reply::Map(Vec::new()),
     }
 }
 
-fn description(command: &Command) -> Reply {
+/// The entry of one command in the reply to COMMAND: its name, arity, flags and key positions.
+fn describe_command(command: &Command) -> Reply {
     let flag = match command.access {
         Access::Connection => "fast",
         Access::Script => "noscript",
@@ -200,35 +224,35 @@ fn description(command: &Command) -> Reply {
     let mut parts = vec![Reply::text(command.name), Reply::Integer(command.arity)];
     parts.push(Reply::Set(vec![Reply::Simple(flag.into())]));
     parts.extend(command.keys.map(Reply::Integer));
-    // The categories, tips, key specifications and subcommands.
+    // Four lists stay empty: the categories, tips, key specifications and subcommands.
     parts.extend(vec![Reply::Set(Vec::new()); 4]);
     Reply::Array(parts)
 }
 
-/// The settings that clients ask for. Any database can be selected, but monitors list as many as `databases` says.
-fn config(arguments: &[Bytes], size: SizeReport) -> Reply {
+/// Answers CONFIG GET with the few settings that clients ask for. CONFIG SET changes nothing.
+fn config_reply(arguments: &[Bytes], size: SizeReport) -> Reply {
     let maxmemory = size.bytes_max.to_string();
     let settings = [
         ("appendonly", "yes"),
         ("appendfsync", "always"),
         ("save", ""),
+        // Both kinds of channels (K, E), for generic commands (g), strings ($) and expiries (x).
         ("notify-keyspace-events", "KEg$x"),
+        // Any database can be selected, but monitors list as many as this setting says.
         ("databases", "16"),
         ("maxmemory", maxmemory.as_str()),
         ("maxmemory-policy", super::info::maxmemory_policy(size)),
     ];
     match arguments {
-        [verb, names @ ..] if is(verb, "GET") => {
+        [subcommand, patterns @ ..] if is(subcommand, "GET") => {
             let is_wanted = |name: &str| {
-                names
-                    .iter()
-                    .any(|pattern| crate::pattern::matches(&pattern.to_ascii_lowercase(), name.as_bytes()))
+                patterns.iter().any(|pattern| matches(&pattern.to_ascii_lowercase(), name.as_bytes()))
             };
             let found = settings.iter().filter(|(name, _)| is_wanted(name));
             Reply::Map(found.map(|(name, value)| (Reply::text(*name), Reply::text(*value))).collect())
         }
         // Programs switch notifications on before they subscribe. Here they are always on.
-        [verb, name, _] if is(verb, "SET") && is(name, "NOTIFY-KEYSPACE-EVENTS") => Reply::OK,
+        [subcommand, name, _] if is(subcommand, "SET") && is(name, "NOTIFY-KEYSPACE-EVENTS") => Reply::OK,
         _ => Reply::error(format!(
             "Unknown option or number of arguments for CONFIG SET - '{}'",
             shown(&arguments[1])

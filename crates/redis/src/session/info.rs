@@ -1,4 +1,8 @@
-//! INFO: the sections and fields that monitors read.
+//! The command INFO: the sections and fields that Redis monitors read.
+//!
+//! The reply is text. Each section has a line `# Title`, and then a line `name:value` for each field.
+//! Features of Redis that Pentad lacks get fixed values, so that monitors see a healthy standalone server.
+//! Only the section `Keyspace` reads keys: it counts them in each database, and samples their deadlines.
 //!
 //! Invariant: a token that is limited to a namespace or a prefix gets no figure that depends on other keys.
 
@@ -22,6 +26,9 @@ use crate::server::Shared;
 pub(crate) const REDIS_VERSION: &str = "7.2.0";
 /// How many keys of a database are read to estimate its figures `expires` and `avg_ttl`.
 const SAMPLE_KEYS: usize = 1_000;
+const MILLISECOND_NS: u64 = 1_000_000;
+const DAY_SECONDS: u64 = 86_400;
+const MEBIBYTE: f64 = 1_048_576.0;
 
 /// A section of the reply to INFO.
 #[derive(Clone, Copy)]
@@ -61,10 +68,11 @@ struct ExpiryEstimate {
 impl ExpiryEstimate {
     /// Extrapolates from the deadlines of some keys to all `keys` of the database.
     ///
-    /// For example, if 250 of 1,000 sampled keys have a deadline, a database of 8,000 keys has 2,000 expiring keys.
+    /// For example, if 250 of 1,000 sampled keys have a deadline, a database of 8,000 keys has 2,000 expiring
+    /// keys.
     fn from_sample(deadlines: &[Option<u64>], keys: u64, now_ns: u64) -> Self {
         let ttls_ms = Vec::from_iter(
-            deadlines.iter().flatten().map(|deadline| deadline.saturating_sub(now_ns) / 1_000_000),
+            deadlines.iter().flatten().map(|deadline| deadline.saturating_sub(now_ns) / MILLISECOND_NS),
         );
         Self {
             expiring_keys: keys * ttls_ms.len() as u64 / deadlines.len().max(1) as u64,
@@ -73,7 +81,8 @@ impl ExpiryEstimate {
     }
 }
 
-/// The Redis name that comes closest to the store's eviction policy. In Pentad, only a write counts as a use of a key.
+/// The Redis name that comes closest to the store's eviction policy. In Pentad, only a write counts as a use
+/// of a key.
 pub(super) fn maxmemory_policy(size: SizeReport) -> &'static str {
     if size.evicts { "allkeys-lru" } else { "noeviction" }
 }
@@ -126,7 +135,7 @@ impl Session {
             format!("arch_bits:{}", usize::BITS),
             format!("process_id:{}", std::process::id()),
             format!("uptime_in_seconds:{uptime}"),
-            format!("uptime_in_days:{}", uptime / 86_400),
+            format!("uptime_in_days:{}", uptime / DAY_SECONDS),
         ]
     }
 
@@ -156,10 +165,11 @@ impl Session {
         let mut lines = Vec::new();
         if self.caller().covers_all_keys() {
             let resident = self.gateway.resident_bytes();
-            // Monitors compare the used memory with the bound.
+            // Only a store with a size bound has a `size`. Monitors compare `used_memory` with `maxmemory`,
+            // which is that bound, so such a store reports its size in place of the resident memory.
             if let Some(used) = size.map(|size| size.bytes).or(resident) {
                 lines.push(format!("used_memory:{used}"));
-                lines.push(format!("used_memory_human:{:.2}M", used as f64 / f64::from(1 << 20)));
+                lines.push(format!("used_memory_human:{:.2}M", used as f64 / MEBIBYTE));
             }
             if let Some(resident) = resident {
                 lines.push(format!("used_memory_rss:{resident}"));
@@ -172,7 +182,7 @@ impl Session {
 
     /// One line for each listed database that has keys, such as `db0:keys=8,expires=2,avg_ttl=5000`.
     async fn keyspace_lines(&self) -> Result<Vec<String>> {
-        let main = self.caller().view(Consistency::Linearizable).await?;
+        let main_view = self.caller().view(Consistency::Linearizable).await?;
         let now_ns = self.caller().time()?;
         let mut lines = Vec::new();
         for namespace in self.listed_namespaces().await? {
@@ -180,7 +190,7 @@ impl Session {
             if keys == 0 {
                 continue;
             }
-            let deadlines = self.sample_deadlines(&*main, &namespace).await?;
+            let deadlines = self.sample_deadlines(&*main_view, &namespace).await?;
             let ExpiryEstimate { expiring_keys, average_ttl_ms } =
                 ExpiryEstimate::from_sample(&deadlines, keys, now_ns);
             let database = database_of(&namespace);
@@ -189,12 +199,14 @@ impl Session {
         Ok(lines)
     }
 
-    /// The namespaces that INFO lists: the selected namespace, those whose name is a positive number, and the main
-    /// keyspace if the token may read it.
+    /// The namespaces that INFO lists: the selected namespace, those whose name is a positive number, and the
+    /// main keyspace if the token may read it.
     async fn listed_namespaces(&self) -> Result<BTreeSet<String>> {
         let caller = self.caller();
         let mut names = BTreeSet::from_iter(caller.keyspace().namespaces(Consistency::Eventual).await?.names);
-        names.retain(|name| *name == *self.namespace || name.parse::<u32>().is_ok_and(|number| number > 0));
+        let is_numbered = |name: &str| name.parse::<u32>().is_ok_and(|number| number > 0);
+        names.retain(|name| *name == *self.namespace || is_numbered(name));
+        // The main keyspace has the empty name.
         if self.namespace.is_empty() || caller.readable_prefix("")?.is_some() {
             names.insert(String::new());
         }
@@ -210,10 +222,11 @@ impl Session {
         }
     }
 
-    /// The deadline, if any, of each of the first [`SAMPLE_KEYS`] keys that the token may read in `namespace`.
-    async fn sample_deadlines(&self, main: &dyn View, namespace: &str) -> Result<Vec<Option<u64>>> {
+    /// The deadline, if any, of each of the first [`SAMPLE_KEYS`] keys that the token may read in
+    /// `namespace`.
+    async fn sample_deadlines(&self, main_view: &dyn View, namespace: &str) -> Result<Vec<Option<u64>>> {
         let Some(prefix) = self.caller().readable_prefix(namespace)? else { return Ok(Vec::new()) };
-        let Some(view) = main.namespace(namespace).await? else { return Ok(Vec::new()) };
+        let Some(view) = main_view.namespace(namespace).await? else { return Ok(Vec::new()) };
         let scan = Scan { deadlines: true, limit: SAMPLE_KEYS, ..Scan::keys(KeyRange::prefix(prefix)) };
         view.scan(scan).map_ok(|row| row.deadline).try_collect().await
     }

@@ -1,5 +1,14 @@
 //! The commands on channels: SUBSCRIBE, PUBLISH, PUBSUB and their variants.
 //!
+//! Each subscription is stored twice: in the session, which counts its own subscriptions, and in the node's
+//! table `shared.channels`, which delivers the messages. A node knows only its own subscribers, so PUBLISH
+//! and PUBSUB ask all nodes.
+//!
+//! A subscription may also receive *keyspace notifications*, the messages about changed keys on channels such
+//! as `__keyspace@0__:KEY`. For those, the node has to watch the namespaces.
+//!
+//! SUBSCRIBE, PUBLISH and PUBSUB call `may_call` to count against the token's rate limit.
+//!
 //! Invariant: a subscription receives everything that is written or published after its confirmation.
 
 use std::collections::BTreeSet;
@@ -17,11 +26,16 @@ use crate::refusal::{Outcome, Refusal, wrong};
 use crate::reply::Reply;
 
 impl Session {
+    /// Runs SUBSCRIBE or PSUBSCRIBE, and returns a confirmation for each channel or pattern in `names`.
     pub(super) async fn subscribe(&mut self, names: &[Bytes], kind: SubscriptionKind) -> Result<Vec<Reply>> {
         self.caller().may_call()?;
-        let notifies = names.iter().any(|name| receives_notifications(name, kind, None));
-        let after =
-            if notifies { self.caller().view(Consistency::Linearizable).await?.sequence() } else { 0 };
+        let wants_notifications = names.iter().any(|name| receives_notifications(name, kind, None));
+        // The notifications begin after the newest commit. Other subscriptions need no sequence.
+        let after = if wants_notifications {
+            self.caller().view(Consistency::Linearizable).await?.sequence()
+        } else {
+            0
+        };
         let mut replies = Vec::with_capacity(names.len());
         for name in names {
             let name = Bytes::copy_from_slice(name);
@@ -35,7 +49,8 @@ impl Session {
             let command = if kind == SubscriptionKind::Pattern { "psubscribe" } else { "subscribe" };
             replies.push(self.confirmation(command, Some(name)));
         }
-        if notifies {
+        if wants_notifications {
+            // Start the watches that the new subscriptions need.
             let followed = self.shared.follow_namespaces(Consistency::Eventual).await;
             if let Err(error) = followed {
                 // The subscriptions would stay silent after an error, so the connection ends.
@@ -46,6 +61,7 @@ impl Session {
         Ok(replies)
     }
 
+    /// Runs UNSUBSCRIBE or PUNSUBSCRIBE. Without `names`, it ends all subscriptions of this kind.
     pub(super) fn unsubscribe(&mut self, names: &[Bytes], kind: SubscriptionKind) -> Vec<Reply> {
         let command = if kind == SubscriptionKind::Pattern { "punsubscribe" } else { "unsubscribe" };
         let names = if names.is_empty() {
@@ -55,6 +71,7 @@ impl Session {
             names.to_vec()
         };
         if names.is_empty() {
+            // There is no subscription to end, but the client still expects one reply.
             return vec![self.confirmation(command, None)];
         }
         let mut replies = Vec::with_capacity(names.len());
@@ -69,12 +86,13 @@ impl Session {
         replies
     }
 
+    /// The reply for one channel or pattern, with the number of subscriptions that the session has by then.
     fn confirmation(&self, command: &'static str, name: Option<Bytes>) -> Reply {
         Reply::Push(vec![Reply::text(command), Reply::value(name), Reply::count(self.subscriptions.len())])
     }
 
-    /// The message of a PUBLISH.
-    pub(super) fn message(
+    /// The message of `PUBLISH channel payload`. Fails if the token exceeds its rate limit.
+    pub(super) fn message_of(
         &self,
         Invocation { namespace, arguments, .. }: &Invocation,
     ) -> Result<Message, Refusal> {
@@ -82,7 +100,7 @@ impl Session {
         Ok(Message::new(namespace, &arguments[0], &arguments[1]))
     }
 
-    /// Delivers messages in order, and returns the reply to each.
+    /// Delivers messages in order on all nodes. The reply to each message is the number of its receivers.
     pub(super) async fn publish(&self, messages: Vec<Message>) -> Vec<Reply> {
         let count = messages.len();
         match self.shared.ask_all(Request::PublishAll(Messages { messages })).await {
@@ -91,10 +109,10 @@ impl Session {
         }
     }
 
-    /// PUBSUB, for the whole cluster.
-    pub(super) async fn describe_channels(&self, verb: &[u8], arguments: &[Bytes]) -> Outcome {
+    /// Runs PUBSUB NUMSUB, NUMPAT or CHANNELS, for the whole cluster.
+    pub(super) async fn describe_channels(&self, subcommand: &[u8], arguments: &[Bytes]) -> Outcome {
         self.caller().may_call()?;
-        if is(verb, "NUMSUB") {
+        if is(subcommand, "NUMSUB") {
             let mut replies = Vec::new();
             for channel in arguments {
                 let count = self.shared.ask_all(Request::Subscribers(channel.clone())).await?.count;
@@ -102,7 +120,7 @@ impl Session {
             }
             return Ok(Reply::Array(replies));
         }
-        let is_numpat = is(verb, "NUMPAT");
+        let is_numpat = is(subcommand, "NUMPAT");
         let request = match arguments {
             [] if is_numpat => Request::Patterns(()),
             [] => Request::Channels("*".into()),
@@ -110,10 +128,11 @@ impl Session {
             _ => {
                 return wrong(format!(
                     "unknown subcommand or wrong number of arguments for '{}'. Try PUBSUB HELP.",
-                    shown(verb)
+                    shown(subcommand)
                 ));
             }
         };
+        // Several nodes may report the same name, which counts once.
         let names = BTreeSet::from_iter(self.shared.ask_all(request).await?.found);
         Ok(if is_numpat {
             Reply::count(names.len())
