@@ -1,4 +1,8 @@
 //! The command table: the name, arity, access and key positions of every supported command.
+//!
+//! The request parser looks each command up with `find`. The entry then says how many arguments are valid,
+//! which of them are keys, and how the command is batched. The reply to COMMAND shows the same entries, so
+//! the arity and the key positions follow the conventions of Redis.
 
 use bytes::Bytes;
 
@@ -7,29 +11,30 @@ use crate::arguments::is;
 /// The access that a command needs, which decides how it is batched with others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Access {
-    /// Only the connection.
+    /// The command concerns the connection, the server or the channels, and does not run in a transaction.
     Connection,
-    /// Keys to read.
+    /// The command only reads its keys.
     Reads,
-    /// Keys to write unconditionally.
+    /// The command writes its keys without reading them.
     Writes,
-    /// Keys to write depending on their current state.
+    /// The command writes its keys, and the write or the reply may depend on their current state.
     Updates,
-    /// All keys of a namespace.
+    /// The command concerns all keys of a namespace.
     Namespace,
-    /// The script cache, and any keys that a script names.
+    /// The command uses the script cache, and any keys that a script names.
     Script,
 }
 
-/// A command.
+/// One entry of the table.
 #[derive(Debug)]
 pub(crate) struct Command {
+    /// The name in lower case.
     pub(crate) name: &'static str,
-    /// The number of words, including the name. A negative number means a minimum.
+    /// The number of words, including the name. A negative number means a minimum: -3 is three words or more.
     pub(crate) arity: i64,
     pub(crate) access: Access,
-    /// Positions of the first and the last key, and the step between keys; a negative position counts from
-    /// the end.
+    /// The position of the first key, the position of the last key, and the step between keys. The name has
+    /// position 0, and -1 is the last word. A command without keys has three zeros.
     pub(crate) keys: [i64; 3],
 }
 
@@ -42,13 +47,15 @@ impl Command {
 
     /// The keys among the arguments, which follow the name.
     pub(crate) fn keys_in<'a>(&self, arguments: &'a [Bytes]) -> impl Iterator<Item = &'a Bytes> {
-        // A negative position counts from the end.
+        // The only negative position is -1. It becomes `usize::MAX`, so `take` keeps all arguments.
         let [first, last, step] = self.keys.map(|position| usize::try_from(position).unwrap_or(usize::MAX));
+        // `arguments` lacks the name, so position 1 is index 0. Without keys, `last` is 0 and nothing is
+        // taken.
         arguments.iter().take(last).skip(first.saturating_sub(1)).step_by(step.max(1))
     }
 }
 
-/// Whether this number of words is valid for an arity.
+/// Whether a command with this arity accepts a request of `words` words, including the name.
 pub(crate) fn takes(arity: i64, words: usize) -> bool {
     let words = i64::try_from(words).unwrap_or(i64::MAX);
     if arity < 0 { words >= -arity } else { words == arity }
@@ -63,90 +70,93 @@ const fn command(name: &'static str, arity: i64, access: Access, keys: [i64; 3])
     Command { name, arity, access, keys }
 }
 
-const NONE: [i64; 3] = [0, 0, 0];
-const ONE: [i64; 3] = [1, 1, 1];
-const TWO: [i64; 3] = [1, 2, 1];
-const ALL: [i64; 3] = [1, -1, 1];
-const PAIRS: [i64; 3] = [1, -1, 2];
+// The values of `Command::keys`: first position, last position, step.
+const NO_KEYS: [i64; 3] = [0, 0, 0];
+const ONE_KEY: [i64; 3] = [1, 1, 1];
+const TWO_KEYS: [i64; 3] = [1, 2, 1];
+const ONLY_KEYS: [i64; 3] = [1, -1, 1];
+const KEY_VALUE_PAIRS: [i64; 3] = [1, -1, 2];
+const KEY_AFTER_SUBCOMMAND: [i64; 3] = [2, 2, 1];
 
 /// All commands. The most frequent ones come first, because the search is linear.
 pub(crate) const COMMANDS: &[Command] = &[
-    command("get", 2, Access::Reads, ONE),
-    command("set", -3, Access::Updates, ONE),
-    command("del", -2, Access::Updates, ALL),
-    command("incr", 2, Access::Updates, ONE),
-    command("mget", -2, Access::Reads, ALL),
-    command("mset", -3, Access::Writes, PAIRS),
-    command("exists", -2, Access::Reads, ALL),
-    command("expire", -3, Access::Updates, ONE),
-    command("setex", 4, Access::Writes, ONE),
-    command("psetex", 4, Access::Writes, ONE),
-    command("ttl", 2, Access::Reads, ONE),
-    command("append", 3, Access::Updates, ONE),
-    command("copy", -3, Access::Updates, TWO),
-    command("decr", 2, Access::Updates, ONE),
-    command("decrby", 3, Access::Updates, ONE),
-    command("expireat", -3, Access::Updates, ONE),
-    command("expiretime", 2, Access::Reads, ONE),
-    command("getdel", 2, Access::Updates, ONE),
-    command("getex", -2, Access::Updates, ONE),
-    command("getrange", 4, Access::Reads, ONE),
-    command("getset", 3, Access::Updates, ONE),
-    command("incrby", 3, Access::Updates, ONE),
-    command("incrbyfloat", 3, Access::Updates, ONE),
-    command("msetnx", -3, Access::Updates, PAIRS),
-    command("persist", 2, Access::Updates, ONE),
-    command("pexpire", -3, Access::Updates, ONE),
-    command("pexpireat", -3, Access::Updates, ONE),
-    command("pexpiretime", 2, Access::Reads, ONE),
-    command("pttl", 2, Access::Reads, ONE),
-    command("rename", 3, Access::Updates, TWO),
-    command("renamenx", 3, Access::Updates, TWO),
-    command("setnx", 3, Access::Updates, ONE),
-    command("setrange", 4, Access::Updates, ONE),
-    command("strlen", 2, Access::Reads, ONE),
-    command("substr", 4, Access::Reads, ONE),
-    command("touch", -2, Access::Reads, ALL),
-    command("type", 2, Access::Reads, ONE),
-    command("unlink", -2, Access::Updates, ALL),
-    command("memory", -2, Access::Reads, [2, 2, 1]),
-    command("eval", -3, Access::Script, NONE),
-    command("evalsha", -3, Access::Script, NONE),
-    command("eval_ro", -3, Access::Script, NONE),
-    command("evalsha_ro", -3, Access::Script, NONE),
-    command("script", -2, Access::Script, NONE),
-    command("dbsize", 1, Access::Namespace, NONE),
-    command("flushall", -1, Access::Namespace, NONE),
-    command("flushdb", -1, Access::Namespace, NONE),
-    command("keys", 2, Access::Namespace, NONE),
-    command("randomkey", 1, Access::Namespace, NONE),
-    command("scan", -2, Access::Namespace, NONE),
-    command("auth", -2, Access::Connection, NONE),
-    command("client", -2, Access::Connection, NONE),
-    command("command", -1, Access::Connection, NONE),
-    command("config", -2, Access::Connection, NONE),
-    command("discard", 1, Access::Connection, NONE),
-    command("echo", 2, Access::Connection, NONE),
-    command("exec", 1, Access::Connection, NONE),
-    command("hello", -1, Access::Connection, NONE),
-    command("info", -1, Access::Connection, NONE),
-    command("multi", 1, Access::Connection, NONE),
-    command("ping", -1, Access::Connection, NONE),
-    command("psubscribe", -2, Access::Connection, NONE),
-    command("publish", 3, Access::Connection, NONE),
-    command("pubsub", -2, Access::Connection, NONE),
-    command("punsubscribe", -1, Access::Connection, NONE),
-    command("quit", -1, Access::Connection, NONE),
-    command("reset", 1, Access::Connection, NONE),
-    command("select", 2, Access::Connection, NONE),
-    command("subscribe", -2, Access::Connection, NONE),
-    command("time", 1, Access::Connection, NONE),
-    command("unsubscribe", -1, Access::Connection, NONE),
-    command("unwatch", 1, Access::Connection, NONE),
-    command("watch", -2, Access::Connection, ALL),
+    command("get", 2, Access::Reads, ONE_KEY),
+    command("set", -3, Access::Updates, ONE_KEY),
+    command("del", -2, Access::Updates, ONLY_KEYS),
+    command("incr", 2, Access::Updates, ONE_KEY),
+    command("mget", -2, Access::Reads, ONLY_KEYS),
+    command("mset", -3, Access::Writes, KEY_VALUE_PAIRS),
+    command("exists", -2, Access::Reads, ONLY_KEYS),
+    command("expire", -3, Access::Updates, ONE_KEY),
+    command("setex", 4, Access::Writes, ONE_KEY),
+    command("psetex", 4, Access::Writes, ONE_KEY),
+    command("ttl", 2, Access::Reads, ONE_KEY),
+    command("append", 3, Access::Updates, ONE_KEY),
+    command("copy", -3, Access::Updates, TWO_KEYS),
+    command("decr", 2, Access::Updates, ONE_KEY),
+    command("decrby", 3, Access::Updates, ONE_KEY),
+    command("expireat", -3, Access::Updates, ONE_KEY),
+    command("expiretime", 2, Access::Reads, ONE_KEY),
+    command("getdel", 2, Access::Updates, ONE_KEY),
+    command("getex", -2, Access::Updates, ONE_KEY),
+    command("getrange", 4, Access::Reads, ONE_KEY),
+    command("getset", 3, Access::Updates, ONE_KEY),
+    command("incrby", 3, Access::Updates, ONE_KEY),
+    command("incrbyfloat", 3, Access::Updates, ONE_KEY),
+    command("msetnx", -3, Access::Updates, KEY_VALUE_PAIRS),
+    command("persist", 2, Access::Updates, ONE_KEY),
+    command("pexpire", -3, Access::Updates, ONE_KEY),
+    command("pexpireat", -3, Access::Updates, ONE_KEY),
+    command("pexpiretime", 2, Access::Reads, ONE_KEY),
+    command("pttl", 2, Access::Reads, ONE_KEY),
+    command("rename", 3, Access::Updates, TWO_KEYS),
+    command("renamenx", 3, Access::Updates, TWO_KEYS),
+    command("setnx", 3, Access::Updates, ONE_KEY),
+    command("setrange", 4, Access::Updates, ONE_KEY),
+    command("strlen", 2, Access::Reads, ONE_KEY),
+    command("substr", 4, Access::Reads, ONE_KEY),
+    command("touch", -2, Access::Reads, ONLY_KEYS),
+    command("type", 2, Access::Reads, ONE_KEY),
+    command("unlink", -2, Access::Updates, ONLY_KEYS),
+    command("memory", -2, Access::Reads, KEY_AFTER_SUBCOMMAND),
+    command("eval", -3, Access::Script, NO_KEYS),
+    command("evalsha", -3, Access::Script, NO_KEYS),
+    command("eval_ro", -3, Access::Script, NO_KEYS),
+    command("evalsha_ro", -3, Access::Script, NO_KEYS),
+    command("script", -2, Access::Script, NO_KEYS),
+    command("dbsize", 1, Access::Namespace, NO_KEYS),
+    command("flushall", -1, Access::Namespace, NO_KEYS),
+    command("flushdb", -1, Access::Namespace, NO_KEYS),
+    command("keys", 2, Access::Namespace, NO_KEYS),
+    command("randomkey", 1, Access::Namespace, NO_KEYS),
+    command("scan", -2, Access::Namespace, NO_KEYS),
+    command("auth", -2, Access::Connection, NO_KEYS),
+    command("client", -2, Access::Connection, NO_KEYS),
+    command("command", -1, Access::Connection, NO_KEYS),
+    command("config", -2, Access::Connection, NO_KEYS),
+    command("discard", 1, Access::Connection, NO_KEYS),
+    command("echo", 2, Access::Connection, NO_KEYS),
+    command("exec", 1, Access::Connection, NO_KEYS),
+    command("hello", -1, Access::Connection, NO_KEYS),
+    command("info", -1, Access::Connection, NO_KEYS),
+    command("multi", 1, Access::Connection, NO_KEYS),
+    command("ping", -1, Access::Connection, NO_KEYS),
+    command("psubscribe", -2, Access::Connection, NO_KEYS),
+    command("publish", 3, Access::Connection, NO_KEYS),
+    command("pubsub", -2, Access::Connection, NO_KEYS),
+    command("punsubscribe", -1, Access::Connection, NO_KEYS),
+    command("quit", -1, Access::Connection, NO_KEYS),
+    command("reset", 1, Access::Connection, NO_KEYS),
+    command("select", 2, Access::Connection, NO_KEYS),
+    command("subscribe", -2, Access::Connection, NO_KEYS),
+    command("time", 1, Access::Connection, NO_KEYS),
+    command("unsubscribe", -1, Access::Connection, NO_KEYS),
+    command("unwatch", 1, Access::Connection, NO_KEYS),
+    command("watch", -2, Access::Connection, ONLY_KEYS),
 ];
 
-/// The commands that have subcommands, with the name and the arity of each.
+/// The commands that have subcommands, with the name and the arity of each subcommand. That arity counts both
+/// names: `CLIENT ID` has two words.
 pub(crate) const SUBCOMMANDS: &[(&str, &[(&str, i64)])] = &[
     (
         "client",
