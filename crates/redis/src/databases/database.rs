@@ -1,7 +1,15 @@
-//! One database within a transaction: its reads, its writes, and the event of each write.
+//! One Redis database within a transaction. The commands on keys read and write through it.
 //!
-//! Invariants: the commit depends on every read. Every written key appears in the commit, even if the
-//! transaction creates and deletes it, because WATCH and notifications read the log.
+//! `Database` wraps the keyspace transaction of one namespace, which buffers the writes. It adds three
+//! things:
+//!
+//! - the *event* of each write, such as `set` or `del`, for keyspace notifications;
+//! - the counts of hits and misses, for INFO;
+//! - the *transient* keys, which the transaction has created and then deleted. Their writes cancel out, so
+//!   `Database::add_transient` adds them to the commit again.
+//!
+//! Invariants: the commit depends on every read. Every written key appears in the commit, even a transient
+//! key, because WATCH and notifications read the log.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,9 +20,9 @@ use pentad_keyspace::{Batch, Capabilities, Expiry, Items, Lookup, Pending, Resul
 pub(crate) struct Database {
     pub(super) namespace: Arc<str>,
     pub(super) transaction: Transaction,
-    /// Whether the namespace exists.
+    /// Whether the namespace exists. A database without a namespace reads as empty.
     pub(crate) exists: bool,
-    /// Whether no command of the transaction writes. Its reads then need no conditions.
+    /// Whether no command of the transaction writes. The reads then need not be checked for conflicts.
     is_read_only: bool,
     /// The time of the cluster when the attempt began.
     pub(crate) now_ns: u64,
@@ -22,6 +30,7 @@ pub(crate) struct Database {
     pub(super) events: Vec<(&'static str, Bytes)>,
     /// The keys that the transaction has created and then deleted, with their last values.
     transient: BTreeMap<Bytes, Bytes>,
+    /// The bytes of all values that were added to `transient`.
     transient_bytes: u64,
     /// The number of plain reads that have found a value.
     pub(super) hits: u64,
@@ -50,6 +59,7 @@ impl Database {
         }
     }
 
+    /// The limits and the features of the store.
     pub(crate) fn capabilities(&self) -> Capabilities {
         self.transaction.keyspace().capabilities()
     }
@@ -64,15 +74,16 @@ impl Database {
         self.transaction.get(key).await
     }
 
-    /// The value of a key, for a plain read.
+    /// The value of a key, for a plain read such as GET. It counts as a hit or a miss.
     pub(crate) async fn read(&mut self, key: &[u8]) -> Result<Option<Bytes>> {
+        // Unlike `get`, `peek` does not make the commit depend on the value.
         let value = if self.is_read_only { self.transaction.peek(key).await? } else { self.get(key).await? };
-        self.count(value.is_some());
+        self.count_read(value.is_some());
         Ok(value)
     }
 
-    /// The values of several keys, for a plain read. In a read-only transaction, the lookups count as one call against
-    /// the rate of the token.
+    /// The values of several keys, for a plain read. In a read-only transaction, the lookups count as one
+    /// call against the rate of the token.
     pub(crate) async fn read_many(&mut self, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>> {
         let values = if self.is_read_only {
             let lookups = Vec::from_iter(keys.iter().map(|key| Lookup::Key(key)));
@@ -81,12 +92,12 @@ impl Database {
             self.transaction.get_many(keys).await?
         };
         for value in &values {
-            self.count(value.is_some());
+            self.count_read(value.is_some());
         }
         Ok(values)
     }
 
-    fn count(&mut self, is_hit: bool) {
+    fn count_read(&mut self, is_hit: bool) {
         if is_hit {
             self.hits += 1;
         } else {
@@ -94,6 +105,8 @@ impl Database {
         }
     }
 
+    /// The length, the expiry and the version of a key, without its value. Returns `None` if the key is
+    /// absent.
     pub(crate) async fn info(&mut self, key: &[u8]) -> Result<Option<Pending>> {
         self.transaction.info(key).await
     }
@@ -103,7 +116,8 @@ impl Database {
         self.transaction.expiry(key).await
     }
 
-    /// Looks several keys up together, because each can take a request to a bucket.
+    /// Looks several keys up together, for later calls of `Self::info`. In a bucket, each single lookup can
+    /// cost a request.
     pub(crate) async fn prefetch_info(&mut self, keys: &[Bytes]) -> Result<()> {
         if keys.len() > 1 { self.transaction.prefetch_info(keys).await } else { Ok(()) }
     }
@@ -112,7 +126,8 @@ impl Database {
         self.transaction.scan(scan)
     }
 
-    /// Whether the key is still as the commit `version` has written it, or still absent.
+    /// The check of WATCH: whether the key is unchanged. `version` is the sequence of the commit that had
+    /// last written the key, or `None` if the key was absent.
     pub(crate) async fn has_version(&mut self, key: &[u8], version: Option<u64>) -> Result<bool> {
         if self.transaction.has_written(key) {
             return Ok(false);
@@ -121,6 +136,7 @@ impl Database {
         Ok(stored.map(|info| info.sequence) == version)
     }
 
+    /// Puts `value`, and records `event`.
     pub(crate) fn put(&mut self, key: &Bytes, value: Bytes, expiry: Expiry, event: &'static str) {
         self.transaction.put(key, value, expiry);
         self.events.push((event, key.clone()));
@@ -138,12 +154,14 @@ impl Database {
             return self.delete(key, "del").await;
         }
         self.transaction.set_expiry(key, expiry);
-        self.events.push((if expiry == Expiry::Never { "persist" } else { "expire" }, key.clone()));
+        let event = if expiry == Expiry::Never { "persist" } else { "expire" };
+        self.events.push((event, key.clone()));
         Ok(())
     }
 
-    /// Deletes an existing key.
+    /// Deletes an existing key, and records `event`.
     pub(crate) async fn delete(&mut self, key: &Bytes, event: &'static str) -> Result<()> {
+        // The key is transient if this transaction has put it and the view does not have it.
         if self.transaction.has_written(key)
             && self.transaction.view().info(Lookup::Key(key)).await?.is_none()
             && let Some(value) = self.transaction.peek(key).await?
@@ -158,20 +176,25 @@ impl Database {
 
     /// Deletes all keys.
     pub(crate) async fn clear(&mut self) -> Result<()> {
+        // Keys that the transaction has written are deleted one by one, so that `delete` finds the transient
+        // keys.
         for (_, key) in self.events.clone() {
             if self.info(&key).await?.is_some() {
                 self.delete(&key, "del").await?;
             }
         }
+        // Clearing is a write, and would needlessly create a missing namespace.
         if self.exists || self.transaction.has_writes() {
             self.transaction.clear();
         }
         Ok(())
     }
 
-    /// Adds a put and a delete for each key that would leave no trace in the commit.
+    /// Adds a put and a delete to `batch` for each transient key, which would otherwise leave no trace in the
+    /// commit.
     pub(super) async fn add_transient(&mut self, batch: &mut Batch) -> Result<()> {
         for (key, value) in std::mem::take(&mut self.transient) {
+            // A key that was put once more is in the commit anyway.
             if self.info(&key).await?.is_none() {
                 batch.in_namespace(&self.namespace).put_content(&key, value, Expiry::Never).delete(&key);
             }
