@@ -1,7 +1,13 @@
 //! Keyspace notifications: changes of keys as messages on `__keyspace@DB__:KEY` and `__keyevent@DB__:EVENT`.
 //!
-//! A node watches each namespace that has subscribers, once. The watch gives the order, and the journal of the
-//! writing node gives the event names. A commit without a record comes from another interface.
+//! 1. `Shared::follow_namespaces` keeps one watch on each namespace that has subscribers on this node. It
+//!    runs after a subscription to notifications, after a Redis client has created a namespace, and
+//!    periodically.
+//! 2. One task for each watch reads the commits and the expiries of the namespace, in order.
+//! 3. A commit shows which keys have changed, but not by which commands. So the task fetches the commit's
+//!    *record*, which names each event, from the in-memory journal of the node that made the commit.
+//! 4. The task delivers the events to the subscribers. A commit without a record, such as one from another
+//!    protocol than Redis, appears as a `set` or a `del` for each key.
 //!
 //! Invariant: if a watch cannot report every commit, its subscribers are disconnected.
 
@@ -27,6 +33,8 @@ const COMMITS_MAX: usize = 256;
 #[derive(Default)]
 pub(crate) struct Notifier {
     watches: Mutex<Watches>,
+    /// Starts the next round of `Shared::discover_namespaces`. Each search that finds subscribers notifies
+    /// it, so the rounds stop after the last subscriber has left.
     has_subscribers: Notify,
 }
 
@@ -34,7 +42,8 @@ pub(crate) struct Notifier {
 struct Watches {
     /// The task that follows each watched namespace.
     tasks: HashMap<String, JoinHandle<()>>,
-    /// A commit from before the last listing of namespaces. A namespace that was not listed has only later commits.
+    /// A sequence from just before the last listing of namespaces. A namespace that the listing lacked has
+    /// only later commits, so a new watch need not start earlier.
     listed_after: u64,
 }
 
@@ -61,9 +70,12 @@ impl Shared {
         }
         self.notifier.has_subscribers.notify_one();
         let trusted = self.gateway.trusted();
-        let sequence = trusted.keyspace().sequence_seen();
+        let sequence_before_listing = trusted.keyspace().sequence_seen();
         let mut names = trusted.keyspace().namespaces(consistency).await?.names;
+        // The empty name is the main keyspace.
         names.push(String::new());
+
+        // End the watches of the namespaces that were dropped, or have no subscribers any more.
         watches.tasks.retain(|name, task| {
             let exists = names.contains(name);
             if !exists {
@@ -75,11 +87,13 @@ impl Shared {
             }
             is_wanted
         });
+
+        // Start a watch for each namespace that has subscribers and no watch.
         names.retain(|name| !watches.tasks.contains_key(name));
         for name in names {
-            let Some(after) = self.channels.wanted_after(Some(&name)) else { continue };
-            let request =
-                WatchRequest { from: Some(after.max(watches.listed_after) + 1), ..WatchRequest::default() };
+            let Some(wanted_after) = self.channels.wanted_after(Some(&name)) else { continue };
+            let first_sequence = wanted_after.max(watches.listed_after) + 1;
+            let request = WatchRequest { from: Some(first_sequence), ..WatchRequest::default() };
             match trusted.keyspace_of(&name).watch(request).await {
                 Ok(watch) => {
                     let task = tokio::spawn(Arc::clone(self).follow(name.clone(), watch));
@@ -88,46 +102,52 @@ impl Shared {
                 Err(error) => self.channels.disconnect(Some(&name), &error.to_string()),
             }
         }
-        watches.listed_after = sequence;
+        watches.listed_after = sequence_before_listing;
         Ok(())
     }
 
-    /// Delivers the notifications of one namespace until its watch ends, and then disconnects its subscribers.
+    /// Delivers the notifications of one namespace until its watch ends, and then disconnects its
+    /// subscribers.
     fn follow(self: Arc<Self>, namespace: String, watch: Box<dyn Watch>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let mut chunks = watch.ready_chunks(COMMITS_MAX);
-            let mut reported = 0;
+            let mut last_sequence = 0;
             let why = loop {
                 let Some(events) = chunks.next().await else { break "the node is shutting down".to_owned() };
-                if let Err(error) = self.report(&namespace, events, &mut reported).await {
+                if let Err(error) = self.deliver_events(&namespace, events, &mut last_sequence).await {
                     break error.to_string();
                 }
             };
-            // Under the lock, so that a new subscriber is disconnected too, or starts a new watch.
+            // Both steps happen under the lock. So a new subscriber is either disconnected with the others,
+            // or finds no task and starts a new watch.
             let mut watches = self.notifier.watches.lock().await;
             watches.tasks.remove(&namespace);
             self.channels.disconnect(Some(&namespace), &why);
         })
     }
 
-    /// Delivers the notifications of some events. `reported` is the last commit so far.
-    async fn report(
+    /// Delivers the notifications for a chunk of a watch's events. `last_sequence` carries the sequence of
+    /// the last delivered commit from one chunk to the next, because a commit can arrive in several parts.
+    async fn deliver_events(
         self: &Arc<Self>,
         namespace: &str,
         events: Vec<Result<Event>>,
-        reported: &mut u64,
+        last_sequence: &mut u64,
     ) -> Result<()> {
         let events = events.into_iter().collect::<Result<Vec<_>>>()?;
         let sequence_of =
             |event: &Event| if let Event::Commit(commit) = event { Some(commit.sequence) } else { None };
-        let records = self.records(namespace, events.iter().filter_map(sequence_of).collect()).await?;
+        let records = self.find_records(namespace, events.iter().filter_map(sequence_of).collect()).await?;
         for event in &events {
             let (sequence, notifications) = match event {
                 Event::Commit(commit) => {
-                    let is_first_part = std::mem::replace(reported, commit.sequence) != commit.sequence;
+                    let is_first_part = commit.sequence != *last_sequence;
+                    *last_sequence = commit.sequence;
                     let record = records.iter().find(|record| record.sequence == commit.sequence);
-                    (commit.sequence, notifications(commit, record, is_first_part))
+                    (commit.sequence, notifications_of(commit, record, is_first_part))
                 }
+                // An expiry has no sequence of its own, and follows the commit `sequence`. With 1 more, it
+                // also reaches the subscriptions that began after that commit.
                 Event::Expired { key, sequence, .. } => (sequence + 1, vec![(&b"expired"[..], &key[..])]),
                 Event::Lost(_) | Event::Progress(_) => continue,
             };
@@ -140,33 +160,36 @@ impl Shared {
     }
 
     /// Finds the journal records of some commits, first on this node and then on the other nodes.
-    async fn records(self: &Arc<Self>, namespace: &str, sequences: Vec<u64>) -> Result<Vec<Record>> {
-        let count = sequences.len();
+    async fn find_records(self: &Arc<Self>, namespace: &str, sequences: Vec<u64>) -> Result<Vec<Record>> {
+        let commit_count = sequences.len();
         let query = EventsQuery { namespace: namespace.to_owned(), sequences };
         let mut answer = self.journal.find(&query).await;
-        if answer.records.len() < count {
+        if answer.records.len() < commit_count {
             answer.add(self.ask_others(Request::Events(query)).await?);
         }
-        if answer.records.len() < count && answer.is_partial {
+        // A missing record is normal for the commits of other protocols. But if a node has evicted records or
+        // failed to answer, the missing record may be lost.
+        if answer.records.len() < commit_count && answer.is_partial {
             return Err(Error::new(ErrorKind::NotRetained, "the event names of a commit may be lost"));
         }
         Ok(answer.records)
     }
 }
 
-/// The name and the key of each event. A change without a recorded event is a `set` or a `del`.
+/// The event name and the key of each notification for a commit. A changed key that `record` does not mention
+/// gets a `set` or a `del`.
 ///
 /// A commit can arrive in several parts. All its recorded events go out with the first part.
-fn notifications<'c>(
+fn notifications_of<'c>(
     commit: &'c Commit,
     record: Option<&'c Record>,
     is_first_part: bool,
 ) -> Vec<(&'c [u8], &'c [u8])> {
     let recorded = || record.into_iter().flat_map(Record::events);
-    let named: HashSet<_> = recorded().map(|(_, key)| key).collect();
-    let unnamed = commit.changes.iter().filter(|change| !named.contains(&change.key[..]));
+    let recorded_keys: HashSet<_> = recorded().map(|(_, key)| key).collect();
+    let unrecorded_changes = commit.changes.iter().filter(|change| !recorded_keys.contains(&change.key[..]));
     let mut events = Vec::new();
-    for change in unnamed {
+    for change in unrecorded_changes {
         let name: &[u8] = if change.value.is_some() { b"set" } else { b"del" };
         events.push((name, &change.key[..]));
     }
