@@ -1,6 +1,10 @@
-//! EVAL, EVALSHA and SCRIPT.
+//! The commands EVAL, EVALSHA and SCRIPT.
 //!
-//! Invariant: the cache holds only scripts that compile. A node that lacks a script asks the other nodes.
+//! The batcher calls `perform` inside an *attempt*, which is one try of a transaction. EVAL brings the source
+//! of its script. EVALSHA names a cached script by its *digest*, the SHA-1 of the source, and a node that
+//! lacks the script asks the other nodes. An interpreter thread then runs the script within the attempt.
+//!
+//! Invariant: the cache holds only scripts that compile.
 
 use std::sync::Arc;
 
@@ -18,17 +22,19 @@ use crate::server::Shared;
 /// The longest source. The limits of a running script do not cover the compiler.
 const SOURCE_BYTES_MAX: usize = 1 << 20;
 
+/// Runs SCRIPT, or a command of the form `EVAL script key_count key... argument...`.
 pub(crate) async fn perform(invocation: &Invocation, attempt: &mut Attempt) -> Outcome {
     let Invocation { command, arguments, .. } = invocation;
     let context = Arc::clone(&attempt.context);
     context.caller.may_call()?;
     if command.name == "script" {
-        return manage(&arguments[0], &arguments[1..], attempt).await;
+        return manage_cache(&arguments[0], &arguments[1..], attempt).await;
     }
     let Ok(key_count) = usize::try_from(integer(&arguments[1])?) else {
         return wrong("Number of keys can't be negative");
     };
-    if key_count > arguments.len() - 2 {
+    let keys_and_arguments = &arguments[2..];
+    if key_count > keys_and_arguments.len() {
         return wrong("Number of keys can't be greater than number of args");
     }
     let script = if command.name.starts_with("evalsha") {
@@ -37,6 +43,7 @@ pub(crate) async fn perform(invocation: &Invocation, attempt: &mut Attempt) -> O
     } else {
         load(&arguments[0], attempt).await?
     };
+    // A script that may use its full time runs on a second thread, so that quick scripts do not wait for it.
     let interpreter = if attempt.script_time == ScriptTime::Full {
         &context.slow_interpreter
     } else {
@@ -46,20 +53,23 @@ pub(crate) async fn perform(invocation: &Invocation, attempt: &mut Attempt) -> O
 }
 
 /// Runs SCRIPT LOAD, SCRIPT EXISTS or SCRIPT FLUSH.
-async fn manage(verb: &[u8], arguments: &[Bytes], attempt: &mut Attempt) -> Outcome {
-    if is(verb, "LOAD") {
+async fn manage_cache(subcommand: &[u8], arguments: &[Bytes], attempt: &mut Attempt) -> Outcome {
+    if is(subcommand, "LOAD") {
         return Ok(Reply::text(load(&arguments[0], attempt).await?.digest));
     }
     let shared = &attempt.context.shared;
-    if is(verb, "EXISTS") {
+    if is(subcommand, "EXISTS") {
         let mut replies = Vec::with_capacity(arguments.len());
         for digest in arguments {
             replies.push(Reply::yes(find(shared, digest).await?.is_some()));
         }
         return Ok(Reply::Array(replies));
     }
-    if arguments.len() > 1 || !arguments.iter().all(|option| is(option, "SYNC") || is(option, "ASYNC")) {
-        return wrong("SCRIPT FLUSH only support SYNC|ASYNC option");
+    // The only remaining subcommand is FLUSH.
+    match arguments {
+        [] => {}
+        [option] if is(option, "SYNC") || is(option, "ASYNC") => {}
+        _ => return wrong("SCRIPT FLUSH only support SYNC|ASYNC option"),
     }
     shared.ask_all(Request::FlushScripts(())).await?;
     Ok(Reply::OK)
@@ -73,6 +83,7 @@ async fn load(source: &Bytes, attempt: &mut Attempt) -> Result<Script, Refusal> 
     let script = Script { digest: digest_of(source), source: source.clone() };
     let context = Arc::clone(&attempt.context);
     if context.shared.scripts.find(&script.digest).is_none() {
+        // Without an invocation, the interpreter only compiles the script.
         context.interpreter.run(script.clone(), None, attempt).await?;
         context.shared.scripts.add(&script);
     }
@@ -81,6 +92,7 @@ async fn load(source: &Bytes, attempt: &mut Attempt) -> Result<Script, Refusal> 
 
 /// Looks a script up in the cache of this node, and then asks the other nodes.
 async fn find(shared: &Arc<Shared>, digest: &[u8]) -> Result<Option<Script>, Refusal> {
+    // `shown` turns the bytes into text. It cuts only words that are far too long for a digest.
     let digest = shown(digest).to_ascii_lowercase();
     if let Some(source) = shared.scripts.find(&digest) {
         return Ok(Some(Script { digest, source }));
