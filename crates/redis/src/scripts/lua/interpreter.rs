@@ -1,11 +1,18 @@
-//! The thread that runs the scripts of one token and database.
+//! `Interpreter`: a thread that runs the scripts of one token and database, one at a time.
 //!
-//! Invariants: no script runs on a worker of the node, so a slow one delays no heartbeat. The attempt moves to
-//! the thread and back, so a command of a script costs no context switch. Each command passes the check of the
-//! token.
+//! A script runs inside an *attempt*, which is one try of a transaction:
+//!
+//! 1. `Interpreter::run` sends the script and the attempt to the thread, and waits.
+//! 2. The thread compiles and runs the script in its *sandbox*, a Lua state that it keeps between scripts.
+//! 3. For each `redis.call`, the thread runs the command on the attempt, and blocks until the reply is there.
+//! 4. The thread sends the attempt back, with the reply of the script.
+//!
+//! Invariants: no script runs on a worker of the node, so a slow script delays no heartbeat. The attempt
+//! moves to the thread and back, so a command of a script costs no context switch. Each command passes the
+//! check of the token.
 
 use std::sync::{Arc, Mutex, mpsc};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use pentad_keyspace::{Error, ErrorKind, Result};
 use tokio::runtime::Handle;
@@ -24,7 +31,8 @@ use crate::request::{Name, Request};
 use crate::scripts::cache::Script;
 use crate::server::locked;
 
-/// The compiler of Luau recurses up to 1,000 levels, with large frames in a build without optimisation.
+/// The stack of the thread. The compiler of Luau recurses up to 1,000 levels, with large frames in a build
+/// without optimisation.
 const STACK_BYTES: usize = 32 << 20;
 
 /// An EVAL and the number of its keys; `None` to compile the script only.
@@ -38,79 +46,96 @@ struct Task {
     done: oneshot::Sender<(Attempt, Outcome)>,
 }
 
-/// The thread starts with the first script, and ends with this value.
+/// The handle of the thread. The thread starts with the first script, and ends once this value is dropped.
 #[derive(Default)]
-pub(crate) struct Interpreter(Mutex<Option<mpsc::Sender<Task>>>);
+pub(crate) struct Interpreter {
+    /// The channel to the thread; `None` while no thread runs.
+    sender: Mutex<Option<mpsc::Sender<Task>>>,
+}
 
 impl Interpreter {
-    /// Runs a script. After [`Refusal::Store`], the caller has to drop the attempt.
+    /// Runs a script. After [`Refusal::Store`], the caller has to drop the attempt, which may be half done.
     pub(in crate::scripts) async fn run(&self, script: Script, call: Call, attempt: &mut Attempt) -> Outcome {
         let (done, answer) = oneshot::channel();
-        let is_sent = self.thread()?.send(Task { script, call, attempt: attempt.take(), done }).is_ok();
+        let is_sent = self.task_sender()?.send(Task { script, call, attempt: attempt.take(), done }).is_ok();
         if is_sent && let Ok((returned, outcome)) = answer.await {
             *attempt = returned;
             return outcome;
         }
-        *locked(&self.0) = None;
+        // The thread has died, and the attempt is lost with it. The next script starts a new thread.
+        *locked(&self.sender) = None;
         Err(Error::new(ErrorKind::Other, "the thread for scripts has ended; nothing was written").into())
     }
 
     /// The channel to the thread. Starts the thread if it is not running.
-    fn thread(&self) -> Result<mpsc::Sender<Task>> {
-        let mut thread = locked(&self.0);
-        if let Some(tasks) = &*thread {
-            return Ok(tasks.clone());
+    fn task_sender(&self) -> Result<mpsc::Sender<Task>> {
+        let mut current_sender = locked(&self.sender);
+        if let Some(sender) = &*current_sender {
+            return Ok(sender.clone());
         }
         let (sender, tasks) = mpsc::channel::<Task>();
         let runtime = Handle::current();
         let work = move || {
             let mut sandbox = None;
             for Task { script, call, mut attempt, done } in tasks {
-                let outcome = run(&mut sandbox, &runtime, &script, call, &mut attempt);
+                let outcome = compile_and_run(&mut sandbox, &runtime, &script, call, &mut attempt);
                 // The connection may have ended.
                 drop(done.send((attempt, outcome)));
             }
         };
         let builder = std::thread::Builder::new().name("pentad-scripts".to_owned()).stack_size(STACK_BYTES);
         builder.spawn(work).map_err(|error| Error::wrap(ErrorKind::Other, error))?;
-        Ok(thread.insert(sender).clone())
+        Ok(current_sender.insert(sender).clone())
     }
 }
 
-/// Compiles and runs a script. `kept` holds the sandbox between scripts, as long as the sandbox is reusable.
-fn run(
-    kept: &mut Option<Sandbox>,
+/// Compiles a script, and runs it if there is a `call`. `kept_sandbox` holds the sandbox between scripts, as
+/// long as the sandbox is reusable.
+fn compile_and_run(
+    kept_sandbox: &mut Option<Sandbox>,
     runtime: &Handle,
     script: &Script,
     call: Call,
     attempt: &mut Attempt,
 ) -> Outcome {
-    let sandbox = kept.take().map_or_else(Sandbox::new, Ok);
-    let mut sandbox =
-        sandbox.map_err(|error| Error::new(ErrorKind::Other, format!("cannot start Lua: {error}")))?;
+    let mut sandbox = match kept_sandbox.take() {
+        Some(sandbox) => sandbox,
+        None => Sandbox::new()
+            .map_err(|error| Error::new(ErrorKind::Other, format!("cannot start Lua: {error}")))?,
+    };
     let outcome = sandbox.compile(script).and_then(|function| {
         let Some((Invocation { command, arguments, mut namespace, .. }, key_count)) = call else {
             return Ok(Reply::OK);
         };
         let begun = Instant::now();
-        let time = if let ScriptTime::Left(left) = attempt.script_time { left } else { TIME_MAX };
-        let execute = |request| runtime.block_on(execute(request, &mut namespace, command.writes(), attempt));
+        let time_limit = if let ScriptTime::Left(left) = attempt.script_time { left } else { TIME_MAX };
+        // EVAL_RO and EVALSHA_RO may not write.
+        let may_write = command.writes();
+        let execute =
+            |request| runtime.block_on(execute_command(request, &mut namespace, may_write, attempt));
+        // The first two arguments are the script and the number of keys.
         let keys_and_arguments = arguments[2..].split_at(key_count);
-        let outcome = sandbox.run(&function, &script.digest, keys_and_arguments, time, execute);
-        if attempt.script_time != ScriptTime::Full {
-            let left = time.saturating_sub(begun.elapsed());
-            attempt.script_time = if left.is_zero() { ScriptTime::Exceeded } else { ScriptTime::Left(left) };
-        }
+        let outcome = sandbox.run(&function, &script.digest, keys_and_arguments, time_limit, execute);
+        spend_script_time(attempt, time_limit, begun);
         outcome
     });
     if sandbox.is_reusable() {
-        *kept = Some(sandbox);
+        *kept_sandbox = Some(sandbox);
     }
     outcome
 }
 
-/// Executes one command of a script.
-async fn execute(
+/// If the scripts of the job share their time, leaves them the part of `time_limit` that this script has not
+/// used since `begun`.
+fn spend_script_time(attempt: &mut Attempt, time_limit: Duration, begun: Instant) {
+    if attempt.script_time != ScriptTime::Full {
+        let left = time_limit.saturating_sub(begun.elapsed());
+        attempt.script_time = if left.is_zero() { ScriptTime::Exceeded } else { ScriptTime::Left(left) };
+    }
+}
+
+/// Executes one command of a script. `namespace` is the script's current database, which its SELECT changes.
+async fn execute_command(
     request: Request,
     namespace: &mut Arc<str>,
     may_write: bool,
@@ -124,6 +149,7 @@ async fn execute(
     let invocation = Invocation::parse(request, namespace)
         .or_else(|_: Refusal| wrong("Wrong number of args calling Redis command from script"))?;
     permission::check(&attempt.context.caller, &invocation)?;
+    // The commands count towards the memory limit of the attempt.
     attempt.held_bytes += invocation.bytes();
     check_size(attempt)?;
     let Invocation { command, arguments, .. } = &invocation;
@@ -137,6 +163,8 @@ async fn execute(
             Ok(Reply::OK)
         }
         (_, "publish") => {
+            // The message goes out after the commit, so the reply counts only this node's current
+            // subscribers.
             attempt.messages.push(Message::new(namespace, &arguments[0], &arguments[1]));
             Ok(Reply::count(attempt.context.shared.channels.subscribers(&arguments[0])))
         }
