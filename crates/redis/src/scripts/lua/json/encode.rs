@@ -1,4 +1,9 @@
-//! `cjson.encode`. Unlike Redis, it rounds no number, and sorts the members of an object.
+//! `cjson.encode`: turns a Lua value into JSON text.
+//!
+//! The encoder walks the value recursively. A table whose keys are all positive integers becomes an array,
+//! with `null` in its gaps. Any other table becomes an object, and so does an empty table.
+//!
+//! Unlike Redis, the encoder rounds no number, and sorts the members of an object by name.
 
 use mlua::{Error, Lua, Result, Table, Value};
 
@@ -6,8 +11,10 @@ use crate::scripts::lua::values::{MEMORY_BYTES_MAX, number_text};
 
 /// The deepest nesting of arrays and objects.
 pub(super) const DEPTH_MAX: usize = 1_000;
-/// A longer array must be at least half full.
+/// An array of up to this length may have any gaps. A longer array must be at least half full.
 const SPARSE_LENGTH_MAX: i64 = 10;
+const BACKSPACE: u8 = 0x08;
+const FORM_FEED: u8 = 0x0c;
 
 pub(crate) fn encode(lua: &Lua, value: Value) -> Result<Value> {
     let mut encoder = Encoder::default();
@@ -18,15 +25,25 @@ pub(crate) fn encode(lua: &Lua, value: Value) -> Result<Value> {
 #[derive(Default)]
 struct Encoder {
     text: Vec<u8>,
-    /// The memory of the members that wait in sorted lists.
+    /// The memory of the sorted lists of members, for all objects that are being written.
     member_bytes: usize,
 }
 
+/// The key of one member of an object. It holds no Lua string, because `mlua` limits the number of
+/// references.
+struct Member {
+    name: Vec<u8>,
+    /// The key if it is a number, because `name` would not find such a member in the table again.
+    numeric_key: Option<Value>,
+}
+
 impl Encoder {
+    /// Writes any value. The outermost value has the `depth` 1.
     fn value(&mut self, value: &Value, depth: usize) -> Result<()> {
         match value {
+            // `cjson.null` is light userdata.
             Value::Nil | Value::LightUserData(_) => self.write(b"null"),
-            Value::Boolean(is) => self.write(is.to_string().as_bytes()),
+            Value::Boolean(boolean) => self.write(boolean.to_string().as_bytes()),
             Value::String(text) => self.string(&text.as_bytes()),
             Value::Table(_) if depth > DEPTH_MAX => {
                 Err(Error::runtime(format!("Cannot serialise, excessive nesting ({depth})")))
@@ -35,7 +52,7 @@ impl Encoder {
                 0 => self.object(table, depth),
                 length => self.array(table, length, depth),
             },
-            _ => self.write(number(value, "type not supported")?.as_bytes()),
+            _ => self.write(finite_number_text(value, "type not supported")?.as_bytes()),
         }
     }
 
@@ -47,23 +64,28 @@ impl Encoder {
         self.write(b"]")
     }
 
-    fn object(&mut self, table: &Table, depth: usize) -> Result<()> {
-        let mut members = Vec::new();
-        let bytes_before = self.member_bytes;
-        // The list holds no Lua values, because `mlua` limits the number of references.
+    /// The members of a table, sorted by name.
+    fn sorted_members(&mut self, table: &Table) -> Result<Vec<Member>> {
+        let mut members: Vec<Member> = Vec::new();
         table.for_each(|key: Value, _: Value| {
             let name = match &key {
                 Value::String(name) => name.as_bytes().to_vec(),
-                _ => number(&key, "table key must be a number or string")?.into_bytes(),
+                _ => finite_number_text(&key, "table key must be a number or string")?.into_bytes(),
             };
             self.member_bytes += size_of::<(Vec<u8>, Value)>() + name.len();
             let numeric_key = if key.is_string() { None } else { Some(key) };
-            members.push((name, numeric_key));
+            members.push(Member { name, numeric_key });
             self.check_memory()
         })?;
-        members.sort_by(|(name, _), (other_name, _)| name.cmp(other_name));
+        members.sort_by(|left, right| left.name.cmp(&right.name));
+        Ok(members)
+    }
+
+    fn object(&mut self, table: &Table, depth: usize) -> Result<()> {
+        let outer_member_bytes = self.member_bytes;
+        let members = self.sorted_members(table)?;
         self.write(b"{")?;
-        for (index, (name, numeric_key)) in members.into_iter().enumerate() {
+        for (index, Member { name, numeric_key }) in members.into_iter().enumerate() {
             if index > 0 {
                 self.write(b",")?;
             }
@@ -75,22 +97,25 @@ impl Encoder {
             };
             self.value(&value, depth + 1)?;
         }
-        self.member_bytes = bytes_before;
+        // The list of this object is freed.
+        self.member_bytes = outer_member_bytes;
         self.write(b"}")
     }
 
     fn string(&mut self, bytes: &[u8]) -> Result<()> {
         self.write(b"\"")?;
-        bytes.iter().try_for_each(|&byte| match byte {
-            b'"' | b'\\' | b'/' => self.write(&[b'\\', byte]),
-            0x08 => self.write(b"\\b"),
-            0x0c => self.write(b"\\f"),
-            b'\n' => self.write(b"\\n"),
-            b'\r' => self.write(b"\\r"),
-            b'\t' => self.write(b"\\t"),
-            _ if byte.is_ascii_control() => self.write(format!("\\u{byte:04x}").as_bytes()),
-            _ => self.write(&[byte]),
-        })?;
+        for &byte in bytes {
+            match byte {
+                b'"' | b'\\' | b'/' => self.write(&[b'\\', byte])?,
+                BACKSPACE => self.write(b"\\b")?,
+                FORM_FEED => self.write(b"\\f")?,
+                b'\n' => self.write(b"\\n")?,
+                b'\r' => self.write(b"\\r")?,
+                b'\t' => self.write(b"\\t")?,
+                _ if byte.is_ascii_control() => self.write(format!("\\u{byte:04x}").as_bytes())?,
+                _ => self.write(&[byte])?,
+            }
+        }
         self.write(b"\"")
     }
 
@@ -99,7 +124,8 @@ impl Encoder {
         self.check_memory()
     }
 
-    /// Limits the memory of the encoder, because a small table can refer to one string or table any number of times.
+    /// Limits the memory of the encoder, because a small table can refer to one string or table any number of
+    /// times.
     fn check_memory(&self) -> Result<()> {
         if self.text.len() + self.member_bytes > MEMORY_BYTES_MAX {
             return Err(Error::MemoryError("the JSON text is too long".to_owned()));
@@ -108,7 +134,8 @@ impl Encoder {
     }
 }
 
-/// The highest key of a table whose keys are all positive integers; otherwise 0.
+/// The length of the table as an array, which is its highest key. Returns 0 if the table has to be an object:
+/// it is empty, or one of its keys is no positive integer.
 fn array_length(table: &Table) -> Result<i64> {
     let mut length = 0;
     let mut items = 0;
@@ -123,13 +150,13 @@ fn array_length(table: &Table) -> Result<i64> {
     Ok(length)
 }
 
-/// The text of a number. `problem` is the error for another type.
-fn number(value: &Value, problem: &str) -> Result<String> {
+/// The text of a finite number. If `value` is no number at all, the error says `type_problem`.
+fn finite_number_text(value: &Value, type_problem: &str) -> Result<String> {
     let problem = match value {
         Value::Integer(number) => return Ok(number.to_string()),
         Value::Number(number) if number.is_finite() => return Ok(number_text(*number)),
         Value::Number(_) => "must not be NaN or Inf",
-        _ => problem,
+        _ => type_problem,
     };
     Err(Error::runtime(format!("Cannot serialise {}: {problem}", value.type_name())))
 }
