@@ -1,4 +1,12 @@
-//! The rights of a request, checked when the request arrives and again for each call on its stream.
+//! `Access`: what the client of a request may do. Every protocol checks its calls through it.
+//!
+//! Authentication gives each request an `Access`, which is either full or limited by a `Bearer`. A bearer
+//! names a token or a client certificate, but holds no rights itself. Each check takes these steps anew:
+//!
+//! 1. It reads the token's *record* from this node's store. The record has the hash of the secret, the
+//!    expiry, the scopes, and optionally a namespace and a prefix of keys.
+//! 2. It refuses the call if the record is missing, has another secret, or has expired.
+//! 3. It compares the record with the call's *effects*: the list of the keys that the call uses, and how.
 //!
 //! Invariant: a revoked or expired token stops working immediately, even on a stream that was opened long
 //! before.
@@ -18,6 +26,8 @@ use super::rate::{Rate, Rates};
 use super::rights::Rights;
 use crate::telemetry::Reason;
 
+const SECOND_NS: u64 = 1_000_000_000;
+
 /// The source of token records, and the receiver of refusals.
 pub(crate) trait TokenStore: Send + Sync {
     /// The record of a token, as stored on this node.
@@ -34,16 +44,19 @@ pub(crate) trait TokenStore: Send + Sync {
     fn refused(&self, reason: Reason, why: &str);
 }
 
-/// The token of a request.
+/// The token or the client certificate of a request.
 #[derive(Clone)]
 pub(crate) struct Bearer {
+    /// The key of the record in the store.
     id: String,
-    /// `None` for a certificate, which the handshake has checked.
+    /// The hash of the secret that the client has sent. `None` for a certificate, which the handshake has
+    /// checked.
     secret_hash: Option<Bytes>,
     store: Arc<dyn TokenStore>,
-    /// `None` without a limit.
+    /// The limit on the token's calls per second; `None` without a limit.
     rate: Option<Arc<Rate>>,
-    /// See [`Access::preparing_writes`].
+    /// Whether the scope `write` suffices to learn if a key exists, and its version. A protocol needs that to
+    /// prepare a write, such as a delete that counts its keys.
     prepares_writes: bool,
 }
 
@@ -80,9 +93,10 @@ impl Bearer {
     }
 
     /// The record of this token, if the record exists and the secret matches it.
-    fn find(&self) -> Result<Option<TokenRecord>, Failure> {
-        let record = self.store.find(&self.id)?;
-        Ok(record.filter(|record| self.secret_hash.as_ref().is_none_or(|hash| record.fits(hash))))
+    fn matching_record(&self) -> Result<Option<TokenRecord>, Failure> {
+        let Some(record) = self.store.find(&self.id)? else { return Ok(None) };
+        let is_match = self.secret_hash.as_ref().is_none_or(|hash| record.fits(hash));
+        Ok(is_match.then_some(record))
     }
 
     /// Attaches the rate limit that the token has on this node. Call this only for a valid token.
@@ -93,12 +107,12 @@ impl Bearer {
 
     /// Whether this node knows the token.
     pub(crate) fn is_known(&self) -> Result<bool, Failure> {
-        Ok(self.find()?.is_some())
+        Ok(self.matching_record()?.is_some())
     }
 
     /// The rights of the token, if the token is valid now.
     fn rights(&self) -> Result<Rights, Failure> {
-        let record = self.find()?.ok_or_else(|| {
+        let Some(record) = self.matching_record()? else {
             let id = &self.id;
             let why = match self.secret_hash {
                 Some(_) => {
@@ -106,33 +120,42 @@ impl Bearer {
                 }
                 None => format!("{id:?} has no rights; `pentad token create --certificate` grants them"),
             };
-            self.deny(Reason::InvalidToken, why)
-        })?;
-        match record.expires_ns {
-            Some(end) if end <= self.store.now_ns()? => Err(self.deny(
-                Reason::InvalidToken,
-                format!("the token {} expired on {}", self.named(&record), date(end / 1_000_000_000)),
-            )),
-            _ => Ok(Rights { record, prepares_writes: self.prepares_writes }),
+            return Err(self.deny(Reason::InvalidToken, why));
+        };
+        if let Some(expires_ns) = record.expires_ns
+            && expires_ns <= self.store.now_ns()?
+        {
+            let why = format!(
+                "the token {} expired on {}",
+                self.display_name(&record),
+                date(expires_ns / SECOND_NS)
+            );
+            return Err(self.deny(Reason::InvalidToken, why));
         }
+        Ok(Rights { record, prepares_writes: self.prepares_writes })
     }
 
+    /// Reports a refusal to the operator, and returns the failure for the client.
     fn deny(&self, reason: Reason, why: String) -> Failure {
         self.store.refused(reason, &why);
         denied(why)
     }
 
     /// The id and name of the token, as its operator knows them.
-    fn named(&self, record: &TokenRecord) -> String {
+    fn display_name(&self, record: &TokenRecord) -> String {
         match record.name.as_str() {
             "" => self.id.clone(),
             name => format!("{} {}", self.id, pentad_keyspace::escape_key(name.as_bytes())),
         }
     }
 
+    /// Refuses a call that `rights` do not permit. The failure names the token and the missing right.
     fn check(&self, rights: &Rights, call: &dyn Effects) -> Result<(), Failure> {
         rights.check(call).map_err(|missing| {
-            self.deny(Reason::NotPermitted, format!("the token {} {missing}", self.named(&rights.record)))
+            self.deny(
+                Reason::NotPermitted,
+                format!("the token {} {missing}", self.display_name(&rights.record)),
+            )
         })
     }
 }
@@ -149,7 +172,7 @@ impl Access {
         bearer.rights().map(drop)
     }
 
-    /// Counts a call, and refuses it if its token makes too many.
+    /// Counts a call against the token's rate limit, and refuses the call if it exceeds that limit.
     pub(crate) fn count(&self) -> Result<(), Failure> {
         let Self::Limited(Bearer { id, rate: Some(rate), store, .. }) = self else { return Ok(()) };
         rate.take().map_err(|limit| {
@@ -167,8 +190,11 @@ impl Access {
         bearer.check(&bearer.rights()?, call)
     }
 
-    /// Refuses a call that may write, unless the token permits it. A token with a prefix covers no entry without
-    /// a key, so its deletes first become deletes by key alone.
+    /// Refuses a call that may write, unless the token permits it.
+    ///
+    /// A store can hold entries under the hash of a key, without the key itself. A write may concern both a
+    /// key and such an entry. A prefix never covers an entry without a key, so for a token with a prefix the
+    /// call is first narrowed to the keys alone.
     #[inline]
     pub(crate) fn narrow_and_check(&self, call: &mut dyn Effects) -> Result<(), Failure> {
         let Self::Limited(bearer) = self else { return Ok(()) };
@@ -179,7 +205,8 @@ impl Access {
         bearer.check(&rights, call)
     }
 
-    /// Extends these rights to the metadata of the keys that the token may write.
+    /// Extends these rights to the metadata of the keys that the token may write: their existence and
+    /// version.
     pub(crate) fn preparing_writes(&self) -> Self {
         match self {
             Self::Full => Self::Full,
@@ -203,7 +230,7 @@ impl Access {
         Ok(rights.is_restricted().then_some(rights.record.prefix))
     }
 
-    /// Whether the token names its namespace.
+    /// Whether the token is limited to one namespace.
     pub(crate) fn has_one_namespace(&self) -> Result<bool, Failure> {
         let Self::Limited(bearer) = self else { return Ok(false) };
         Ok(bearer.rights()?.record.namespace.is_some())
@@ -218,25 +245,29 @@ impl Access {
         Ok(verdict.is_ok().then_some(prefix))
     }
 
-    /// Whether figures of the whole store describe only keys that the token covers.
+    /// Whether the token covers the keys of all namespaces. Only then may its client see figures of the whole
+    /// store, such as its size.
     pub(crate) fn covers_all_keys(&self) -> bool {
         let Self::Limited(bearer) = self else { return true };
-        let figure = Effect::new(Action::Name, "", Target::AllNamespaces);
-        bearer.rights().is_ok_and(|rights| rights.check(&figure).is_ok())
+        let whole_store = Effect::new(Action::Name, "", Target::AllNamespaces);
+        bearer.rights().is_ok_and(|rights| rights.check(&whole_store).is_ok())
     }
 
     /// Removes the figures of the whole store, unless the token covers all keys.
     pub(crate) fn restrict_status(&self, status: StatusResponse) -> StatusResponse {
-        match self.covers_all_keys() {
-            true => status,
-            false => StatusResponse { live_keys: 0, disk_free_bytes: None, ..status },
+        if self.covers_all_keys() {
+            status
+        } else {
+            StatusResponse { live_keys: 0, disk_free_bytes: None, ..status }
         }
     }
 
-    /// Removes the figures from a refusal at the size bound, unless the token covers all keys.
+    /// A store with a size bound quotes its sizes when it refuses a write. This removes them from the
+    /// message, unless the token covers all keys.
     pub(crate) fn restrict_failure(&self, failure: Failure) -> Failure {
-        let has_size = failure.kind() == FailureKind::DiskFull && failure.message.contains(SIZE_REFUSAL);
-        if !has_size || self.covers_all_keys() {
+        let is_size_refusal =
+            failure.kind() == FailureKind::DiskFull && failure.message.contains(SIZE_REFUSAL);
+        if !is_size_refusal || self.covers_all_keys() {
             return failure;
         }
         let message = format!("the store {SIZE_REFUSAL}; nothing was written. Reads and deletes continue");
@@ -266,7 +297,7 @@ pub(crate) fn missing_token() -> Status {
     refuse(Code::Unauthenticated, denied("this node serves no client without a token".to_owned()))
 }
 
-/// Sends a failure with the status `code`, and leaves the rest unchanged.
+/// Turns a failure into a gRPC status with the given `code`. The message and the details stay as they are.
 pub(crate) fn refuse(code: Code, failure: Failure) -> Status {
     let status = Status::from(failure);
     Status::with_details(code, status.message(), status.details().to_vec().into())

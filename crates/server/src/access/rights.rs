@@ -1,7 +1,15 @@
 //! Decides whether a token may do something. [`Rights::check`] is the only place that does.
 //!
-//! Every call lists its [effects](pentad_keyspace::effects), whatever protocol it came by. The token needs the scope
-//! for the action of each effect, and its namespace and prefix must cover the target.
+//! Every call lists its [effects](pentad_keyspace::effects), whatever protocol it came by. An *effect* is an
+//! action, such as a read, on a target, such as a key or a range in a namespace. A token with the scope
+//! `admin` may do everything. For any other token, each effect has to pass three checks:
+//!
+//! 1. The token has the scope for the action.
+//! 2. The token's namespace and prefix, if it has any, cover the target.
+//! 3. A token with a namespace or a prefix stores no data of its own in an internal namespace.
+//!
+//! Three namespaces are internal. `TOKENS` has the records of the tokens, `LEASES` has the leases of etcd,
+//! and `CATALOG` has the key type of each typed table.
 //!
 //! | call | lists its effects in |
 //! | --- | --- |
@@ -11,9 +19,9 @@
 //! | a command of Redis or etcd, before it runs | `permission.rs` of those crates, through `Guest::may_read` and its siblings |
 //! | a method of gRPC, before its request is read | `server/src/grpc/authentication.rs` |
 //!
-//! Admission sizes a write by the same list, and the queue of turns takes the written keys from it. A call
-//! passes its effects to a visitor one by one, so the list needs no memory. The engine lies below the
-//! keyspace, and lists the keys of its own batches itself.
+//! The same list of effects gives admission control the size of a write, and gives the queue of turns the
+//! written keys. A call passes its effects to a visitor one by one, so the list needs no memory. Only the
+//! engine, which lies below the keyspace, lists the keys of its own batches itself.
 
 use std::borrow::Cow;
 use std::ops::Bound;
@@ -44,11 +52,9 @@ impl Rights {
         }
         let mut verdict = Ok(());
         call.visit(&mut |effect| {
+            // The visitor cannot stop early, so it ignores the effects after the first refusal.
             if verdict.is_ok() {
-                verdict = self
-                    .check_action(effect.action)
-                    .and_then(|()| self.check_target(effect))
-                    .and_then(|()| self.check_record(effect));
+                verdict = self.check_effect(effect);
             }
         });
         verdict
@@ -56,10 +62,11 @@ impl Rights {
 
     /// Whether the token covers any part of a namespace. Only administrators reach the records of the tokens.
     pub(super) fn reaches(&self, namespace: &str) -> bool {
-        let is_named = self.record.namespace.as_ref().is_none_or(|only| only == namespace);
-        // The record of a lease does not begin with its key, so a prefix would cover those of other clients.
+        let is_own_namespace = self.record.namespace.as_ref().is_none_or(|only| only == namespace);
+        // The key of a lease's record does not begin with the leased key, so a prefix there would cover the
+        // leases of other clients.
         let is_closed = namespace == TOKENS || (namespace == LEASES && !self.record.prefix.is_empty());
-        (is_named && !is_closed) || self.record.has(Scope::Admin)
+        (is_own_namespace && !is_closed) || self.record.has(Scope::Admin)
     }
 
     /// Whether the token is limited to a namespace or to a prefix.
@@ -67,12 +74,22 @@ impl Rights {
         !self.record.has(Scope::Admin) && (self.record.namespace.is_some() || !self.record.prefix.is_empty())
     }
 
+    #[inline]
+    fn check_effect(&self, effect: Effect<'_>) -> Verdict {
+        self.check_action(effect.action)?;
+        self.check_target(effect)?;
+        self.check_internal_data(effect)
+    }
+
+    /// Checks that the token has the scopes for an action.
     fn check_action(&self, action: Action) -> Verdict {
         let require = |scope| {
             if self.record.has(scope) { Ok(()) } else { Err(format!("lacks the scope {scope}").into()) }
         };
         match action {
+            // Naming a target reveals nothing about single keys.
             Action::Name => Ok(()),
+            // Inspecting reveals whether keys exist, and their versions.
             Action::Inspect if self.prepares_writes && !self.record.has(Scope::Read) => require(Scope::Write),
             Action::Inspect | Action::Read => require(Scope::Read),
             Action::Write => require(Scope::Write),
@@ -81,35 +98,43 @@ impl Rights {
         }
     }
 
+    /// Checks that the token's namespace and prefix cover the target of an effect.
     fn check_target(&self, Effect { namespace, target, .. }: Effect<'_>) -> Verdict {
-        let covers_all = || self.prefix_for(namespace, b"").is_some_and(|prefix| prefix.is_empty());
+        let covers_whole_namespace =
+            || self.prefix_for(namespace, b"").is_some_and(|prefix| prefix.is_empty());
         let is_covered = match target {
             Target::AllNamespaces if self.is_restricted() => return Err("lacks the scope admin".into()),
             Target::Store | Target::AllNamespaces => true,
+            // Every token may name the catalog, because it has the records of the token's own tables.
             Target::Namespace => namespace == CATALOG || self.reaches(namespace),
             Target::Key(start) | Target::Prefix(start) => {
                 self.prefix_for(namespace, start).is_some_and(|prefix| start.starts_with(&prefix))
             }
-            Target::Range(start, end) if is_empty(start, end) => {
+            // An empty range reveals only that its namespace exists.
+            Target::Range(start, end) if is_empty_range(start, end) => {
                 namespace == CATALOG || self.reaches(namespace)
             }
             Target::Range(Bound::Included(start) | Bound::Excluded(start), end) => {
                 self.prefix_for(namespace, start).is_some_and(|prefix| is_within(start, end, &prefix))
             }
-            Target::Range(Bound::Unbounded, _) | Target::All => covers_all(),
-            // An entry without a key lies outside of every prefix, and a client can choose a key with any hash.
-            Target::KeyAndHash(_) | Target::Keyless => covers_all(),
-            // Only a write that adds keys to the namespace learns something about their number.
-            Target::KeyCount => !self.reaches(namespace) || covers_all(),
+            Target::Range(Bound::Unbounded, _) | Target::All => covers_whole_namespace(),
+            // An entry without a key lies outside of every prefix, and a client can choose a key with any
+            // hash.
+            Target::KeyAndHash(_) | Target::Keyless => covers_whole_namespace(),
+            // A write learns something about the number of keys only if it adds keys to the namespace, which
+            // a token that does not reach the namespace cannot do.
+            Target::KeyCount => !self.reaches(namespace) || covers_whole_namespace(),
+            // A long write arrives in parts, and each part lists its own effects.
             Target::Part(part) => return self.check(part),
             // Each part was checked when it was staged.
             Target::StagedParts => true,
         };
-        if is_covered { Ok(()) } else { Err(self.not_covered(namespace).into()) }
+        if is_covered { Ok(()) } else { Err(self.describe_coverage(namespace).into()) }
     }
 
-    /// The internal namespaces are never evicted and serve all clients, so a limited token stores no data there.
-    fn check_record(&self, effect: Effect<'_>) -> Verdict {
+    /// Checks that a restricted token stores nothing in `LEASES`, and only well-formed records in `CATALOG`.
+    /// These namespaces are never evicted and serve all clients.
+    fn check_internal_data(&self, effect: Effect<'_>) -> Verdict {
         if !effect.stores || !self.is_restricted() {
             return Ok(());
         }
@@ -121,23 +146,27 @@ impl Rights {
         }
     }
 
-    /// The prefix that `key` must have; `None` if the token does not reach the namespace.
+    /// The prefix that the token requires of `key`, which may be empty. Returns `None` if the token does not
+    /// reach the namespace.
     fn prefix_for(&self, namespace: &str, key: &[u8]) -> Option<Cow<'_, [u8]>> {
         let prefix = &self.record.prefix[..];
         if namespace != CATALOG || !self.is_restricted() {
             return self.reaches(namespace).then_some(prefix.into());
         }
-        // In the catalog, a token covers the records of the tables that it covers whole.
-        let (namespace, _) = split_catalog_key(key)?;
-        self.reaches(namespace).then(|| catalog_key(namespace, prefix).into())
+        // A key of the catalog consists of a table's namespace and the start of the table's keys. So a token
+        // covers the records of those tables that it covers whole.
+        let (table_namespace, _) = split_catalog_key(key)?;
+        self.reaches(table_namespace).then(|| catalog_key(table_namespace, prefix).into())
     }
 
-    /// Names the keys that the token covers, not those that were requested, which the caller already knows.
+    /// The refusal for a target in `namespace`. It names the keys that the token covers, because the client
+    /// already knows which keys it has requested.
     #[cold]
-    fn not_covered(&self, namespace: &str) -> String {
-        let keys = match self.record.prefix.is_empty() {
-            true => "keys".to_owned(),
-            false => format!("keys that begin with {}", escape_key(&self.record.prefix)),
+    fn describe_coverage(&self, namespace: &str) -> String {
+        let keys = if self.record.prefix.is_empty() {
+            "keys".to_owned()
+        } else {
+            format!("keys that begin with {}", escape_key(&self.record.prefix))
         };
         match self.record.namespace.as_deref() {
             None if namespace == TOKENS => "lacks the scope admin, which this namespace needs".to_owned(),
@@ -149,13 +178,15 @@ impl Rights {
     }
 }
 
-/// Whether no key can lie between these bounds. A cursor at the edge of its range asks for such a one.
-fn is_empty(start: Bound<&[u8]>, end: Bound<&[u8]>) -> bool {
+/// Whether no key can lie between these bounds. A cursor at the edge of its range asks for such an empty
+/// range.
+fn is_empty_range(start: Bound<&[u8]>, end: Bound<&[u8]>) -> bool {
     match (start, end) {
         (Bound::Included(first), Bound::Included(last)) => first > last,
         (Bound::Included(start) | Bound::Excluded(start), Bound::Included(end) | Bound::Excluded(end)) => {
             start >= end
         }
+        // One side is unbounded. No key lies before the empty key.
         (_, end) => matches!(end, Bound::Excluded([])),
     }
 }
@@ -163,11 +194,19 @@ fn is_empty(start: Bound<&[u8]>, end: Bound<&[u8]>) -> bool {
 /// Whether all keys from `start` to `end` begin with `prefix`.
 fn is_within(start: &[u8], end: Bound<&[u8]>, prefix: &[u8]) -> bool {
     let ends_within = match end {
+        // Only a prefix of 0xff bytes, or an empty prefix, has no key after its own keys.
         Bound::Unbounded => prefix.iter().all(|byte| *byte == u8::MAX),
         Bound::Included(last) => last.starts_with(prefix),
-        Bound::Excluded(next) => next.starts_with(prefix) || end == KeyRange::prefix(prefix).as_slices().1,
+        Bound::Excluded(next) => next.starts_with(prefix) || is_end_of_prefix(end, prefix),
     };
     start.starts_with(prefix) && ends_within
+}
+
+/// Whether `end` is the bound just after all keys with `prefix`, as the excluded `ac` is for `ab`.
+fn is_end_of_prefix(end: Bound<&[u8]>, prefix: &[u8]) -> bool {
+    let range = KeyRange::prefix(prefix);
+    let (_, prefix_end) = range.as_slices();
+    end == prefix_end
 }
 
 #[cfg(test)]
