@@ -1,5 +1,12 @@
 //! The connections of all ports, and the one memory budget that they share.
 //!
+//! Each connection has an `Account`, which describes it for operators and can close it. Before a port reads a
+//! request or keeps a reply, it takes a `Reservation` of that size from the account. The reservation counts
+//! against the budget until it is dropped. If the budget is full, a call waits and is then refused, and the
+//! server disconnects clients that hold memory without making progress.
+//!
+//! The sections after the table of files give the exact rules.
+//!
 //! | file | contents |
 //! | --- | --- |
 //! | `account` | one connection: its client, its figures, and its end |
@@ -7,7 +14,7 @@
 //! | `running` | counts the calls that a shutdown waits for |
 //! | `budget` | the budget, and reservations of it |
 //! | `requests`, `replies` | count the messages of gRPC, on every port |
-//! | `calls` | counts the messages of the stream `Exchange`, and refuses single calls |
+//! | `calls` | counts the messages of `Exchange`, the stream of Pentad's client, and refuses single calls |
 //! | `reader`, `cost` | read a message, and estimate its memory once it is decoded |
 //! | `long_work` | keeps large calls off the workers of the runtime |
 //!
@@ -25,6 +32,8 @@
 //! | a call, a key of a read, or a range of a turn | 256 |
 //! | an argument of a Redis request that arrives in several reads | 384 |
 //!
+//! The size of a call and the memory of its connection decide what happens when the budget is full:
+//!
 //! | call | when memory is short |
 //! | --- | --- |
 //! | up to 4 KiB, or on a connection that holds up to 64 KiB | never waits |
@@ -34,15 +43,15 @@
 //!
 //! A refused call has had no effect. A Redis connection ends after a refused request, because the server has
 //! not read it. Pentad's own client keeps its stream, and repeats the refused calls while it has time. Only a
-//! refused message with hundreds of reads of snapshots can end the stream. If 6 MiB of requests already wait on
-//! a gRPC connection, the server refuses further large ones at once.
+//! refused message with hundreds of reads of snapshots can end the stream. If 6 MiB of requests already wait
+//! on a gRPC connection, the server refuses further large ones at once.
 //!
 //! A client *stalls* if the server has waited 2 s for it to send or read 2 MiB, or an eighth of its pending
-//! bytes. While other calls lack memory, the server disconnects stalled clients, largest first, until they hold
-//! an eighth of the budget. It may have applied their unanswered writes. With a full budget, a Redis subscriber
-//! may lag by only 1 MiB.
+//! bytes. While other calls lack memory, the server disconnects stalled clients, largest first, until the
+//! remaining stalled clients hold at most an eighth of the budget. The unanswered writes of a disconnected
+//! client may have been applied. With a full budget, a Redis subscriber may lag by only 1 MiB.
 //!
-//! The process needs this memory beside the bound:
+//! The budget does not count the following memory, which the process needs in addition:
 //!
 //! | memory | size |
 //! | --- | --- |
@@ -60,23 +69,26 @@
 //!
 //! # Overload
 //!
-//! A call stays with a busy leader until its deadline. After 3 s, Pentad's client moves it only if the node no
-//! longer reports its status, or another node leads. A write beyond 63 MiB and a stream have the deadline for
-//! each of their pieces.
+//! A call stays with a busy leader until its deadline. After 3 s, Pentad's client moves the call to another
+//! node only if the busy node no longer reports its status, or another node leads. For a write beyond 63 MiB
+//! and for a stream, the deadline applies to each piece.
 //!
-//! A backlog waits in two queues. Both refuse a call as overloaded, with a known outcome, and the client tries
-//! again while it has time. It repeats such a write only in the first three quarters of the deadline.
+//! Calls that the server cannot take yet wait in two queues. Both queues refuse a call as overloaded, which
+//! means that the call has had no effect. The client then tries again while it has time, but it repeats a
+//! write only in the first three quarters of the deadline.
 //!
 //! | queue | lets pass | refuses a call after |
 //! | --- | --- | --- |
 //! | in the client | 4,096 calls to one node | three quarters of its time |
 //! | in the server, before the log | 4,096 writes, and 256 of one client | half of its remaining time |
 //!
-//! A write counts once more for every 16 operations and every 64 KiB, up to 64 times.
+//! A large write counts as several writes: once more for every 16 operations and every 64 KiB, up to 64
+//! times.
 //!
 //! - The clients of Redis, etcd and d-engine count as one client in the queue before the log.
-//! - A turn waits for earlier writes to its keys, even if they are still in that queue.
-//! - The calls of one client share a stream, so they wait behind its call that waits for memory.
+//! - A *turn*, with which a transaction makes other writers of its keys wait, begins only after the earlier
+//!   writes to those keys, even if they are still in that queue.
+//! - The calls of one client share a stream. If one call waits for memory, the later calls wait behind it.
 //! - Three steps occupy a thread that answers calls: the first checksum of a long value, skipping the dead or
 //!   newer versions between two rows, and reading one commit of the batch log.
 
