@@ -1,5 +1,12 @@
 //! `Account`: the figures of one connection, and the switch that closes it.
 //!
+//! The server makes an account for each connection on any port. The account serves four purposes:
+//!
+//! - It counts the connection's memory and traffic, from which the server finds clients that stall.
+//! - Its `Activity` describes the connection for operators, as in `CLIENT LIST`.
+//! - It logs slow calls, and the locks of exclusive transactions that the client holds for long.
+//! - Any task can end the connection with `Account::close`.
+//!
 //! Invariant: a closed account stays closed, and every read and write of its connection fails.
 
 use std::collections::BTreeMap;
@@ -26,23 +33,28 @@ const AUTHENTICATION_MAX: Duration = Duration::from_secs(10);
 const SLOW_CALL_MIN: Duration = Duration::from_secs(1);
 /// The log names the holder of a lock at this age, and each time the age has doubled.
 const LONG_LOCK_MIN: Duration = Duration::from_secs(5);
-/// A client of gRPC chooses the name of its call.
+/// A longer name of a call is cut, because a client of gRPC can choose any name.
 const CALL_NAME_BYTES_MAX: usize = 64;
 
 pub struct Account {
+    /// The accounts of the whole server, with their shared memory budget.
     pub(super) all: Arc<Accounts>,
     id: u64,
     /// The address of the client, and the address of the port; `None` for the server's own account.
     addresses: Option<(SocketAddr, SocketAddr)>,
     activity: Mutex<Activity>,
+    /// The sum of the connection's reservations of memory.
     pub(super) held_bytes: AtomicUsize,
-    /// The part of `held_bytes` that only the client can free.
+    /// The part of `held_bytes` that only the client can free, by sending the rest of a request or reading a
+    /// reply.
     pub(super) awaited_bytes: AtomicUsize,
-    /// The part of the connection's HTTP/2 window that waiting requests may still fill.
+    /// One permit for each byte of the connection's HTTP/2 window that requests may still fill while they
+    /// wait for memory.
     pub(super) window: Semaphore,
     pub(crate) received_bytes: AtomicU64,
     pub(crate) sent_bytes: AtomicU64,
     is_closed: AtomicBool,
+    /// Wakes the tasks that wait in `closed`.
     closing: Notify,
     /// Wakes the task that reads and writes the socket when the account is closed.
     transport: AtomicWaker,
@@ -55,6 +67,7 @@ pub struct Activity {
     /// The id of the last valid token or certificate: empty for full access, `None` before the first.
     pub user: Option<String>,
     pub opened: Instant,
+    /// The name of the last call that has ended.
     pub last_call: String,
     pub last_call_ended: Instant,
     pub calls: u64,
@@ -63,7 +76,7 @@ pub struct Activity {
     pub name: String,
     pub database: String,
     pub subscriptions: usize,
-    /// The locks of its exclusive transactions, by their ids.
+    /// The locks of the client's exclusive transactions, by their ids.
     locks: BTreeMap<u64, HeldLock>,
 }
 
@@ -71,13 +84,15 @@ pub struct Activity {
 struct HeldLock {
     namespaces: Vec<String>,
     since: Instant,
-    /// The next line of the log is due at this age.
+    /// The next warning in the log is due when the lock has this age.
     warning_age: Duration,
-    /// A client asks about its lock twice per second, but may release it on another connection.
+    /// When the client last renewed the lock, which it does twice per second.
     confirmed: Instant,
 }
 
 impl HeldLock {
+    /// Whether the lock may still be held. The client may release it on another connection, which this
+    /// account does not see. So a lock counts as ended once the client has stopped renewing it.
     fn is_current(&self) -> bool {
         self.confirmed.elapsed() < Claim::SERVED_LENGTH_MAX
     }
@@ -135,10 +150,12 @@ impl Account {
         self.id
     }
 
+    /// The address of the client.
     pub fn peer(&self) -> Option<SocketAddr> {
         self.addresses.map(|(peer, _)| peer)
     }
 
+    /// The address of the port.
     pub fn local(&self) -> Option<SocketAddr> {
         self.addresses.map(|(_, local)| local)
     }
@@ -160,22 +177,25 @@ impl Account {
         self.activity.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Measures calls that run together, until the result is dropped. So a call counts even if its client gives up.
+    /// Measures `count` calls that run together under `name`, until the returned guard is dropped. So a call
+    /// is recorded even if its client gives up. A shutdown waits for the guard.
     pub fn begin_call<'a>(&'a self, name: &'a str, count: u64) -> impl Sized + 'a {
         RunningCall { account: self, name, count, begun: Instant::now(), _counted: self.all.running.begin() }
     }
 
-    fn record_calls(&self, call: &str, count: u64, begun: Instant) {
+    /// Records calls that have just ended, and logs them if they were slow.
+    fn record_calls(&self, call_name: &str, count: u64, begun: Instant) {
         let now = Instant::now();
         let mut activity = self.activity();
         activity.calls += count;
         activity.last_call_ended = now;
-        let call = &call[..call.floor_char_boundary(CALL_NAME_BYTES_MAX)];
+        let call = &call_name[..call_name.floor_char_boundary(CALL_NAME_BYTES_MAX)];
         call.clone_into(&mut activity.last_call);
         if now - begun < SLOW_CALL_MIN {
             return;
         }
         activity.slow_calls += 1;
+        // The whole server logs at most one slow call per second.
         let Some(total) = self.all.count_slow_call(now) else { return };
         let Activity { protocol, user, name, .. } = activity.clone();
         drop(activity);
@@ -192,6 +212,7 @@ impl Account {
         );
     }
 
+    /// Records that the client has got the lock `id` on `namespaces`, and forgets the locks that have ended.
     pub(crate) fn add_lock(&self, id: u64, namespaces: Vec<String>) {
         let since = Instant::now();
         let locks = &mut self.activity().locks;
@@ -203,6 +224,8 @@ impl Account {
         self.activity().locks.remove(&id);
     }
 
+    /// Records that the client has renewed the lock `id`. Logs a warning if the lock has reached its
+    /// `warning_age`.
     pub(crate) fn confirm_lock(&self, id: u64) {
         let mut activity = self.activity();
         let Some(lock) = activity.locks.get_mut(&id) else { return };
@@ -225,6 +248,8 @@ impl Account {
         );
     }
 
+    /// Records that the client was admitted with the token or certificate `user`, which is empty for full
+    /// access.
     pub(crate) fn authenticate(&self, user: &str) {
         user.clone_into(self.activity().user.get_or_insert_default());
     }
@@ -258,14 +283,16 @@ impl Account {
         self.is_closed.load(SeqCst)
     }
 
+    /// Waits until the account is closed.
     pub(crate) async fn closed(&self) {
+        // The future is made before the check, so that it notices a `close` in between.
         let closing = self.closing.notified();
         if !self.is_closed() {
             closing.await;
         }
     }
 
-    /// Fails once the account is closed, and wakes the task of the connection then.
+    /// Fails if the account is closed. It also registers the calling task, so that a later `close` wakes it.
     pub(crate) fn check_open(&self, context: &Context<'_>) -> io::Result<()> {
         self.transport.register(context.waker());
         if self.is_closed() { Err(io::ErrorKind::ConnectionAborted.into()) } else { Ok(()) }
@@ -278,11 +305,13 @@ impl std::fmt::Debug for Account {
     }
 }
 
+/// The guard that `Account::begin_call` returns.
 struct RunningCall<'a> {
     account: &'a Account,
     name: &'a str,
     count: u64,
     begun: Instant,
+    /// Makes a shutdown wait for the call; `None` if the shutdown began first.
     _counted: Option<Counted<'a>>,
 }
 

@@ -1,19 +1,25 @@
 //! The memory budget for the requests and replies of all clients.
 //!
 //! Each connection has an `Account`, and holds its part of the budget as `Reservation`s. A port reserves a
-//! request before it reads it. The service `Keys` then counts the repeated fields of the encoded message, and
-//! reserves their memory before it decodes them. If either step fails on the stream `Exchange`, the server
-//! reads only the numbers of the calls, and refuses each. Short calls for views and turns still run.
+//! request before it reads it, and reserves the memory of the decoded request before it decodes it. The size
+//! of a reply is known only after the work. So a unary read, a Redis job and an etcd transaction reserve
+//! their reply before any commit. If it does not fit, they drop the reply, wait for the memory, and run
+//! again.
 //!
-//! The size of a reply is known only after the work, so a unary read, a Redis job and an etcd transaction
-//! reserve it before any commit. If it does not fit, they drop the reply, wait, and run again. The streams of
-//! `Keys` frame their own messages, because tonic keeps a buffer of the longest one.
+//! A reservation that wants to grow tries these ways in order:
+//!
+//! 1. If it is small, or its connection holds very little, it grows at once, even beyond the budget.
+//! 2. If its connection holds at most `LIGHT_BYTES_MAX`, it skips the queue and may fill the whole budget. An
+//!    urgent reply also skips the queue, and may fill seven eighths.
+//! 3. Otherwise it waits in the queue. At the head of the queue it may fill three quarters of the budget.
+//! 4. If that is not enough, it becomes the *overdraft*, which the budget does not count. If another
+//!    reservation is the overdraft already, it goes on waiting.
 //!
 //! Invariants:
 //! - A small call never waits, and large calls leave a quarter of the budget to connections that hold little.
 //! - Other calls wait in order, and for at most [`WAIT_MAX`].
-//! - One reservation at a time may lie outside of the budget: the *overdraft*. So a call of any size can run, and
-//!   half-received requests cannot deadlock.
+//! - Only one reservation at a time is the overdraft. With it a call of any size can run, and half-received
+//!   requests cannot deadlock.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -34,9 +40,12 @@ use crate::telemetry::Reason;
 const SMALL_BYTES_MAX: usize = 4 << 10;
 /// Every connection may hold this much, however full the budget is.
 pub(super) const ALLOWANCE_BYTES: usize = 64 << 10;
-/// A connection that holds no more skips the queue, and may use the last quarter of the budget.
+/// A connection that holds at most this much skips the queue, and may use the last quarter of the budget.
 const LIGHT_BYTES_MAX: usize = 4 << 20;
+/// A call that has waited this long for memory is refused.
 const WAIT_MAX: Duration = Duration::from_secs(10);
+/// The value of `Budget::overdrawn_by` while there is no overdraft. The ids of accounts begin at 1.
+const NO_ACCOUNT: u64 = 0;
 /// How often a waiting call checks whether its connection may skip the queue by now.
 pub(super) const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -45,22 +54,24 @@ pub(super) struct Budget {
     pub(super) bytes_max: usize,
     /// The reserved bytes, without the overdraft.
     pub(super) used: AtomicUsize,
-    /// The id of the connection with the overdraft, or 0.
+    /// The id of the connection with the overdraft, or `NO_ACCOUNT`.
     pub(super) overdrawn_by: AtomicU64,
     /// Whether a call has lacked memory since the last search for stalled clients.
     pub(super) was_short: AtomicBool,
-    /// The first waiter holds this lock, and only it listens to `released`.
+    /// This fair lock is the queue of waiting calls. The call at the head of the queue holds it.
     queue: Mutex<()>,
+    /// Notified when a reservation shrinks. Only the call at the head of the queue listens.
     released: Notify,
 }
 
 impl Budget {
+    /// A budget of `bytes_max`, but at least as large as the longest message.
     pub(super) fn new(bytes_max: usize) -> Self {
         Self { bytes_max: bytes_max.max(MESSAGE_BYTES_MAX), ..Self::default() }
     }
 
     /// Adds `bytes` to the used bytes, unless the sum would exceed `limit`. Returns whether they were added.
-    fn take(&self, bytes: usize, limit: usize) -> bool {
+    fn try_add(&self, bytes: usize, limit: usize) -> bool {
         let sum = |used: usize| used.checked_add(bytes).filter(|sum| *sum <= limit);
         self.used.try_update(SeqCst, SeqCst, sum).is_ok()
     }
@@ -76,15 +87,16 @@ impl Budget {
 enum Source {
     Budget,
     Overdraft,
-    /// Nowhere, because another reservation covers them.
+    /// Nowhere, because another reservation covers them. All receivers of a published message share its
+    /// bytes.
     Shared,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Priority {
     Normal,
-    /// For replies that have to leave before their stream frees its requests. They skip the queue, and may use half
-    /// of the last quarter.
+    /// For replies that have to leave before their stream frees the memory of its requests. They skip the
+    /// queue, and may use half of the last quarter of the budget.
     Urgent,
 }
 
@@ -95,6 +107,8 @@ pub struct Reservation {
     bytes: usize,
     source: Source,
     pub(super) priority: Priority,
+    /// Whether only the client can free the memory. The bytes then also count in the account's
+    /// `awaited_bytes`.
     awaits_client: bool,
 }
 
@@ -150,11 +164,12 @@ impl Reservation {
         self.bytes
     }
 
-    /// Says whether only the client can free the memory, by sending or by reading.
+    /// Says whether only the client can free the memory, by sending or by reading. The server may disconnect
+    /// a client that stalls with such memory.
     pub fn set_awaits_client(&mut self, awaits_client: bool) {
         match (self.awaits_client, awaits_client) {
-            (false, true) => adjust(&self.account.awaited_bytes, 0, self.bytes),
-            (true, false) => adjust(&self.account.awaited_bytes, self.bytes, 0),
+            (false, true) => replace_term(&self.account.awaited_bytes, 0, self.bytes),
+            (true, false) => replace_term(&self.account.awaited_bytes, self.bytes, 0),
             _ => {}
         }
         self.awaits_client = awaits_client;
@@ -165,13 +180,14 @@ impl Reservation {
         let budget = &self.account.all.budget;
         let shrinks = bytes < self.bytes;
         match self.source {
-            Source::Budget => adjust(&budget.used, self.bytes, bytes),
+            Source::Budget => replace_term(&budget.used, self.bytes, bytes),
             Source::Overdraft if shrinks => {
-                // The overdraft ends as soon as the remaining bytes fit into the budget.
+                // The overdraft ends as soon as the remaining bytes fit into the budget. A remainder within
+                // the allowance of a connection always fits.
                 let limit = if bytes <= ALLOWANCE_BYTES { usize::MAX } else { budget.large_bytes_max() };
-                if budget.take(bytes, limit) {
+                if budget.try_add(bytes, limit) {
                     self.source = Source::Budget;
-                    budget.overdrawn_by.store(0, SeqCst);
+                    budget.overdrawn_by.store(NO_ACCOUNT, SeqCst);
                 }
             }
             Source::Overdraft | Source::Shared => {}
@@ -179,16 +195,19 @@ impl Reservation {
         if shrinks {
             budget.released.notify_one();
         }
-        self.record(bytes);
+        self.update_account(bytes);
     }
 
-    /// Sets the size, if that needs no wait.
+    /// Sets the size if that needs no wait, and returns whether it did.
     pub fn try_resize(&mut self, bytes: usize) -> bool {
         if self.try_skipping_queue(bytes) {
             return true;
         }
         let has_waiters = self.account.all.budget.queue.try_lock().is_err();
-        !has_waiters && self.try_at_head_of_queue(bytes)
+        if has_waiters {
+            return false;
+        }
+        self.try_at_head_of_queue(bytes)
     }
 
     /// Waits until the budget allows this size. Fails with `Overloaded` if that takes too long.
@@ -196,21 +215,29 @@ impl Reservation {
         if self.try_resize(bytes) {
             return Ok(());
         }
-        // A task waits, because a caller that stops polling would block the queue. The set aborts it with the caller.
+        // The reservation moves into a task of its own for the wait. If the caller itself waited and then
+        // stopped polling, it would block the whole queue. If the caller is dropped, the `JoinSet` aborts the
+        // task.
         let mut waiting = std::mem::replace(self, self.account.reservation());
         let mut task = JoinSet::new();
-        task.spawn(async move { (waiting.wait(bytes).await, waiting) });
+        task.spawn(async move {
+            let result = waiting.wait(bytes).await;
+            (result, waiting)
+        });
         let Some(Ok((result, reservation))) = task.join_next().await else { return Err(stopped()) };
         *self = reservation;
         result
     }
 
+    /// Waits in the queue until the reservation has grown to `bytes`, or `WAIT_MAX` has passed.
     async fn wait(&mut self, bytes: usize) -> Result<()> {
         let all = Arc::clone(&self.account.all);
         let deadline = Instant::now() + WAIT_MAX;
         let mut queued = pin!(all.budget.queue.lock());
+        // `Some` once this call is at the head of the queue.
         let mut queue_lock = None;
         while Instant::now() < deadline {
+            // Try again on reaching the head, after a release while at the head, and at regular intervals.
             tokio::select! {
                 lock = &mut queued, if queue_lock.is_none() => queue_lock = Some(lock),
                 () = all.budget.released.notified(), if queue_lock.is_some() => {}
@@ -227,49 +254,59 @@ impl Reservation {
         Err(self.account.refuse_for_memory())
     }
 
-    /// Grows the reservation ahead of the waiting calls. Only small calls, connections that hold little, and urgent
-    /// replies may do so. Shrinking always succeeds, and so does a reservation that lies outside of the budget.
+    /// Grows the reservation ahead of the waiting calls. Only small calls, connections that hold little, and
+    /// urgent replies may do so. Shrinking always succeeds, and so does a reservation that lies outside of
+    /// the budget.
     fn try_skipping_queue(&mut self, bytes: usize) -> bool {
         let budget = &self.account.all.budget;
-        let more = bytes.saturating_sub(self.bytes);
-        let held = self.account.held_bytes().saturating_add(more);
-        if more == 0 || bytes <= SMALL_BYTES_MAX || held <= ALLOWANCE_BYTES || self.source != Source::Budget {
+        let added_bytes = bytes.saturating_sub(self.bytes);
+        let connection_bytes = self.account.held_bytes().saturating_add(added_bytes);
+        let is_small = bytes <= SMALL_BYTES_MAX || connection_bytes <= ALLOWANCE_BYTES;
+        let is_outside_budget = self.source != Source::Budget;
+        if added_bytes == 0 || is_small || is_outside_budget {
             self.set(bytes);
             return true;
         }
-        let limit = match self.priority {
-            _ if held <= LIGHT_BYTES_MAX => budget.bytes_max,
-            Priority::Urgent => budget.bytes_max / 8 * 7,
-            Priority::Normal => return false,
+        let limit = if connection_bytes <= LIGHT_BYTES_MAX {
+            budget.bytes_max
+        } else if self.priority == Priority::Urgent {
+            budget.bytes_max / 8 * 7
+        } else {
+            return false;
         };
-        if !budget.take(more, limit) {
+        if !budget.try_add(added_bytes, limit) {
             return false;
         }
-        self.record(bytes);
+        self.update_account(bytes);
         true
     }
 
-    /// Grows the reservation of a call that has no waiting call ahead of it. If the budget has no room, the reservation
-    /// becomes the overdraft, unless another reservation is the overdraft already.
+    /// Grows the reservation of a call that has no waiting call ahead of it. If the budget has no room, the
+    /// reservation becomes the overdraft, unless another reservation is the overdraft already.
     fn try_at_head_of_queue(&mut self, bytes: usize) -> bool {
         let budget = &self.account.all.budget;
-        if !budget.take(bytes - self.bytes, budget.large_bytes_max()) {
-            if budget.overdrawn_by.compare_exchange(0, self.account.id(), SeqCst, SeqCst).is_err() {
+        let fits = budget.try_add(bytes - self.bytes, budget.large_bytes_max());
+        if !fits {
+            let overdraft =
+                budget.overdrawn_by.compare_exchange(NO_ACCOUNT, self.account.id(), SeqCst, SeqCst);
+            if overdraft.is_err() {
                 budget.was_short.store(true, SeqCst);
                 return false;
             }
+            // The bytes that were reserved so far leave the budget too.
             self.source = Source::Overdraft;
-            adjust(&budget.used, self.bytes, 0);
+            replace_term(&budget.used, self.bytes, 0);
         }
-        self.record(bytes);
+        self.update_account(bytes);
         true
     }
 
-    /// Updates the figures of the account.
-    fn record(&mut self, bytes: usize) {
-        adjust(&self.account.held_bytes, self.bytes, bytes);
+    /// Stores the new size, in this reservation and in the figures of its account. The caller updates the
+    /// budget.
+    fn update_account(&mut self, bytes: usize) {
+        replace_term(&self.account.held_bytes, self.bytes, bytes);
         if self.awaits_client {
-            adjust(&self.account.awaited_bytes, self.bytes, bytes);
+            replace_term(&self.account.awaited_bytes, self.bytes, bytes);
         }
         self.bytes = bytes;
     }
@@ -281,8 +318,9 @@ impl Drop for Reservation {
     }
 }
 
-/// Replaces one term of a sum.
-fn adjust(sum: &AtomicUsize, old: usize, new: usize) {
+/// Replaces the term `old` of a sum by `new`. The difference wraps around, so that one addition can also
+/// subtract.
+fn replace_term(sum: &AtomicUsize, old: usize, new: usize) {
     if old != new {
         sum.fetch_add(new.wrapping_sub(old), SeqCst);
     }

@@ -1,6 +1,12 @@
 //! Estimates the memory of a request of the service `Keys` before the server decodes it.
 //!
-//! A short put has 17 bytes in its message, and takes about 450 until its commit ends.
+//! A decoded request can be far larger than its message. A short put has 17 bytes in the message, and takes
+//! about 450 until its commit ends. So the server first counts the items in the encoded message, and reserves
+//! a fixed amount for each.
+//!
+//! The constants below mirror the protobuf schema as a tree of `Cost`s: one for each type of message that
+//! repeats, or that contains a repeated field. `Cost::estimate` walks the encoded message along that tree.
+//! For example, a write with two conditions and three operations costs `5 * OPERATION_BYTES`.
 
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 
@@ -11,29 +17,41 @@ const ITEM_BYTES: usize = 256;
 
 /// The memory for a type of message, beside its encoded bytes.
 pub(super) struct Cost {
+    /// The cost of the message itself, without its fields.
     bytes: usize,
-    /// The fields that repeat or contain repeated fields, by their numbers.
+    /// The fields that repeat or contain repeated fields: the field's number, and the cost of each
+    /// occurrence.
     fields: &'static [(u32, Cost)],
 }
 
 const OPERATION: Cost = Cost { bytes: OPERATION_BYTES, fields: &[] };
 const ITEM: Cost = Cost { bytes: ITEM_BYTES, fields: &[] };
+/// `Write`: 1 is `conditions`, and 2 is `operations`.
 const WRITE: Cost = Cost::of_fields(&[(1, OPERATION), (2, OPERATION)]);
+/// `WriteRequest`: 1 is `write`.
 const WRITE_REQUEST: Cost = Cost::of_fields(&[(1, WRITE)]);
-/// `GetMultiRequest` and `ViewLookups`.
+/// `GetMultiRequest` and `ViewLookups`: 1 is the list of keys.
 const LOOKUPS: Cost = Cost::of_fields(&[(1, ITEM)]);
+/// `WithinRequest`: 3 is `get_multi`.
 const WITHIN_REQUEST: Cost = Cost::of_fields(&[(3, LOOKUPS)]);
+/// `ViewRequest`: 9 is `lookups`.
 const VIEW_REQUEST: Cost = Cost::of_fields(&[(9, LOOKUPS)]);
+/// `ViewCall`: 2 is `request`.
 const VIEW_CALL: Cost = Cost::of_fields(&[(2, VIEW_REQUEST)]);
+/// `TurnKeys`: 2 is `ranges`.
 const TURN_KEYS: Cost = Cost { bytes: ITEM_BYTES, fields: &[(2, ITEM)] };
+/// `TurnRequest`: 2 is `ranges`, and 4 is `others`.
 const TURN_REQUEST: Cost = Cost::of_fields(&[(2, ITEM), (4, TURN_KEYS)]);
+/// `Call`: the fields are `write`, `get_multi`, `within`, `view` and `turn`.
 const CALL: Cost = Cost {
     bytes: ITEM_BYTES,
     fields: &[(3, WRITE_REQUEST), (5, LOOKUPS), (11, WITHIN_REQUEST), (13, VIEW_CALL), (14, TURN_REQUEST)],
 };
+/// `Calls`, a message of the stream `Exchange`: 1 is `calls`.
 pub(super) const CALLS: Cost = Cost::of_fields(&[(1, CALL)]);
 
 impl Cost {
+    /// The cost of a message that costs nothing itself.
     const fn of_fields(fields: &'static [(u32, Self)]) -> Self {
         Self { bytes: 0, fields }
     }
@@ -52,8 +70,8 @@ impl Cost {
     pub(super) fn estimate(&self, mut message: &[u8]) -> usize {
         let mut bytes = self.bytes;
         while !self.fields.is_empty() && !message.is_empty() {
-            let Some(more) = self.take_field(&mut message) else { break };
-            bytes = bytes.saturating_add(more);
+            let Some(field_bytes) = self.take_field(&mut message) else { break };
+            bytes = bytes.saturating_add(field_bytes);
         }
         bytes
     }
@@ -61,12 +79,16 @@ impl Cost {
     /// Removes the next field from `message`, and returns its cost. `None` if the field is malformed.
     fn take_field(&self, message: &mut &[u8]) -> Option<usize> {
         let (number, wire_type) = decode_key(message).ok()?;
-        match self.fields.iter().find(|(listed, _)| *listed == number) {
+        match self.fields.iter().find(|(field_number, _)| *field_number == number) {
             Some((_, cost)) if wire_type == WireType::LengthDelimited => {
                 let length = usize::try_from(decode_varint(message).ok()?).ok()?;
                 Some(cost.estimate(message.split_off(..length)?))
             }
-            _ => skip_field(wire_type, number, message, DecodeContext::default()).ok().map(|()| 0),
+            // Any other field costs nothing.
+            _ => {
+                skip_field(wire_type, number, message, DecodeContext::default()).ok()?;
+                Some(0)
+            }
         }
     }
 }
@@ -91,6 +113,9 @@ mod tests {
             view_request::Kind::Lookups(wire::ViewLookups { lookups: three(), ..Default::default() });
         let view = wire::ViewRequest { kind: Some(lookups), ..Default::default() };
         let others = vec![wire::TurnKeys { ranges: three(), ..Default::default() }];
+
+        // Each kind of call, with the cost of its fields. The write has 3 conditions and 3 operations. The
+        // turn has 3 ranges, and one entry in `others` with 3 more.
         for (kind, bytes) in [
             (write.into(), 6 * OPERATION_BYTES),
             (Kind::GetMulti(get), 3 * ITEM_BYTES),
@@ -98,9 +123,11 @@ mod tests {
             (Kind::View(wire::ViewCall { consistency: 1, request: Some(view) }), 3 * ITEM_BYTES),
             (Kind::Turn(wire::TurnRequest { ranges: three(), others, ..Default::default() }), 7 * ITEM_BYTES),
         ] {
+            // The message has the call twice, and each call also costs one item itself.
             let calls = vec![wire::Call { number: 1, timeout_ms: 1, kind: Some(kind) }; 2];
             let message = wire::Calls { calls, ..Default::default() }.encode_to_vec();
             assert_eq!(CALLS.estimate(&message), 2 * (ITEM_BYTES + bytes));
+            // Without the last byte, the second call is malformed and does not count.
             assert_eq!(CALLS.estimate(&message[..message.len() - 1]), ITEM_BYTES + bytes);
         }
     }

@@ -1,4 +1,15 @@
-//! Sends the replies of gRPC and HTTP within the budget.
+//! Sends the replies of gRPC and HTTP within the memory budget.
+//!
+//! A port passes each response through `Account::send`. The memory of the response is reserved in one of
+//! three ways:
+//!
+//! - A unary handler reserves its reply itself, for example with `Account::read`. The reservation travels to
+//!   `send` in the extensions of the response.
+//! - `Account::stream` encodes the messages of a stream itself, and waits for the memory of each frame. The
+//!   finished body travels to `send` in the extensions too.
+//! - Any other frame is counted once it exists, by `CountedBody`.
+//!
+//! In each case, `Reservation::attach` ties the reservation to the outgoing bytes.
 //!
 //! Invariant: the bytes of a reply stay reserved until the transport has written or dropped them.
 
@@ -23,8 +34,11 @@ use super::{Account, Priority, Reservation, off_workers};
 
 /// Short messages that are ready together share a frame of about this size.
 const FRAME_BYTES: usize = 32 << 10;
+/// The first byte of the prefix of a gRPC message that is not compressed.
+const UNCOMPRESSED: u8 = 0;
 
-/// Carries a value through the extensions of a request or a response, which have to be `Clone` and `Sync`.
+/// Carries any value through the extensions of a request or a response. Extensions have to be `Clone` and
+/// `Sync`, so the value sits behind an `Arc` and a `Mutex`.
 pub(crate) struct Extension<T>(Arc<Mutex<Option<T>>>);
 
 impl<T> Clone for Extension<T> {
@@ -39,10 +53,12 @@ impl<T: Send + 'static> Extension<T> {
     }
 
     pub(crate) fn take(extensions: &mut http::Extensions) -> Option<T> {
-        extensions.remove::<Self>()?.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+        let Self(slot) = extensions.remove::<Self>()?;
+        slot.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 }
 
+/// The owner of outgoing bytes. Dropping it releases their reservation.
 struct ReservedBytes {
     bytes: Bytes,
     _reservation: Reservation,
@@ -61,7 +77,8 @@ impl Reservation {
         Bytes::from_owner(ReservedBytes { bytes, _reservation: self })
     }
 
-    /// Hands the reservation for the message of a response on to [`Account::send`].
+    /// Stores this reservation in `response`, where [`Account::send`] finds it and uses it for the encoded
+    /// message.
     pub fn cover<T>(self, mut response: tonic::Response<T>) -> tonic::Response<T> {
         Extension::put(response.extensions_mut(), self);
         response
@@ -69,7 +86,8 @@ impl Reservation {
 }
 
 impl Account {
-    /// Runs a read, and reserves its reply. If the budget has no room, it drops the reply, waits, and reads again.
+    /// Runs a read, and reserves its reply. If the budget has no room, it drops the reply, waits, and reads
+    /// again.
     pub async fn read<T: Message, F: Future<Output = Result<tonic::Response<T>, Status>>>(
         self: &Arc<Self>,
         read: impl Fn() -> F,
@@ -85,16 +103,18 @@ impl Account {
         Ok(reservation.cover(response))
     }
 
-    /// Counts the body of a response.
+    /// Makes the body of a response count against the budget.
     pub fn send(self: &Arc<Self>, mut response: http::Response<Body>) -> http::Response<Body> {
-        if let Some(encoded) = Extension::<Body>::take(response.extensions_mut()) {
-            return response.map(|_| encoded);
+        // A response from `stream` brings its real body, which counts its own frames.
+        if let Some(stream_body) = Extension::<Body>::take(response.extensions_mut()) {
+            return response.map(|_| stream_body);
         }
         let reserved = Extension::take(response.extensions_mut());
         response.map(|body| Body::new(CountedBody { body, account: Arc::clone(self), reserved, pause: None }))
     }
 
-    /// A response whose messages bypass tonic's encoder, which would keep a buffer of the longest one.
+    /// A response whose messages bypass tonic's encoder, which would keep a buffer as large as the longest
+    /// message. Tonic gets an empty stream, and `send` replaces it with the real body.
     pub(crate) fn stream<T: Message + 'static>(
         self: &Arc<Self>,
         priority: Priority,
@@ -104,15 +124,14 @@ impl Account {
         let messages = messages.chain(stream::iter([Err(Status::ok(""))])).boxed().peekable();
         let frames =
             stream::unfold((Arc::clone(self), messages), move |(account, mut messages)| async move {
-                let frame = match messages.next().await? {
-                    Ok(first) => account.encode(priority, first, Pin::new(&mut messages)).await,
+                let encoded = match messages.next().await? {
+                    Ok(first) => account.encode_frame(priority, first, Pin::new(&mut messages)).await,
                     Err(status) => Err(status),
                 };
-                // The trailers end the body.
-                let frame = frame.map(Frame::data).or_else(|status| {
-                    let mut trailers = http::HeaderMap::new();
-                    status.add_header(&mut trailers).map(|()| Frame::trailers(trailers))
-                });
+                let frame = match encoded {
+                    Ok(bytes) => Ok(Frame::data(bytes)),
+                    Err(status) => trailers_of(&status),
+                };
                 Some((frame, (account, messages)))
             });
         let mut response = tonic::Response::new(stream::empty().boxed());
@@ -120,34 +139,44 @@ impl Account {
         response
     }
 
-    /// Encodes a message, and the short ones that are ready after it.
-    async fn encode<T: Message>(
+    /// Reserves and encodes one frame: the message `first`, and the short messages that are ready after it.
+    async fn encode_frame<T: Message>(
         self: &Arc<Self>,
         priority: Priority,
         first: T,
-        mut others: Pin<&mut stream::Peekable<BoxStream<'static, Result<T, Status>>>>,
+        mut later_messages: Pin<&mut stream::Peekable<BoxStream<'static, Result<T, Status>>>>,
     ) -> Result<Bytes, Status> {
         let length = PREFIX_BYTES + first.encoded_len();
         let mut reservation = self.reservation();
         reservation.priority = priority;
         reservation.resize(length).await?;
         let mut frame = Vec::with_capacity(length);
-        off_workers(|| length > LONG_BYTES_MIN, async { append(&mut frame, first) }).await;
+        off_workers(|| length > LONG_BYTES_MIN, async { append_message(&mut frame, first) }).await;
         let is_short =
             |next: &Result<T, Status>| next.as_ref().is_ok_and(|next| next.encoded_len() < FRAME_BYTES);
         while frame.len() < FRAME_BYTES {
-            let mut next = others.as_mut().next_if(is_short);
-            let polled = std::future::poll_fn(|context| Poll::Ready(next.poll_unpin(context))).await;
-            let Poll::Ready(Some(Ok(next))) = polled else { break };
-            append(&mut frame, next);
+            // Poll only once, so that the frame never waits for a further message.
+            let mut next_short = later_messages.as_mut().next_if(is_short);
+            let polled = std::future::poll_fn(|context| Poll::Ready(next_short.poll_unpin(context))).await;
+            let Poll::Ready(Some(Ok(message))) = polled else { break };
+            append_message(&mut frame, message);
         }
+        // The short messages are in memory already, so they are counted without a wait.
         reservation.set(frame.len());
         Ok(reservation.attach(frame.into()))
     }
 }
 
-fn append(frame: &mut Vec<u8>, message: impl Message) {
-    frame.put_u8(0);
+/// The frame that ends a body with `status`.
+fn trailers_of(status: &Status) -> Result<Frame<Bytes>, Status> {
+    let mut trailers = http::HeaderMap::new();
+    status.add_header(&mut trailers)?;
+    Ok(Frame::trailers(trailers))
+}
+
+/// Appends a message with its gRPC prefix: the flag for compression, and the length.
+fn append_message(frame: &mut Vec<u8>, message: impl Message) {
+    frame.put_u8(UNCOMPRESSED);
     frame.put_u32(u32::try_from(message.encoded_len()).expect("the streams split long messages"));
     message.encode(frame).expect("a vector grows");
 }
@@ -159,13 +188,17 @@ struct CountedBody {
     account: Arc<Account>,
     /// The reservation for the first frame, if the service has made one.
     reserved: Option<Reservation>,
+    /// The timer of the current pause, after which the body checks the budget again.
     pause: Option<Pin<Box<Sleep>>>,
 }
 
 impl CountedBody {
+    /// Whether the next frame has to wait: the budget is full, and the connection holds more than its
+    /// allowance.
     fn must_pause(&self) -> bool {
-        let is_ready = self.reserved.is_some() || self.body.size_hint().exact().is_some();
-        !is_ready && self.account.held_bytes() > ALLOWANCE_BYTES && self.account.lacks_memory()
+        // A reply that is reserved, or whose length is known, exists already. A pause would save no memory.
+        let exists_already = self.reserved.is_some() || self.body.size_hint().exact().is_some();
+        !exists_already && self.account.held_bytes() > ALLOWANCE_BYTES && self.account.lacks_memory()
     }
 }
 
@@ -182,6 +215,7 @@ impl HttpBody for CountedBody {
             ready!(pause.poll_unpin(context));
             self.pause = None;
         }
+        // Tonic encodes the message during the poll, and a long message must not block the runtime's worker.
         let is_long = self.reserved.as_ref().is_some_and(|reserved| reserved.bytes() > LONG_BYTES_MIN);
         let mut poll = || Pin::new(&mut self.body).poll_frame(context);
         let polled = if is_long { tokio::task::block_in_place(poll) } else { poll() };
