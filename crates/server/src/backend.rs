@@ -1,7 +1,17 @@
 //! `Backend`: the data behind a server, and the other servers that share it.
 //!
-//! The server checks rights, limits calls and answers all reads. The backend decides when a read may begin, and how a
-//! write becomes durable. The defaults suit a store with one copy.
+//! The server checks rights, limits calls and answers all reads. The backend decides when a read may begin,
+//! and how a write becomes durable:
+//!
+//! - For a read, the server calls [`Backend::source`]. The backend waits until its copy of the store is
+//!   recent enough, and returns it as a [`Source`]. The server then reads that copy with eventual
+//!   consistency.
+//! - For a write, the server passes the call to [`Backend::write`]. If the backend has a [`LocalWriter`],
+//!   callers in the server's process commit to that writer instead.
+//!
+//! There are three backends: for a directory, for a bucket, and for a node of a Raft cluster. Most default
+//! methods suit a store with one copy. The functions after the trait are shared by the backends and the
+//! server.
 
 use std::any::Any;
 use std::path::Path;
@@ -28,16 +38,20 @@ use crate::telemetry::Exposition;
 pub const CALL_MAX: Duration = Duration::from_secs(10);
 /// The longest timeout that a call can name. It limits how long a call can hold resources.
 pub const TIMEOUT_MAX: Duration = Duration::from_secs(300);
+/// The amount by which each commit advances the offset, apart from its keys and values.
+const COMMIT_OVERHEAD_BYTES: u64 = 16;
 
-/// Identifies an open store that another can replace, as a snapshot from the leader does.
+/// Identifies one open store of a node. A Raft snapshot from the leader replaces that store, and so begins a
+/// new generation; see [`Backend::is_replaced`]. `None` for a backend that has no such snapshots.
 pub type Generation = Option<Arc<dyn Any + Send + Sync>>;
-/// The members, and in the same order the status of each that answers.
+/// The list of members, and their statuses in the same order. A member that does not answer has `None`.
 pub type Members = (wire::MembersResponse, Vec<Option<wire::StatusResponse>>);
 
-/// A keyspace for eventual reads.
+/// This server's copy of one namespace, ready for eventual reads.
 #[derive(Clone, Debug)]
 pub struct Source {
     pub keyspace: Arc<dyn Keyspace>,
+    /// The open store to which `keyspace` belongs.
     pub generation: Generation,
 }
 
@@ -48,26 +62,29 @@ impl From<Arc<dyn Keyspace>> for Source {
 }
 
 impl Source {
+    /// The files of the store. Fails for a bucket, which has none.
     pub fn files(&self) -> Result<&dyn Files> {
         let text = "this call needs the files of a store, but the server serves a bucket; give `backup` and `verify` \
                     the URL of the bucket";
         self.keyspace.files().ok_or_else(|| Failure::invalid(text))
     }
 
-    /// A backup whose files are those of the store. Compactions wait until it is dropped.
+    /// A backup that reads the store's own files, without a copy. Compactions wait until it is dropped.
     pub async fn lend_backup(self) -> Result<Arc<dyn BackupFiles>> {
         blocking(move || self.files()?.lend_backup()).await.map_err(failure_of)
     }
 
+    /// The namespace `name` of the same store. Fails with `KeyNotFound` if there is no such namespace.
     pub(crate) async fn namespace(self, name: &str, consistency: Consistency) -> Result<Self> {
         let found = self.keyspace.find_namespace(name, consistency).await.map_err(failure_of)?;
         Ok(Self { keyspace: found.ok_or_else(|| no_namespace(name))?, ..self })
     }
 }
 
-/// The place of the data.
+/// Where the data of a server lives.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Place {
+    /// A Raft cluster, of which this server is a node.
     Cluster,
     /// A directory, with its path.
     Directory(String),
@@ -75,49 +92,59 @@ pub enum Place {
     Bucket(String),
 }
 
-/// The needs of a read.
+/// Describes a read to [`Backend::source`].
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Read<'r> {
+    /// The namespace; empty for the main keyspace.
     pub namespace: &'r str,
     pub consistency: Consistency,
-    /// The key, if the read has only one.
+    /// The key, if the read has only one. The backend then need not wait for commits of other keys.
     pub key: Option<&'r [u8]>,
-    /// The time limit of a caller on the threads of the server. `None` for a caller that may have no runtime.
+    /// The time limit of a caller on the threads of the server. A caller that may have no Tokio runtime
+    /// passes `None`, because the timer needs a runtime.
     pub limit: Option<Duration>,
 }
 
-/// The writer of a store in this process.
+/// The writer of a store in this process. It takes batches as they are, without a message of the wire
+/// protocol.
 #[async_trait]
 pub trait LocalWriter: Send + Sync + 'static {
     /// The main keyspace.
     fn keyspace(&self) -> &Arc<dyn Keyspace>;
 
-    /// Takes a turn as [`Keyspace::claim`] does. Its id is that of the store.
+    /// Waits for a turn, as [`Keyspace::claim`] does: other writes of the claimed keys then wait for the
+    /// caller's commit. The turn has the id that the store gave it. The flag says whether the turn is a lock.
     async fn claim(self: Arc<Self>, claim: &Claim) -> Option<(Turn, bool)>;
 
     /// Whether a client has the lock of an exclusive transaction.
     fn has_locks(&self) -> bool;
 
-    /// Commits a batch durably; nobody repeats it. Returns the last commit too, if the batch asks for the tail.
-    /// An impatient batch does not wait for a long lock.
+    /// Commits a batch durably. The batch needs no request id, because nobody repeats it. If the batch has
+    /// `is_impatient` set, a long lock fails it instead of holding it back.
+    ///
+    /// The number beside the outcome is the sequence of the last commit if the batch asks for the
+    /// [`tail`](Batch::tail), and 0 otherwise.
     async fn commit_batch(&self, batch: Batch) -> pentad_keyspace::Result<(Outcome, u64)>;
 }
 
+/// The data behind a server. The documentation of this module describes the paths of a read and of a write.
 #[async_trait]
 pub trait Backend: Send + Sync + 'static {
+    /// The ids and the address of this server.
     fn identity(&self) -> wire::NodeIdentity;
 
-    /// The main keyspace as it is now. It may lag behind.
+    /// The main keyspace as this server has it now. It may lack acknowledged writes.
     fn current(&self) -> Result<Source>;
 
-    /// A namespace whose eventual reads now satisfy the consistency of `read`.
+    /// Waits until eventual reads of this server's copy satisfy the consistency of `read`, and returns the
+    /// namespace of `read`.
     async fn source(&self, read: Read<'_>) -> Result<Source>;
 
     /// Executes a write, a prune or the request for a turn.
     async fn write(&self, kind: call::Kind, limit: Duration) -> Result<reply::Kind>;
 
-    /// The writer, if the store is in this process for as long as the server runs. Callers in this process then
-    /// commit to it without a message.
+    /// The writer, if the store is in this process for as long as the server runs. Callers in this process
+    /// then commit to it without a message.
     fn local_writer(&self) -> Option<&Arc<dyn LocalWriter>> {
         None
     }
@@ -125,17 +152,20 @@ pub trait Backend: Send + Sync + 'static {
     /// The last commit that this server has, also after it has stopped.
     fn sequence(&self) -> u64;
 
+    /// This server's view of itself and of its cluster.
     fn status(&self) -> wire::StatusResponse;
 
-    /// The node and the term of the status, which a backend may find more cheaply.
+    /// Two fields of [`Backend::status`]. A backend overrides this if it can find them more cheaply.
     fn node_and_term(&self) -> (wire::NodeIdentity, u64) {
         let status = self.status();
         (status.node.unwrap_or_default(), status.term)
     }
 
+    /// Lists the members, and asks each of them for its status.
     async fn members(&self) -> Result<Members>;
 
-    /// Whether views and watches reach older commits than the newest.
+    /// Whether views and watches reach older commits than the newest. Only a bucket has no history, so the
+    /// server also uses this to recognise a bucket.
     fn has_history(&self) -> bool;
 
     /// Whether an eventual read now sees every acknowledged write.
@@ -143,11 +173,12 @@ pub trait Backend: Send + Sync + 'static {
         false
     }
 
+    /// Whether a Raft snapshot has replaced the store of a [`Source`] with this generation.
     fn is_replaced(&self, _generation: &Generation) -> Result<bool> {
         Ok(false)
     }
 
-    /// The offset of an entry, equal on all members.
+    /// The offset that clients see for an entry. It is equal on all members, even if their logs differ.
     fn offset(&self, info: &Info) -> Result<u64> {
         Ok(info.offset)
     }
@@ -155,38 +186,38 @@ pub trait Backend: Send + Sync + 'static {
     /// The time of the store, in nanoseconds since 1970.
     fn time(&self) -> Result<u64> {
         let keyspace = self.current()?.keyspace;
-        match keyspace.files() {
-            Some(files) => Ok(files.time()),
-            None => Ok(wait(keyspace.view(At::Now(Consistency::Eventual))).map_err(failure_of)?.time()),
+        if let Some(files) = keyspace.files() {
+            return Ok(files.time());
         }
+        let view = wait(keyspace.view(At::Now(Consistency::Eventual))).map_err(failure_of)?;
+        Ok(view.time())
     }
 
-    /// The time by which tokens expire.
+    /// The time against which the expiry of a token is checked, in nanoseconds since 1970.
     fn token_time(&self) -> Result<u64> {
         self.time()
     }
 
-    /// The record of a token. Every call asks for it.
+    /// The encoded record of the token `id`. The server asks for it at every call, so this must be fast.
     fn token(&self, id: &str) -> Result<Option<Bytes>> {
         let main = self.current()?.keyspace;
-        let Some(tokens) = wait(main.find_namespace(TOKENS, Consistency::Eventual)).map_err(failure_of)?
-        else {
-            return Ok(None);
-        };
+        let tokens = wait(main.find_namespace(TOKENS, Consistency::Eventual)).map_err(failure_of)?;
+        let Some(tokens) = tokens else { return Ok(None) };
         wait(tokens.get(Lookup::Key(id.as_bytes()), Consistency::Eventual)).map_err(failure_of)
     }
 
     /// Waits until this server knows every acknowledged commit, tokens included.
     async fn refresh(&self, limit: Duration) -> Result<()> {
+        // The default consistency is linearizable.
         self.source(Read { limit: Some(limit), ..Read::default() }).await.map(drop)
     }
 
-    /// Fails on a server that will get no further commits.
+    /// Fails on a server that will get no further commits, such as a node that was removed from its cluster.
     fn check_member(&self) -> Result<()> {
         Ok(())
     }
 
-    /// Fails if only a restart helps.
+    /// Fails if the server is so broken that only a restart helps.
     fn check_live(&self) -> Result<()> {
         Ok(())
     }
@@ -209,8 +240,10 @@ pub trait Backend: Send + Sync + 'static {
         Ok(Vec::new())
     }
 
+    /// Adds the metrics of the backend to the page for Prometheus.
     fn metrics(&self, out: &mut Exposition);
 
+    /// Where the data lives.
     fn place(&self) -> Place {
         Place::Cluster
     }
@@ -220,7 +253,7 @@ pub trait Backend: Send + Sync + 'static {
         false
     }
 
-    /// The size at its last measurement; `None` without a store or a size bound.
+    /// The size of the store at its last measurement; `None` without a store or a size bound.
     fn size(&self) -> Option<SizeReport> {
         self.current().ok()?.keyspace.files()?.size()
     }
@@ -240,7 +273,8 @@ pub trait Backend: Send + Sync + 'static {
         self.current()?.lend_backup().await
     }
 
-    /// The files for one round of the continuous backup `name`, which has the log up to the segment `copied`.
+    /// The files for one round of the continuous backup `name`. That backup has copied the log up to the
+    /// segment `copied`, so the store keeps its log from that segment on.
     async fn backup_round(&self, name: &str, copied: u64) -> Result<Arc<dyn BackupFiles>> {
         self.current()?.files()?.hold_log(name, copied);
         self.backup().await
@@ -251,6 +285,7 @@ pub trait Backend: Send + Sync + 'static {
         Ok(Vec::new())
     }
 
+    /// Writes a backup to the path `to` on this machine, and blocks meanwhile.
     fn take_backup(self: Arc<Self>, to: &Path) -> Result<Backup> {
         self.current()?.keyspace.take_backup(to).map_err(failure_of)
     }
@@ -269,7 +304,8 @@ pub trait Backend: Send + Sync + 'static {
     async fn stop(&self, limit: Duration);
 }
 
-/// Passes the kind and the time limit of a call to `execute`, and numbers the reply.
+/// Runs `execute` with the kind and the time limit of `call`. Wraps its result or its failure in a reply that
+/// has the number of the call.
 pub async fn reply_to<F: Future<Output = Result<reply::Kind>>>(
     call: wire::Call,
     execute: impl FnOnce(call::Kind, Duration) -> F,
@@ -278,26 +314,32 @@ pub async fn reply_to<F: Future<Output = Result<reply::Kind>>>(
         0 => CALL_MAX,
         ms => Duration::from_millis(ms.into()).min(TIMEOUT_MAX),
     };
-    let unknown = "the call is of a kind that this node does not know; is the client newer?";
+    let unknown_kind = "the call is of a kind that this node does not know; is the client newer?";
     let answer = match call.kind {
         Some(kind) => execute(kind, limit).await,
-        None => Err(Failure::new(FailureKind::Unsupported, unknown)),
+        None => Err(Failure::new(FailureKind::Unsupported, unknown_kind)),
     };
     wire::Reply { number: call.number, kind: Some(answer.unwrap_or_else(reply::Kind::Failure)) }
 }
 
-/// Ends a read after `limit`.
+/// Awaits `read`, and fails with `TimedOut` after `limit`. Without a limit, this needs no Tokio runtime.
 pub(crate) async fn within<T>(limit: Option<Duration>, read: impl Future<Output = Result<T>>) -> Result<T> {
+    // A read changes nothing, so its outcome is known even after a timeout.
+    let outcome_unknown = false;
     match limit {
-        Some(limit) => Box::pin(tokio::time::timeout(limit, read)).await.map_err(|_| timed_out(false))?,
+        Some(limit) => {
+            Box::pin(tokio::time::timeout(limit, read)).await.map_err(|_| timed_out(outcome_unknown))?
+        }
         None => read.await,
     }
 }
 
-/// The offset after the commit `last`, without any keys and values. Tokens that do not cover all keys get these
-/// offsets, which reveal no more than a sequence does.
+/// The offset that the log would have after the commit `last`, if no commit had any keys or values.
+///
+/// A real offset reveals how much other clients have written. A token that does not cover all keys therefore
+/// gets these offsets, which reveal no more than a sequence does.
 pub fn offset_of_commits(last: u64) -> u64 {
-    last.saturating_mul(16)
+    last.saturating_mul(COMMIT_OVERHEAD_BYTES)
 }
 
 /// The status of a server that has no data yet.
@@ -328,7 +370,8 @@ pub(crate) fn plain_status(
     }
 }
 
-/// The members of a group of servers without a Raft log. `statuses` has the answer of each member, in order.
+/// Completes the list of members for servers without a Raft log. `statuses` has the answer of each member, in
+/// the order of `members`.
 pub(crate) fn plain_members(
     cluster_id: Bytes,
     mut members: Vec<wire::Member>,
@@ -338,17 +381,22 @@ pub(crate) fn plain_members(
     for (member, status) in members.iter_mut().zip(&statuses) {
         member.reachable = status.is_some();
         member.applied_index = status.as_ref().and_then(|status| status.applied_index);
-        let version = status.as_ref().map(|it| it.version.clone()).unwrap_or_default();
+        let version = status.as_ref().map(|status| status.version.clone()).unwrap_or_default();
         health.push(wire::MemberHealth { id: member.id, version, ..Default::default() });
     }
-    let writer = statuses.iter().flatten().find(|status| status.role() == Role::Leader);
-    let why_not = writer
-        .map_or("no server is the writer of the bucket at the moment", |it| &it.puts_refused)
-        .to_owned();
-    let writability =
-        Some(wire::Writability { is_writable: why_not.is_empty(), why_not, ..Default::default() });
+    let writability = Some(writability_of(&statuses));
     let leader_id = members.iter().find(|member| member.role() == Role::Leader).map(|leader| leader.id);
     (wire::MembersResponse { members, leader_id, cluster_id, writability, health }, statuses)
+}
+
+/// The store is writable if a member reports itself as the leader, and gives no reason to refuse puts.
+fn writability_of(statuses: &[Option<wire::StatusResponse>]) -> wire::Writability {
+    let writer = statuses.iter().flatten().find(|status| status.role() == Role::Leader);
+    let why_not = match writer {
+        Some(writer) => writer.puts_refused.clone(),
+        None => "no server is the writer of the bucket at the moment".to_owned(),
+    };
+    wire::Writability { is_writable: why_not.is_empty(), why_not, ..Default::default() }
 }
 
 #[cfg(test)]
@@ -358,19 +406,19 @@ mod tests {
     /// Regression: a client could make the node hold a call for 49 days.
     #[test]
     fn f24_no_call_lasts_longer_than_the_node_lets_it() {
-        for (timeout_ms, wanted) in [
+        for (timeout_ms, expected_limit) in [
             (0, CALL_MAX),
             (150, Duration::from_millis(150)),
             (60_000, Duration::from_secs(60)),
             (u32::MAX, TIMEOUT_MAX),
         ] {
             let kind = Some(call::Kind::Get(Default::default()));
-            let mut given = None;
+            let mut passed_limit = None;
             wait(reply_to(wire::Call { number: 0, timeout_ms, kind }, |_, limit| {
-                given = Some(limit);
+                passed_limit = Some(limit);
                 async { Err(timed_out(false)) }
             }));
-            assert_eq!(given, Some(wanted));
+            assert_eq!(passed_limit, Some(expected_limit));
         }
     }
 }

@@ -1,5 +1,14 @@
 //! `ServerBuilder`: the options of a server, and its start.
 //!
+//! The servers of a directory, of a bucket and of a cluster node all start through `start_backend`. They
+//! differ only in their *backend*, which holds the data. The steps are:
+//!
+//! 1. Load the certificates, and check the addresses.
+//! 2. Get the guard that keeps a second server away from the store, if the backend needs one.
+//! 3. Bind the ports, and start the threads.
+//! 4. Open the backend, and begin to answer on the ports.
+//! 5. Run the last step of the backend's start, if it has one.
+//!
 //! Invariant: a failed start releases the ports, so the caller can try again at once.
 
 use std::net::TcpListener;
@@ -23,7 +32,7 @@ use crate::standalone::Standalone;
 use crate::transport::{addresses_of, bind};
 use crate::{grpc, monitoring};
 
-/// A backend, and the last step of its start, which runs when the ports answer.
+/// An opened backend, and the last step of its start if it has one. That step runs once the ports answer.
 type Opened = (Arc<dyn Backend>, Option<BoxFuture<'static, Result<()>>>);
 
 /// The options of a server, with working defaults.
@@ -69,8 +78,8 @@ impl Server {
 impl ServerBuilder {
     /// Serves clients and other nodes at `address` (`host:port`); port 0 takes a free port.
     ///
-    /// Without [`ServerBuilder::security`] connections are neither encrypted nor authenticated, so the address
-    /// must be 127.0.0.1 or \[::1\].
+    /// Without [`ServerBuilder::security`] connections are neither encrypted nor authenticated, so the
+    /// address must be 127.0.0.1 or \[::1\].
     pub fn listen(mut self, address: impl Into<String>) -> Self {
         self.listen = Some(address.into());
         self
@@ -87,8 +96,9 @@ impl ServerBuilder {
         self
     }
 
-    /// The address for other nodes and clients, if it differs from the one given to [`ServerBuilder::listen`].
-    /// Required if the server listens on all addresses of its machine, 0.0.0.0 or \[::\].
+    /// The address for other nodes and clients, if it differs from the one given to
+    /// [`ServerBuilder::listen`]. Required if the server listens on all addresses of its machine, 0.0.0.0 or
+    /// \[::\].
     pub fn advertise(mut self, address: impl Into<String>) -> Self {
         self.advertise = Some(address.into());
         self
@@ -102,8 +112,8 @@ impl ServerBuilder {
         self
     }
 
-    /// Serves clients without a token on encrypted connections too. Everyone who can reach the server may then
-    /// do everything.
+    /// Serves clients without a token on encrypted connections too. Everyone who can reach the server may
+    /// then do everything.
     pub fn without_tokens(mut self) -> Self {
         self.limits.asks_for_tokens = false;
         self
@@ -124,8 +134,9 @@ impl ServerBuilder {
         self
     }
 
-    /// The memory for the requests and unread replies of all clients, on all ports. Beyond it, large calls wait, and
-    /// the server disconnects stalled clients. Default: 256 MiB; at least 64 MiB, the longest message.
+    /// The memory for the requests and unread replies of all clients, on all ports. Beyond it, large calls
+    /// wait, and the server disconnects stalled clients. Default: 256 MiB; at least 64 MiB, the longest
+    /// message.
     pub fn call_bytes_max(mut self, bytes: u64) -> Self {
         self.limits.call_bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
         self
@@ -138,8 +149,8 @@ impl ServerBuilder {
         self
     }
 
-    /// The maximum number of calls per second for each token. The server refuses further ones. A token that was
-    /// silent may make the calls of one second at once. Default: no limit.
+    /// The maximum number of calls per second for each token. The server refuses further ones. A token that
+    /// was silent may make the calls of one second at once. Default: no limit.
     pub fn calls_per_token_max(mut self, calls_per_second: u32) -> Self {
         self.limits.calls_per_token = NonZeroU32::new(calls_per_second);
         self
@@ -151,8 +162,8 @@ impl ServerBuilder {
         self
     }
 
-    /// Serves the store of `keyspace` on threads of its own. Your program may go on using the store. Each write of a
-    /// client is durable when it is answered, whatever the options of the store say.
+    /// Serves the store of `keyspace` on threads of its own. Your program may go on using the store. Each
+    /// write of a client is durable when it is answered, whatever the options of the store say.
     ///
     /// # Errors
     ///
@@ -162,24 +173,16 @@ impl ServerBuilder {
     /// - `Io`: a port cannot be opened.
     pub fn start(self, keyspace: Arc<dyn Keyspace>) -> pentad_keyspace::Result<Server> {
         let lock = keyspace.files().map(Files::lock_for_server).transpose()?;
-        let check = || match keyspace.name() {
-            "" if keyspace.applies_requests_once() => Ok(lock),
-            "" => Err(Failure::invalid(format!(
-                "{} would apply a repeated write twice; serve a directory, or a bucket with `start_bucket`",
-                keyspace.place()
-            ))),
-            _ => Err(Failure::invalid(
-                "a server serves a whole store; a token can limit a client to a namespace",
-            )),
-        };
-        Ok(self.start_backend(check, |host, address, _| {
+        let check_and_lock = || check_servable(&*keyspace).map(|()| lock);
+        Ok(self.start_backend(check_and_lock, |host, address, _| {
             let backend = Arc::new(Standalone::new(host, address, Arc::clone(&keyspace)));
             spawn(Arc::clone(&backend).run());
             Ok((backend, None))
         })?)
     }
 
-    /// Serves a bucket together with other servers. They talk to each other, so each must [listen](Self::listen).
+    /// Serves a bucket together with other servers. They talk to each other, so each must
+    /// [listen](Self::listen).
     ///
     /// # Errors
     ///
@@ -189,14 +192,20 @@ impl ServerBuilder {
         bucket: Arc<dyn SharedBucket>,
         role: BucketRole,
     ) -> pentad_keyspace::Result<Server> {
+        // The servers of a bucket share it, so there is nothing to lock.
+        let no_lock = || Ok(());
         let open = |host, address, (): &()| {
-            Ok((bucket::start(host, address, bucket, role).map_err(failure_of)?, None))
+            let backend = bucket::start(host, address, bucket, role).map_err(failure_of)?;
+            Ok((backend, None))
         };
-        Ok(self.start_backend(|| Ok(()), open)?)
+        Ok(self.start_backend(no_lock, open)?)
     }
 
-    /// Checks the options, calls `lock`, binds the ports, and calls `open` with the advertised address. The result
-    /// of `lock` is held until the threads have ended.
+    /// Starts a server with any backend.
+    ///
+    /// `lock` returns a guard that keeps other servers away from the store. It runs before the ports are
+    /// bound, and the guard is held until the threads of the server have ended. `open` opens the backend. It
+    /// gets the host, the address under which others reach this server, and the guard.
     #[doc(hidden)]
     pub fn start_backend<L: Send + 'static>(
         &self,
@@ -204,19 +213,21 @@ impl ServerBuilder {
         open: impl FnOnce(Arc<Host>, String, &L) -> Result<Opened>,
     ) -> Result<Server> {
         let credentials = Credentials::load(&self.security, Role::Node).map_err(Failure::invalid)?;
-        let addresses =
-            self.listen.as_deref().map(|it| addresses_of(it, credentials.is_some())).transpose()?;
+        let is_encrypted = credentials.is_some();
+        let listen_addresses =
+            self.listen.as_deref().map(|listen| addresses_of(listen, is_encrypted)).transpose()?;
         if let Some(advertise) = &self.advertise {
             check_address(advertise).map_err(Failure::invalid)?;
         }
-        let lock = lock()?;
-        let listener = addresses.as_deref().map(bind).transpose()?;
+        let store_guard = lock()?;
+
+        let listener = listen_addresses.as_deref().map(bind).transpose()?;
         let http = self.http.as_deref().map(monitoring::bind).transpose()?;
-        let address = self.address(listener.as_ref())?;
+        let address = self.advertised_address(listener.as_ref())?;
         if let Some(credentials) = &credentials
             && !address.is_empty()
         {
-            // Others would refuse such a certificate.
+            // Other nodes and clients would refuse a certificate that does not name this address.
             security::check_address(&credentials.directory().join(NODE), &address)
                 .map_err(Failure::invalid)?;
         }
@@ -224,32 +235,21 @@ impl ServerBuilder {
             protocol: listener.as_ref().and_then(|listener| listener.local_addr().ok()),
             http: http.as_ref().and_then(|listener| listener.local_addr().ok()),
         };
+
         let (mut threads, runtime) = Threads::start(self.threads)?;
         let peers = Peers::new(credentials, bound.protocol.map(|address| address.ip()));
         let host = Host::new(runtime.clone(), peers, self.limits);
-        let serve = || {
+        let open_and_serve = || {
             let _entered = runtime.enter();
-            let (backend, last_step) = open(Arc::clone(&host), address, &lock)?;
-            let owner = Guest::owner(Arc::clone(&host), backend);
-            spawn(Arc::clone(&host.accounts).sweep());
-            spawn(monitoring::monitor_size(Arc::clone(&owner.service)));
-            // HTTP comes first, because it also reports why a server is not ready yet.
-            if let Some(listener) = http {
-                monitoring::start(&owner.service, listener)?;
-            }
-            if let Some(listener) = listener {
-                grpc::serve(&owner.service, listener)?;
-            }
-            if let Some(step) = last_step {
-                wait(tokio::task::unconstrained(spawn(step))).map_err(|_| stopped())??;
-            }
-            Ok(owner)
+            let opened = open(Arc::clone(&host), address, &store_guard)?;
+            serve(&host, opened, listener, http)
         };
-        let served = serve();
-        threads.lock = Box::new(lock);
+        let served = open_and_serve();
+        threads.lock = Box::new(store_guard);
         match served {
             Ok(owner) => Ok(Server::new(owner, threads, bound)),
             Err(failure) => {
+                // The tasks of the server own the ports, so the ports are free once the threads have ended.
                 host.begin_closing();
                 wait(threads.end());
                 Err(failure)
@@ -257,8 +257,8 @@ impl ServerBuilder {
         }
     }
 
-    /// The address for other nodes; empty if they cannot reach this one.
-    fn address(&self, listener: Option<&TcpListener>) -> Result<String> {
+    /// The address under which others reach this server; empty if it does not listen.
+    fn advertised_address(&self, listener: Option<&TcpListener>) -> Result<String> {
         let Some(listener) = listener else {
             return Ok(String::new());
         };
@@ -276,4 +276,46 @@ impl ServerBuilder {
         }
         Ok(bound.to_string())
     }
+}
+
+/// Refuses a namespace, and a keyspace that would apply the retry of a client's write a second time.
+fn check_servable(keyspace: &dyn Keyspace) -> Result<()> {
+    if !keyspace.name().is_empty() {
+        return Err(Failure::invalid(
+            "a server serves a whole store; a token can limit a client to a namespace",
+        ));
+    }
+    if !keyspace.applies_requests_once() {
+        return Err(Failure::invalid(format!(
+            "{} would apply a repeated write twice; serve a directory, or a bucket with `start_bucket`",
+            keyspace.place()
+        )));
+    }
+    Ok(())
+}
+
+/// Starts the background tasks and the ports, and waits for the last step of the backend's start. Returns the
+/// *owner*: the client with all rights that stands for the program itself. Call this within the runtime.
+fn serve(
+    host: &Arc<Host>,
+    opened: Opened,
+    grpc_listener: Option<TcpListener>,
+    http_listener: Option<TcpListener>,
+) -> Result<Guest> {
+    let (backend, last_step) = opened;
+    let owner = Guest::owner(Arc::clone(host), backend);
+    spawn(Arc::clone(&host.accounts).sweep());
+    spawn(monitoring::monitor_size(Arc::clone(&owner.service)));
+    // HTTP comes first, because it also reports why a server is not ready yet.
+    if let Some(listener) = http_listener {
+        monitoring::start(&owner.service, listener)?;
+    }
+    if let Some(listener) = grpc_listener {
+        grpc::serve(&owner.service, listener)?;
+    }
+    if let Some(step) = last_step {
+        let step_result = wait(tokio::task::unconstrained(spawn(step))).map_err(|_| stopped())?;
+        step_result?;
+    }
+    Ok(owner)
 }

@@ -1,6 +1,13 @@
 //! `Host`: the threads, the connections and the life cycle that a server shares with its backend.
 //!
-//! Invariant: the first failure is final.
+//! The builder of a server creates one host, and passes it to the backend and to all ports. The host carries
+//! two signals, which are never taken back:
+//!
+//! - *Closing*: the server is shutting down, and accepts no further calls.
+//! - *Failed*: the server cannot go on. Invariant: the first failure is final, and later ones are only
+//!   logged.
+//!
+//! The file ends with a few functions that wrap Tokio and the operating system.
 
 use std::sync::Arc;
 
@@ -19,18 +26,26 @@ use crate::peers::Peers;
 use crate::relay::Relays;
 use crate::telemetry::Telemetry;
 
+/// The state that a server shares with its backend. `Opaque` is a box that only shortens the compile time.
 #[derive(Debug)]
 pub struct Host {
+    /// The Tokio runtime of the server.
     pub runtime: Opaque<Handle>,
+    /// Lets `run` recognise a caller that is already on the runtime.
     runtime_id: Id,
+    /// The outgoing connections to the other members.
     pub peers: Opaque<Arc<Peers>>,
     pub telemetry: Telemetry,
     pub(crate) limits: Limits,
+    /// The incoming connections of all ports, and their common memory budget.
     pub(crate) accounts: Arc<Accounts>,
     /// Holds the memory that belongs to no single connection.
     pub(crate) own_account: Arc<Account>,
+    /// The receivers of messages from other members, by the name of their protocol.
     pub(crate) relays: Opaque<Relays>,
+    /// The first failure; `None` while there is none.
     failed: Opaque<watch::Sender<Option<Failure>>>,
+    /// Whether the shutdown has begun.
     closing: watch::Sender<bool>,
 }
 
@@ -54,14 +69,16 @@ impl Host {
 
     /// Runs `work` on the threads of the server; `None` if the server was shut down first.
     pub async fn run<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> Option<T> {
-        // A task of Tokio gets a new budget only when it yields, and a caller that blocks does not yield.
-        if Handle::try_current().is_ok_and(|current| current.id() == self.runtime_id) {
+        // A task of Tokio gets a new cooperative budget only when it yields, and a caller that blocks on this
+        // future does not yield. Both paths use `unconstrained`, so that a spent budget cannot stall them.
+        let is_on_runtime = Handle::try_current().is_ok_and(|current| current.id() == self.runtime_id);
+        if is_on_runtime {
             return Some(unconstrained(work).await);
         }
         unconstrained(self.runtime.spawn(work.boxed())).await.ok()
     }
 
-    /// Ends the service. Operators get the first failure.
+    /// Logs `error`, and marks the server as failed. [`Host::failed`] returns the first such error.
     pub fn fail(&self, error: Failure) {
         tracing::error!(%error, "the node has failed");
         self.failed.send_modify(|failed| {
@@ -69,6 +86,7 @@ impl Host {
         });
     }
 
+    /// Returns the first failure, if the server has failed.
     pub fn check_not_failed(&self) -> Result<()> {
         self.failed.borrow().clone().map_or(Ok(()), Err)
     }
@@ -97,9 +115,10 @@ impl Host {
         *self.closing.borrow()
     }
 
+    /// A future that ends when the shutdown has begun. It does not borrow the host.
     pub(crate) fn closing(&self) -> impl Future<Output = ()> + use<> {
         let mut closing = self.closing.subscribe();
-        async move { drop(closing.wait_for(|closing| *closing).await) }
+        async move { drop(closing.wait_for(|is_closing| *is_closing).await) }
     }
 
     /// Why clients refuse the certificate of this server; `None` if they accept it, or if there is none.
@@ -107,7 +126,8 @@ impl Host {
         self.telemetry.certificate_fault.load().as_deref().cloned()
     }
 
-    /// Hands the message of another member to its protocol. The backend has checked the sender.
+    /// Hands the message of another member to the receiver of its protocol, and returns the answer. The
+    /// answer has no payload if this server has no such receiver. The backend has checked the sender.
     pub async fn receive(&self, request: RelayRequest) -> Result<RelayResponse> {
         let Some(receiver) = self.relays.find(&request.protocol) else { return Ok(RelayResponse::default()) };
         Ok(RelayResponse { payload: Some(receiver.answer(request.payload).await?) })
@@ -119,7 +139,8 @@ pub fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) 
     tokio::spawn(task.boxed())
 }
 
-/// Runs `work` on a thread that may block.
+/// Runs `work` on a thread that may block. If the runtime shuts down first or `work` panics, the error says
+/// that the server has stopped.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> pentad_keyspace::Result<T> + Send + 'static,
 ) -> pentad_keyspace::Result<T> {
@@ -131,6 +152,7 @@ pub fn free_bytes(path: &std::path::Path) -> Option<u64> {
     cfg_select! {
         unix => {
             let disk = rustix::fs::statvfs(path).ok().filter(|disk| disk.f_blocks > 0)?;
+            // `f_bavail` counts the blocks that are free for an ordinary user, and `f_frsize` is their size.
             Some(disk.f_bavail.saturating_mul(disk.f_frsize))
         }
         _ => {
