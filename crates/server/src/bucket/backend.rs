@@ -1,8 +1,19 @@
-//! `Backend` for a server of a bucket. The writer appears as the leader, a standby as a follower, and a read-only
-//! server as a learner.
+//! `Backend` for the servers that share a bucket, and the start of such a server.
 //!
-//! Invariants: only the writer commits. A standby forwards a write, and repeats it only under its request id. A
-//! read-only server refuses writes, and names the writer.
+//! All servers read the bucket themselves, but only one of them writes. The protocol reports them with the
+//! roles of Raft:
+//!
+//! | server | role | a write that it receives |
+//! | --- | --- | --- |
+//! | the *writer* | leader | is committed here |
+//! | a *standby*, which takes over when the writer stops | follower | is forwarded to the writer |
+//! | a read-only server | learner | is refused |
+//!
+//! During a takeover, a standby repeats the write until a writer answers or the time is up. The module
+//! `takeover` chooses the writer, through *claims* that the servers add to the bucket.
+//!
+//! Invariants: only the writer commits. A standby forwards a write, and repeats it only under its request id.
+//! A read-only server refuses writes, and names the writer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +21,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::TryFutureExt as _;
 use futures_util::future::join_all;
-use pentad_keyspace::{Consistency, ErrorKind, SharedBucket, async_trait, wait};
+use pentad_keyspace::{Consistency, ErrorKind, Keyspace, SharedBucket, async_trait, wait};
 use pentad_protocol::security::TOKENS;
 use pentad_protocol::wire::complete::cluster_client::ClusterClient;
 use pentad_protocol::wire::complete::{self as wire, Role, call, operation::Kind, reply};
@@ -23,9 +34,8 @@ use crate::backend::{Backend, Members, Place, Read, Source, plain_members, plain
 use crate::error::{Failure, FailureKind, Result, failure, failure_of, no_cluster, stopped, timed_out};
 use crate::grpc::unary;
 use crate::host::{Host, random_id};
-use crate::peers::{AGAIN, STATUS_MAX, forward};
+use crate::peers::{AGAIN as RETRY_DELAY, STATUS_MAX, forward};
 use crate::telemetry::Exposition;
-use crate::writes::Writer;
 
 /// The part that a server of a bucket may take.
 ///
@@ -43,7 +53,7 @@ pub enum BucketRole {
     Reader,
 }
 
-/// Opens the store as a reader, and begins to compete for the writer's lease.
+/// Opens the store as a reader, and starts the task that follows the writer or takes its place.
 pub(crate) fn start(
     host: Arc<Host>,
     address: String,
@@ -53,54 +63,80 @@ pub(crate) fn start(
     if address.is_empty() {
         return Err(Failure::invalid("the server of a bucket needs an address to listen on").into());
     }
-    let reader = match bucket.open_reader() {
-        Err(error) if error.kind() == ErrorKind::StoreNotFound && role == BucketRole::Writer => {
-            // A server that starts at the same time may create the store instead.
-            let created = bucket.open_writer().and_then(|writer| writer.close());
-            bucket.open_reader().map_err(|error| created.err().unwrap_or(error))?
-        }
-        reader => reader?,
-    };
-    let claim = Claim::first(&*bucket, random_id()?)?;
+    let reader = open_reader_or_create(&*bucket, role)?;
+    let claim = Claim::newest_or_create(&*bucket, random_id()?)?;
     let me = wire::NodeIdentity {
         cluster_id: claim.writer.cluster_id.clone(),
         group_id: 0,
-        // A server stores nothing, so its address gives its id.
+        // A server stores nothing, so it derives its id from its address. The id 0 means "no cluster".
         node_id: crc32fast::hash(address.as_bytes()).max(1),
         store_id: random_id()?,
         incarnation: random_id()?,
         address,
     };
-    let server = Arc::new(BucketServer::new(host, me, bucket, reader.place(), role == BucketRole::Reader)?);
-    server.serve(Writer::new(reader).into(), None);
+    let is_read_only = role == BucketRole::Reader;
+    let server = Arc::new(BucketServer::new(host, me, bucket, reader.place(), is_read_only)?);
+    server.serve_as_reader(reader);
+    // The tokens must be in memory before the first client arrives.
     wait(server.reload(Consistency::Eventual))?;
     server.host.runtime.spawn(takeover::run(Arc::clone(&server), claim));
     Ok(server)
 }
 
+/// Opens the store for reading. A server that may write creates a missing store first.
+fn open_reader_or_create(
+    bucket: &dyn SharedBucket,
+    role: BucketRole,
+) -> pentad_keyspace::Result<Arc<dyn Keyspace>> {
+    match bucket.open_reader() {
+        Err(error) if error.kind() == ErrorKind::StoreNotFound && role == BucketRole::Writer => {
+            // A server that starts at the same time may create the store instead. So a failed creation is
+            // reported only if the store still cannot be opened.
+            let created = bucket.open_writer().and_then(|writer| writer.close());
+            bucket.open_reader().map_err(|open_error| created.err().unwrap_or(open_error))
+        }
+        result => result,
+    }
+}
+
 impl BucketServer {
+    /// The refusal of a write at a read-only server. It names the writer, so that the client can go there.
+    fn read_only_refusal(&self) -> Failure {
+        let leader = self.leader();
+        let hint = match &leader {
+            Some(leader) => format!("the writer is {}", leader.address),
+            None => "no writer answers".to_owned(),
+        };
+        failure(FailureKind::NotLeader, format!("this server is read-only; {hint}")).with_leader(leader)
+    }
+
     /// Forwards a call to the writer, or executes it here if no other server is known as the writer.
-    async fn attempt(&self, kind: call::Kind, limit: Duration) -> Result<reply::Kind> {
+    async fn attempt_write(&self, kind: call::Kind, limit: Duration) -> Result<reply::Kind> {
         let Some(leader) = self.leader().filter(|leader| leader.id != self.me.node_id) else {
-            return self.as_writer(kind, limit).await;
+            return self.execute_as_writer(kind, limit).await;
         };
         let mut client = self.host.peers.client(&leader.address)?;
         forward((self.identity(), &leader), kind, limit, |request| client.forward(request)).await
     }
 
-    async fn as_writer(&self, kind: call::Kind, limit: Duration) -> Result<reply::Kind> {
+    /// Executes a write, a prune or the request for a turn in this server's store. Fails with `NotLeader`
+    /// unless this server is the writer.
+    async fn execute_as_writer(&self, kind: call::Kind, limit: Duration) -> Result<reply::Kind> {
         let writer = self
             .writer()
             .ok_or_else(|| failure(FailureKind::NotLeader, "the bucket has no writer at the moment"))?;
         let changes_tokens = changes_tokens(&kind);
         let reply = writer.answer(kind, limit).await?;
         if changes_tokens {
+            // The change must hold for the next call, so this server reloads its cached tokens before it
+            // replies. The write is committed by then, so a failure must not claim that nothing happened.
             let reloaded = within(Some(limit), self.reload(Consistency::Eventual).map_err(failure_of)).await;
             reloaded.map_err(|failure| Failure { outcome_unknown: true, ..failure })?;
         }
         Ok(reply)
     }
 
+    /// Asks a member for its status; `None` if it does not answer in time.
     async fn status_of(&self, member: &wire::Member) -> Option<wire::StatusResponse> {
         if member.id == self.me.node_id {
             return Some(self.status());
@@ -110,6 +146,7 @@ impl BucketServer {
         Some(answer.ok()?.into_inner())
     }
 
+    /// Refuses a message from a server of another store.
     fn check_sender(&self, header: Option<&wire::PeerHeader>) -> Result<()> {
         match header.and_then(|header| header.from.as_ref()) {
             Some(sender) if sender.cluster_id == self.me.cluster_id => Ok(()),
@@ -117,12 +154,15 @@ impl BucketServer {
         }
     }
 
-    async fn forwarded(&self, request: wire::ForwardRequest) -> Result<wire::Reply> {
+    /// Executes a call that a standby has forwarded to this server.
+    async fn answer_forwarded(&self, request: wire::ForwardRequest) -> Result<wire::Reply> {
         self.check_sender(request.header.as_ref())?;
-        Ok(reply_to(request.call.unwrap_or_default(), |kind, limit| self.as_writer(kind, limit)).await)
+        Ok(reply_to(request.call.unwrap_or_default(), |kind, limit| self.execute_as_writer(kind, limit))
+            .await)
     }
 
-    async fn relayed(&self, request: wire::RelayRequest) -> Result<wire::RelayResponse> {
+    /// Hands a message of another server, such as a heartbeat, to its receiver in this process.
+    async fn answer_relayed(&self, request: wire::RelayRequest) -> Result<wire::RelayResponse> {
         self.check_sender(request.header.as_ref())?;
         self.host.receive(request).await
     }
@@ -133,6 +173,7 @@ fn changes_tokens(kind: &call::Kind) -> bool {
     let call::Kind::Write(request) = kind else { return false };
     let mut operations = request.write.iter().flat_map(wire::Write::kinds);
     operations.any(|operation| match operation {
+        // `Within` selects the namespace of the operations after it.
         Kind::Within(namespace) | Kind::DropNamespace(namespace) => namespace.name == TOKENS,
         _ => false,
     })
@@ -163,34 +204,32 @@ impl Backend for BucketServer {
             return Err(stopped());
         }
         if self.is_read_only {
-            let leader = self.leader();
-            let writer = leader
-                .as_ref()
-                .map_or("no writer answers".to_owned(), |it| format!("the writer is {}", it.address));
-            return Err(failure(FailureKind::NotLeader, format!("this server is read-only; {writer}"))
-                .with_leader(leader));
+            return Err(self.read_only_refusal());
         }
-        let open = self.request_ids.begin();
+        // A write without a request id gets one from this server, so that the writer applies it only once.
+        let open_request = self.request_ids.begin();
         let deadline = Instant::now() + limit;
         if let call::Kind::Write(write) = &mut kind {
-            write.request.get_or_insert_with(|| open.id.clone());
+            write.request.get_or_insert_with(|| open_request.id.clone());
         }
+        // Whether any attempt so far may have been applied.
         let mut outcome_unknown = false;
         loop {
-            let left = deadline - Instant::now();
-            let failure = match timeout(left, self.attempt(kind.clone(), left)).await {
+            let time_left = deadline - Instant::now();
+            let failure = match timeout(time_left, self.attempt_write(kind.clone(), time_left)).await {
+                Ok(Ok(reply)) => return Ok(reply),
                 Ok(Err(failure)) => failure,
-                answer => return answer.map_err(|_| timed_out(kind.is_write()))?,
+                Err(_elapsed) => return Err(timed_out(kind.is_write())),
             };
             outcome_unknown |= failure.outcome_unknown;
             let is_transient = matches!(
                 failure.kind(),
                 FailureKind::NotLeader | FailureKind::Unavailable | FailureKind::Stopped
             );
-            if !is_transient || self.host.is_closing() || Instant::now() + AGAIN >= deadline {
+            if !is_transient || self.host.is_closing() || Instant::now() + RETRY_DELAY >= deadline {
                 return Err(Failure { outcome_unknown, ..failure });
             }
-            sleep(AGAIN).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
@@ -213,22 +252,27 @@ impl Backend for BucketServer {
     async fn members(&self) -> Result<Members> {
         let members = self.members.load().to_vec();
         let statuses = join_all(members.iter().map(|member| self.status_of(member))).await;
-        let (mut members, statuses) = plain_members(self.me.cluster_id.clone(), members, statuses);
-        let refusal = members.writability.as_mut().filter(|writability| !writability.is_writable);
-        if let Some((refusal, fault)) = refusal.zip(self.fault.load_full()) {
-            refusal.why_not = format!("{}; {fault}", refusal.why_not);
+        let (mut response, statuses) = plain_members(self.me.cluster_id.clone(), members, statuses);
+        // If nobody can write, the last failure of the bucket may explain why.
+        let fault = self.fault.load_full();
+        if let Some(writability) = &mut response.writability
+            && !writability.is_writable
+            && let Some(fault) = fault
+        {
+            writability.why_not = format!("{}; {fault}", writability.why_not);
         }
-        Ok((members, statuses))
+        Ok((response, statuses))
     }
 
     fn has_history(&self) -> bool {
         false
     }
 
-    /// The store is closed during a takeover, and tokens stay valid then.
+    /// The time of the store, or else the wall clock. The store can be closed during a takeover, and tokens
+    /// must stay valid then.
     fn token_time(&self) -> Result<u64> {
-        let wall = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos();
-        Ok(self.time().unwrap_or(u64::try_from(wall).unwrap_or(u64::MAX)))
+        let wall_ns = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos();
+        Ok(self.time().unwrap_or(u64::try_from(wall_ns).unwrap_or(u64::MAX)))
     }
 
     fn token(&self, id: &str) -> Result<Option<Bytes>> {
@@ -241,7 +285,7 @@ impl Backend for BucketServer {
 
     async fn ready(&self) {
         while !self.is_read_only && self.leader().is_none() {
-            sleep(AGAIN).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
@@ -265,15 +309,18 @@ impl Backend for BucketServer {
 
     async fn grpc(self: Arc<Self>, request: http::Request<Body>) -> http::Response<Body> {
         match request.uri().path() {
-            "/pentad.v1.Peer/Forward" => unary(request, |message| self.forwarded(message)).await,
-            "/pentad.v1.Peer/Relay" => unary(request, |message| self.relayed(message)).await,
+            "/pentad.v1.Peer/Forward" => unary(request, |message| self.answer_forwarded(message)).await,
+            "/pentad.v1.Peer/Relay" => unary(request, |message| self.answer_relayed(message)).await,
             _ => tonic::Status::from(no_cluster()).into_http(),
         }
     }
 
     async fn stop(&self, limit: Duration) {
         self.host.begin_closing();
-        if timeout(limit, self.has_ended.subscribe().wait_for(|has_ended| *has_ended)).await.is_err() {
+        // The task of `takeover` sees the signal, closes the store, hands it over, and then sets `has_ended`.
+        let is_late =
+            timeout(limit, self.has_ended.subscribe().wait_for(|has_ended| *has_ended)).await.is_err();
+        if is_late {
             tracing::warn!("the bucket does not answer; a standby takes it after the lease");
         }
     }

@@ -1,7 +1,16 @@
-//! `BucketServer`: the store that a server has open, and its knowledge of the other servers.
+//! `BucketServer`: the state of one of the servers that share a bucket. It holds the open store, a copy of
+//! the tokens, and the list of the other servers.
 //!
-//! Invariant: the writer answers a linearizable read only while it has its lease. Its successor opens the store
-//! after that lease has ended. A reader refreshes from the bucket instead, so it needs no writer.
+//! The module `takeover` changes this state, and the `Backend` of the server answers calls from it. The store
+//! is in one of three states:
+//!
+//! - Open as a *reader*. Every server begins in this state.
+//! - Open as the *writer*. A server becomes the writer by adding a *claim* to the bucket. Each time it finds
+//!   no newer claim there, it gets a *lease*: for [`LEASE`] it may assume that it is still the only writer.
+//! - Closed, after the server has stopped writing or has shut down.
+//!
+//! Invariant: the writer answers a linearizable read only while it has its lease. Its successor opens the
+//! store after that lease has ended. A reader refreshes from the bucket instead, so it needs no writer.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,13 +30,14 @@ use crate::error::no_namespace;
 use crate::host::{Host, blocking, random_id};
 use crate::writes::{RequestIds, Writer};
 
-/// How long a writer relies on a check of the claims.
+/// How long a lease lasts.
 pub(crate) const LEASE: Duration = Duration::from_secs(3);
 
-/// The start of a check that found no newer claim. The wall clock also counts the time of a suspend.
+/// The start of a lease: the moment at which the writer began a check that found no newer claim.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Lease {
     monotonic_start: Instant,
+    /// The monotonic clock may stand still while the machine is suspended, but the wall clock goes on.
     wall_start: SystemTime,
 }
 
@@ -36,6 +46,7 @@ impl Lease {
         Self { monotonic_start: Instant::now(), wall_start: SystemTime::now() }
     }
 
+    /// Whether the lease still lasts by both clocks.
     fn is_valid(&self) -> bool {
         let age = self.monotonic_start.elapsed().max(self.wall_start.elapsed().unwrap_or_default());
         age < LEASE
@@ -44,8 +55,10 @@ impl Lease {
 
 #[derive(Clone)]
 struct OpenStore {
+    /// The keyspace of the store is `store.keyspace`. A reader has the wrapper `Writer` too, but does not
+    /// commit through it.
     store: Arc<Writer>,
-    /// `None` in a reader.
+    /// The latest lease of the writer, which may have ended; `None` in a reader.
     lease: Option<Lease>,
 }
 
@@ -57,14 +70,18 @@ pub(crate) struct BucketServer {
     pub(crate) is_read_only: bool,
     /// The last failure of the bucket, until it has a writer again.
     pub(crate) fault: ArcSwapOption<String>,
+    /// `None` while the store is closed.
     open: watch::Sender<Option<OpenStore>>,
     /// The running servers, as the writer has last listed them.
     pub(crate) members: ArcSwap<Vec<wire::Member>>,
-    /// The sequence and the key count at the last [`Self::reload`].
+    /// The sequence and the key count, as [`Self::reload`] has last read them.
     pub(crate) status: ArcSwap<pentad_keyspace::Status>,
-    /// The check of a token cannot wait for the bucket, so all records are in memory.
+    /// The records of all tokens by their ids. They are in memory, because the check of a token cannot wait
+    /// for the bucket.
     tokens: ArcSwap<HashMap<Bytes, Bytes>>,
+    /// Lets one reload run at a time, so that older tokens never replace newer ones.
     reloading: Mutex<()>,
+    /// The source of request ids for the writes that arrive without one.
     pub(crate) request_ids: RequestIds,
     /// True once the server has closed its store for good.
     pub(crate) has_ended: watch::Sender<bool>,
@@ -96,9 +113,16 @@ impl BucketServer {
         })
     }
 
-    /// Serves a reader, or a writer with a lease. Views of the replaced keyspace keep it open.
-    pub(crate) fn serve(&self, store: Arc<Writer>, lease: Option<Lease>) {
-        self.open.send_replace(Some(OpenStore { store, lease }));
+    /// Serves `keyspace` as a reader.
+    pub(crate) fn serve_as_reader(&self, keyspace: Arc<dyn Keyspace>) {
+        let store = Arc::new(Writer::new(keyspace));
+        self.open.send_replace(Some(OpenStore { store, lease: None }));
+    }
+
+    /// Serves `store` as the writer, with a new lease. If this replaces a reader, the reader's keyspace stays
+    /// open for as long as it has views.
+    pub(crate) fn serve_as_writer(&self, store: Arc<Writer>, lease: Lease) {
+        self.open.send_replace(Some(OpenStore { store, lease: Some(lease) }));
     }
 
     /// Stops serving, and closes the store.
@@ -115,36 +139,41 @@ impl BucketServer {
     pub(crate) fn writer(&self) -> Option<Arc<Writer>> {
         let open = self.open.borrow();
         let OpenStore { store, lease } = open.as_ref()?;
-        lease.is_some_and(|lease| lease.is_valid()).then(|| Arc::clone(store))
+        let has_lease = lease.is_some_and(|lease| lease.is_valid());
+        has_lease.then(|| Arc::clone(store))
     }
 
+    /// The id and the address of the writer, according to the list of members.
     pub(crate) fn leader(&self) -> Option<wire::LeaderHint> {
         let members = self.members.load();
         let leader = members.iter().find(|member| member.role() == wire::Role::Leader)?;
         Some(wire::LeaderHint { id: leader.id, address: leader.address.clone() })
     }
 
+    /// The last commit that this server has seen. While the store is closed, it comes from the last reload.
     pub(crate) fn newest_sequence(&self) -> u64 {
         let open = self.open.borrow();
         let seen = open.as_ref().map_or(0, |open| open.store.keyspace.sequence_seen());
         seen.max(self.status.load().sequence)
     }
 
-    /// The main keyspace, unless a writer needs its lease for `consistency` and has lost it.
+    /// The main keyspace. Fails if the store is closed. A writer whose lease has ended serves only eventual
+    /// reads.
     pub(crate) fn main(&self, consistency: Consistency) -> Result<Arc<dyn Keyspace>> {
-        let is_current = |open: &OpenStore| {
+        let can_serve = |open: &OpenStore| {
             consistency == Consistency::Eventual || open.lease.is_none_or(|lease| lease.is_valid())
         };
-        let open = self.open.borrow().clone().filter(is_current);
+        let open = self.open.borrow().clone().filter(can_serve);
         let text = "this server has lost its contact with the bucket, and opens the store again";
         let open = open.ok_or_else(|| Error::new(ErrorKind::Unavailable, text))?;
         Ok(Arc::clone(&open.store.keyspace))
     }
 
-    /// A keyspace whose eventual reads now satisfy `consistency`.
+    /// The namespace `name`, once its eventual reads satisfy `consistency`.
     pub(crate) async fn keyspace(&self, name: &str, consistency: Consistency) -> Result<Arc<dyn Keyspace>> {
         let main = self.main(consistency)?;
-        // This also waits for the running commit of a writer, which other servers may have seen already.
+        // In a reader, a linearizable lookup refreshes from the bucket. In the writer, it waits for the
+        // running commit, which other servers may have seen already.
         let mut found = main.find_namespace(name, consistency).await?;
         if found.is_none() && consistency == Consistency::Eventual {
             // The client may have just created the namespace through the writer.
@@ -153,8 +182,8 @@ impl BucketServer {
         Ok(found.ok_or_else(|| no_namespace(name))?)
     }
 
-    /// A keyspace whose eventual reads of `key` now satisfy `consistency`. Unlike [`Self::keyspace`], this does not
-    /// make the writer wait for a running commit of other keys.
+    /// A keyspace whose eventual reads of `key` now satisfy `consistency`. Unlike [`Self::keyspace`], this
+    /// does not make the writer wait for a running commit of other keys.
     pub(crate) async fn keyspace_for_key(
         &self,
         name: &str,
@@ -162,9 +191,10 @@ impl BucketServer {
         consistency: Consistency,
     ) -> Result<Arc<dyn Keyspace>> {
         let writer = if consistency == Consistency::Eventual { None } else { self.writer() };
-        let Some(main) = writer else { return self.keyspace(name, consistency).await };
-        let keyspace = main.keyspace.namespace(name, false).await?.ok_or_else(|| no_namespace(name))?;
-        // This read waits for a running commit of the key.
+        let Some(writer) = writer else { return self.keyspace(name, consistency).await };
+        let create = false;
+        let keyspace = writer.keyspace.namespace(name, create).await?.ok_or_else(|| no_namespace(name))?;
+        // The result does not matter. This read serves only to wait for a running commit of the key.
         keyspace.info(Lookup::Key(key), consistency).await?;
         Ok(keyspace)
     }
@@ -179,12 +209,14 @@ impl BucketServer {
         let _in_order = self.reloading.lock().await;
         let status = main.status(Consistency::Eventual).await?;
         if status.sequence > self.status.load().sequence {
-            let tokens = match main.view(At::Now(Consistency::Eventual)).await?.namespace(TOKENS).await? {
-                Some(tokens) => {
-                    tokens.scan(Scan::new(KeyRange::ALL)).map_ok(Row::into_pair).try_collect().await?
+            let view = main.view(At::Now(Consistency::Eventual)).await?;
+            let tokens = match view.namespace(TOKENS).await? {
+                Some(records) => {
+                    records.scan(Scan::new(KeyRange::ALL)).map_ok(Row::into_pair).try_collect().await?
                 }
                 None => HashMap::new(),
             };
+            drop(view);
             self.tokens.store(Arc::new(tokens));
             self.status.store(Arc::new(status));
         }

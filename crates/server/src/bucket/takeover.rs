@@ -1,29 +1,32 @@
-//! Chooses the writer among the servers of a bucket.
+//! Chooses the writer among the servers of a bucket. Each server runs [`run`] as a task until it shuts down.
 //!
-//! The newest claim in the bucket names the writer. The other servers send it heartbeats. If it stops answering, a
-//! standby adds the next claim, waits until the old lease has ended, and opens the store.
+//! A *claim* is a numbered object in the bucket, and the newest claim names the writer. Each time the writer
+//! finds no newer claim, it renews its *lease*: the time in which it may assume that it is still the writer.
+//! The other servers send it heartbeats. If it stops answering, a *standby* (a server that may write) adds
+//! the next claim, waits until the old lease has ended, and opens the store.
 //!
-//! Invariants: opening the store fences all earlier writers, so no write depends on a clock. A server answers as
-//! the writer only after it has opened the store and then found no newer claim.
+//! Invariants: opening the store fences all earlier writers, so no write depends on a clock. A server answers
+//! as the writer only after it has opened the store and then found no newer claim.
 //!
 //! # When the writer stops
 //!
 //! 1. A standby misses four heartbeats. That takes a second, or five if the writer is silent.
 //! 2. It adds a claim (`docs/reference/bucket-format.md`) to the bucket. Only one standby succeeds.
-//! 3. It waits 3.75 seconds. The old writer relies on a check of the claims for 3 seconds, so it has stopped
-//!    reading.
+//! 3. It waits 3.75 seconds. A lease lasts 3 seconds, so the old writer has stopped answering linearizable
+//!    reads by then.
 //! 4. It opens the store, which fences the old writer whatever the clocks say.
 //!
 //! A writer that cannot write closes the store, and leaves the next claim to its standbys for five seconds.
 //!
-//! After SIGTERM, a standby takes over without these waits. Each write stores its outcome for an hour, even if it
-//! changes nothing, so the new writer applies a repeated write once.
+//! After SIGTERM, a standby takes over without these waits. Each write stores its outcome for an hour, even
+//! if it changes nothing, so the new writer applies a repeated write once.
 //!
 //! # Reads at the writer
 //!
-//! Another server can find a commit in the bucket before the writer gets the answer to its put. So a
-//! linearizable read at the writer waits for that one put. The `get` of a `Client` skips the wait if the commit
-//! names only other keys. Each server expires keys by its own clock.
+//! The writer commits with a put of an object to the bucket. Another server can find that object before the
+//! writer gets the answer to its put. So a linearizable read at the writer waits for the running put. The
+//! `get` of a `Client` skips the wait if the commit names only other keys. Each server expires keys by its
+//! own clock.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -44,35 +47,49 @@ use crate::peers;
 use crate::relay::Relay;
 use crate::writes::Writer;
 
+/// The name under which heartbeats travel through the method `Peer.Relay`.
 const PROTOCOL: &str = "bucket";
-const HEARTBEAT: Duration = Duration::from_millis(250);
-const ANSWER_MAX: Duration = Duration::from_secs(1);
+/// The pause between two heartbeats. The reloads of the tokens and the writer's probes have this pace too.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
+/// How long the writer may take to answer a heartbeat.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(1);
+/// The additional pause after a round that has failed, or in which a read-only server has found no writer.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How long a stopping server waits for its running calls. A standby waits as long.
 const LAST_CALLS_MAX: Duration = Duration::from_secs(5);
 /// A standby takes over after this many heartbeats in a row without an answer.
 const MISSED_MAX: u32 = 4;
+/// A writer that has failed waits this many rounds instead, so that a standby can take over first.
+const FAILED_WRITER_MISSED_MAX: u32 = 5 * MISSED_MAX;
 /// A silent server leaves the list of members after this time.
 const SILENT_MAX: Duration = Duration::from_secs(10);
 
-/// A claim is the identity of the writer. One without an address says that there is no writer and no lease.
+/// One claim of the bucket.
 #[derive(Default)]
 pub(crate) struct Claim {
+    /// Claims are numbered from 1 on, without gaps.
     number: u64,
+    /// The server that has added the claim. An identity without an address is a *vacancy*: it says that there
+    /// is no writer and no lease.
     pub(crate) writer: wire::NodeIdentity,
 }
 
 impl Claim {
-    /// The newest claim. The first server of a bucket adds one, which gives all servers `cluster_id`.
-    pub(crate) fn first(bucket: &dyn SharedBucket, cluster_id: Bytes) -> Result<Self> {
-        if let Some(claim) = Self::newest(bucket, 0)? {
+    /// The newest claim. If the bucket has none, this adds a vacancy with `cluster_id`. All servers take
+    /// their cluster id from the claims, so the first server chooses it for all.
+    pub(crate) fn newest_or_create(bucket: &dyn SharedBucket, cluster_id: Bytes) -> Result<Self> {
+        if let Some(claim) = Self::newest_after(bucket, 0)? {
             return Ok(claim);
         }
-        bucket.claim(1, wire::NodeIdentity { cluster_id, ..Default::default() }.encode_to_vec().into())?;
-        Self::newest(bucket, 0)?
+        let vacancy = wire::NodeIdentity { cluster_id, ..Default::default() };
+        bucket.claim(1, vacancy.encode_to_vec().into())?;
+        // Another server may have added claim 1 first, so the claim has to be read back.
+        Self::newest_after(bucket, 0)?
             .ok_or_else(|| Error::new(ErrorKind::Unavailable, "the bucket has lost a new claim"))
     }
 
-    fn newest(bucket: &dyn SharedBucket, after: u64) -> Result<Option<Self>> {
+    /// The newest claim, if its number is higher than `after`.
+    fn newest_after(bucket: &dyn SharedBucket, after: u64) -> Result<Option<Self>> {
         let Some((number, bytes)) = bucket.newest_claim(after)? else { return Ok(None) };
         let damaged = |_| {
             Error::new(
@@ -84,29 +101,33 @@ impl Claim {
     }
 }
 
-/// Receives the heartbeats of the other servers.
+/// Keeps the list of members. In the writer it receives the heartbeats, and answers each with that list.
 struct Roster {
     server: Arc<BucketServer>,
+    /// This server as a follower or a learner, which is how its own heartbeats describe it.
     me: wire::Member,
     /// Whether this server has the newest claim, and is opening the store.
     is_opening: AtomicBool,
-    heard: Mutex<BTreeMap<u32, (wire::Member, Instant)>>,
+    /// Each member by its id, with the time at which this server last heard from it.
+    last_heartbeats: Mutex<BTreeMap<u32, (wire::Member, Instant)>>,
 }
 
 impl Roster {
-    /// Lists this server as the leader, and the servers that it has heard lately.
+    /// Notes the heartbeat of `sender`, if any. Then stores and returns the new list of members: this server
+    /// as the leader, and the servers that it has heard from lately.
     fn publish(&self, sender: Option<wire::Member>) -> Vec<wire::Member> {
-        let mut heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last_heartbeats = self.last_heartbeats.lock().unwrap_or_else(PoisonError::into_inner);
         let leader = wire::Member { role: Role::Leader.into(), ..self.me.clone() };
         for member in sender.into_iter().chain([leader]) {
-            heard.insert(member.id, (member, Instant::now()));
+            last_heartbeats.insert(member.id, (member, Instant::now()));
         }
-        heard.retain(|_, (_, at)| at.elapsed() < SILENT_MAX);
-        let members = Vec::from_iter(heard.values().map(|(member, _)| member.clone()));
+        last_heartbeats.retain(|_, (_, heard_at)| heard_at.elapsed() < SILENT_MAX);
+        let members = Vec::from_iter(last_heartbeats.values().map(|(member, _)| member.clone()));
         self.server.members.store(Arc::new(members.clone()));
         members
     }
 
+    /// Removes the leader from the list of members, and lists this server in its ordinary role.
     fn forget_leader(&self) {
         let mut members = self.server.members.load().to_vec();
         members.retain(|member| member.role() != Role::Leader && member.id != self.me.id);
@@ -116,6 +137,8 @@ impl Roster {
 }
 
 impl Relay for Roster {
+    /// Answers a heartbeat. A server that is still opening the store answers too, so that the other standbys
+    /// do not take over from it.
     fn answer(self: Arc<Self>, message: Bytes) -> BoxFuture<'static, Result<Bytes, Failure>> {
         Box::pin(async move {
             if !self.is_opening.load(Ordering::SeqCst) && self.server.writer().is_none() {
@@ -134,36 +157,25 @@ struct Candidate {
     roster: Arc<Roster>,
     /// The newest claim that this server has seen.
     claim: Claim,
-    /// The rounds in a row in which the writer of that claim has not answered.
+    /// The number of rounds in a row in which the writer of `claim` has not answered.
     missed: u32,
 }
 
-/// Runs until the node shuts down.
+/// Takes part in the choice of the writer until the server shuts down. Then waits for the running calls, and
+/// hands the bucket over. `claim` is the newest claim at the start.
 pub(crate) async fn run(server: Arc<BucketServer>, claim: Claim) {
-    let (role, status) = if server.is_read_only {
-        (Role::Learner, wire::MemberStatus::ReadOnly)
-    } else {
-        (Role::Follower, wire::MemberStatus::Active)
-    };
-    let me = &server.me;
-    let me = wire::Member {
-        id: me.node_id,
-        address: me.address.clone(),
-        role: role.into(),
-        status: status.into(),
-        ..Default::default()
-    };
+    let me = own_member(&server);
     let roster = server.host.relays.find_or_add(PROTOCOL, || Roster {
         server: Arc::clone(&server),
         me,
         is_opening: false.into(),
-        heard: Mutex::default(),
+        last_heartbeats: Mutex::default(),
     });
     roster.forget_leader();
     let mut candidate = Candidate { server: Arc::clone(&server), roster, claim, missed: 0 };
     tokio::select! {
         () = candidate.run() => {}
-        () = refresh(&server) => {}
+        () = keep_reloading(&server) => {}
         () = server.host.closing() => {}
     }
     if tokio::time::timeout(LAST_CALLS_MAX, server.host.finish_calls()).await.is_err() {
@@ -175,28 +187,46 @@ pub(crate) async fn run(server: Arc<BucketServer>, claim: Claim) {
     server.has_ended.send_replace(true);
 }
 
-/// Keeps the tokens and the figures current.
-async fn refresh(server: &BucketServer) {
+/// The entry of `server` in the list of members while it is not the writer.
+fn own_member(server: &BucketServer) -> wire::Member {
+    let (role, status) = if server.is_read_only {
+        (Role::Learner, wire::MemberStatus::ReadOnly)
+    } else {
+        (Role::Follower, wire::MemberStatus::Active)
+    };
+    wire::Member {
+        id: server.me.node_id,
+        address: server.me.address.clone(),
+        role: role.into(),
+        status: status.into(),
+        ..Default::default()
+    }
+}
+
+/// Keeps the cached tokens and the status of the store current. Never returns.
+async fn keep_reloading(server: &BucketServer) {
     loop {
         if let Err(error) = server.reload(Consistency::Eventual).await {
             tracing::debug!(%error, "cannot read the tokens");
         }
-        sleep(HEARTBEAT).await;
+        sleep(HEARTBEAT_INTERVAL).await;
     }
 }
 
 impl Candidate {
+    /// Runs one round after another. Never returns.
     async fn run(&mut self) {
         loop {
-            if let Err(error) = self.step().await {
+            if let Err(error) = self.run_round().await {
                 self.server.host.telemetry.events.warn(error.to_string());
                 self.server.fault.store(Some(Arc::new(error.to_string())));
-                sleep(ANSWER_MAX).await;
+                sleep(RETRY_DELAY).await;
             }
-            sleep(HEARTBEAT).await;
+            sleep(HEARTBEAT_INTERVAL).await;
         }
     }
 
+    /// Runs a request to the bucket on a thread that may block.
     fn on_bucket<T: Send + 'static, F: FnOnce(&dyn SharedBucket) -> Result<T> + Send + 'static>(
         &self,
         work: F,
@@ -206,42 +236,66 @@ impl Candidate {
     }
 
     /// One round: follows the writer while it answers, and otherwise tries to take its place.
-    async fn step(&mut self) -> Result<()> {
+    async fn run_round(&mut self) -> Result<()> {
         if !self.server.is_open() {
             let reader = self.on_bucket(|bucket| bucket.open_reader()).await?;
-            self.server.serve(Writer::new(reader).into(), None);
+            self.server.serve_as_reader(reader);
         }
-        let me = self.server.me.clone();
-        let address = self.claim.writer.address.clone();
-        let is_vacant = address.is_empty();
-        if !is_vacant && address != me.address {
-            let has_answered = self.follow_writer(&address).await;
+
+        let writer_address = self.claim.writer.address.clone();
+        let is_vacant = writer_address.is_empty();
+        if !is_vacant && writer_address != self.server.me.address {
+            let has_answered = self.follow_writer(&writer_address).await;
             if has_answered {
                 return Ok(());
             }
         }
+
         self.missed = self.missed.saturating_add(1);
-        // A writer that has failed would probably fail again, so its standbys go first.
-        let is_standby = |member: &wire::Member| member.role() == Role::Follower && member.id != me.node_id;
-        let makes_way = self.claim.writer == me && self.server.members.load().iter().any(is_standby);
-        let missed_max = if makes_way { 5 * MISSED_MAX } else { MISSED_MAX };
+        let missed_max = self.missed_max();
         let has_newer_claim = self.adopt_newer_claim().await?;
-        if has_newer_claim || (self.missed < missed_max && !is_vacant) {
+        if has_newer_claim {
+            // The next round follows the new claim.
             return Ok(());
         }
+        if !is_vacant && self.missed < missed_max {
+            return Ok(());
+        }
+
         self.roster.forget_leader();
         if self.server.is_read_only {
-            sleep(ANSWER_MAX).await;
+            sleep(RETRY_DELAY).await;
             return Ok(());
         }
+        self.take_over(is_vacant).await
+    }
+
+    /// The number of rounds without an answer after which this server tries to take over.
+    fn missed_max(&self) -> u32 {
+        let me = &self.server.me;
+        // If the newest claim names this server, the server was the writer and has failed. It would probably
+        // fail again, so its standbys go first.
+        let has_failed_as_writer = self.claim.writer == *me;
+        let is_standby = |member: &wire::Member| member.role() == Role::Follower && member.id != me.node_id;
+        let makes_way = has_failed_as_writer && self.server.members.load().iter().any(is_standby);
+        if makes_way { FAILED_WRITER_MISSED_MAX } else { MISSED_MAX }
+    }
+
+    /// Tries to add the next claim. If this server wins, it is the writer until it loses the store, and then
+    /// closes the store. `was_vacant` says whether the previous claim was a vacancy.
+    async fn take_over(&mut self, was_vacant: bool) -> Result<()> {
+        let me = self.server.me.clone();
         self.add_claim(&me).await?;
-        // The claim decides, because the answer to a repeated put does not say whose claim it is.
+        // Only the stored claim tells who has won. The answer to a repeated put does not say whose claim the
+        // bucket has.
         let has_newer_claim = self.adopt_newer_claim().await?;
-        if !has_newer_claim || self.claim.writer != me {
+        let has_won = has_newer_claim && self.claim.writer == me;
+        if !has_won {
             return Ok(());
         }
+
         self.roster.is_opening.store(true, Ordering::SeqCst);
-        let Err(error) = self.lead(is_vacant).await;
+        let Err(error) = self.lead(was_vacant).await;
         self.roster.is_opening.store(false, Ordering::SeqCst);
         self.roster.forget_leader();
         self.server.host.telemetry.events.warn(format!("this server stops writing: {error}"));
@@ -249,7 +303,8 @@ impl Candidate {
         self.server.close().await
     }
 
-    /// Sends a heartbeat to the writer, and adopts its list of members. Returns whether the writer has answered.
+    /// Sends a heartbeat to the writer, and adopts its list of members. Returns whether the writer has
+    /// answered.
     async fn follow_writer(&mut self, address: &str) -> bool {
         match self.heartbeat(address).await {
             Ok(members) => {
@@ -259,6 +314,7 @@ impl Candidate {
                 true
             }
             Err(why) => {
+                // Warn only once, at the miss that reaches the limit. The caller has not counted it yet.
                 if self.missed + 1 == MISSED_MAX {
                     let events = &self.server.host.telemetry.events;
                     events.warn(format!("the writer at {address} does not answer: {why}"));
@@ -268,6 +324,7 @@ impl Candidate {
         }
     }
 
+    /// Sends one heartbeat to the writer at `address`, and returns the members that the writer lists.
     async fn heartbeat(&self, address: &str) -> Result<Vec<wire::Member>, Failure> {
         let request = wire::RelayRequest {
             header: peers::header(self.server.me.clone(), self.claim.writer.node_id),
@@ -275,18 +332,19 @@ impl Candidate {
             payload: self.roster.me.encode_to_vec().into(),
         };
         let mut client = self.server.host.peers.client(address)?;
-        let Ok(answer) = timeout(ANSWER_MAX, client.relay(request)).await else {
+        let Ok(answer) = timeout(HEARTBEAT_TIMEOUT, client.relay(request)).await else {
             return Err(Failure::new(FailureKind::TimedOut, "the heartbeat timed out"));
         };
-        let answer =
-            answer?.into_inner().payload.and_then(|payload| wire::MembersResponse::decode(payload).ok());
-        Ok(answer.ok_or_else(|| Failure::malformed("it lists no members"))?.members)
+        let payload = answer?.into_inner().payload;
+        let response = payload.and_then(|payload| wire::MembersResponse::decode(payload).ok());
+        let response = response.ok_or_else(|| Failure::malformed("it lists no members"))?;
+        Ok(response.members)
     }
 
     /// Reads the newest claim of the bucket, and adopts it if it is new. Returns whether it was new.
     async fn adopt_newer_claim(&mut self) -> Result<bool> {
         let after = self.claim.number;
-        let Some(claim) = self.on_bucket(move |bucket| Claim::newest(bucket, after)).await? else {
+        let Some(claim) = self.on_bucket(move |bucket| Claim::newest_after(bucket, after)).await? else {
             return Ok(false);
         };
         self.claim = claim;
@@ -294,16 +352,20 @@ impl Candidate {
         Ok(true)
     }
 
+    /// Adds the claim after the newest known one. This also succeeds, without an effect, if another server
+    /// has added that claim first.
     async fn add_claim(&self, writer: &wire::NodeIdentity) -> Result<()> {
         let number = self.claim.number + 1;
         let contents = writer.encode_to_vec().into();
         self.on_bucket(move |bucket| bucket.claim(number, contents)).await
     }
 
-    /// Writes until another server or program takes the store, or the bucket fails.
+    /// Opens the store as its writer, and keeps renewing the lease. Ends only with an error: when another
+    /// server or program takes the store, or when the bucket fails.
     async fn lead(&mut self, was_vacant: bool) -> Result<std::convert::Infallible> {
         if !was_vacant {
-            // The margin covers clocks that run at different rates.
+            // Wait until the lease of the previous writer has ended. The margin covers clocks that run at
+            // different rates.
             sleep(LEASE + LEASE / 4).await;
         }
         let keyspace = self.on_bucket(|bucket| bucket.open_writer()).await?;
@@ -318,37 +380,42 @@ impl Candidate {
                 self.renew(&writer).await?;
             }
         };
-        // A sync waits behind long commits, which must not cost the lease.
+        // The probes call `sync`, so that the writer notices a store that can no longer write. They have a
+        // loop of their own, because a sync waits behind long commits and must not delay a renewal.
         let probes = async {
             loop {
-                sleep(HEARTBEAT).await;
+                sleep(HEARTBEAT_INTERVAL).await;
                 writer.keyspace.sync().await?;
                 writer.expire_uploads().await;
             }
         };
         tokio::select! {
-            end = renewals => end,
-            end = probes => end,
+            failed = renewals => failed,
+            failed = probes => failed,
         }
     }
 
     /// Renews the lease of the writer. Fails if the bucket has a newer claim.
     async fn renew(&mut self, writer: &Arc<Writer>) -> Result<()> {
+        // The lease counts from before the check, because a newer claim may appear while the check runs.
         let lease = Lease::from_now();
         if self.adopt_newer_claim().await? {
             return Err(Error::new(ErrorKind::Closed, "another server has taken over"));
         }
-        self.server.serve(Arc::clone(writer), Some(lease));
+        self.server.serve_as_writer(Arc::clone(writer), lease);
         self.roster.publish(None);
         Ok(())
     }
 
-    /// Closes the store. A writer then lets a standby take over at once.
+    /// Closes the store. A writer then adds a vacancy, so that a standby can take over at once.
     async fn resign(&self) -> Result<()> {
         let was_writer = self.server.writer().is_some();
         self.server.close().await?;
+        if !was_writer {
+            return Ok(());
+        }
         let vacancy =
             wire::NodeIdentity { cluster_id: self.claim.writer.cluster_id.clone(), ..Default::default() };
-        if was_writer { self.add_claim(&vacancy).await } else { Ok(()) }
+        self.add_claim(&vacancy).await
     }
 }
