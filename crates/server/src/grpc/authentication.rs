@@ -1,4 +1,9 @@
-//! Decides whether a request may pass, before its body is read.
+//! Decides whether a gRPC request may pass, before its body is read. The router calls these functions.
+//!
+//! - A request to `Peer`, the service between nodes, needs only [`check_node`].
+//! - Any other request needs [`check_client`]. Unless it is for health or reflection, [`admit`] then checks
+//!   its token, and that the token permits the method at all. The keys of a call are checked later, when the
+//!   server has read them.
 
 use std::sync::Arc;
 
@@ -12,7 +17,8 @@ use crate::host::Host;
 use crate::telemetry::Reason;
 use crate::transport::{ConnectionInfo, Side};
 
-/// Refuses a client on a connection that is reserved for nodes.
+/// Refuses a client on a connection that is reserved for nodes. A server at its limit of connections accepts
+/// a few more, but only for other nodes.
 pub(super) fn check_client(host: &Host, info: &ConnectionInfo) -> Result<(), Status> {
     if let Err(status) = info.check() {
         host.telemetry.refusals.record(Reason::ConnectionLimit, Some(info.peer()), status.message());
@@ -21,7 +27,8 @@ pub(super) fn check_client(host: &Host, info: &ConnectionInfo) -> Result<(), Sta
     Ok(())
 }
 
-/// Refuses a client that calls the service of the nodes.
+/// Refuses a client that calls the service of the nodes. Without encryption the side of a connection is
+/// unknown, and the request passes.
 pub(super) fn check_node(host: &Host, info: &ConnectionInfo) -> Result<(), Status> {
     if info.side() == Side::Client {
         let text = "only nodes call this service; they present a certificate of their own CA";
@@ -32,28 +39,34 @@ pub(super) fn check_node(host: &Host, info: &ConnectionInfo) -> Result<(), Statu
     Ok(())
 }
 
-/// The client of a request, if it has the scope of the method.
+/// Authenticates the client of a request by its token or its certificate, and checks that it has the scope
+/// for the method. Returns the client as a `Guest`, through which its calls run with its rights.
 pub(super) async fn admit(
     service: &Arc<Service>,
     info: &ConnectionInfo,
     head: &Parts,
 ) -> Result<Guest, Status> {
-    let header = head.headers.get(http::header::AUTHORIZATION);
-    let text = header.map(|header| header.to_str().ok().and_then(|text| text.split_once(' ')));
-    // Any other scheme has no token that could be read.
-    let token = text.map(|text| match text {
-        Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => token.trim(),
-        _ => "",
-    });
-    let access =
-        service.access(token, info.identity(), info.side() == Side::Client, Some(info.peer())).await?;
+    let token = head.headers.get(http::header::AUTHORIZATION).map(bearer_token);
+    // Only the TLS handshake marks a connection as that of a client.
+    let is_encrypted_client = info.side() == Side::Client;
+    let access = service.access(token, info.identity(), is_encrypted_client, Some(info.peer())).await?;
     access
         .check(&Effect::on_store(action_of(head.uri.path())))
         .map_err(|failure| refuse(Code::PermissionDenied, failure))?;
     Ok(Guest::admitted(service, access, &info.account))
 }
 
-/// The action that every call of a method has. It is checked before the server reads the request.
+/// The token in a header `Authorization: Bearer TOKEN`. Any other content gives the empty string, which
+/// counts as a malformed token.
+fn bearer_token(header: &http::HeaderValue) -> &str {
+    let scheme_and_token = header.to_str().ok().and_then(|text| text.split_once(' '));
+    match scheme_and_token {
+        Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => token.trim(),
+        _ => "",
+    }
+}
+
+/// The action that every call of the method at `path` performs, whatever its request contains.
 fn action_of(path: &str) -> Action {
     let (service, method) = path.trim_start_matches('/').split_once('/').unwrap_or_default();
     match (service, method) {
@@ -62,6 +75,8 @@ fn action_of(path: &str) -> Action {
         }
         ("pentad.v1.Keys", "Batch" | "NewestFirst") => Action::Read,
         ("pentad.v1.Keys", "Put" | "Delete" | "CompareAndSwap" | "Increment" | "Transact") => Action::Write,
+        // Every valid token may perform `Name`. Methods such as `Exchange` carry both reads and writes, so
+        // each of their calls is checked by itself.
         ("pentad.v1.Keys", _) | ("pentad.v1.Cluster", "Status" | "Members") => Action::Name,
         _ => Action::Administer,
     }

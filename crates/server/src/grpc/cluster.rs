@@ -1,4 +1,8 @@
-//! The service `Cluster`. The server reports and sends backups, and its backend answers the other methods.
+//! The gRPC service `Cluster`, and [`unary`], which answers one method without generated code.
+//!
+//! The server itself answers `Status`, `Members` and `Backup`, which work with every backend. It passes all
+//! other methods on to the backend, because they need a Raft cluster. The backends use [`unary`] for those
+//! methods, and for the service `Peer`.
 
 use std::sync::Arc;
 
@@ -17,7 +21,8 @@ use crate::peers::MESSAGE_BYTES_MAX;
 /// Maximum bytes of a request to the services `Cluster` and `Maintenance`.
 pub(super) const ADMIN_BYTES_MAX: usize = 1 << 20;
 
-/// The status with the facts about the store that only a remote command needs.
+/// The status as `guest` may see it. This adds the facts about the store that only a remote command needs:
+/// its evictions, its size bound, and the setting that limits the undo of a range delete.
 fn status(guest: &Guest) -> pentad_protocol::wire::complete::StatusResponse {
     let mut status = guest.complete_status();
     status.evicted_entries = guest.size().filter(|size| size.evicts).map(|size| size.evicted_entries);
@@ -31,6 +36,7 @@ fn status(guest: &Guest) -> pentad_protocol::wire::complete::StatusResponse {
     status
 }
 
+/// Answers a request to the service `Cluster`. The caller has checked that `guest` may use the method.
 pub async fn answer_cluster(guest: Guest, request: http::Request<Body>) -> http::Response<Body> {
     let backend = Arc::clone(&guest.service.backend);
     match request.uri().path().trim_start_matches("/pentad.v1.Cluster/") {
@@ -41,7 +47,7 @@ pub async fn answer_cluster(guest: Guest, request: http::Request<Body>) -> http:
             unary(request, members).await
         }
         "Backup" => {
-            let send = Once(Some(|requests| backup::send(guest.service, requests)));
+            let send = OneShot(Some(|requests| backup::send(guest.service, requests)));
             Grpc::new(ProstCodec::default())
                 .max_decoding_message_size(ADMIN_BYTES_MAX)
                 .streaming(send, request)
@@ -51,34 +57,39 @@ pub async fn answer_cluster(guest: Guest, request: http::Request<Body>) -> http:
     }
 }
 
-/// Decodes the request of a unary method, and encodes its answer.
-pub async fn unary<Q, A, E, F>(
+/// Answers a unary gRPC request: decodes its message, passes it to `method`, and encodes the answer or the
+/// failure.
+pub async fn unary<Input, Answer, E, F>(
     request: http::Request<Body>,
-    method: impl FnOnce(Q) -> F,
+    method: impl FnOnce(Input) -> F,
 ) -> http::Response<Body>
 where
-    Q: Message + Default + 'static,
-    A: Message + 'static,
+    Input: Message + Default + 'static,
+    Answer: Message + 'static,
     E: Into<Failure>,
-    F: Future<Output = Result<A, E>>,
+    F: Future<Output = Result<Answer, E>>,
 {
     let is_peer = request.uri().path().starts_with("/pentad.v1.Peer/");
     let bytes_max = if is_peer { MESSAGE_BYTES_MAX } else { ADMIN_BYTES_MAX };
-    let method =
-        |message| async { method(message).await.map(Response::new).map_err(|it| Status::from(it.into())) };
+    let grpc_method = |message| async {
+        let answer = method(message).await;
+        answer.map(Response::new).map_err(|error| Status::from(error.into()))
+    };
     Grpc::new(ProstCodec::default())
         .max_decoding_message_size(bytes_max)
-        .unary(Once(Some(method)), request)
+        .unary(OneShot(Some(grpc_method)), request)
         .await
 }
 
-/// A service for one request.
-struct Once<M>(Option<M>);
+/// Turns an `FnOnce` into the `Service` that tonic requires. It serves one request, and is `None` afterwards.
+struct OneShot<M>(Option<M>);
 
-impl<Q, A, F: Future<Output = Result<A, Status>>, M: FnOnce(Q) -> F> tower_service::Service<Request<Q>>
-    for Once<M>
+impl<Input, Answer, F, M> tower_service::Service<Request<Input>> for OneShot<M>
+where
+    F: Future<Output = Result<Answer, Status>>,
+    M: FnOnce(Input) -> F,
 {
-    type Response = A;
+    type Response = Answer;
     type Error = Status;
     type Future = F;
 
@@ -86,7 +97,8 @@ impl<Q, A, F: Future<Output = Result<A, Status>>, M: FnOnce(Q) -> F> tower_servi
         Ok(()).into()
     }
 
-    fn call(&mut self, request: Request<Q>) -> F {
-        self.0.take().expect("a request calls its method once")(request.into_inner())
+    fn call(&mut self, request: Request<Input>) -> F {
+        let method = self.0.take().expect("a request calls its method once");
+        method(request.into_inner())
     }
 }

@@ -1,11 +1,20 @@
-//! The stream `Exchange`: carries many calls and replies at a time, with the replies in any order.
+//! The stream `Keys.Exchange`: carries many calls and replies at a time, with the replies in any order.
+//!
+//! The client sends messages with numbered calls, and each reply repeats the number of its call. One task
+//! serves a stream, and polls the futures of all its calls itself. The task repeats three steps:
+//!
+//! 1. Wait until the transport has room for a message.
+//! 2. Start the calls that have arrived.
+//! 3. Poll the running calls, and send the replies that are ready as one message.
+//!
+//! A *turn* is the right of a transaction to write some keys while the writes of other clients wait.
 //!
 //! Invariants:
 //! - A stream has at most [`CALLS_MAX`] calls in progress, and their bytes fit into the
 //!   [budget](crate::accounts). HTTP/2 flow control holds back the sender of further calls.
-//! - Replies that are ready at the same time share a message of up to 1 MiB. One message at most waits
-//!   for the transport. Meanwhile no call starts and no read continues, so unread replies do not pile up.
-//! - Writes and turns continue even then, because other clients may wait for them.
+//! - Replies that are ready at the same time share a message of up to 1 MiB. At most one message waits for
+//!   the transport. During step 1 no call starts and no read continues, so unread replies do not pile up.
+//! - Writes and turns continue during step 1, because other clients may wait for them.
 //! - All calls are dropped when the stream ends, or when a message stays unread for [`UNREAD_MAX`].
 //! - A reply that is too long for a message becomes a failure of its own call only.
 
@@ -34,14 +43,14 @@ const CALLS_MAX: usize = 4_096;
 /// After starting this many calls, a stream lets the other streams run.
 const STARTS_PER_YIELD: usize = 64;
 
-/// After sending this many failures, a stream lets the other streams run. A lock may turn thousands of writes away
-/// at once, and its holder's pings and renewals must get through meanwhile.
+/// A message ends after this many failures, and its stream then lets the other streams run. A lock may turn
+/// thousands of writes away at once, and its holder's pings and renewals must get through meanwhile.
 const FAILURES_PER_YIELD: usize = 32;
 
 /// Maximum bytes of replies in one message, if it has more than one reply.
 const SEND_BYTES_MAX: usize = 1 << 20;
 
-/// Longest reply. Its field header needs the rest of the message.
+/// The longest reply. The remaining 16 bytes of a message are for the tag and the length of the reply.
 const REPLY_BYTES_MAX: usize = MESSAGE_BYTES_MAX - 16;
 
 /// How long replies may stay unread before the calls of a stream are dropped.
@@ -52,6 +61,7 @@ pub(super) trait Handler: Send {
     /// Refuses a stream whose first message is for another cluster.
     fn check(&self, first: &Calls) -> Result<(), Failure>;
 
+    /// The future that executes `call`. The stream drops it if the stream ends first.
     fn call(&self, call: Call) -> BoxFuture<'static, Reply>;
 }
 
@@ -65,22 +75,23 @@ type Running = FuturesUnordered<BoxFuture<'static, Reply>>;
 /// The state of a stream.
 struct StreamState {
     handler: Box<dyn Handler>,
-    /// `None` after the last message.
+    /// The messages of the client; `None` after the last one, or after an error.
     incoming: Option<Incoming>,
-    /// The calls of the present message that have not started, in reverse order.
-    waiting: Vec<Call>,
-    /// The memory of the present message. Each of its calls keeps a reference until it has its reply.
+    /// The calls of the current message that have not started. They are in reverse order, so `pop` takes the
+    /// next one.
+    unstarted: Vec<Call>,
+    /// The memory of the current message. Each of its calls keeps a reference until it has its reply.
     reservation: Option<Arc<Reservation>>,
     reads: Running,
     writes: Running,
-    /// Requests for turns, and the commits that end them. They run first, because the queue skips a turn that is
-    /// polled late.
+    /// Requests for turns, and the commits that end turns. They are polled before the other calls, because
+    /// the queue of turns skips a turn that is polled late.
     turns: Running,
-    /// The replies for the next messages.
+    /// The replies that are complete, but are not in a message yet.
     finished: VecDeque<Reply>,
-    is_first: bool,
-    /// The final status of the stream, sent after the replies that are ready.
-    end: Option<Status>,
+    is_first_message: bool,
+    /// The error that ends the stream. It is sent after the replies that are ready.
+    final_status: Option<Status>,
 }
 
 /// Starts the task of a stream. Call this within a Tokio runtime.
@@ -89,22 +100,22 @@ pub(super) fn exchange(handler: Box<dyn Handler>, incoming: Incoming) -> Exchang
     let state = StreamState {
         handler,
         incoming: Some(incoming),
-        waiting: Vec::new(),
+        unstarted: Vec::new(),
         reservation: None,
         reads: Running::new(),
         writes: Running::new(),
         turns: Running::new(),
         finished: VecDeque::new(),
-        is_first: true,
-        end: None,
+        is_first_message: true,
+        final_status: None,
     };
     spawn(async move {
-        let end = tokio::select! {
+        let final_status = tokio::select! {
             biased;
             () = outgoing.closed() => None,
-            end = state.serve(&outgoing) => end,
+            final_status = state.serve(&outgoing) => final_status,
         };
-        if let Some(status) = end {
+        if let Some(status) = final_status {
             // This fails only if the client has left.
             drop(outgoing.send(Err(status)).await);
         }
@@ -113,15 +124,18 @@ pub(super) fn exchange(handler: Box<dyn Handler>, incoming: Incoming) -> Exchang
 }
 
 impl StreamState {
-    /// Answers all calls. Returns the final status of the stream.
+    /// Answers all calls. Returns the error with which the stream ends, or `None` for a normal end.
     async fn serve(mut self, outgoing: &Outgoing) -> Option<Status> {
         loop {
+            // `slot` is the room for one message in the channel to the transport.
             let slot = tokio::select! {
                 biased;
                 slot = outgoing.reserve() => slot.ok()?,
-                () = self.continue_writes() => return Some(unread()),
+                () = self.continue_writes() => return Some(unread_status()),
             };
-            let Some(message) = poll_fn(|context| self.poll_message(context)).await else { return self.end };
+            let Some(message) = poll_fn(|context| self.poll_message(context)).await else {
+                return self.final_status;
+            };
             let has_failures = message.replies.iter().any(is_failure);
             slot.send(Ok(message));
             if has_failures {
@@ -130,7 +144,7 @@ impl StreamState {
         }
     }
 
-    /// Drives the writes for [`UNREAD_MAX`].
+    /// Polls the turns and the writes, and collects their replies. Returns after [`UNREAD_MAX`].
     async fn continue_writes(&mut self) {
         let mut overdue = std::pin::pin!(tokio::time::sleep(UNREAD_MAX));
         loop {
@@ -146,23 +160,25 @@ impl StreamState {
     /// Starts calls as long as there are any and the limits allow it.
     fn start_calls(&mut self, context: &mut Context<'_>) {
         for _ in 0..STARTS_PER_YIELD {
-            if self.calls() >= CALLS_MAX {
+            if self.calls_in_progress() >= CALLS_MAX {
                 return;
             }
-            if let Some(call) = self.waiting.pop() {
+            if let Some(call) = self.unstarted.pop() {
                 self.start_call(call);
                 continue;
             }
+            // All calls of the current message have started, so only they need to keep its memory.
             self.reservation = None;
             let Some(incoming) = &mut self.incoming else { return };
             match incoming.poll_next_unpin(context) {
                 Poll::Pending => return,
                 Poll::Ready(Some(Ok(arrival))) => self.receive(arrival),
-                Poll::Ready(Some(Err(status))) => self.end(Some(status)),
-                Poll::Ready(None) => self.end(None),
+                Poll::Ready(Some(Err(status))) => self.stop_receiving(Some(status)),
+                Poll::Ready(None) => self.stop_receiving(None),
             }
         }
-        // Unlike a plain wake, this lets the runtime poll its sockets and timers first.
+        // More calls may be ready to start. One poll of `yield_now` schedules this task again. Unlike a plain
+        // wake, it lets the runtime poll its sockets and timers first.
         let _pending = std::pin::pin!(tokio::task::yield_now()).poll(context);
     }
 
@@ -183,31 +199,34 @@ impl StreamState {
         }));
     }
 
-    /// Queues the calls of a message. If the message got no memory, its refused calls get their failure at once.
+    /// Queues the calls of a message. If the message got no memory, its refused calls get their failure at
+    /// once.
     fn receive(&mut self, Arrival { message, memory }: Arrival) {
-        let is_first = std::mem::take(&mut self.is_first);
+        let is_first = std::mem::take(&mut self.is_first_message);
         if is_first && let Err(failure) = self.handler.check(&message) {
-            return self.end(Some(failure.into()));
+            return self.stop_receiving(Some(failure.into()));
         }
-        self.waiting = message.calls;
+        self.unstarted = message.calls;
         match memory {
             Ok(reservation) => self.reservation = Some(Arc::new(reservation)),
             Err(failure) => {
-                for Call { number, .. } in self.waiting.extract_if(.., |call| call.kind.is_none()) {
+                // The reader of the stream has removed the kind of each refused call. The others still run.
+                for Call { number, .. } in self.unstarted.extract_if(.., |call| call.kind.is_none()) {
                     self.finished
                         .push_back(Reply { number, kind: Some(reply::Kind::Failure(failure.clone())) });
                 }
             }
         }
-        self.waiting.reverse();
+        self.unstarted.reverse();
     }
 
-    fn end(&mut self, status: Option<Status>) {
+    /// Reads no further messages. `status` is the error that ends the stream, if there is one.
+    fn stop_receiving(&mut self, status: Option<Status>) {
         self.incoming = None;
-        self.end = status;
+        self.final_status = status;
     }
 
-    /// The replies that are ready now.
+    /// The replies that are ready now, as many as one message takes.
     fn ready_replies(&mut self, context: &mut Context<'_>) -> Vec<Reply> {
         let mut replies = Vec::new();
         let mut bytes = 0;
@@ -226,6 +245,7 @@ impl StreamState {
         replies
     }
 
+    /// One reply that is ready now. Earlier replies come first, then those of turns, of writes and of reads.
     fn next_reply(&mut self, context: &mut Context<'_>) -> Option<Reply> {
         let mut next_of = |running: &mut Running| match running.poll_next_unpin(context) {
             Poll::Ready(reply) => reply,
@@ -239,25 +259,30 @@ impl StreamState {
     }
 
     /// The number of started calls whose reply has not left.
-    fn calls(&self) -> usize {
+    fn calls_in_progress(&self) -> usize {
         self.reads.len() + self.writes.len() + self.turns.len() + self.finished.len()
     }
 
-    /// The next message; `None` after the last one.
+    /// Starts new calls, and returns the next message of replies; `None` after the last one.
     fn poll_message(&mut self, context: &mut Context<'_>) -> Poll<Option<Replies>> {
         self.start_calls(context);
         let replies = self.ready_replies(context);
         if !replies.is_empty() {
             return Poll::Ready(Some(Replies { replies }));
         }
-        // After an error the client must learn at once that its further calls are not read.
-        let is_over = self.end.is_some() || (self.incoming.is_none() && self.calls() == 0);
-        if is_over { Poll::Ready(None) } else { Poll::Pending }
+        // After an error the stream does not wait for its running calls, because the client must learn at
+        // once that its further calls are not read.
+        let has_failed = self.final_status.is_some();
+        let has_answered_all = self.incoming.is_none() && self.calls_in_progress() == 0;
+        if has_failed || has_answered_all { Poll::Ready(None) } else { Poll::Pending }
     }
 }
 
-/// Yields if the task has used up Tokio's budget. Tokio itself defers the wake, so `FuturesUnordered` would go on to
-/// poll all other ready calls in vain, again and again.
+/// Polls `call` only while the task has some of Tokio's cooperative budget left.
+///
+/// Without budget, Tokio's own futures return `Pending` and defer their wake. `FuturesUnordered` would not
+/// notice that they want to yield, and would poll all other ready calls in vain, again and again. An
+/// immediate wake makes it yield.
 fn within_task_budget(mut call: BoxFuture<'static, Reply>) -> impl Future<Output = Reply> {
     poll_fn(move |context| {
         if tokio::task::coop::has_budget_remaining() {
@@ -272,12 +297,14 @@ fn is_failure(reply: &Reply) -> bool {
     matches!(reply.kind, Some(reply::Kind::Failure(_)))
 }
 
-fn unread() -> Status {
+/// The status that ends a stream whose client does not read.
+fn unread_status() -> Status {
     let text = format!("the answers of the stream were not read for {} seconds", UNREAD_MAX.as_secs());
     Failure::new(FailureKind::Overloaded, text).into()
 }
 
-/// The reply, or a failure if it is too long for a message.
+/// Returns `answer`, or a failure if it is too long for a message. A write has run by then, so its failure
+/// has an unknown outcome.
 fn fit_into_message(answer: Reply, is_write: bool) -> Reply {
     let bytes = answer.encoded_len();
     if bytes <= REPLY_BYTES_MAX {

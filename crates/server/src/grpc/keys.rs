@@ -1,4 +1,13 @@
-//! The service `Keys`: translates each method into one call.
+//! The gRPC service `Keys`, through which clients read and write.
+//!
+//! A *call* is the unit of the wire protocol: one read or one write. The router has put the client into each
+//! request as a `Guest`, which checks the client's rights and executes its calls. The methods differ in how
+//! they carry calls:
+//!
+//! - `Exchange` is a stream of many calls, and `Ask` has a single one. Both use a `Session`.
+//! - Each other unary method, such as `Get` or `Put`, is translated into one call.
+//! - `Watch`, `WatchWithin` and `NewestFirst` answer with a stream. A server limits the number of such
+//!   streams.
 //!
 //! Invariant: a method offers nothing beyond its call. A refusal is a gRPC status with the failure in its
 //! details.
@@ -14,8 +23,9 @@ use pentad_protocol::wire::complete::{
     BatchRequest, BatchResponse, Call, Calls, CompareAndSwapRequest, Condition, Delete, DeleteRequest,
     DescribeRequest, DescribeResponse, ExtentRequest, ExtentResponse, GetMultiRequest, GetMultiResponse,
     GetRequest, GetResponse, Increment, IncrementRequest, NewestFirstRequest, NewestFirstResponse, Nothing,
-    Operation, Put, PutRequest, RangeRequest, RangeResponse, Replies, Reply, RequestId, WatchRequest,
-    WatchResponse, WatchWithinRequest, Write, WriteRequest, WriteResult, call, condition, operation, reply,
+    Operation, Put, PutRequest, RangeRequest, RangeResponse, Replies, Reply, RequestId, ViewCall,
+    WatchRequest, WatchResponse, WatchWithinRequest, Write, WriteRequest, WriteResult, call, condition,
+    operation, reply,
 };
 use pentad_protocol::{Failure, FailureKind};
 use prost::Message;
@@ -34,9 +44,15 @@ use crate::telemetry::name_of;
 /// of memory for every entry.
 const LISTINGS_MAX: usize = 4;
 
+/// The response of a streaming method.
+type Responses<T> = BoxStream<'static, Result<T, Status>>;
+
+/// The limits that all clients of the service share.
 pub(super) struct KeysService {
     watches_max: usize,
+    /// Has a permit for each further watch.
     watches: Arc<Semaphore>,
+    /// Has a permit for each further listing by age, whether through `NewestFirst` or on a view.
     listings: Arc<Semaphore>,
     views: ViewLimits,
 }
@@ -46,7 +62,8 @@ fn guest_of<T>(request: &Request<T>) -> Guest {
     request.extensions().get().cloned().expect("the router admits every request to this service")
 }
 
-/// A client, and the views and the turns that it holds on one stream.
+/// A client, and the views and the turns that it holds on one stream. A *turn* lets a transaction write some
+/// keys while other writers wait. Both are released when the session ends.
 struct Session {
     guest: Arc<Guest>,
     views: HeldViews,
@@ -60,12 +77,16 @@ impl Handler for Session {
             let text = format!("the node at {} belongs to no cluster yet; ask another one", me.address);
             return Err(failure(FailureKind::Unavailable, text));
         }
-        let text = match group_id {
-            0 if cluster_id.is_empty() || *cluster_id == me.cluster_id => return Ok(()),
-            0 => format!("the node at {} belongs to another cluster", me.address),
-            _ => format!("there is no group {group_id} on this node"),
-        };
-        Err(failure(FailureKind::Mismatch, text))
+        // The only Raft group has the id 0.
+        if *group_id != 0 {
+            return Err(failure(FailureKind::Mismatch, format!("there is no group {group_id} on this node")));
+        }
+        // A client that names no cluster accepts any.
+        if !cluster_id.is_empty() && *cluster_id != me.cluster_id {
+            let text = format!("the node at {} belongs to another cluster", me.address);
+            return Err(failure(FailureKind::Mismatch, text));
+        }
+        Ok(())
     }
 
     fn call(&self, call: Call) -> BoxFuture<'static, Reply> {
@@ -73,27 +94,31 @@ impl Handler for Session {
         let account = Arc::clone(self.guest.account());
         let reply = self.answer(call);
         Box::pin(async move {
-            let _call = account.begin_call(name, 1);
+            // The account of the connection measures the call until this guard is dropped.
+            let call_count = 1;
+            let _call = account.begin_call(name, call_count);
             reply.await
         })
     }
 }
 
 impl Session {
+    /// Executes a call. Calls for views and turns go through the parts of the session that remember them.
     fn answer(&self, call: Call) -> BoxFuture<'static, Reply> {
-        // The unit tests play a node of the first release.
+        // The unit tests play a node of the first release, which does not know calls for views.
         #[cfg(test)]
         let call = Call { kind: call.kind.filter(|kind| !matches!(kind, call::Kind::View(_))), ..call };
-        let (number, view) = match call {
-            Call { number, kind: Some(call::Kind::View(view)), .. } => (number, view),
-            Call { kind: Some(call::Kind::Turn(_)), .. } => {
-                return Arc::clone(&self.turns).answer(call).boxed();
-            }
+        match call {
+            Call { number, kind: Some(call::Kind::View(view)), .. } => self.answer_view(number, view),
+            Call { kind: Some(call::Kind::Turn(_)), .. } => Arc::clone(&self.turns).answer(call).boxed(),
             call => {
                 let guest = Arc::clone(&self.guest);
-                return async move { guest.answer(call).await }.boxed();
+                async move { guest.answer(call).await }.boxed()
             }
-        };
+        }
+    }
+
+    fn answer_view(&self, number: u64, view: ViewCall) -> BoxFuture<'static, Reply> {
         let page = self.views.answer(&self.guest, view);
         let reply = page.map(move |page| {
             let kind = page.map_or_else(reply::Kind::Failure, reply::Kind::View);
@@ -120,22 +145,26 @@ impl KeysService {
         })
     }
 
-    /// Executes a read, and reserves the memory for its response.
+    /// Executes the read of a unary method, and reserves the memory for its response. If that memory needs a
+    /// wait, the read runs a second time afterwards.
+    ///
+    /// `call_of` wraps the request as a call, and `response_of` unwraps the matching reply.
     async fn read<T: Message + Clone, R: Message>(
         &self,
         request: Request<T>,
-        kind: fn(T) -> call::Kind,
+        call_of: fn(T) -> call::Kind,
         response_of: fn(reply::Kind) -> Option<R>,
     ) -> Result<Response<R>, Status> {
         let guest = guest_of(&request);
         let timeout_ms = timeout_ms(&request);
         let read = || async {
-            let reply = answer(&guest, kind(request.get_ref().clone()), timeout_ms).await?;
+            let reply = execute_call(&guest, call_of(request.get_ref().clone()), timeout_ms).await?;
             response_of(reply).map(Response::new).ok_or_else(wrong_reply_kind)
         };
         guest.account().read(read).await
     }
 
+    /// Starts a watch of `namespace`. With `in_pieces`, a long change is split over several messages.
     async fn watch_in(
         &self,
         guest: Guest,
@@ -148,14 +177,15 @@ impl KeysService {
         Ok(respond(&guest, stream, permit))
     }
 
+    /// Executes the write of a unary method. `write_of` translates the request of that method.
     async fn write<T: Message>(
         &self,
         request: Request<T>,
-        parts: impl FnOnce(T) -> WriteRequest,
+        write_of: impl FnOnce(T) -> WriteRequest,
     ) -> Result<Response<WriteResult>, Status> {
         let guest = guest_of(&request);
         let timeout_ms = timeout_ms(&request);
-        match answer(&guest, call::Kind::Write(parts(request.into_inner())), timeout_ms).await? {
+        match execute_call(&guest, call::Kind::Write(write_of(request.into_inner())), timeout_ms).await? {
             reply::Kind::Write(result) => Ok(Response::new(result)),
             _ => Err(wrong_reply_kind()),
         }
@@ -170,7 +200,7 @@ impl Keys for KeysService {
     type ExchangeStream = Responses<Replies>;
 
     async fn get(&self, request: Request<GetRequest>) -> Result<Response<GetResponse>, Status> {
-        let response_of = |reply| if let reply::Kind::Get(it) = reply { Some(it) } else { None };
+        let response_of = |reply| if let reply::Kind::Get(response) = reply { Some(response) } else { None };
         self.read(request, call::Kind::Get, response_of).await
     }
 
@@ -178,20 +208,21 @@ impl Keys for KeysService {
         &self,
         request: Request<GetMultiRequest>,
     ) -> Result<Response<GetMultiResponse>, Status> {
-        let response_of = |reply| if let reply::Kind::GetMulti(it) = reply { Some(it) } else { None };
+        let response_of =
+            |reply| if let reply::Kind::GetMulti(response) = reply { Some(response) } else { None };
         self.read(request, call::Kind::GetMulti, response_of).await
     }
 
     async fn put(&self, request: Request<PutRequest>) -> Result<Response<WriteResult>, Status> {
-        self.write(request, |PutRequest { key, value, expiry, request }| {
-            operation(operation::Kind::Put(Put { key, value, expiry }), None, request)
+        self.write(request, |PutRequest { key, value, expiry, request: request_id }| {
+            single_write(operation::Kind::Put(Put { key, value, expiry }), None, request_id)
         })
         .await
     }
 
     async fn delete(&self, request: Request<DeleteRequest>) -> Result<Response<WriteResult>, Status> {
-        self.write(request, |DeleteRequest { key, request }| {
-            operation(operation::Kind::Delete(Delete { key }), None, request)
+        self.write(request, |DeleteRequest { key, request: request_id }| {
+            single_write(operation::Kind::Delete(Delete { key }), None, request_id)
         })
         .await
     }
@@ -200,17 +231,17 @@ impl Keys for KeysService {
         &self,
         request: Request<CompareAndSwapRequest>,
     ) -> Result<Response<WriteResult>, Status> {
-        self.write(request, |CompareAndSwapRequest { key, expected, value, request }| {
+        self.write(request, |CompareAndSwapRequest { key, expected, value, request: request_id }| {
             let expect = expected.map_or(condition::Expect::Absent(Nothing {}), condition::Expect::Value);
             let condition = Condition { key: key.clone(), expect: Some(expect) };
-            operation(operation::Kind::Put(Put { key, value, expiry: None }), Some(condition), request)
+            single_write(operation::Kind::Put(Put { key, value, expiry: None }), Some(condition), request_id)
         })
         .await
     }
 
     async fn increment(&self, request: Request<IncrementRequest>) -> Result<Response<WriteResult>, Status> {
-        self.write(request, |IncrementRequest { key, delta, request }| {
-            operation(operation::Kind::Increment(Increment { key, delta }), None, request)
+        self.write(request, |IncrementRequest { key, delta, request: request_id }| {
+            single_write(operation::Kind::Increment(Increment { key, delta }), None, request_id)
         })
         .await
     }
@@ -220,7 +251,8 @@ impl Keys for KeysService {
     }
 
     async fn range(&self, request: Request<RangeRequest>) -> Result<Response<RangeResponse>, Status> {
-        let response_of = |reply| if let reply::Kind::Range(it) = reply { Some(it) } else { None };
+        let response_of =
+            |reply| if let reply::Kind::Range(response) = reply { Some(response) } else { None };
         self.read(request, call::Kind::Range, response_of).await
     }
 
@@ -228,13 +260,16 @@ impl Keys for KeysService {
         &self,
         request: Request<DescribeRequest>,
     ) -> Result<Response<DescribeResponse>, Status> {
-        let response_of = |reply| if let reply::Kind::Describe(it) = reply { Some(it) } else { None };
+        let response_of =
+            |reply| if let reply::Kind::Describe(response) = reply { Some(response) } else { None };
         self.read(request, call::Kind::Describe, response_of).await
     }
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let guest = guest_of(&request);
-        self.watch_in(guest, String::new(), request.into_inner(), false).await
+        let main_keyspace = String::new();
+        let in_pieces = false;
+        self.watch_in(guest, main_keyspace, request.into_inner(), in_pieces).await
     }
 
     async fn watch_within(
@@ -257,32 +292,33 @@ impl Keys for KeysService {
     }
 
     async fn ask(&self, request: Request<Call>) -> Result<Response<Reply>, Status> {
-        let waits_ms = timeout_ms(&request);
-        let handler = self.session(&request);
+        let header_timeout_ms = timeout_ms(&request);
+        let session = self.session(&request);
         let mut call = request.into_inner();
         if call.timeout_ms == 0 {
-            call.timeout_ms = waits_ms;
+            call.timeout_ms = header_timeout_ms;
         }
         let is_write = call.kind.as_ref().is_some_and(call::Kind::is_write);
-        let reply = handler.answer(call).await;
-        match reply.kind {
-            Some(reply::Kind::Failure(failure)) => Err(failure.into()),
-            _ => {
-                let mut memory = handler.guest.account().reservation();
-                let reserved = memory.resize(reply.encoded_len()).await;
-                reserved.map_err(|failure| Failure { outcome_unknown: is_write, ..failure })?;
-                Ok(memory.cover(Response::new(reply)))
-            }
+        let reply = session.answer(call).await;
+        if let Some(reply::Kind::Failure(failure)) = reply.kind {
+            return Err(failure.into());
         }
+        // The call has run, so a write has an unknown outcome if there is no memory for its reply.
+        let mut memory = session.guest.account().reservation();
+        let reserved = memory.resize(reply.encoded_len()).await;
+        reserved.map_err(|failure| Failure { outcome_unknown: is_write, ..failure })?;
+        Ok(memory.cover(Response::new(reply)))
     }
 
     async fn batch(&self, request: Request<BatchRequest>) -> Result<Response<BatchResponse>, Status> {
-        let response_of = |reply| if let reply::Kind::Batch(it) = reply { Some(it) } else { None };
+        let response_of =
+            |reply| if let reply::Kind::Batch(response) = reply { Some(response) } else { None };
         self.read(request, call::Kind::Batch, response_of).await
     }
 
     async fn extent(&self, request: Request<ExtentRequest>) -> Result<Response<ExtentResponse>, Status> {
-        let response_of = |reply| if let reply::Kind::Extent(it) = reply { Some(it) } else { None };
+        let response_of =
+            |reply| if let reply::Kind::Extent(response) = reply { Some(response) } else { None };
         self.read(request, call::Kind::Extent, response_of).await
     }
 
@@ -290,16 +326,18 @@ impl Keys for KeysService {
         &self,
         mut request: Request<Streaming<Calls>>,
     ) -> Result<Response<Self::ExchangeStream>, Status> {
-        let handler = self.session(&request);
+        let session = self.session(&request);
+        // The router has taken the body of this request, and passes its messages on in an extension.
         let arrivals: Arrivals =
             Extension::take(request.extensions_mut()).expect("the router reads this stream");
-        let replies = exchange(handler, arrivals.into_stream().boxed());
+        let replies = exchange(session, arrivals.into_stream().boxed());
+        // The replies are urgent, because they have to leave before the stream frees its requests.
         Ok(guest_of(&request).account().stream(Priority::Urgent, replies.boxed()))
     }
 }
 
-/// Executes one call, within the time that its client waits.
-async fn answer(guest: &Guest, kind: call::Kind, timeout_ms: u32) -> Result<reply::Kind, Status> {
+/// Executes one call within `timeout_ms`, and turns a failure into a gRPC status.
+async fn execute_call(guest: &Guest, kind: call::Kind, timeout_ms: u32) -> Result<reply::Kind, Status> {
     match guest.answer(Call { number: 0, timeout_ms, kind: Some(kind) }).await.kind {
         Some(reply::Kind::Failure(failure)) => Err(failure.into()),
         Some(reply) => Ok(reply),
@@ -307,7 +345,8 @@ async fn answer(guest: &Guest, kind: call::Kind, timeout_ms: u32) -> Result<repl
     }
 }
 
-/// Reserves one of the limited streams of this kind.
+/// Takes the permit for one stream, or refuses the stream. `what` and `limit` are for the message of the
+/// refusal.
 fn acquire_permit(
     permits: &Arc<Semaphore>,
     what: &str,
@@ -319,15 +358,14 @@ fn acquire_permit(
     })
 }
 
-type Responses<T> = BoxStream<'static, Result<T, Status>>;
-
-/// A stream that holds its permit.
+/// The response that sends `stream` within the memory budget. It holds `permit` until it is dropped.
 fn respond<T: Message + 'static>(
     guest: &Guest,
     stream: impl Stream<Item = Result<T, Failure>> + Send + 'static,
     permit: OwnedSemaphorePermit,
 ) -> Response<Responses<T>> {
     let messages = stream.map(move |message| {
+        // This use moves the permit into the closure, which lives as long as the stream.
         let _held = &permit;
         Ok(message?)
     });
@@ -335,16 +373,16 @@ fn respond<T: Message + 'static>(
 }
 
 /// A write of one operation, with at most one condition.
-fn operation(
+fn single_write(
     kind: operation::Kind,
     condition: Option<Condition>,
-    request: Option<RequestId>,
+    request_id: Option<RequestId>,
 ) -> WriteRequest {
     let operations = vec![Operation { kind: Some(kind) }];
     let conditions = condition.into_iter().collect();
     WriteRequest {
         write: Some(Write { conditions, operations, ..Write::default() }),
-        request,
+        request: request_id,
         turn: None,
         can_wait: false,
         waits_for_locks: false,
@@ -358,20 +396,25 @@ fn wrong_reply_kind() -> Status {
 /// The client's timeout from the header `grpc-timeout`; 0 if there is none.
 fn timeout_ms<T>(request: &Request<T>) -> u32 {
     let header = request.metadata().get("grpc-timeout").and_then(|value| value.to_str().ok());
-    let time = header.and_then(|header| {
-        let (number, unit) = header.split_at_checked(header.len().checked_sub(1)?)?;
-        let number: u64 = number.parse().ok()?;
-        Some(match unit {
-            "H" => Duration::from_secs(number.saturating_mul(3_600)),
-            "M" => Duration::from_secs(number.saturating_mul(60)),
-            "S" => Duration::from_secs(number),
-            "m" => Duration::from_millis(number),
-            "u" => Duration::from_micros(number),
-            "n" => Duration::from_nanos(number),
-            _ => return None,
-        })
-    });
-    time.map_or(0, |time| u32::try_from(time.as_millis().max(1)).unwrap_or(u32::MAX))
+    let Some(timeout) = header.and_then(parse_timeout) else { return 0 };
+    // A timeout below a millisecond must not become 0, which means "none".
+    u32::try_from(timeout.as_millis().max(1)).unwrap_or(u32::MAX)
+}
+
+/// Parses a timeout of gRPC: a number, and one letter for its unit. For example, `150m` is 150 milliseconds.
+fn parse_timeout(header: &str) -> Option<Duration> {
+    let unit_start = header.len().checked_sub(1)?;
+    let (digits, unit) = header.split_at_checked(unit_start)?;
+    let number: u64 = digits.parse().ok()?;
+    Some(match unit {
+        "H" => Duration::from_secs(number.saturating_mul(3_600)),
+        "M" => Duration::from_secs(number.saturating_mul(60)),
+        "S" => Duration::from_secs(number),
+        "m" => Duration::from_millis(number),
+        "u" => Duration::from_micros(number),
+        "n" => Duration::from_nanos(number),
+        _ => return None,
+    })
 }
 
 #[cfg(test)]
@@ -387,6 +430,7 @@ mod unit_tests {
         };
         assert_eq!([read("2S"), read("150m"), read("1u"), read("1H")], [2_000, 150, 1, 3_600_000]);
         assert_eq!(read("99999999H"), u32::MAX);
+        // These headers are malformed. The number in the last one is one more than `u64::MAX`.
         for header in ["", "S", "x", "12", "-1S", "1.5S", "18446744073709551616n"] {
             assert_eq!(read(header), 0, "{header}");
         }

@@ -1,7 +1,11 @@
-//! The service `Maintenance`: compacts or verifies the store while the server serves.
+//! The gRPC service `Maintenance`: compacts or verifies the store while the server serves.
 //!
-//! Invariants: one call works at a time, so waiting calls hold no thread. The caller gets a message every second
-//! until the result. The work stops when the caller leaves, the node shuts down, or a snapshot replaces the store.
+//! Each call becomes a `Job`. The job waits until no other job works, and then does its work on a thread that
+//! may block. A task streams the job's progress to the caller, and finally its result.
+//!
+//! Invariants: one call works at a time, so waiting calls hold no thread. The caller gets a message every
+//! second until the result. The work stops when the caller leaves, the node shuts down, or a snapshot
+//! replaces the store.
 
 use std::ops::ControlFlow;
 use std::pin::pin;
@@ -23,66 +27,80 @@ use crate::error::{FailureKind, Result, failure, failure_of, stopped};
 use crate::host::{blocking, spawn};
 
 /// The interval of progress reports.
-const REPORT_EVERY: Duration = Duration::from_secs(1);
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the replica may take to catch up before a compaction.
 const CATCH_UP_MAX: Duration = Duration::from_secs(30);
-/// A compaction on a full disk fails after this many attempts without progress. Each waits one delay longer for
-/// replaced files to disappear.
+/// A compaction on a full disk fails after this many attempts in a row without progress.
 const FUTILE_ATTEMPTS_MAX: u32 = 8;
-/// A compaction in steps copies a segment at most this often. Attempts beyond that repeat earlier work.
+/// A compaction in steps copies a segment at most this often. That bounds the number of useful attempts,
+/// because further ones repeat earlier work.
 const COPIES_MAX: u64 = 3;
+/// After an attempt without progress, a compaction waits for replaced files to disappear. The wait grows by
+/// this much with each such attempt in a row.
 const RELEASE_DELAY: Duration = Duration::from_millis(400);
 
 type Responses = ReceiverStream<Result<MaintenanceResponse, Status>>;
 
 pub(super) struct MaintenanceService {
     service: Arc<Service>,
-    /// Held by the call that works.
-    turn: Arc<Mutex<()>>,
+    /// Held by the job that works.
+    work_lock: Arc<Mutex<()>>,
 }
 
 impl MaintenanceService {
     pub(super) fn new(service: &Arc<Service>) -> Self {
-        Self { service: Arc::clone(service), turn: Arc::default() }
+        Self { service: Arc::clone(service), work_lock: Arc::default() }
     }
 
-    /// Runs `work` in a task, and streams its progress and then its events.
-    fn start<F>(&self, work: impl FnOnce(Job) -> F) -> Response<Responses>
+    /// Builds the future of a new job with `work_of`, and runs it in a task. Returns the stream for the
+    /// caller.
+    fn start<F>(&self, work_of: impl FnOnce(Job) -> F) -> Response<Responses>
     where
         F: Future<Output = Result<Vec<Event>>> + Send + 'static,
     {
-        let (progress, done) = watch::channel(Progress::default());
-        let work = work(Job { service: Arc::clone(&self.service), turn: Arc::clone(&self.turn), progress });
+        let (progress, progress_receiver) = watch::channel(Progress::default());
+        let job =
+            Job { service: Arc::clone(&self.service), work_lock: Arc::clone(&self.work_lock), progress };
+        let work = work_of(job);
         let (sender, responses) = mpsc::channel(1);
-        let mut closing = Box::pin(self.service.host.closing());
-        spawn(async move {
-            let response = |event| Ok(MaintenanceResponse { event: Some(event) });
-            let mut work = pin!(work);
-            let mut ticks = tokio::time::interval(REPORT_EVERY);
-            let result = loop {
-                tokio::select! {
-                    result = &mut work => break result,
-                    _ = ticks.tick() => {
-                        // A caller that has not read the last report needs no further one.
-                        drop(sender.try_send(response(Event::Progress(*done.borrow()))));
-                    }
-                    () = sender.closed() => return,
-                    () = &mut closing => break Err(stopped()),
-                }
-            };
-            // Without a receiver of its progress, the work stops.
-            drop(done);
-            let last = match result {
-                Ok(events) => events.into_iter().map(response).collect(),
-                Err(error) => vec![Err(error.into())],
-            };
-            for message in last {
-                if sender.send(message).await.is_err() {
-                    return;
-                }
-            }
-        });
+        let closing = self.service.host.closing();
+        spawn(run_and_report(work, progress_receiver, sender, closing));
         Response::new(ReceiverStream::new(responses))
+    }
+}
+
+/// Drives `work`, and sends its progress once per interval. At the end, sends its events or its failure.
+async fn run_and_report(
+    work: impl Future<Output = Result<Vec<Event>>>,
+    progress: watch::Receiver<Progress>,
+    sender: mpsc::Sender<Result<MaintenanceResponse, Status>>,
+    closing: impl Future<Output = ()>,
+) {
+    let response = |event| Ok(MaintenanceResponse { event: Some(event) });
+    let mut work = pin!(work);
+    let mut closing = pin!(closing);
+    let mut ticks = tokio::time::interval(REPORT_INTERVAL);
+    let result = loop {
+        tokio::select! {
+            result = &mut work => break result,
+            _ = ticks.tick() => {
+                // A caller that has not read the last report needs no further one.
+                drop(sender.try_send(response(Event::Progress(*progress.borrow()))));
+            }
+            () = sender.closed() => return,
+            () = &mut closing => break Err(stopped()),
+        }
+    };
+    // The blocking thread may still be working. It stops when it finds that nobody receives its progress.
+    drop(progress);
+    let last_messages = match result {
+        Ok(events) => events.into_iter().map(response).collect(),
+        Err(error) => vec![Err(error.into())],
+    };
+    for message in last_messages {
+        if sender.send(message).await.is_err() {
+            return;
+        }
     }
 }
 
@@ -104,11 +122,12 @@ impl Maintenance for MaintenanceService {
 #[derive(Clone)]
 struct Job {
     service: Arc<Service>,
-    turn: Arc<Mutex<()>>,
+    work_lock: Arc<Mutex<()>>,
     progress: watch::Sender<Progress>,
 }
 
 impl Job {
+    /// Compacts the store, and returns the event with the result.
     async fn compact(self, request: wire::CompactRequest) -> Result<Vec<Event>> {
         let service = Arc::clone(&self.service);
         if request.catch_up {
@@ -119,37 +138,38 @@ impl Job {
         let text = format!("a requested compaction has replaced {bytes_before} bytes by {bytes_after}");
         service.host.telemetry.events.info(text);
         service.backend.after_compaction().await?;
-        Ok(vec![Event::Compacted(compacted(report))])
+        Ok(vec![Event::Compacted(compacted_message(report))])
     }
 
-    /// On a full disk, each step of a compaction needs the space of the previous inputs. The snapshot of a node keeps
-    /// these, so this releases them and continues for as long as that helps.
+    /// Compacts the store, and tries again while the disk is full.
+    ///
+    /// On a full disk, a compaction works in steps, and each step needs the space of the files that the
+    /// previous step has replaced. The Raft snapshot of a node still keeps those files. So this function has
+    /// the backend release them after each attempt, and continues for as long as that helps.
     async fn compact_and_release(&self) -> Result<Compacted> {
         let backend = &self.service.backend;
-        let report = || Some(backend.current().ok()?.keyspace.files()?.report());
-        let compactions = || report().map(|report| report.compactions);
-        let segments = report().map_or(0, |report| report.segments);
+        let store_report = || Some(backend.current().ok()?.keyspace.files()?.report());
+        // An attempt has made progress if this counter of the store has changed.
+        let compactions = || store_report().map(|report| report.compactions);
+        let segments = store_report().map_or(0, |report| report.segments);
         let mut attempts_left = u64::from(FUTILE_ATTEMPTS_MAX) + COPIES_MAX * segments;
         let mut futile_attempts = 0;
         loop {
-            let before = compactions();
+            let compactions_before = compactions();
             let result = self.clone().run(|source, observer| source.keyspace.compact_online(observer)).await;
-            futile_attempts = if compactions() == before { futile_attempts + 1 } else { 0 };
-            match result {
-                Err(failure)
-                    if failure.kind() == FailureKind::DiskFull
-                        && futile_attempts < FUTILE_ATTEMPTS_MAX
-                        && attempts_left > 0 =>
-                {
-                    attempts_left -= 1
-                }
-                result => return result,
+            futile_attempts = if compactions() == compactions_before { futile_attempts + 1 } else { 0 };
+            let is_disk_full = result.as_ref().is_err_and(|failure| failure.kind() == FailureKind::DiskFull);
+            let may_retry = futile_attempts < FUTILE_ATTEMPTS_MAX && attempts_left > 0;
+            if !is_disk_full || !may_retry {
+                return result;
             }
+            attempts_left -= 1;
             backend.after_compaction().await?;
             tokio::time::sleep(RELEASE_DELAY * futile_attempts).await;
         }
     }
 
+    /// Verifies the store. Returns an event for each damaged place, and then one with the totals.
     async fn verify(self) -> Result<Vec<Event>> {
         let service = Arc::clone(&self.service);
         let Verified { segments, frames, entries, bytes, damage } =
@@ -162,22 +182,24 @@ impl Job {
             service.host.telemetry.events.warn(text);
         }
         let verified = Event::Verified(wire::Verified { segments, frames, entries, bytes });
-        Ok(damage.into_iter().map(damaged).chain([verified]).collect())
+        Ok(damage.into_iter().map(damage_event).chain([verified]).collect())
     }
 
-    /// Waits for its turn, and runs `work` on a thread that may block.
+    /// Waits until no other job works, and runs `work` on a thread that may block. `work` gets the store, and
+    /// an observer to which it reports its progress. The observer tells it when to stop.
     async fn run<T: Send + 'static>(
         self,
         work: impl FnOnce(&Source, Observer<'_>) -> pentad_keyspace::Result<T> + Send + 'static,
     ) -> Result<T> {
-        let turn = self.turn.lock_owned().await;
+        let guard = self.work_lock.lock_owned().await;
         let worked = blocking(move || {
-            let _turn = turn;
+            // The thread holds the lock, because it can outlive this future.
+            let _guard = guard;
             let source = self.service.backend.current()?;
             let is_replaced = || self.service.backend.is_replaced(&source.generation);
             let result = work(&source, &mut |done_bytes, total_bytes| {
-                let is_wanted = self.progress.send(Progress { done_bytes, total_bytes }).is_ok();
-                if is_wanted && is_replaced() == Ok(false) {
+                let has_caller = self.progress.send(Progress { done_bytes, total_bytes }).is_ok();
+                if has_caller && is_replaced() == Ok(false) {
                     ControlFlow::Continue(())
                 } else {
                     ControlFlow::Break(())
@@ -190,7 +212,7 @@ impl Job {
     }
 }
 
-fn compacted(report: Compacted) -> wire::Compacted {
+fn compacted_message(report: Compacted) -> wire::Compacted {
     wire::Compacted {
         segments_before: report.segments_before,
         segments_after: report.segments_after,
@@ -202,6 +224,6 @@ fn compacted(report: Compacted) -> wire::Compacted {
     }
 }
 
-fn damaged(Damage { file, offset, sequence, key, what }: Damage) -> Event {
+fn damage_event(Damage { file, offset, sequence, key, what }: Damage) -> Event {
     Event::Damage(wire::Damage { file, offset, sequence, key, what })
 }
