@@ -1,4 +1,7 @@
 //! Runs the conformance suites of `ClientApi` and `KvBackend` with the network client.
+//!
+//! A suite checks the rules of its trait on stores that it gets from a *factory*. Here each such store is a
+//! client of a new test server.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -13,31 +16,36 @@ use pentad_traits::conformance::{Factory, Limits, Report, Verdict};
 use super::local::Behavior;
 use super::server::{Server, VALUE_BYTES_MAX};
 
-/// Starts servers, and connects a client to each.
+/// The factory. It starts servers, and connects a client to each.
 struct Remote {
     directory: tempfile::TempDir,
-    count: AtomicU32,
+    /// Gives each store a subdirectory of its own.
+    servers_started: AtomicU32,
+    /// The running servers, by their addresses.
     servers: Mutex<HashMap<String, Server>>,
 }
 
 impl Remote {
     fn new() -> Self {
         let directory = tempfile::tempdir().unwrap();
-        Self { directory, count: AtomicU32::new(0), servers: Mutex::default() }
+        Self { directory, servers_started: AtomicU32::new(0), servers: Mutex::default() }
     }
 
+    /// Starts a server with a new store, and returns its client.
     async fn start(&self, behavior: Behavior, builder: ClientBuilder) -> Client {
-        let name = self.count.fetch_add(1, Ordering::Relaxed).to_string();
+        let name = self.servers_started.fetch_add(1, Ordering::Relaxed).to_string();
         let server = Server::start(&self.directory.path().join(name), behavior).await;
         self.connect(server, builder).await
     }
 
+    /// Connects a client to `server`, and keeps the server running.
     async fn connect(&self, server: Server, builder: ClientBuilder) -> Client {
         let client = builder.connect([server.address.clone()]).await.expect("the server answers");
         self.servers.lock().unwrap().insert(server.address.clone(), server);
         client
     }
 
+    /// The options of a client that knows the limit on values of the test servers.
     fn builder() -> ClientBuilder {
         Client::builder().kv_value_bytes_max(VALUE_BYTES_MAX)
     }
@@ -50,6 +58,7 @@ impl Factory for Remote {
         self.start(Behavior::default(), Self::builder()).await
     }
 
+    /// Restarts the server of the client `store`, and returns a new client of that server.
     async fn reopen(&self, store: Client) -> Client {
         let address = store.addresses().remove(0);
         drop(store);
@@ -71,6 +80,7 @@ impl ClientApiFactory for Remote {
         false
     }
 
+    /// A client whose server never answers, with a short deadline.
     async fn create_unanswered(&self) -> Option<Client> {
         let behavior = Behavior { is_silent: true, ..Behavior::default() };
         Some(self.start(behavior, Self::builder().deadline(Duration::from_millis(200))).await)
@@ -90,14 +100,15 @@ impl KvBackendFactory for Remote {
     }
 }
 
-fn assert_conforms_skipping(report: &Report, skipped: &[&str]) {
+/// Asserts that the suite has passed, and has skipped exactly the rules `expected_skips`.
+fn assert_conforms_skipping(report: &Report, expected_skips: &[&str]) {
     report.assert_conforms();
     let outcomes = report.outcomes().iter();
-    let found: Vec<_> = outcomes
+    let skips: Vec<_> = outcomes
         .filter(|outcome| matches!(outcome.verdict, Verdict::Skipped(_)))
         .map(|outcome| outcome.rule)
         .collect();
-    assert_eq!(found, skipped, "{report}");
+    assert_eq!(skips, expected_skips, "{report}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

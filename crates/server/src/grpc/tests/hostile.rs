@@ -1,5 +1,6 @@
-//! Messages that no client of this project sends: malformed, for another cluster, too large, or without
-//! reading the replies.
+//! Tests of requests that no client of this project sends: they are malformed, for another cluster, or too
+//! large, or their sender never reads the replies. The server must refuse or stall only these requests, and
+//! go on serving.
 
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use tokio::net::TcpStream;
 use super::local::Behavior;
 use super::server::Server;
 
+/// A test server, and a raw gRPC client that can send any message.
 async fn started() -> (tempfile::TempDir, Server, KeysClient<tonic::transport::Channel>) {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(&directory.path().join("store"), Behavior::default()).await;
@@ -31,6 +33,8 @@ fn get(number: u64) -> Call {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn f24_noise_instead_of_a_connection_harms_nobody() {
     let (_directory, server, _) = started().await;
+    // HTTP/1.1, arbitrary bytes, and the preface of HTTP/2 with garbage after it. The server must close each
+    // connection.
     for noise in [
         &b"GET / HTTP/1.1\r\n\r\n"[..],
         &[0xff; 100_000],
@@ -48,21 +52,28 @@ async fn f24_noise_instead_of_a_connection_harms_nobody() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn f24_what_is_not_understood_is_refused_as_a_whole() {
     let (_directory, server, mut keys) = started().await;
+
+    // A write with an operation of an unknown kind.
     let operations = vec![Operation { kind: None }];
     let write = Write { operations, ..Write::default() };
     let refused = keys.transact(WriteRequest { write: Some(write), request: None }).await.unwrap_err();
     assert_eq!(refused.code(), tonic::Code::Unimplemented);
     assert_eq!(Failure::from(refused).kind(), FailureKind::Unsupported);
+
+    // A range with a malformed page token.
     let token = Bytes::from_static(b"no token");
     let refused = keys.range(RangeRequest { token, ..RangeRequest::default() }).await.unwrap_err();
     assert_eq!(Failure::from(refused).kind(), FailureKind::InvalidInput);
+
+    // Nothing was committed.
     assert_eq!(server.local.store.sequence().0, 0);
 
+    // In a stream, call 7 has no known kind. It fails alone, and call 8 is answered.
     let calls = Calls { calls: vec![Call { number: 7, ..Call::default() }, get(8)], ..Calls::default() };
     let mut replies = keys.exchange(futures_util::stream::iter([calls])).await.unwrap().into_inner();
     let mut answered = Vec::new();
-    while let Some(some) = replies.message().await.unwrap() {
-        answered.extend(some.replies);
+    while let Some(message) = replies.message().await.unwrap() {
+        answered.extend(message.replies);
     }
     answered.sort_by_key(|reply| reply.number);
     let Some(reply::Kind::Failure(failure)) = &answered[0].kind else { panic!("it was answered") };
@@ -73,6 +84,7 @@ async fn f24_what_is_not_understood_is_refused_as_a_whole() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn f24_a_stream_for_another_cluster_is_refused() {
     let (_directory, _server, mut keys) = started().await;
+    // The first case names another cluster. The second names a Raft group other than 0, the only one.
     for (cluster_id, group_id) in [(Bytes::from_static(b"another"), 0), (Bytes::new(), 1)] {
         let calls = Calls { calls: vec![get(1)], cluster_id, group_id };
         let mut replies = keys.exchange(futures_util::stream::iter([calls])).await.unwrap().into_inner();
@@ -101,17 +113,21 @@ async fn f24_a_message_beyond_the_limit_is_refused_before_it_is_read() {
 async fn f24_a_watcher_that_never_reads_holds_up_nobody() {
     let (_directory, server, mut keys) = started().await;
     let client = server.client().await;
-    let mut lazy = Vec::new();
+    let mut unread_watches = Vec::new();
     for _ in 0..8 {
-        lazy.push(
+        unread_watches.push(
             keys.watch(WatchRequest { from: Some(1), ..WatchRequest::default() }).await.unwrap().into_inner(),
         );
     }
+
+    // Each watch gets 27 MB of changes that nobody reads. The writes must still go through.
     for number in 0..300 {
         client.put(format!("k{number}"), vec![0; 90_000]).await.unwrap();
     }
-    for watching in &mut lazy {
-        let first = watching.next().await.expect("it stands").unwrap();
+
+    // The watches are still open.
+    for watch in &mut unread_watches {
+        let first = watch.next().await.expect("it stands").unwrap();
         assert!(first.event.is_some());
     }
     assert_eq!(server.local.store.sequence().0, 300);
@@ -122,12 +138,15 @@ async fn f24_a_caller_that_never_reads_its_answers_is_held_up_alone() {
     let (_directory, server, mut keys) = started().await;
     let client = server.client().await;
     client.put("k", vec![0; 100_000]).await.unwrap();
-    // The client requests 2 GB of replies. The server must not produce those that are not read.
+    // The caller requests 2 GB of replies: 40 messages with 500 gets of 100 kB each. The server must not
+    // produce the replies that are not read.
     let calls = (0..40_u64).map(|batch| {
         let calls = (0..500).map(|number| get(batch * 500 + number)).collect();
         Calls { calls, ..Calls::default() }
     });
     let _unread = keys.exchange(futures_util::stream::iter(calls)).await.unwrap();
+
+    // Another client is served meanwhile.
     for _ in 0..50 {
         client.put("k", vec![1; 100_000]).await.unwrap();
     }

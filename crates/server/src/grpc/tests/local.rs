@@ -1,4 +1,7 @@
-//! The backend of a plain store, which can misbehave on demand.
+//! `Local`: the backend of the test server. It serves a plain store, and misbehaves as its `Behavior` says.
+//!
+//! A test passes a `Behavior` to the start of the server. It can change the atomic fields while the server
+//! runs, and read the counters to see what has arrived.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -17,41 +20,45 @@ use crate::standalone::Standalone;
 use crate::telemetry::Exposition;
 
 pub(super) struct Local {
+    /// The served store, which a test can read and write past the server.
     pub(super) store: Store,
+    /// The real backend, which gets all calls that are not disturbed.
     pub(super) backend: Standalone,
     pub(super) behavior: Behavior,
 }
 
-/// The ways to misbehave.
+/// The ways to misbehave, and two counters of requests. A field that begins with "How many" counts down with
+/// each call that it affects.
 #[derive(Debug, Default)]
 pub(super) struct Behavior {
-    /// Never replies.
+    /// Whether the backend never answers a read or a write.
     pub(super) is_silent: bool,
     /// How many writes are applied, and then reported as timed out.
-    pub(super) swallows: AtomicU32,
+    pub(super) lost_replies: AtomicU32,
     /// Writes wait while a test holds this for writing.
     pub(super) gate: tokio::sync::RwLock<()>,
     /// How many writes are refused as if by a follower.
-    pub(super) refuses: AtomicU32,
+    pub(super) refused_writes: AtomicU32,
     /// How many reads are refused as if the replica lagged behind.
-    pub(super) is_behind: AtomicU32,
-    /// Answers the eventual reads, as a replica that gets no commits.
+    pub(super) lagging_reads: AtomicU32,
+    /// A second store that answers the eventual reads, like a replica that gets no commits.
     pub(super) stale_replica: Option<Store>,
     /// How many reads never get an answer.
-    pub(super) hangs: AtomicU32,
-    /// Refuses streams of calls as if they were for another cluster.
+    pub(super) hung_reads: AtomicU32,
+    /// Whether the server has another cluster id, and so refuses the streams of its earlier clients.
     pub(super) is_foreign: AtomicBool,
     /// The number of writes received, including repeated ones.
     pub(super) writes: AtomicU32,
     /// The number of requested changes of the members. None of them ends.
-    pub(super) changes: AtomicU32,
+    pub(super) member_changes: AtomicU32,
 }
 
 #[async_trait]
 impl Backend for Local {
-    /// All servers of these tests belong to one cluster.
+    /// All servers of these tests have a cluster id of zeros. A foreign server has an id of ones.
     fn identity(&self) -> wire::NodeIdentity {
-        let cluster_id = vec![u8::from(self.behavior.is_foreign.load(Ordering::Relaxed)); 16].into();
+        let is_foreign = self.behavior.is_foreign.load(Ordering::Relaxed);
+        let cluster_id = vec![u8::from(is_foreign); 16].into();
         wire::NodeIdentity { cluster_id, ..self.backend.identity() }
     }
 
@@ -60,10 +67,10 @@ impl Backend for Local {
     }
 
     async fn source(&self, read: Read<'_>) -> Result<Source> {
-        if self.behavior.is_silent || takes_one(&self.behavior.hangs) {
+        if self.behavior.is_silent || count_down(&self.behavior.hung_reads) {
             return pending().await;
         }
-        if takes_one(&self.behavior.is_behind) {
+        if count_down(&self.behavior.lagging_reads) {
             return Err(Failure::new(FailureKind::Pruned, "the commit is not there yet"));
         }
         if let Some(replica) = &self.behavior.stale_replica
@@ -79,13 +86,18 @@ impl Backend for Local {
         if self.behavior.is_silent {
             return pending().await;
         }
-        if takes_one(&self.behavior.refuses) {
+        if count_down(&self.behavior.refused_writes) {
             return Err(Failure::new(FailureKind::NotLeader, "this node does not lead"));
         }
         self.behavior.writes.fetch_add(1, Ordering::Relaxed);
+        // Wait while a test keeps the gate closed.
         drop(self.behavior.gate.read().await);
         let reply = self.backend.write(kind, pentad_testkit::PATIENCE).await?;
-        if takes_one(&self.behavior.swallows) { Err(crate::error::timed_out(true)) } else { Ok(reply) }
+        if count_down(&self.behavior.lost_replies) {
+            let outcome_unknown = true;
+            return Err(crate::error::timed_out(outcome_unknown));
+        }
+        Ok(reply)
     }
 
     fn sequence(&self) -> u64 {
@@ -93,16 +105,13 @@ impl Backend for Local {
     }
 
     fn status(&self) -> wire::StatusResponse {
-        plain_status(
-            self,
-            wire::Role::Leader,
-            Some(wire::LeaderHint { id: 1, address: self.identity().address }),
-        )
+        let leader = wire::LeaderHint { id: 1, address: self.identity().address };
+        plain_status(self, wire::Role::Leader, Some(leader))
     }
 
     async fn members(&self) -> Result<Members> {
-        let (known, statuses) = self.backend.members().await?;
-        Ok(plain_members(self.identity().cluster_id, known.members, statuses))
+        let (response, statuses) = self.backend.members().await?;
+        Ok(plain_members(self.identity().cluster_id, response.members, statuses))
     }
 
     fn has_history(&self) -> bool {
@@ -111,15 +120,17 @@ impl Backend for Local {
 
     fn metrics(&self, _: &mut Exposition) {}
 
+    /// Takes the requests that would change the members, and never answers them.
     async fn grpc(self: Arc<Self>, _: http::Request<Body>) -> http::Response<Body> {
-        self.behavior.changes.fetch_add(1, Ordering::Relaxed);
+        self.behavior.member_changes.fetch_add(1, Ordering::Relaxed);
         pending().await
     }
 
+    /// Does nothing, so that a shutdown resembles a crash.
     async fn stop(&self, _: Duration) {}
 }
 
-/// Decrements a count if it is above 0.
-fn takes_one(count: &AtomicU32) -> bool {
+/// Decrements `count` if it is above 0, and returns whether it was.
+fn count_down(count: &AtomicU32) -> bool {
     count.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| count.checked_sub(1)).is_ok()
 }
